@@ -23,12 +23,12 @@ const CONTAINERS: u32 = 50;
 
 /// Number of services on the network. Their tasks run on another node.
 const SERVICES: u32 = 100;
-const TASKS: u32 = 3;
+const TASKS_PER_SERVICE: u32 = 3;
 
 /// IDs of the network and of both nodes.
 const NETWORK: u128 = 1;
-const OWN: u128 = 1;
-const OTHER: u128 = 2;
+const OWN_NODE: u128 = 1;
+const OTHER_NODE: u128 = 2;
 
 pub(crate) fn one_container(programs: &Programs, results: &mut Results) -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -40,7 +40,7 @@ pub(crate) fn one_container(programs: &Programs, results: &mut Results) -> Resul
     node.ip("link set eth1 up")?;
     let options = network::Options::new(dir.join("network"));
     let network = node.inside(|| NetworkHandle::open(options).context("opening the network"))?;
-    network.set_view(Arc::new(view()?));
+    network.set_view(Arc::new(network_inputs()?));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (datapath, service) = Datapath::new(datapath_client::Options {
         program: ProgramSource::Path(programs.swarmd.with_file_name("swarm-datapath")),
@@ -54,24 +54,24 @@ pub(crate) fn one_container(programs: &Programs, results: &mut Results) -> Resul
         sets: Vec::new(),
     }))?;
     let containers = (0..CONTAINERS).map(|_| Namespace::new()).collect::<Result<Vec<_>>>()?;
-    let mut all = Vec::new();
-    let mut names = Vec::new();
+    let mut total_times = Vec::new();
+    let mut dns_times = Vec::new();
     for (number, container) in (0..).zip(&containers) {
-        let took = runtime.block_on(connect(&network, &datapath, number, container))?;
-        all.push(took.0.as_secs_f64() * 1000.0);
-        names.push(took.1.as_secs_f64() * 1000.0);
+        let (total, dns) = runtime.block_on(connect(&network, &datapath, number, container))?;
+        total_times.push(total.as_secs_f64() * 1000.0);
+        dns_times.push(dns.as_secs_f64() * 1000.0);
     }
     // The first container also creates the bridge and starts the datapath process.
-    results.add("attach.first", "ms", vec![all.remove(0)]);
-    results.add("attach.one", "ms", all);
-    results.add("attach.names", "ms", names.split_off(1));
-    let mut ends = Vec::new();
+    results.add("attach.first", "ms", vec![total_times.remove(0)]);
+    results.add("attach.one", "ms", total_times);
+    results.add("attach.names", "ms", dns_times.split_off(1));
+    let mut release_times = Vec::new();
     for number in 0..CONTAINERS {
         let start = Instant::now();
         runtime.block_on(network.release(task(number)))?;
-        ends.push(start.elapsed().as_secs_f64() * 1000.0);
+        release_times.push(start.elapsed().as_secs_f64() * 1000.0);
     }
-    results.add("attach.release", "ms", ends);
+    results.add("attach.release", "ms", release_times);
     runtime.block_on(datapath.end())?;
     Ok(())
 }
@@ -103,16 +103,17 @@ async fn connect(
     };
     let id = task.as_str().parse()?;
     datapath.set_sandbox(id, Arc::new(namespace), view).await?;
-    let all = start.elapsed();
-    Ok((all, all.saturating_sub(connected)))
+    let total = start.elapsed();
+    Ok((total, total.saturating_sub(connected)))
 }
 
+/// The ID of the task of a local container. The offset keeps it apart from the remote tasks.
 fn task(number: u32) -> TaskId {
     TaskId::from_number(u128::from(number) + 1_000_000)
 }
 
 /// A network whose services run on another node.
-fn view() -> Result<NetworkInputs> {
+fn network_inputs() -> Result<NetworkInputs> {
     let subnet = |range: &str, gateway: &str| -> Result<Subnet> {
         Ok(Subnet { subnet: range.parse()?, gateway: gateway.parse()?, vni: 4096 })
     };
@@ -126,16 +127,16 @@ fn view() -> Result<NetworkInputs> {
         },
         subnets: vec![subnet("10.0.0.0/16", "10.0.0.1")?],
     };
-    let (services, tasks) = others()?;
+    let (services, tasks) = remote_endpoints()?;
     let peer = Peer {
-        node: NodeId::from_number(OTHER),
+        node: NodeId::from_number(OTHER_NODE),
         index: 2,
         data_path: vec!["10.77.0.2".parse()?],
         wireguard_keys: Vec::new(),
         alive: true,
     };
     let own: IpAddr = "10.77.0.1".parse()?;
-    let reach = EndpointTable {
+    let table = EndpointTable {
         settings: Some(NetworkSettings {
             index: 1,
             data_path_port: 4789,
@@ -145,15 +146,16 @@ fn view() -> Result<NetworkInputs> {
         networks: BTreeMap::from([(NetworkId::from_number(NETWORK), Arc::new(object))]),
         tasks,
         services,
-        peers: BTreeMap::from([(NodeId::from_number(OTHER), Arc::new(peer))]),
+        peers: BTreeMap::from([(NodeId::from_number(OTHER_NODE), Arc::new(peer))]),
     };
-    Ok(NetworkInputs::new(NodeId::from_number(OWN), vec![own], Arc::new(reach)))
+    Ok(NetworkInputs::new(NodeId::from_number(OWN_NODE), vec![own], Arc::new(table)))
 }
 
 /// Services of the network and their tasks.
-type Others = (BTreeMap<ServiceId, Arc<ServiceEndpoint>>, BTreeMap<TaskId, Arc<TaskEndpoint>>);
+type RemoteEndpoints =
+    (BTreeMap<ServiceId, Arc<ServiceEndpoint>>, BTreeMap<TaskId, Arc<TaskEndpoint>>);
 
-fn others() -> Result<Others> {
+fn remote_endpoints() -> Result<RemoteEndpoints> {
     let address = |third: u32, fourth: u32| -> Result<ipnet::IpNet> {
         Ok(format!("10.0.{third}.{fourth}/16").parse()?)
     };
@@ -176,12 +178,12 @@ fn others() -> Result<Others> {
             aliases: Vec::new(),
         };
         services.insert(service, Arc::new(endpoint));
-        for slot in 0..TASKS {
+        for slot in 0..TASKS_PER_SERVICE {
             let endpoint = TaskEndpoint {
-                task: TaskId::from_number(u128::from(number * TASKS + slot) + 1),
+                task: TaskId::from_number(u128::from(number * TASKS_PER_SERVICE + slot) + 1),
                 service,
                 slot: slot.into(),
-                node: NodeId::from_number(OTHER),
+                node: NodeId::from_number(OTHER_NODE),
                 name: format!("s{number}.{slot}"),
                 hostname: String::new(),
                 attachments: vec![NetworkAttachment {

@@ -10,26 +10,28 @@ use nft::{Backend, Balancer, Frontend, Service, Services};
 
 use crate::results::Results;
 
-/// The namespace has no connections. With connections, removing a backend takes some milliseconds
-/// longer, because the kernel lists those of all namespaces.
+/// The measured namespace has no tracked connections. With some, removing a backend takes
+/// milliseconds longer, because the kernel then lists the connections of all namespaces.
 const SERVICES: u32 = 10_000;
 
 /// Backends per service.
 const BACKENDS: u32 = 3;
 
-/// Number of initial loads.
-const LOADS: usize = 5;
+const INITIAL_LOADS: usize = 5;
 
 const CHANGES: u32 = 101;
+/// The number of the service that changes. Any service would do.
+const CHANGED: u32 = 7;
 
 pub(crate) fn load_and_change(_: &Programs, results: &mut Results) -> Result<()> {
     let namespace = Namespace::new()?;
-    let mut balancer = Balancer::open(namespace.fd(), 1)?;
+    let seed = 1;
+    let mut balancer = Balancer::open(namespace.fd(), seed)?;
     balancer.replace(Services::new())?;
     let services: Services =
         (0..SERVICES).map(|number| (frontend(number), service(number, BACKENDS))).collect();
     let mut loads = Vec::new();
-    for _ in 0..LOADS {
+    for _ in 0..INITIAL_LOADS {
         balancer.replace(Services::new())?;
         let start = Instant::now();
         balancer.replace(services.clone())?;
@@ -40,10 +42,10 @@ pub(crate) fn load_and_change(_: &Programs, results: &mut Results) -> Result<()>
     println!("balancer.elements: {} elements", size.elements);
     println!("balancer.chains: {} chains", size.chains);
 
-    let mut change = |name: &str, to: &dyn Fn(u32) -> Service| -> Result<()> {
+    let mut measure_change = |name: &str, service_in_turn: &dyn Fn(u32) -> Service| -> Result<()> {
         let mut runs = Vec::new();
         for turn in 0..CHANGES {
-            let changed = BTreeMap::from([(frontend(7), Some(to(turn)))]);
+            let changed = BTreeMap::from([(frontend(CHANGED), Some(service_in_turn(turn)))]);
             let start = Instant::now();
             balancer.change(changed)?;
             runs.push(start.elapsed().as_secs_f64() * 1000.0);
@@ -51,10 +53,10 @@ pub(crate) fn load_and_change(_: &Programs, results: &mut Results) -> Result<()>
         results.add(name, "ms", runs);
         Ok(())
     };
-    // One backend is replaced.
-    change("balancer.change_backend", &|turn| service(turn, BACKENDS))?;
+    // The backends get other addresses, and their number stays the same.
+    measure_change("balancer.change_backend", &|turn| service(turn, BACKENDS))?;
     // The number of backends changes.
-    change("balancer.change_count", &|turn| service(7, 2 + turn % 3))?;
+    measure_change("balancer.change_count", &|turn| service(CHANGED, 2 + turn % 3))?;
     let start = Instant::now();
     let difference = balancer.verify()?;
     results.add("balancer.verify", "s", vec![start.elapsed().as_secs_f64()]);
@@ -69,12 +71,13 @@ fn address(number: u32) -> IpAddr {
 }
 
 fn frontend(number: u32) -> Frontend {
-    const FIRST: u32 = 0x0a60_0000;
+    const FIRST: u32 = u32::from_be_bytes([10, 96, 0, 0]);
     Frontend::address(address(FIRST + number))
 }
 
+/// A service with up to four backends, whose addresses follow from `number`.
 fn service(number: u32, backends: u32) -> Service {
-    const FIRST: u32 = 0x0a80_0000;
+    const FIRST: u32 = u32::from_be_bytes([10, 128, 0, 0]);
     let backend = |index| Backend::new(address(FIRST + number * 4 + index));
     Service::new((0..backends).map(backend))
 }

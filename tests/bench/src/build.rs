@@ -54,8 +54,8 @@ pub(crate) fn images(programs: &Programs, results: &mut Results) -> Result<()> {
     lab.load_image(&ImageRecipe::busybox())?;
     let command = || Ok(lab.node(0).ctl_command(&["build"]));
     let large = measure("build", lab.dir(), &command, results)?;
-    results.add("build.file500.floor", "s", repeat(RUNS, || hash(&large))?);
-    let copies = repeat(RUNS, || copy(&large, lab.dir()))?;
+    results.add("build.file500.floor", "s", repeat(RUNS, || time_hash(&large))?);
+    let copies = repeat(RUNS, || time_copy(&large, lab.dir()))?;
     results.add("build.file500.copy", "s", copies);
     results.overhead("build.file500", "build.file500.floor");
     let stages = build(command()?, &context(lab.dir(), THREE_STAGES)?)?;
@@ -64,7 +64,8 @@ pub(crate) fn images(programs: &Programs, results: &mut Results) -> Result<()> {
     Ok(())
 }
 
-/// Measures a command with the flags of `docker build`. It has the image `busybox:1`. Returns the large file.
+/// Measures a build command that takes the flags of `docker build`, and whose engine has the image
+/// `busybox:1`. Returns the path of the large file, so that the caller can measure its floor.
 pub(crate) fn measure(
     name: &str,
     dir: &Path,
@@ -94,7 +95,7 @@ pub(crate) fn measure(
     let mut large = dir.join("large");
     write_random(&large, LARGE_BYTES)?;
     let times = repeat(RUNS, || {
-        // With another path and start, it is a new file for every cache.
+        // A new path and new first bytes make every cache treat it as a new file.
         let context = context(dir, COPY_ALL)?;
         fs::rename(&large, context.join("data"))?;
         large = context.join("data");
@@ -105,7 +106,7 @@ pub(crate) fn measure(
     Ok(large)
 }
 
-/// A context with another path and other files than all before, so that nothing is in a cache.
+/// Creates a build context with a new path and new content, so that no cache applies to it.
 fn context(dir: &Path, dockerfile: &str) -> Result<PathBuf> {
     let context = tempfile::tempdir_in(dir)?.keep();
     fs::write(context.join("Dockerfile"), dockerfile)?;
@@ -121,7 +122,7 @@ fn build(mut command: Command, context: &Path) -> Result<f64> {
 }
 
 /// Time for one pass of SHA-256 over a file.
-fn hash(path: &Path) -> Result<f64> {
+fn time_hash(path: &Path) -> Result<f64> {
     let file = File::open(path)?;
     let mut hasher = Sha256::new();
     rustix::fs::syncfs(&file)?;
@@ -132,8 +133,8 @@ fn hash(path: &Path) -> Result<f64> {
     })
 }
 
-/// Time for one copy of a file, without a sync. Like a layer, it stays.
-fn copy(path: &Path, dir: &Path) -> Result<f64> {
+/// Time for one copy of a file, without a sync. The copy is kept, as a layer would be.
+fn time_copy(path: &Path, dir: &Path) -> Result<f64> {
     let target = tempfile::tempdir_in(dir)?.keep().join("copy");
     rustix::fs::syncfs(File::open(dir)?)?;
     seconds(|| Ok(fs::copy(path, &target).map(drop)?))
@@ -144,8 +145,9 @@ fn runs_elsewhere(lab: &Lab) -> Result<Vec<f64>> {
     let manager = lab.node(0);
     let worker = lab.node(1);
     let context = lab.dir().join("web");
-    // The manager asks the registry first. The lab refuses its DNS queries with ICMP, but by default only six
-    // in a row: further runs would measure the time limit for a silent registry.
+    // The manager first tries to resolve the image at a registry. The lab rejects that DNS query
+    // with ICMP, but the kernel's rate limit allows only six such replies in a row. With the limit,
+    // later runs would measure the timeout for a silent registry.
     lab.outside(|| Ok(fs::write("/proc/sys/net/ipv4/icmp_ratemask", "0")?))?;
     fs::create_dir(&context)?;
     fs::copy(&lab.programs().web, context.join("web"))?;

@@ -21,10 +21,10 @@ use tonic::transport::{Channel, Endpoint};
 pub(crate) const RUNNING: u32 = 512;
 
 /// Timeout of each condition. Starting 1,000 containers takes a minute on a busy machine.
-const LIMIT: Duration = Duration::from_secs(300);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Interval between two checks. It grows with the elapsed time, so that it costs 1 % of a result, and
-/// both engines need little processor time for their answers.
+/// Interval between two checks: 1 % of the elapsed time. So polling distorts a result by about 1 %,
+/// and the measured engine spends little processor time on answering.
 pub(crate) fn poll_interval(start: Instant) -> Duration {
     Duration::from_millis(3).max(start.elapsed() / 100)
 }
@@ -35,7 +35,6 @@ pub(crate) struct Client {
     control: ControlClient,
 }
 
-/// Connects to a daemon's socket.
 pub(crate) async fn connect(socket: PathBuf) -> Result<ControlClient> {
     channel(socket).await.map(ControlClient::new)
 }
@@ -72,7 +71,6 @@ pub(crate) fn creation(spec: ServiceSpec) -> CreateServiceRequest {
     }
 }
 
-/// Adds networks to a service.
 pub(crate) fn on_networks(mut spec: ServiceSpec, networks: &[&str]) -> ServiceSpec {
     if let Some(task) = &mut spec.task {
         task.networks = networks
@@ -87,7 +85,6 @@ pub(crate) fn on_networks(mut spec: ServiceSpec, networks: &[&str]) -> ServiceSp
 }
 
 impl Client {
-    /// Connects to the daemon of a node.
     pub(crate) fn new(node: &Node) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let control = runtime.block_on(connect(node.socket()))?;
@@ -100,8 +97,8 @@ impl Client {
         Ok(())
     }
 
-    /// Creates a service, with a timeout.
     pub(crate) fn try_create(&mut self, spec: ServiceSpec, limit: Duration) -> Result<()> {
+        // In gRPC's timeout header, `m` means milliseconds.
         let timeout = format!("{}m", limit.as_millis()).parse()?;
         let control = self.control.clone().with_metadata("grpc-timeout", timeout);
         let call = control.create_service(creation(spec));
@@ -109,8 +106,8 @@ impl Client {
         Ok(())
     }
 
-    /// Replaces the spec of the service with its name. Repeats this if the leader has changed the
-    /// service meanwhile.
+    /// Replaces the spec of the service that `spec` names. Retries if the leader has changed the
+    /// service between the read and the update.
     pub(crate) fn update(&mut self, spec: &ServiceSpec) -> Result<()> {
         self.wait("an update", |client| {
             let key = spec.name.clone();
@@ -139,9 +136,15 @@ impl Client {
         Ok(())
     }
 
-    /// Tasks of a service, or all tasks if `service` is empty.
     pub(crate) fn tasks(&mut self, service: &str) -> Result<Vec<Task>> {
-        let services = if service.is_empty() { vec![] } else { vec![service.to_owned()] };
+        self.list_tasks(vec![service.to_owned()])
+    }
+
+    pub(crate) fn all_tasks(&mut self) -> Result<Vec<Task>> {
+        self.list_tasks(vec![])
+    }
+
+    fn list_tasks(&mut self, services: Vec<String>) -> Result<Vec<Task>> {
         let request = ListTasksRequest { services, nodes: vec![], filters: vec![] };
         Ok(self.runtime.block_on(self.control.list_tasks(request))?.tasks)
     }
@@ -157,7 +160,6 @@ impl Client {
         Ok(response.nodes.iter().filter(|view| state(view) == Some(ready)).count())
     }
 
-    /// ID of the node with this hostname.
     pub(crate) fn node_id(&mut self, hostname: &str) -> Result<String> {
         let response =
             self.runtime.block_on(self.control.list_nodes(ListNodesRequest::default()))?;
@@ -178,16 +180,16 @@ impl Client {
         })
     }
 
-    /// Polls until `look` returns true.
+    /// Polls until `is_done` returns true.
     pub(crate) fn wait(
         &mut self,
         what: &str,
-        mut look: impl FnMut(&mut Self) -> Result<bool>,
+        mut is_done: impl FnMut(&mut Self) -> Result<bool>,
     ) -> Result<()> {
         let start = Instant::now();
-        while !look(self)? {
-            if start.elapsed() > LIMIT {
-                bail!("waited {LIMIT:?} for {what}");
+        while !is_done(self)? {
+            if start.elapsed() > WAIT_TIMEOUT {
+                bail!("waited {WAIT_TIMEOUT:?} for {what}");
             }
             std::thread::sleep(poll_interval(start));
         }

@@ -12,9 +12,9 @@ use crate::docker::times;
 use crate::results::Results;
 
 const LINE_BYTES: u64 = 128;
-const TAILS: u32 = 50;
+const TAIL_REQUESTS: u32 = 50;
 
-pub(crate) fn own(programs: &Programs, results: &mut Results) -> Result<()> {
+pub(crate) fn with_swarmd(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     lab.add_node()?;
     lab.node(0).start_daemon()?;
@@ -22,7 +22,7 @@ pub(crate) fn own(programs: &Programs, results: &mut Results) -> Result<()> {
     crate::run::one_by_one(lab.node(0), results)
 }
 
-pub(crate) fn peer(programs: &Programs, results: &mut Results) -> Result<()> {
+pub(crate) fn with_docker(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     lab.add_node()?;
     dockerd::start(lab.node(0), &[])?;
@@ -43,20 +43,20 @@ fn measure(node: &Node, mut add: impl FnMut(&str, &str, Vec<f64>)) -> Result<()>
     );
     let mut connection = Connection::new(node)?;
     for megabytes in [1, 100] {
-        // By default, swarmd would not keep that much.
+        // Without `max-size`, swarmd would rotate away most of the larger log.
         docker.sh(&format!("docker run -d --name log{megabytes} --log-opt max-size=1g busybox:1 /bin/busybox sh -c \
              'yes {} | head -n {}'; docker wait log{megabytes}", "x".repeat(LINE_BYTES as usize - 1), megabytes * 1_000_000 / LINE_BYTES))?;
-        let mut tail = || {
+        let mut cpu_ms_per_tail = || {
             let before = node.cpu_time()?;
-            for _ in 0..TAILS {
+            for _ in 0..TAIL_REQUESTS {
                 connection.get(&format!("/containers/log{megabytes}/logs?stdout=1&tail=10"))?;
             }
-            Ok((node.cpu_time()?.saturating_sub(before) / TAILS).as_secs_f64() * 1000.0)
+            Ok((node.cpu_time()?.saturating_sub(before) / TAIL_REQUESTS).as_secs_f64() * 1000.0)
         };
         add(
             &format!("logs.tail_of_{megabytes}mb"),
             "ms",
-            (0..5).map(|_| tail()).collect::<Result<_>>()?,
+            (0..5).map(|_| cpu_ms_per_tail()).collect::<Result<_>>()?,
         );
     }
     let start = Instant::now();

@@ -6,7 +6,7 @@ use Bound::{Better, Within};
 
 use crate::rounds::is_rate;
 
-/// The measurements that they need.
+/// The measurements that produce the results in [`COMPARISONS`]. They run by default.
 pub(crate) const MEASUREMENTS: &str =
     "tasks commands job crowd memory idle store throughput cp build fanout";
 
@@ -18,7 +18,8 @@ enum Bound {
     Within(f64),
 }
 
-/// Docker's results start with `peer.`. A number stands for itself.
+/// Our result, its bound, and the reference: the name of another result, or a fixed number in the
+/// unit of ours. The names of Docker's results start with `peer.`.
 const COMPARISONS: &[(&str, Bound, &str)] = &[
     ("tasks100.created_to_running", Better(15.0), "peer.tasks100.created_to_running"),
     ("docker.run", Better(5.0), "peer.docker.run"),
@@ -41,31 +42,32 @@ const COMPARISONS: &[(&str, Bound, &str)] = &[
     ("sessions1000.network_of_all_nodes", Within(1.0), "1000"),
 ];
 
-/// The unit of each result, and its values in all rounds.
+/// The unit of each result and its sorted values from all rounds, by name.
 #[derive(Default)]
 pub(crate) struct Comparisons(BTreeMap<String, (String, Vec<f64>)>);
 
 impl Comparisons {
     pub(crate) fn add(&mut self, name: String, unit: &str, value: f64) {
-        let (_, all) = self.0.entry(name).or_insert_with(|| (unit.to_owned(), vec![]));
-        all.insert(all.partition_point(|other| *other < value), value);
+        let (_, values) = self.0.entry(name).or_insert_with(|| (unit.to_owned(), vec![]));
+        values.insert(values.partition_point(|other| *other < value), value);
     }
 
-    /// The median of the rounds, or for a maximum the largest.
+    /// The median of the rounds, or their largest value if the name ends with `max`. A name that is
+    /// a number yields that number.
     fn value(&self, name: &str) -> Option<f64> {
-        let Some((_, all)) = self.0.get(name) else {
+        let Some((_, values)) = self.0.get(name) else {
             return name.parse().ok();
         };
-        Some(all[if name.ends_with("max") { all.len() - 1 } else { all.len() / 2 }])
+        Some(values[if name.ends_with("max") { values.len() - 1 } else { values.len() / 2 }])
     }
 
-    /// Prints to standard error.
+    /// Prints each comparison whose results were measured to standard error.
     pub(crate) fn summary(&self) {
         for &(name, bound, other) in COMPARISONS {
             let Some((ours, theirs)) = self.value(name).zip(self.value(other)) else {
                 continue;
             };
-            let unit = &self.0[name].0;
+            let (unit, _) = &self.0[name];
             let gain = if is_rate(unit) { ours / theirs } else { theirs / ours };
             let (is_met, verdict) = match bound {
                 Better(least) => {

@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 use runtime::RuntimeSpec;
 use serde_json::{Value, json};
 
-/// A shell that runs a command for each word that it receives. It hides version 2 of cgroups next to
-/// version 1, which crun 1.8 does not support.
+/// A shell that runs a command for each word that it receives. In its own mount namespace, it
+/// unmounts the cgroup v2 hierarchy of a hybrid host, because crun 1.8 rejects that layout.
 pub(crate) struct Crun {
     shell: Child,
     input: ChildStdin,
@@ -37,22 +37,21 @@ impl Crun {
         Ok(Self { shell, input })
     }
 
-    pub(crate) fn run(&mut self, word: &str) -> Result<()> {
+    /// Starts the command with a word, and does not wait for it.
+    pub(crate) fn launch(&mut self, word: &str) -> Result<()> {
         Ok(self.input.write_all(format!("{word}\n").as_bytes())?)
     }
 
-    /// Runs the command with a word and waits for it.
-    pub(crate) fn complete(&mut self, word: &str) -> Result<()> {
-        self.run(word)?;
+    pub(crate) fn run_and_wait(&mut self, word: &str) -> Result<()> {
+        self.launch(word)?;
         self.wait()
     }
 
-    /// Waits until the command has ended.
     pub(crate) fn wait(&mut self) -> Result<()> {
         let output = self.shell.stdout.as_mut().context("the output is a pipe")?;
-        let mut word = [0; 6];
-        output.read_exact(&mut word)?;
-        ensure!(word == *b"ended\n", "crun printed {:?}", String::from_utf8_lossy(&word));
+        let mut marker = [0; 6];
+        output.read_exact(&mut marker)?;
+        ensure!(marker == *b"ended\n", "crun printed {:?}", String::from_utf8_lossy(&marker));
         Ok(())
     }
 }

@@ -32,12 +32,12 @@ fn large_swarm(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()
         swarm.workers.block_on(manager.create_service(&format!("s{number}"), 50))?;
     }
     let dashboard = Dashboard::of_socket(lab, browser, &manager.options().socket)?;
-    let shows = |tasks: u64| {
+    let wait_for_running_tiles = |tasks: u64| {
         browser.evaluate(&format!(
             "(async () => {{ do await {DRAWN}; while (document.querySelectorAll('.tiles .good').length != {tasks}) }})()"
         ))
     };
-    shows(5000)?;
+    wait_for_running_tiles(5000)?;
     let mut loads = vec![];
     let mut changes = vec![];
     for run in 1..=RUNS {
@@ -49,11 +49,11 @@ fn large_swarm(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()
         browser.open(&dashboard.base)?;
         browser.evaluate(DRAWN)?;
         loads.push(start.elapsed().as_secs_f64());
-        // Each run meets another phase of its requests.
+        // The delay varies, so that changes fall on different points of the page's polling cycle.
         std::thread::sleep(Duration::from_millis(1000 + 60 * run));
         let start = Instant::now();
         swarm.workers.block_on(manager.scale("s0", 50 + run))?;
-        shows(5000 + 2 * run)?;
+        wait_for_running_tiles(5000 + 2 * run)?;
         changes.push(start.elapsed().as_secs_f64());
     }
     results.add("dashboard.overview", "s", loads);
@@ -74,9 +74,10 @@ fn flood(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
     let dashboard = Dashboard::of_socket(lab, browser, &lab.node(0).socket())?;
     dashboard.open("services/flood/logs")?;
     browser.wait("log.children.length > 1")?;
-    let number = |expression: &str| browser.evaluate(expression)?.as_f64().context("no number");
+    let evaluate_number =
+        |expression: &str| browser.evaluate(expression)?.as_f64().context("no number");
     let longest_frame = |seconds: u32| {
-        number(&format!(
+        evaluate_number(&format!(
             "(async () => {{
                let longest = 0;
                for (let end = Date.now() + {seconds}000, last; (last = Date.now()) < end; ) {{
@@ -87,24 +88,25 @@ fn flood(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
              }})()"
         ))
     };
-    // Includes those that have left the document, but are still held.
-    let nodes = || {
+    // Counts DOM nodes, including detached ones that the page still references.
+    let dom_nodes = || {
         browser.devtools("HeapProfiler.collectGarbage", &json!({}))?;
         browser.devtools("Memory.getDOMCounters", &json!({}))?["nodes"].as_f64().context("no count")
     };
     let fewest_nodes =
-        || (0..RUNS).try_fold(f64::MAX, |fewest, _| nodes().map(|count| count.min(fewest)));
-    let last_line = || number("+log.lastChild.lastChild.data");
+        || (0..RUNS).try_fold(f64::MAX, |fewest, _| dom_nodes().map(|count| count.min(fewest)));
+    // Each log line is its own sequence number.
+    let last_line = || evaluate_number("+log.lastChild.lastChild.data");
     longest_frame(5)?;
-    let before = fewest_nodes()?;
-    let first = last_line()?;
+    let baseline = fewest_nodes()?;
+    let first_line = last_line()?;
     let start = Instant::now();
     results.add("dashboard.flood.longest_frame", "ms", vec![longest_frame(30)?]);
     results.add(
         "dashboard.flood.lines",
         "lines/s",
-        vec![(last_line()? - first) / start.elapsed().as_secs_f64()],
+        vec![(last_line()? - first_line) / start.elapsed().as_secs_f64()],
     );
-    results.add("dashboard.flood.growth", "%", vec![100.0 * (fewest_nodes()? / before - 1.0)]);
+    results.add("dashboard.flood.growth", "%", vec![100.0 * (fewest_nodes()? / baseline - 1.0)]);
     Ok(())
 }

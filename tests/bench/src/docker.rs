@@ -21,8 +21,8 @@ const PINGS: u32 = 20_000;
 const SERVICES: u32 = 1000;
 const TASKS: u64 = 20_000;
 const TASKS_OF_SERVICE: u64 = 3;
-/// Clients that wait, how often each of them polls, and for how long.
-const WAITING: u32 = 200;
+/// The number of clients that wait for a service. Each polls `POLLS` times, once per `POLL_PERIOD`.
+const POLLING_CLIENTS: u32 = 200;
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 const POLLS: u32 = 50;
 
@@ -34,7 +34,7 @@ pub(crate) fn api(programs: &Programs, results: &mut Results) -> Result<()> {
     let node = lab.node(0);
     pings_and_memory(node, results)?;
     services(node, results)?;
-    waiting(node, results)?;
+    polling_clients(node, results)?;
     tasks(node, results)
 }
 
@@ -55,7 +55,7 @@ fn rate(count: u32, work: impl FnMut(u32) -> Result<()>) -> Result<f64> {
     Ok(f64::from(count) / start.elapsed().as_secs_f64())
 }
 
-/// The memory is that which remains after the first use of the API.
+/// Measures the rate of pings, and the memory that the daemon keeps after the first use of the API.
 fn pings_and_memory(node: &Node, results: &mut Results) -> Result<()> {
     std::thread::sleep(SETTLE);
     let before = daemon_mib(node)?;
@@ -72,14 +72,14 @@ fn pings_and_memory(node: &Node, results: &mut Results) -> Result<()> {
 }
 
 /// A service whose tasks stay pending.
-fn pending(name: &str, replicas: u64) -> String {
+fn pending_service(name: &str, replicas: u64) -> String {
     let placement = json!({"Constraints": ["node.labels.missing==true"]});
     let task = json!({"ContainerSpec": {"Image": "web:1"}, "Placement": placement});
     let mode = json!({"Replicated": {"Replicas": replicas}});
     json!({"Name": name, "Mode": mode, "TaskTemplate": task}).to_string()
 }
 
-/// Both APIs create half of the services, in turns.
+/// Compares the rate at which Docker's API and gRPC create services, then times the list of all.
 fn services(node: &Node, results: &mut Results) -> Result<()> {
     let mut http = Connection::new(node)?;
     let mut grpc = Client::new(node)?;
@@ -89,7 +89,7 @@ fn services(node: &Node, results: &mut Results) -> Result<()> {
     for run in 0..RUNS {
         floor.push(rate(count, |n| grpc.create(spec(&format!("g{run}x{n}"), 0)))?);
         ours.push(rate(count, |n| {
-            let body = pending(&format!("h{run}x{n}"), 0);
+            let body = pending_service(&format!("h{run}x{n}"), 0);
             http.call("POST /services/create", &body).map(drop)
         })?);
     }
@@ -101,27 +101,28 @@ fn services(node: &Node, results: &mut Results) -> Result<()> {
 }
 
 /// The request of the CLI for the current tasks of a service.
-fn tasks_of(service: &str) -> String {
+fn tasks_path(service: &str) -> String {
     let filters = json!({"service": {service: true}, "_up-to-date": {"true": true}});
     format!("/tasks?filters={}", filters.to_string().replace('"', "%22"))
 }
 
-/// The requests of `docker service create` while it waits. Real clients would use both processors.
-fn waiting(node: &Node, results: &mut Results) -> Result<()> {
+/// Measures the processor time for the requests that `docker service create` repeats while it
+/// waits. One thread replays them, because real CLI processes would saturate the processors.
+fn polling_clients(node: &Node, results: &mut Results) -> Result<()> {
     let mut clients = vec![];
-    for number in 0..WAITING {
+    for number in 0..POLLING_CLIENTS {
         let name = format!("w{number}");
         let mut connection = Connection::new(node)?;
-        connection.call("POST /services/create", &pending(&name, 1))?;
-        let calls = [format!("/services/{name}"), tasks_of(&name), "/nodes".to_owned()];
+        connection.call("POST /services/create", &pending_service(&name, 1))?;
+        let calls = [format!("/services/{name}"), tasks_path(&name), "/nodes".to_owned()];
         clients.push((connection, calls));
     }
     let start = Instant::now();
     let before = node.cpu_time()?;
-    for turn in 0..POLLS * WAITING {
-        let (connection, calls) = &mut clients[(turn % WAITING) as usize];
+    for turn in 0..POLLS * POLLING_CLIENTS {
+        let (connection, calls) = &mut clients[(turn % POLLING_CLIENTS) as usize];
         calls.iter().try_for_each(|call| connection.get(call).map(drop))?;
-        std::thread::sleep((POLL_PERIOD * turn / WAITING).saturating_sub(start.elapsed()));
+        std::thread::sleep((POLL_PERIOD * turn / POLLING_CLIENTS).saturating_sub(start.elapsed()));
     }
     // Relative to the planned time, so that a daemon that falls behind does not look better.
     let used = node.cpu_time()?.saturating_sub(before);
@@ -132,8 +133,8 @@ fn waiting(node: &Node, results: &mut Results) -> Result<()> {
 
 fn tasks(node: &Node, results: &mut Results) -> Result<()> {
     let mut http = Connection::new(node)?;
-    http.call("POST /services/create", &pending("many", TASKS))?;
-    http.call("POST /services/create", &pending("few", TASKS_OF_SERVICE))?;
+    http.call("POST /services/create", &pending_service("many", TASKS))?;
+    http.call("POST /services/create", &pending_service("few", TASKS_OF_SERVICE))?;
     Client::new(node)?.wait("the tasks", |client| {
         std::thread::sleep(SETTLE);
         Ok(client.tasks("few")?.len() as u64 == TASKS_OF_SERVICE
@@ -141,7 +142,7 @@ fn tasks(node: &Node, results: &mut Results) -> Result<()> {
     })?;
     std::thread::sleep(SETTLE);
     let mut http = Connection::new(node)?;
-    let few = tasks_of("few");
+    let few = tasks_path("few");
     results.add("docker.tasks_of_service", "ms", times(|| http.get(&few))?);
     Ok(())
 }

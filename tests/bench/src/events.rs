@@ -20,10 +20,10 @@ use crate::swarm;
 
 const READERS: usize = 1000;
 const CHANGES_PER_SECOND: u64 = 100;
-/// Duration of each measurement.
-const TIME: Duration = Duration::from_secs(20);
+const MEASURING_TIME: Duration = Duration::from_secs(20);
+
 pub(crate) fn many_readers(programs: &Programs, results: &mut Results) -> Result<()> {
-    // Each reader has its own connection. The daemon inherits the limit.
+    // Each reader has its own connection, so raise the limit of open files. The daemon inherits it.
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let current = maximum;
     setrlimit(Resource::Nofile, Rlimit { current, maximum })?;
@@ -31,15 +31,14 @@ pub(crate) fn many_readers(programs: &Programs, results: &mut Results) -> Result
     let node = lab.node(0);
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let cost = runtime.block_on(readers(node))?;
+    let cost = runtime.block_on(cpu_of_readers(node))?;
     results.add("events.readers1000", "percent_of_a_core", vec![cost]);
-
     Ok(())
 }
 
 /// The processor time for all readers, in percent of a core.
-async fn readers(node: &Node) -> Result<f64> {
-    let without = change(node).await?;
+async fn cpu_of_readers(node: &Node) -> Result<f64> {
+    let without_readers = cpu_during_changes(node).await?;
     let received = Arc::new(AtomicU64::new(0));
     let mut readers = JoinSet::new();
     for _ in 0..READERS {
@@ -47,12 +46,12 @@ async fn readers(node: &Node) -> Result<f64> {
         let events = client.watch(WatchRequest::default()).await?;
         readers.spawn(read(events, Arc::clone(&received)));
     }
-    let with = change(node).await?;
-    let expected = READERS as u64 * CHANGES_PER_SECOND * TIME.as_secs();
+    let with_readers = cpu_during_changes(node).await?;
+    let expected = READERS as u64 * CHANGES_PER_SECOND * MEASURING_TIME.as_secs();
     let received = received.load(Ordering::Relaxed);
     // The last batches may still be on their way.
     ensure!(received > expected * 9 / 10, "the readers received {received} of {expected} events");
-    Ok(with - without)
+    Ok(with_readers - without_readers)
 }
 
 async fn read(mut events: Streaming<WatchResponse>, received: Arc<AtomicU64>) -> Result<()> {
@@ -64,12 +63,12 @@ async fn read(mut events: Streaming<WatchResponse>, received: Arc<AtomicU64>) ->
 }
 
 /// Creates and removes configs, and returns the processor time of the node, in percent of a core.
-async fn change(node: &Node) -> Result<f64> {
+async fn cpu_during_changes(node: &Node) -> Result<f64> {
     let mut control = connect(node.socket()).await?;
     let start = Instant::now();
     let before = node.cpu_time()?;
     let mut pace = tokio::time::interval(Duration::from_secs(1) / CHANGES_PER_SECOND as u32);
-    for _ in 0..CHANGES_PER_SECOND * TIME.as_secs() / 2 {
+    for _ in 0..CHANGES_PER_SECOND * MEASURING_TIME.as_secs() / 2 {
         pace.tick().await;
         let spec = proto::objects::ConfigSpec { name: "config".to_owned(), ..Default::default() };
         let request = CreateConfigRequest { spec: Some(spec), data: b"x".to_vec() };

@@ -1,4 +1,4 @@
-//! Commands in running containers, compared with those of crun, the cost of idle ones, and copies.
+//! `exec` and `cp`: latency compared with crun, the cost of idle sessions, and the copy rate.
 
 use std::io::{Read as _, Write as _};
 use std::path::Path;
@@ -13,15 +13,11 @@ use crate::crun::{self, Crun};
 use crate::results::Results;
 use crate::tls;
 
-/// Commands, alternating with those of crun.
+/// Number of `exec` commands of each kind: local, through another node, and with crun.
 const ROUNDS: usize = 50;
-/// Commands that wait for input at the same time.
-const IDLE: usize = 200;
-/// Duration of the measurement with idle commands.
+const IDLE_SESSIONS: usize = 200;
 const IDLE_TIME: Duration = Duration::from_secs(20);
-/// Size of the copied file in megabytes.
 const FILE_MB: u32 = 1000;
-/// Number of copies.
 const COPIES: usize = 3;
 
 /// The container runs on the last of three managers.
@@ -31,7 +27,7 @@ const TRUE: [&str; 4] = ["exec", "web.1", busybox::PROGRAM, "true"];
 const CAT: [&str; 5] = ["exec", "-i", "web.1", busybox::PROGRAM, "cat"];
 
 pub(crate) fn commands(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = with_container(programs)?;
+    let lab = swarm_with_task(programs)?;
     let other = lab.node(1);
     let node = lab.node(2);
     let dir = tempfile::tempdir()?;
@@ -42,9 +38,9 @@ pub(crate) fn commands(programs: &Programs, results: &mut Results) -> Result<()>
     for _ in 0..ROUNDS {
         local.push(millis(|| run(node, &TRUE))?);
         routed.push(millis(|| run(other, &TRUE))?);
-        theirs.push(millis(|| crun.complete("exec"))?);
+        theirs.push(millis(|| crun.run_and_wait("exec"))?);
     }
-    crun.complete("delete")?;
+    crun.run_and_wait("delete")?;
     results.add("exec.local", "ms", local);
     results.add("exec.routed", "ms", routed);
     results.add("exec.crun", "ms", theirs);
@@ -53,7 +49,7 @@ pub(crate) fn commands(programs: &Programs, results: &mut Results) -> Result<()>
 }
 
 /// Three managers, of which the last has a task.
-fn with_container(programs: &Programs) -> Result<Lab> {
+fn swarm_with_task(programs: &Programs) -> Result<Lab> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     lab.form_swarm(3, 0)?;
     lab.load_image(&ImageRecipe::busybox())?;
@@ -89,9 +85,9 @@ fn idle(node: &Node, results: &mut Results) -> Result<()> {
         let used = node.cpu_time()?.saturating_sub(before);
         Ok(100.0 * used.as_secs_f64() / IDLE_TIME.as_secs_f64())
     };
-    let without = cpu()?;
-    let sessions = (0..IDLE).map(|_| start()).collect::<Result<Vec<_>>>()?;
-    results.add("exec.idle200", "percent_of_a_core", vec![cpu()? - without]);
+    let baseline = cpu()?;
+    let sessions = (0..IDLE_SESSIONS).map(|_| start()).collect::<Result<Vec<_>>>()?;
+    results.add("exec.idle200", "percent_of_a_core", vec![cpu()? - baseline]);
     for mut session in sessions {
         drop(session.stdin.take());
         session.wait()?;
@@ -101,33 +97,33 @@ fn idle(node: &Node, results: &mut Results) -> Result<()> {
 
 /// Measures copies to a container on another node, and the additional memory of both daemons.
 pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = with_container(programs)?;
+    let lab = swarm_with_task(programs)?;
     let from = lab.node(1);
     let to = lab.node(2);
     // In memory, so that disks have no influence.
     let bytes = u64::from(FILE_MB) * 1_000_000;
     let dir = tempfile::tempdir_in("/dev/shm")?;
     let file = dir.path().join("file");
-    // Not empty, because holes are not sent.
+    // The file is filled, because `cp` skips the holes of a sparse file.
     let mut content = std::io::repeat(0x5a).take(bytes);
     std::io::copy(&mut content, &mut std::fs::File::create(&file)?)?;
     let file = file.to_str().context("a plain path")?;
     let daemons = [from, to].map(Daemon::of).into_iter().collect::<Result<Vec<_>>>()?;
     let mut rates = vec![];
-    let mut limits = vec![];
-    let mut plain = vec![];
+    let mut tls_rates = vec![];
+    let mut tls_file_rates = vec![];
     let megabytes = f64::from(FILE_MB);
     for _ in 0..COPIES {
-        limits.push(megabytes / tls::transfer(from, to, bytes)?);
+        tls_rates.push(megabytes / tls::transfer(from, to, bytes)?);
         let copy = dir.path().join("copy");
-        plain.push(megabytes / tls::copy(from, to, Path::new(file), &copy)?);
+        tls_file_rates.push(megabytes / tls::copy(from, to, Path::new(file), &copy)?);
         let copied = millis(|| run(from, &["cp", "-q", file, "web.1:/data/file"]))?;
         rates.push(1000.0 * megabytes / copied);
     }
     let memory = daemons.iter().map(Daemon::additional_mib).collect::<Result<Vec<_>>>()?;
     results.add("cp.rate", "MB/s", rates);
-    results.add("cp.tls", "MB/s", limits);
-    results.add("cp.tls_between_files", "MB/s", plain);
+    results.add("cp.tls", "MB/s", tls_rates);
+    results.add("cp.tls_between_files", "MB/s", tls_file_rates);
     results.ratio("cp.rate", "cp.tls");
     results.add("cp.memory", "MiB", vec![memory.into_iter().fold(0.0, f64::max)]);
     Ok(())
@@ -135,7 +131,7 @@ pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
 
 /// A daemon whose memory is observed.
 struct Daemon {
-    process: std::path::PathBuf,
+    proc_dir: std::path::PathBuf,
     before_kib: u32,
 }
 
@@ -143,16 +139,16 @@ impl Daemon {
     fn of(node: &Node) -> Result<Self> {
         let init = node.pid().context("the node is on")?;
         let pid = *node.pids_of("swarmd")?.first().context("the daemon runs")?;
-        let process = Path::new(&format!("/proc/{init}/root/proc")).join(pid.to_string());
+        let proc_dir = Path::new(&format!("/proc/{init}/root/proc")).join(pid.to_string());
         // Resets the peak, see proc(5).
-        std::fs::write(process.join("clear_refs"), "5")?;
-        let mut daemon = Self { process, before_kib: 0 };
+        std::fs::write(proc_dir.join("clear_refs"), "5")?;
+        let mut daemon = Self { proc_dir, before_kib: 0 };
         daemon.before_kib = daemon.peak_kib()?;
         Ok(daemon)
     }
 
     fn peak_kib(&self) -> Result<u32> {
-        let status = std::fs::read_to_string(self.process.join("status"))?;
+        let status = std::fs::read_to_string(self.proc_dir.join("status"))?;
         let peak = status
             .lines()
             .find_map(|line| line.strip_prefix("VmHWM:"))
@@ -181,6 +177,6 @@ fn crun_container(dir: &Path) -> Result<Crun> {
         busybox::PROGRAM
     );
     let mut crun = Crun::start(&dir.join("bundle"), &config, &commands)?;
-    crun.complete("run")?;
+    crun.run_and_wait("run")?;
     Ok(crun)
 }

@@ -13,12 +13,14 @@ use crate::swarm;
 const RUNS: usize = 3;
 
 /// Timeout of a single write attempt without a leader.
-pub(crate) const TRY_MAX: Duration = Duration::from_secs(2);
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) const WAYS: [(&str, bool); 2] = [("killed", false), ("silent", true)];
+/// The name of each kind of failure, and whether it is silent. A silent node is unplugged before it
+/// is powered off, so its peers see no closed connection and need a timeout.
+pub(crate) const FAILURE_KINDS: [(&str, bool); 2] = [("killed", false), ("silent", true)];
 
 pub(crate) fn leader(programs: &Programs, results: &mut Results) -> Result<()> {
-    for (way, silent) in WAYS {
+    for (kind, silent) in FAILURE_KINDS {
         let mut times = Vec::new();
         for _ in 0..RUNS {
             let mut lab = swarm(programs, 3, 0)?;
@@ -34,17 +36,17 @@ pub(crate) fn leader(programs: &Programs, results: &mut Results) -> Result<()> {
             let mut tries = 0;
             client.wait("a write", |client| {
                 tries += 1;
-                Ok(client.try_create(spec(&format!("after{tries}"), 0), TRY_MAX).is_ok())
+                Ok(client.try_create(spec(&format!("after{tries}"), 0), WRITE_TIMEOUT).is_ok())
             })?;
             times.push(start.elapsed().as_secs_f64());
         }
-        results.add(&format!("failover.{way}"), "s", times);
+        results.add(&format!("failover.{kind}"), "s", times);
     }
     Ok(())
 }
 
 pub(crate) fn worker(programs: &Programs, results: &mut Results) -> Result<()> {
-    for (way, silent) in WAYS {
+    for (kind, silent) in FAILURE_KINDS {
         let mut times = Vec::new();
         for _ in 0..RUNS {
             let mut lab = swarm(programs, 1, 2)?;
@@ -68,7 +70,7 @@ pub(crate) fn worker(programs: &Programs, results: &mut Results) -> Result<()> {
             })?;
             times.push(start.elapsed().as_secs_f64());
         }
-        results.add(&format!("nodefail.{way}"), "s", times);
+        results.add(&format!("nodefail.{kind}"), "s", times);
     }
     Ok(())
 }
@@ -87,6 +89,7 @@ pub(crate) fn join(programs: &Programs, results: &mut Results) -> Result<()> {
         let address = lab.node(index).address().to_string();
         let args = ["join", "--token", token.trim(), "--advertise-addr", &address, &remote];
         lab.node(index).ctl(&args)?;
+        // The manager, the workers of earlier runs, and the new worker.
         client.wait("the node to be ready", |client| Ok(client.nodes_ready()? == run + 2))?;
         times.push(start.elapsed().as_secs_f64());
     }

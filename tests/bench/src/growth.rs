@@ -10,9 +10,10 @@ use crate::memory::anonymous_mib;
 use crate::results::Results;
 use crate::run::{Local, program};
 
-/// Rounds of `run`, `exec`, `rm` and `service update`. All buffers are full after the first half.
+/// Rounds of `run`, `exec`, `rm` and `service update`. The daemon's bounded buffers are full after
+/// the first half, so growth in the second half indicates a leak.
 const ROUNDS: usize = 10_000;
-/// Rounds after which an update replaces the task. The others change a label of the service.
+/// Every this many rounds, the update replaces the task. Other updates only change a service label.
 const REPLACE_EVERY: usize = 10;
 /// Rounds between two lines of progress.
 const REPORT_EVERY: usize = 500;
@@ -26,6 +27,7 @@ pub(crate) fn many_rounds(programs: &Programs, results: &mut Results) -> Result<
     let mut client = Client::new(node)?;
     client.create(service(0))?;
     for round in 1..=ROUNDS {
+        // One container, which is named `c0`.
         local.create(1)?;
         local.start(1)?;
         node.ctl(&["exec", "c0", busybox::PROGRAM, "true"])?;

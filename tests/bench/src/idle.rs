@@ -14,6 +14,7 @@ pub(crate) fn swarm(programs: &Programs, results: &mut Results) -> Result<()> {
     Ok(())
 }
 
+/// Milliseconds of processor time that all nodes together use per second, once they have settled.
 pub(crate) fn ms_per_second(lab: &Lab) -> Result<f64> {
     let used = || -> Result<Duration> { lab.nodes().iter().map(Node::cpu_time).sum() };
     std::thread::sleep(SETTLE);

@@ -1,5 +1,5 @@
-//! Unpacking, pulling and passing on images, compared with `tar` and with the same work without a
-//! registry.
+//! Unpacking images, pulling them, and transferring them between nodes. The floors are `tar`, and
+//! unpacking the layers without a registry.
 
 use std::fs::File;
 use std::io::{self, BufReader, Write as _};
@@ -20,8 +20,8 @@ use crate::results::Results;
 /// Layers of the image, and their uncompressed size in bytes.
 const LAYERS: usize = 5;
 const LAYER_BYTES: u64 = 67 << 20;
-/// Uncompressed size of the layer that is unpacked alone, in bytes.
-const ONE_BYTES: u64 = 200 << 20;
+/// Uncompressed size of the layer in the `unpack` measurement.
+const SINGLE_LAYER_BYTES: u64 = 200 << 20;
 const RUNS: usize = 3;
 /// Layers that are unpacked at the same time, as by the daemon.
 const PARALLEL: usize = 3;
@@ -29,7 +29,7 @@ const PARALLEL: usize = 3;
 /// Unpacks a layer with gzip and with zstd.
 pub(crate) fn unpack(_: &Programs, results: &mut Results) -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let plain = layers(dir.path(), 1, ONE_BYTES)?.remove(0);
+    let plain = layers(dir.path(), 1, SINGLE_LAYER_BYTES)?.remove(0);
     for (name, program, suffix) in [("gzip", "gzip", "gz"), ("zstd", "zstd", "zst")] {
         let packed = PathBuf::from(format!("{}.{suffix}", plain.display()));
         let status = Command::new(program).args(["-q", "-k", "-f"]).arg(&plain).status();
@@ -73,29 +73,29 @@ pub(crate) fn pull(programs: &Programs, results: &mut Results) -> Result<()> {
     write_layers("large:1", &layers, &programs.web, &archive)?;
     let mut floor = Vec::new();
     for _ in 0..RUNS {
-        floor.push(seconds(|| write_by_hand(&layers, lab.dir()))?);
+        floor.push(seconds(|| unpack_without_store(&layers, lab.dir()))?);
     }
     results.add("pull.floor", "s", floor);
 
     lab.form_swarm(1, 4)?;
     let registry = LabRegistry::start(&lab, Settings::default())?;
     let name = registry.add("large:1", &archive)?;
-    let first = lab.node(0);
-    let idle_kib = memory_kib(first, "VmRSS")?;
+    let manager = lab.node(0);
+    let idle_kib = memory_kib(manager, "VmRSS")?;
     let mut times = Vec::new();
     let mut memory = Vec::new();
     let mut cpu = Vec::new();
     for run in 0..RUNS {
         if run > 0 {
-            first.ctl(&["image", "rm", &name])?;
+            manager.ctl(&["image", "rm", &name])?;
         }
-        let cpu_before = first.cpu_time()?;
+        let cpu_before = manager.cpu_time()?;
         times.push(seconds(|| {
-            first.ctl(&["image", "pull", "--quiet", &name])?;
+            manager.ctl(&["image", "pull", "--quiet", &name])?;
             Ok(())
         })?);
-        cpu.push((first.cpu_time()? - cpu_before).as_secs_f64());
-        let peak_kib = memory_kib(first, "VmHWM")?;
+        cpu.push((manager.cpu_time()? - cpu_before).as_secs_f64());
+        let peak_kib = memory_kib(manager, "VmHWM")?;
         memory.push(peak_kib.saturating_sub(idle_kib) as f64 / 1024.0);
     }
     results.add("pull.image", "s", times);
@@ -105,16 +105,16 @@ pub(crate) fn pull(programs: &Programs, results: &mut Results) -> Result<()> {
     drop(registry);
     let before = cpu_times(&lab)?;
     let create = ["service", "create", "-d", "--name", "large", "--mode", "global", &name];
-    first.ctl(&create)?;
+    manager.ctl(&create)?;
     wait_for("the image on all nodes", || {
-        let list = first.ctl(&["service", "ls", "--format", "{{.Replicas}}"])?;
+        let list = manager.ctl(&["service", "ls", "--format", "{{.Replicas}}"])?;
         Ok(if list.starts_with("5/5") { Ok(()) } else { Err(list) })
     })?;
     let after = cpu_times(&lab)?;
-    let nodes =
+    let worker_cpu =
         before.iter().zip(&after).skip(1).map(|(before, after)| (*after - *before).as_secs_f64());
     results.add("pull.cpu", "s", cpu);
-    results.add("peer_pull.cpu", "s", nodes.collect());
+    results.add("peer_pull.cpu", "s", worker_cpu.collect());
     results.overhead("peer_pull.cpu", "pull.cpu");
     Ok(())
 }
@@ -138,7 +138,7 @@ pub(crate) fn memory_kib(node: &Node, field: &str) -> Result<u64> {
 }
 
 pub(crate) fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
-    // What earlier runs have written must not slow this one down.
+    // Dirty pages of earlier runs must not slow this run down.
     rustix::fs::sync();
     let start = Instant::now();
     work()?;
@@ -148,8 +148,8 @@ pub(crate) fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
 /// Creates tar archives with files of this host.
 fn layers(dir: &Path, count: usize, bytes: u64) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    collect(Path::new("/usr/lib"), &mut files)?;
-    collect(Path::new("/usr/share"), &mut files)?;
+    collect_files(Path::new("/usr/lib"), &mut files)?;
+    collect_files(Path::new("/usr/share"), &mut files)?;
     // A fixed order, which mixes large and small files.
     files.sort_by_key(|(path, _)| Sha256::digest(path.as_os_str().as_encoded_bytes()).to_vec());
     let mut files = files.into_iter();
@@ -170,14 +170,14 @@ fn layers(dir: &Path, count: usize, bytes: u64) -> Result<Vec<PathBuf>> {
         .collect()
 }
 
-fn collect(dir: &Path, files: &mut Vec<(PathBuf, u64)>) -> Result<()> {
+fn collect_files(dir: &Path, files: &mut Vec<(PathBuf, u64)>) -> Result<()> {
     /// Larger files would make the layers too different.
     const SIZE_MAX: u64 = 8 << 20;
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         let metadata = entry.metadata()?;
         if metadata.is_dir() {
-            collect(&entry.path(), files)?;
+            collect_files(&entry.path(), files)?;
         } else if metadata.is_file() && metadata.len() < SIZE_MAX {
             files.push((entry.path(), metadata.len()));
         }
@@ -186,7 +186,7 @@ fn collect(dir: &Path, files: &mut Vec<(PathBuf, u64)>) -> Result<()> {
 }
 
 /// Decompresses, hashes and writes the layers without a registry and without an image store.
-fn write_by_hand(layers: &[PathBuf], dir: &Path) -> Result<()> {
+fn unpack_without_store(layers: &[PathBuf], dir: &Path) -> Result<()> {
     let queue = Mutex::new(layers.iter().enumerate());
     let to = dir.join("by-hand");
     std::thread::scope(|scope| {
@@ -200,11 +200,12 @@ fn write_by_hand(layers: &[PathBuf], dir: &Path) -> Result<()> {
                         };
                         let packed = harness::image::packed(layer);
                         let file = BufReader::new(File::open(packed)?);
-                        let mut reader = Hashed(GzDecoder::new(file), Sha256::new());
+                        let mut reader =
+                            HashingReader { inner: GzDecoder::new(file), hasher: Sha256::new() };
                         let to = to.join(number.to_string());
                         tar::Archive::new(&mut reader).unpack(to)?;
                         io::copy(&mut reader, &mut io::sink())?;
-                        std::hint::black_box(reader.1.finalize());
+                        std::hint::black_box(reader.hasher.finalize());
                     }
                 })
             })
@@ -216,12 +217,15 @@ fn write_by_hand(layers: &[PathBuf], dir: &Path) -> Result<()> {
     Ok(())
 }
 
-struct Hashed<R>(R, Sha256);
+struct HashingReader<R> {
+    inner: R,
+    hasher: Sha256,
+}
 
-impl<R: io::Read> io::Read for Hashed<R> {
+impl<R: io::Read> io::Read for HashingReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = self.0.read(buf)?;
-        self.1.update(&buf[..n]);
+        let n = self.inner.read(buf)?;
+        self.hasher.update(&buf[..n]);
         Ok(n)
     }
 }

@@ -16,9 +16,9 @@ use crate::results::Results;
 use crate::swarm;
 
 const AGENTS: usize = 1_000;
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
-/// Time after a change of the leader in which further ones count.
-const AFTERWARD: Duration = Duration::from_secs(15);
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+/// Time after the failover during which further elections are still counted.
+const ELECTION_WINDOW: Duration = Duration::from_secs(15);
 
 /// A manager and complete agents with simulated containers, in this process.
 pub(crate) fn agents(_: &Programs, results: &mut Results) -> Result<()> {
@@ -35,7 +35,7 @@ pub(crate) fn agents(_: &Programs, results: &mut Results) -> Result<()> {
         cluster.create_service("web", 20_000).await;
         while cluster.running("web").len() < 20_000 {
             ensure!(start.elapsed().as_secs() < 300, "tasks do not run");
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_PAUSE).await;
         }
         let took = start.elapsed().as_secs_f64();
         results.add("agents1000.tasks20000", "s", vec![took]);
@@ -57,18 +57,19 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
     ensure!(client.tasks("s29")?.len() == 10_000, "tasks are missing");
     let leader = leader_of(&lab)?;
     results.add("tasks300000.memory", "MiB", vec![daemon_mib(lab.node(leader))?]);
-    // Three busy daemons on one machine answer late, which raises the timeouts for some seconds.
+    // Three busy daemons on one machine answer late, so Raft stretches its timeouts for some
+    // seconds. That would lengthen the failover, so wait until they are back to normal.
     for node in lab.nodes() {
         let factor = || node.ctl(&["info", "--format", "{{.Swarm.RaftTimeoutFactor}}"]);
         harness::eventually("the timeouts of a LAN", || Ok(factor()?.trim() == "1"))?;
     }
-    let others = [1, 2].map(|step| (leader + step) % 3);
+    let survivors = [1, 2].map(|step| (leader + step) % 3);
     let elections = |lab: &Lab| {
-        let logs = others.map(|index| lab.node(index).log_tail(usize::MAX));
+        let logs = survivors.map(|index| lab.node(index).log_tail(usize::MAX));
         logs.concat().matches("became leader").count()
     };
     let before = elections(&lab);
-    let mut client = Client::new(lab.node(others[0]))?;
+    let mut client = Client::new(lab.node(survivors[0]))?;
     let start = Instant::now();
     let mut tries = 0;
     lab.node_mut(leader).power_off();
@@ -77,18 +78,19 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
         Ok(client.create(spec(&format!("after{tries}"), 0)).is_ok())
     })?;
     results.add("tasks300000.failover", "s", vec![start.elapsed().as_secs_f64()]);
-    std::thread::sleep(AFTERWARD);
+    std::thread::sleep(ELECTION_WINDOW);
     let leaders = (elections(&lab) - before) as f64;
     results.add("tasks300000.new_leaders", "leaders", vec![leaders]);
     Ok(())
 }
 
+/// Waits until all nodes together use less than a quarter of a core.
 fn wait_until_idle(lab: &Lab) -> Result<()> {
     let used = || lab.nodes().iter().map(|node| node.cpu_time()).sum::<Result<Duration>>();
     for _ in 0..600 {
         let before = used()?;
-        std::thread::sleep(LOOK_PAUSE * 2);
-        if used()?.saturating_sub(before) < LOOK_PAUSE / 2 {
+        std::thread::sleep(POLL_PAUSE * 2);
+        if used()?.saturating_sub(before) < POLL_PAUSE / 2 {
             return Ok(());
         }
     }

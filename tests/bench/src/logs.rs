@@ -26,7 +26,7 @@ const RUNS: usize = 3;
 /// Measures the time between the first and the last line, while a client requests the logs and does
 /// not read them. Fails if a line is missing.
 pub(crate) fn one_gigabyte(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs)?;
+    let lab = busybox_swarm(programs)?;
     let mut line = [b'x'; LINE_BYTES];
     line[LINE_BYTES - 1] = b'\n';
     let lines = line.repeat(FILE_BYTES / LINE_BYTES);
@@ -38,9 +38,9 @@ pub(crate) fn one_gigabyte(programs: &Programs, results: &mut Results) -> Result
     let mut memory = Vec::new();
     for run in 0..RUNS {
         floor.push(rate(write_file(&lines, &lab.dir().join("copy"))?));
-        let (time, more_kib) = log_lines(lab.node(0), &format!("writer{run}"), &data)?;
+        let (time, additional_kib) = log_lines(lab.node(0), &format!("writer{run}"), &data)?;
         rates.push(rate(time));
-        memory.push(more_kib as f64 / 1024.0);
+        memory.push(additional_kib as f64 / 1024.0);
     }
     results.add("logs.floor", "MB/s", floor);
     results.add("logs.rate", "MB/s", rates);
@@ -48,8 +48,7 @@ pub(crate) fn one_gigabyte(programs: &Programs, results: &mut Results) -> Result
     Ok(())
 }
 
-/// Creates a swarm of one node with an image `busybox:1`.
-fn swarm(programs: &Programs) -> Result<Lab> {
+fn busybox_swarm(programs: &Programs) -> Result<Lab> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     lab.form_swarm(1, 0)?;
     lab.load_image(&ImageRecipe::busybox())?;
@@ -82,13 +81,14 @@ fn log_lines(node: &Node, name: &str, data: &Path) -> Result<(Duration, u64)> {
         node.ctl_command(&["service", "logs", "--follow", name]).stdout(Stdio::piped()).spawn()?;
     let idle_kib = memory_kib(node, "VmRSS")?;
     let mut peak_kib = idle_kib;
+    // The script waits for this file before it prints.
     File::create(data.join(name))?;
     wait_for("the exit of the container", || {
         peak_kib = peak_kib.max(memory_kib(node, "VmRSS")?);
         let has_ended = dir.join(EXIT_FILE).exists();
         Ok(if has_ended { Ok(()) } else { Err("it runs".to_owned()) })
     })?;
-    let time = duration(&dir.join("log"))?;
+    let time = logging_time(&dir.join("log"))?;
     reader.kill()?;
     reader.wait()?;
     node.ctl(&["service", "rm", name])?;
@@ -118,7 +118,7 @@ fn write_file(lines: &[u8], path: &Path) -> Result<Duration> {
 }
 
 /// Time between the first and the last line.
-fn duration(log_dir: &Path) -> Result<Duration> {
+fn logging_time(log_dir: &Path) -> Result<Duration> {
     let mut reader = Reader::open(log_dir, Start::Oldest, 0)?;
     let mut first = None;
     let mut last = 0;

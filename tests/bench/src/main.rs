@@ -54,9 +54,10 @@ use results::Results;
 
 type Measure = fn(&Programs, &mut Results) -> Result<()>;
 
-/// A benchmark: its name on the command line, and the same work with Docker's engine.
+/// A benchmark, which its name selects on the command line.
 struct Measurement {
     name: &'static str,
+    /// Measures the same work with Docker's engine or other products, if `--peer` is given.
     peer: Option<Measure>,
     run: Measure,
 }
@@ -89,7 +90,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "job", peer: None, run: tasks::job },
     Measurement { name: "crowd", peer: None, run: tasks::crowd },
     Measurement { name: "cp", peer: None, run: exec::copy },
-    Measurement { name: "commands", peer: Some(commands::peer), run: commands::own },
+    Measurement { name: "commands", peer: Some(commands::with_docker), run: commands::with_swarmd },
     Measurement { name: "endpoint", peer: None, run: propagation::new_endpoint },
     Measurement { name: "silent", peer: None, run: propagation::dead_node },
     Measurement { name: "names", peer: None, run: names::responses },
@@ -109,21 +110,21 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "upgrade", peer: None, run: upgrade::rolling_restart },
 ];
 
-/// Repeats each measurement, alternating with Docker's.
-const ROUNDS: &str = "--rounds=";
+/// The flag that repeats each measurement. With `--peer`, ours and the peer's alternate.
+const ROUNDS_FLAG: &str = "--rounds=";
 
 fn main() -> Result<()> {
-    let mut peer = false;
+    let mut with_peer = false;
     let mut rounds = 1;
     let mut names = Vec::new();
     for word in std::env::args().skip(1) {
         match word.as_str() {
-            "--peer" => peer = true,
+            "--peer" => with_peer = true,
             "--all" => {
                 names.extend(MEASUREMENTS.iter().map(|measurement| measurement.name.to_owned()))
             }
-            flag if flag.starts_with(ROUNDS) => {
-                let number = flag[ROUNDS.len()..].parse::<NonZeroUsize>();
+            flag if flag.starts_with(ROUNDS_FLAG) => {
+                let number = flag[ROUNDS_FLAG.len()..].parse::<NonZeroUsize>();
                 rounds = number.context("--rounds must be a number from 1")?.get();
             }
             name if MEASUREMENTS.iter().any(|m| m.name == name) => names.push(word),
@@ -141,7 +142,7 @@ fn main() -> Result<()> {
     }
     let programs = Programs::find()?;
     let mut results = Results::default();
-    let mut broken = Vec::new();
+    let mut failed = Vec::new();
     for measurement in MEASUREMENTS.iter().flat_map(|measurement| vec![measurement; rounds]) {
         if !names.iter().any(|name| name == measurement.name) {
             continue;
@@ -149,16 +150,16 @@ fn main() -> Result<()> {
         eprintln!("# {}", measurement.name);
         if let Err(error) = (measurement.run)(&programs, &mut results) {
             eprintln!("# {} failed: {error:#}", measurement.name);
-            broken.push(measurement.name);
+            failed.push(measurement.name);
         }
-        if let Some(measure) = measurement.peer.filter(|_| peer) {
+        if let Some(measure) = measurement.peer.filter(|_| with_peer) {
             measure(&programs, &mut results).context("failed to measure the peer")?;
         }
         results.end_round();
     }
     results.summary();
-    if !broken.is_empty() {
-        bail!("not measured: {}", broken.join(", "));
+    if !failed.is_empty() {
+        bail!("not measured: {}", failed.join(", "));
     }
     Ok(())
 }
@@ -168,7 +169,7 @@ fn swarm(programs: &Programs, managers: usize, workers: usize) -> Result<Lab> {
     swarm_with(programs, managers, workers, &[])
 }
 
-/// Like above, with additional daemon options.
+/// Like [`swarm`], with additional daemon options.
 fn swarm_with(
     programs: &Programs,
     managers: usize,

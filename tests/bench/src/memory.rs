@@ -25,7 +25,7 @@ pub(crate) fn idle_and_loaded(programs: &Programs, results: &mut Results) -> Res
     measure(node, "tasks100", |name, unit, runs| results.add(name, unit, runs))
 }
 
-/// The memory is the proportional set size of all programs, including the containers.
+/// Measures idle processor time, and the proportional set size of all programs and containers.
 pub(crate) fn measure(
     node: &Node,
     name: &str,
@@ -34,6 +34,7 @@ pub(crate) fn measure(
     std::thread::sleep(SETTLE);
     add(&format!("cpu.{name}"), "percent_of_a_core", vec![idle_cpu(node)?]);
     let mut kib = node.memory_by_program()?;
+    // This is the lab's init process, not a part of the measured engine.
     kib.remove("node-init");
     eprintln!("# KiB: {kib:?}");
     add(&format!("memory.{name}"), "MiB", vec![mib(kib.values().sum())]);

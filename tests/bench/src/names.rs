@@ -26,7 +26,7 @@ const CLIENTS: usize = 2;
 const WINDOW: usize = 8;
 
 /// Queries per client and run, and number of runs.
-const QUESTIONS: usize = 100_000;
+const QUERIES: usize = 100_000;
 const RUNS: usize = 3;
 
 pub(crate) fn responses(programs: &Programs, results: &mut Results) -> Result<()> {
@@ -111,7 +111,7 @@ fn query_all(namespaces: &[Namespace]) -> Result<Vec<Duration>> {
         let mut times = Vec::new();
         for client in clients {
             match client.join() {
-                Ok(taken) => times.extend(taken?),
+                Ok(latencies) => times.extend(latencies?),
                 Err(panic) => std::panic::resume_unwind(panic),
             }
         }
@@ -124,28 +124,29 @@ fn query(namespace: &Namespace) -> Result<Vec<Duration>> {
     let socket = UdpSocket::bind("127.0.0.1:0")?;
     socket.connect((datapath_client::DNS_ADDRESS, 53))?;
     socket.set_read_timeout(Some(TIMEOUT))?;
-    let mut times = Vec::with_capacity(QUESTIONS);
+    let mut times = Vec::with_capacity(QUERIES);
     let mut sent_at = [Instant::now(); WINDOW];
     let mut buffer = [0; 512];
     let send = |number: usize, sent_at: &mut [Instant; WINDOW]| -> Result<()> {
         let id = u16::try_from(number % WINDOW)?;
         let service = u16::try_from(number % usize::from(SERVICES))?;
         sent_at[number % WINDOW] = Instant::now();
-        socket.send(&question(id, service))?;
+        socket.send(&encode_query(id, service))?;
         Ok(())
     };
     for number in 0..WINDOW {
         send(number, &mut sent_at)?;
     }
-    for number in WINDOW..QUESTIONS + WINDOW {
+    for number in WINDOW..QUERIES + WINDOW {
         let length = uninterrupted(|| socket.recv(&mut buffer)).context("an answer is missing")?;
-        let [a, b, _, code, _, _, _, count, ..] = buffer[..length] else {
+        let [id_high, id_low, _, flags, _, _, _, answers, ..] = buffer[..length] else {
             bail!("an answer of {length} bytes");
         };
-        ensure!(code & 0xf == 0 && count == 1, "a failure was answered");
-        let id = usize::from(u16::from_be_bytes([a, b]));
+        // The low four bits are the response code, where 0 is NOERROR.
+        ensure!(flags & 0xf == 0 && answers == 1, "a failure was answered");
+        let id = usize::from(u16::from_be_bytes([id_high, id_low]));
         times.push(sent_at[id].elapsed());
-        if number < QUESTIONS {
+        if number < QUERIES {
             // Responses of one container arrive in order, so its query ID is free again.
             send(number, &mut sent_at)?;
         }
@@ -153,8 +154,7 @@ fn query(namespace: &Namespace) -> Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// Encodes a query for the address of a service.
-fn question(id: u16, service: u16) -> Vec<u8> {
+fn encode_query(id: u16, service: u16) -> Vec<u8> {
     let name = format!("s{service}");
     let mut packet = id.to_be_bytes().to_vec();
     // Flags: recursion desired. One question.

@@ -1,5 +1,5 @@
-//! The same measurements with Docker's engine from Debian unstable. Results have the names and the
-//! units of our own. Slow ones run once, so `--rounds` decides how often.
+//! The same measurements with Docker's engine from Debian unstable. Results have the names and
+//! units of our own. Slow measurements run once per round; use `--rounds` to repeat them.
 
 mod swarm;
 
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use self::swarm::{call, get, list, run_service, running_tasks, spec, wait};
 use crate::docker::connection::Connection;
-use crate::failures::{TRY_MAX, WAYS};
+use crate::failures::{FAILURE_KINDS, WRITE_TIMEOUT};
 
 use crate::results::Results;
 use crate::writes::SERVICES;
@@ -31,17 +31,18 @@ pub(crate) fn overlay_tasks(programs: &Programs, results: &mut Results) -> Resul
     burst(lab.node(0), &spec, "overlay_tasks100", results)
 }
 
+/// Measures the start and the removal of a service, which must be named `s` and have 100 tasks.
 fn burst(node: &Node, spec: &Value, name: &str, results: &mut Results) -> Result<()> {
     let cpu_before = node.cpu_time()?;
-    let up = seconds(|| run_service(node, spec))?;
-    let cpu = node.cpu_time()?.saturating_sub(cpu_before).as_secs_f64() * 1000.0 / 100.0;
-    let down = seconds(|| {
+    let start_time = seconds(|| run_service(node, spec))?;
+    let ms_per_task = node.cpu_time()?.saturating_sub(cpu_before).as_secs_f64() * 1000.0 / 100.0;
+    let removal_time = seconds(|| {
         call(node, "DELETE /services/s", &Value::Null)?;
         wait("the containers to be gone", || Ok(node.pids_of("web")?.is_empty()))
     })?;
-    results.add_peer(&format!("{name}.created_to_running"), "s", vec![up]);
-    results.add_peer(&format!("{name}.cpu_per_task"), "ms", vec![cpu]);
-    results.add_peer(&format!("{name}.removed"), "s", vec![down]);
+    results.add_peer(&format!("{name}.created_to_running"), "s", vec![start_time]);
+    results.add_peer(&format!("{name}.cpu_per_task"), "ms", vec![ms_per_task]);
+    results.add_peer(&format!("{name}.removed"), "s", vec![removal_time]);
     Ok(())
 }
 
@@ -65,7 +66,7 @@ pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
 }
 
 pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()> {
-    for (way, silent) in WAYS {
+    for (kind, silent) in FAILURE_KINDS {
         let mut lab = swarm::create(programs, 3, 0)?;
         call(lab.node(1), "POST /services/create", &spec("before", 0))?;
         let is_leader = |node: &Node| {
@@ -82,16 +83,16 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
             wait("a write", || {
                 tries += 1;
                 let spec = spec(&format!("after{tries}"), 0);
-                swarm::try_create(lab.node((leader + 1) % 3), &spec, TRY_MAX)
+                swarm::try_create(lab.node((leader + 1) % 3), &spec, WRITE_TIMEOUT)
             })
         })?;
-        results.add_peer(&format!("failover.{way}"), "s", vec![time]);
+        results.add_peer(&format!("failover.{kind}"), "s", vec![time]);
     }
     Ok(())
 }
 
 pub(crate) fn nodefail(programs: &Programs, results: &mut Results) -> Result<()> {
-    for (way, silent) in WAYS {
+    for (kind, silent) in FAILURE_KINDS {
         let mut lab = swarm::create(programs, 1, 2)?;
         run_service(lab.node(0), &spec("f", 12))?;
         let victim = get(lab.node(2), "/info")?["Swarm"]["NodeID"].take();
@@ -112,7 +113,7 @@ pub(crate) fn nodefail(programs: &Programs, results: &mut Results) -> Result<()>
             Ok(tasks.iter().filter(|task| task["NodeID"] != victim).count() >= 12)
         })?;
         let time = start.elapsed().as_secs_f64();
-        results.add_peer(&format!("nodefail.{way}"), "s", vec![time]);
+        results.add_peer(&format!("nodefail.{kind}"), "s", vec![time]);
     }
     Ok(())
 }

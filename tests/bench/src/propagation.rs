@@ -12,10 +12,10 @@ use crate::client::{Client, RUNNING};
 use crate::results::Results;
 use crate::swarm;
 
-const NEW_RUNS: usize = 10;
-const DEAD_RUNS: usize = 5;
+const NEW_ENDPOINT_RUNS: usize = 10;
+const DEAD_NODE_RUNS: usize = 5;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout of connections that are expected to succeed. The network has no latency.
 const CONNECT_MAX: Duration = Duration::from_millis(10);
@@ -25,18 +25,18 @@ const SILENCE_MAX: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Duration without failed connections after which the network counts as recovered.
-const CALM: Duration = Duration::from_secs(3);
+const STABLE_PERIOD: Duration = Duration::from_secs(3);
 
 /// Measures the time from RUNNING, as reported by the node, until every node reaches the task.
 pub(crate) fn new_endpoint(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 1, 2)?;
-    start(&lab, "new", "--replicas 0")?;
+    deploy(&lab, "new", "--replicas 0")?;
     let clients = Probe::of_service(&lab, 0, "clients", 3)?;
     let address = virtual_address(&clients[0], "new")?;
     let namespaces = namespaces(&clients)?;
     let mut client = Client::new(lab.node(0))?;
     let mut times = Vec::new();
-    for _ in 0..NEW_RUNS {
+    for _ in 0..NEW_ENDPOINT_RUNS {
         let usable: Result<Vec<Timestamp>> = std::thread::scope(|scope| {
             let waits: Vec<_> = namespaces
                 .iter()
@@ -77,15 +77,16 @@ pub(crate) fn new_endpoint(programs: &Programs, results: &mut Results) -> Result
 pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 1, 3)?;
     let silent = lab.node(3);
-    start(&lab, "web", "--mode global")?;
+    deploy(&lab, "web", "--mode global")?;
     Probe::of_service(&lab, 0, "web", 4)?;
     let mut times = Vec::new();
-    let mut known = Vec::new();
-    for _ in 0..DEAD_RUNS {
+    let mut detection_times = Vec::new();
+    for _ in 0..DEAD_NODE_RUNS {
         wait_for("gossip to include all nodes", || {
             let log = std::fs::read_to_string(lab.node(1).dir().join("swarmd.log"))?;
             let mut lines = log.lines().filter(|line| line.contains("gossip membership changed"));
             let last = lines.next_back().unwrap_or_default().to_owned();
+            // The line ends with the numbers of peers that are up and lost: 3 and 0 are expected.
             let all_up = last.contains("3") && last.ends_with('0');
             Ok(if all_up { Ok(()) } else { Err(last) })
         })?;
@@ -94,12 +95,12 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
             clients.iter().find(|probe| probe.node == 1).context("every node has a client")?;
         let address = virtual_address(client, "web")?;
         let namespace = Namespace::of_process(client.pid)?;
-        wait_calm(&namespace, address).context("before anything is cut")?;
+        wait_until_stable(&namespace, address).context("before anything is cut")?;
         let mut control = Client::new(lab.node(0))?;
         let cut = Instant::now();
         silent.unplug()?;
         let (lost, down) = std::thread::scope(|scope| {
-            let lost = scope.spawn(|| wait_calm(&namespace, address));
+            let lost = scope.spawn(|| wait_until_stable(&namespace, address));
             let down = control
                 .wait("the managers to mark the node as down", |client| {
                     Ok(client.nodes_ready()? == 3)
@@ -113,17 +114,17 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
         let lost =
             lost.context("after the cut")?.context("no connection to a silent node was lost")?;
         times.push(lost.duration_since(cut).as_secs_f64());
-        known.push(down?.as_secs_f64());
+        detection_times.push(down?.as_secs_f64());
         silent.plug()?;
         Probe::of_service(&lab, 0, "web", 4)?;
     }
     results.add("silent_node.out_of_rotation", "s", times);
-    results.add("silent_node.known_down", "s", known);
+    results.add("silent_node.known_down", "s", detection_times);
     Ok(())
 }
 
 /// Creates a network, a client on every node, and a service.
-fn start(lab: &Lab, name: &str, options: &str) -> Result<()> {
+fn deploy(lab: &Lab, name: &str, options: &str) -> Result<()> {
     for command in [
         "network create -d overlay net".to_owned(),
         "service create -d --name clients --mode global --network net web:1".to_owned(),
@@ -171,7 +172,7 @@ fn first_connection(namespace: &Namespace, address: SocketAddr) -> Result<Timest
     namespace.inside(|| {
         let start = Instant::now();
         while !connect(address, CONNECT_MAX) {
-            if start.elapsed() > LIMIT {
+            if start.elapsed() > WAIT_TIMEOUT {
                 bail!("no connection to {address}");
             }
             std::thread::sleep(Duration::from_millis(1));
@@ -181,20 +182,20 @@ fn first_connection(namespace: &Namespace, address: SocketAddr) -> Result<Timest
 }
 
 /// Connects until no connection has failed for a while. Returns the time of the last failure.
-fn wait_calm(namespace: &Namespace, address: SocketAddr) -> Result<Option<Instant>> {
+fn wait_until_stable(namespace: &Namespace, address: SocketAddr) -> Result<Option<Instant>> {
     namespace.inside(|| {
         let start = Instant::now();
-        let mut lost = None;
-        while lost.unwrap_or(start).elapsed() < CALM {
+        let mut last_failure = None;
+        while last_failure.unwrap_or(start).elapsed() < STABLE_PERIOD {
             let tried = Instant::now();
             if !connect(address, SILENCE_MAX) {
-                lost = Some(tried);
+                last_failure = Some(tried);
             }
-            if start.elapsed() > LIMIT {
+            if start.elapsed() > WAIT_TIMEOUT {
                 bail!("connections to {address} are still lost");
             }
             std::thread::sleep(PAUSE);
         }
-        Ok(lost)
+        Ok(last_failure)
     })
 }

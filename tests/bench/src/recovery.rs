@@ -20,7 +20,7 @@ const RUNS: usize = 3;
 /// Measures `swarmctl backup` and `swarmctl restore` with 10,000 services and 100,000 tasks.
 pub(crate) fn large_swarm(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = swarm(programs, 1, 0)?;
-    fill(lab.node(0))?;
+    create_services(lab.node(0))?;
     let key = lab.dir().join("key");
     let file = lab.dir().join("swarm.backup");
     std::fs::write(&key, "correct horse battery staple")?;
@@ -46,6 +46,7 @@ pub(crate) fn large_swarm(programs: &Programs, results: &mut Results) -> Result<
         node.start_daemon()?;
         let start = Instant::now();
         node.ctl(&["restore", "--key-file", &key, &file])?;
+        // The restoration counts as complete once the manager accepts a write.
         node.ctl(&["node", "update", "--label-add", "run=1", "self"])?;
         restores.push(start.elapsed().as_secs_f64());
         lab.node_mut(new).power_off();
@@ -54,8 +55,8 @@ pub(crate) fn large_swarm(programs: &Programs, results: &mut Results) -> Result<
     Ok(())
 }
 
-/// A service whose tasks wait for a node with a label.
-fn waiting(name: &str) -> ServiceSpec {
+/// A service whose tasks stay pending, because no node has the required label.
+fn unschedulable_service(name: &str) -> ServiceSpec {
     let mut spec = spec(name, TASKS_PER_SERVICE);
     if let Some(task) = &mut spec.task {
         task.placement = Some(Placement {
@@ -66,21 +67,21 @@ fn waiting(name: &str) -> ServiceSpec {
     spec
 }
 
-fn fill(node: &Node) -> Result<()> {
+fn create_services(node: &Node) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let mut running = tokio::task::JoinSet::new();
+        let mut clients = tokio::task::JoinSet::new();
         for client in 0..CLIENTS {
             let mut control = connect(node.socket()).await?;
-            running.spawn(async move {
+            clients.spawn(async move {
                 for number in (client..SERVICES).step_by(CLIENTS) {
-                    let request = creation(waiting(&format!("s{number}")));
+                    let request = creation(unschedulable_service(&format!("s{number}")));
                     control.create_service(request).await?;
                 }
                 anyhow::Ok(())
             });
         }
-        while let Some(done) = running.join_next().await {
+        while let Some(done) = clients.join_next().await {
             done??;
         }
         anyhow::Ok(())
@@ -92,7 +93,7 @@ fn fill(node: &Node) -> Result<()> {
     client.wait("all tasks", |client| Ok(client.tasks(&last)?.len() as u64 == TASKS_PER_SERVICE))
 }
 
-/// Measures an action, and the rate of writes meanwhile.
+/// Runs an action. Returns its seconds, and the rate at which a client created services meanwhile.
 fn during_writes(
     node: &Node,
     run: usize,

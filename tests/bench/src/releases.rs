@@ -15,10 +15,10 @@ use crate::results::Results;
 use crate::swarm;
 
 const RUNS: u32 = 5;
-/// Covers the time in which new tasks cannot cause growth.
+/// Longer than the time for which autoscaling ignores the load of new tasks.
 const WARM_UP: Duration = Duration::from_secs(32);
-/// Covers the mean of the load.
-const CALM: Duration = Duration::from_secs(10);
+/// Long enough for the previous run's high load to leave the average that autoscaling uses.
+const COOL_DOWN: Duration = Duration::from_secs(10);
 const REQUEST_PERIOD: Duration = Duration::from_millis(100);
 
 pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
@@ -45,7 +45,7 @@ fn switches(lab: &Lab, results: &mut Results) -> Result<()> {
             Ok(start.elapsed().as_secs_f64() * 1e3)
         })
     };
-    // With one replica, the step needs no further task, whose start would count too.
+    // With one replica, the promotion starts no further task, which would add to the measured time.
     ctl("service create -q --name web --publish 8080:8080 --no-resolve-image web:1")?;
     let mut floors = vec![];
     let mut switches = vec![];
@@ -64,25 +64,26 @@ fn switches(lab: &Lab, results: &mut Results) -> Result<()> {
 
 /// From a fourfold load until a further task runs.
 fn growth(lab: &Lab, results: &mut Results) -> Result<()> {
-    let limit = |max: u32| {
+    let set_max_replicas = |max: u32| {
         lab.node(0).try_run(&format!("service update -d --autoscale max={max},cpu=0.1 web"))
     };
-    let at = SocketAddr::new(lab.node(0).address(), 8080);
+    let address = SocketAddr::new(lab.node(0).address(), 8080);
+    // Processor time that each request causes. Zero stops the client.
     let busy_ms = AtomicU64::new(8);
     let load = || {
         while let time @ 1.. = busy_ms.load(Ordering::Relaxed) {
             let start = Instant::now();
-            Conversation::with(at)?.last(&format!("GET /busy/{time}"))?;
+            Conversation::with(address)?.last(&format!("GET /busy/{time}"))?;
             std::thread::sleep(REQUEST_PERIOD.saturating_sub(start.elapsed()));
         }
         Ok(())
     };
     let run = |run: u32| {
         busy_ms.store(8, Ordering::Relaxed);
-        limit(1)?;
-        // Each run meets another phase of the reports.
-        std::thread::sleep(if run == 0 { WARM_UP } else { CALM + run * 4 * REQUEST_PERIOD });
-        limit(8)?;
+        set_max_replicas(1)?;
+        // The delay varies, so that the load rises at different points of the agents' report cycle.
+        std::thread::sleep(if run == 0 { WARM_UP } else { COOL_DOWN + run * 4 * REQUEST_PERIOD });
+        set_max_replicas(8)?;
         let start = Instant::now();
         let mut client = Client::new(lab.node(0))?;
         busy_ms.store(32, Ordering::Relaxed);

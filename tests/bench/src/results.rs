@@ -10,7 +10,7 @@ struct Target {
     name: &'static str,
     /// The target, in the unit of the result. A minimum for rates, otherwise a maximum.
     bound: f64,
-    /// Name of the result that measures the physical limit of the host.
+    /// Name of a result to compare with, usually the physical limit of the host.
     floor: Option<&'static str>,
 }
 
@@ -19,8 +19,8 @@ const fn target(name: &'static str, bound: f64) -> Target {
 }
 
 impl Target {
-    /// Adds a comparison with the physical limit.
-    const fn above(self, floor: &'static str) -> Self {
+    /// Names a result that the summary prints next to this one. It does not affect the verdict.
+    const fn with_floor(self, floor: &'static str) -> Self {
         Self { floor: Some(floor), ..self }
     }
 }
@@ -40,12 +40,12 @@ const TARGETS: &[Target] = &[
     target("cpu.tasks100", 0.5),
     target("overlay_tasks100.created_to_running", 2.5),
     target("overlay_tasks100.cpu_per_task", 40.0),
-    target("growth.rounds10000.overhead", 5.0).above("growth.rounds5000"),
-    target("start.one", 8.0).above("start.crun"),
+    target("growth.rounds10000.overhead", 5.0).with_floor("growth.rounds5000"),
+    target("start.one", 8.0).with_floor("start.crun"),
     target("start.one.overhead", 0.0),
     target("start.containers100", 0.8),
-    target("releases.switch", 250.0).above("releases.command"),
-    target("releases.rollback", 250.0).above("releases.command"),
+    target("releases.switch", 250.0).with_floor("releases.command"),
+    target("releases.rollback", 250.0).with_floor("releases.command"),
     target("releases.growth", 8.0),
     target("releases.nodes1000.autoscaling", 5.0),
     target("routes.memory_idle", 10.0),
@@ -53,7 +53,7 @@ const TARGETS: &[Target] = &[
     target("routes.new_among1000", 250.0),
     target("routes.lost_node_delay", 2.0),
     target("routes.rollback_by_errors", 5.0),
-    target("routes.shadow_p99.overhead", 10.0).above("routes.stable_p99"),
+    target("routes.shadow_p99.overhead", 10.0).with_floor("routes.stable_p99"),
     target("swarm-proxy.wrk_to_caddy.wrk", 1.0),
     target("swarm-proxy.wrk_to_traefik.wrk", 1.0),
     target("swarm-proxy.wrk_to_nginx.wrk", 0.7),
@@ -62,23 +62,23 @@ const TARGETS: &[Target] = &[
     target("swarm-proxy.h2load_to_nginx.h2load", 0.7),
     target("dashboard.overview", 1.0),
     target("dashboard.change", 1.0),
-    target("dashboard.manager_open.difference", 1.0).above("dashboard.manager_closed"),
-    target("dashboard.flood.longest_frame", 250.0).above("dashboard.flood.lines"),
+    target("dashboard.manager_open.difference", 1.0).with_floor("dashboard.manager_closed"),
+    target("dashboard.flood.longest_frame", 250.0).with_floor("dashboard.flood.lines"),
     target("dashboard.flood.growth", 5.0),
     target("stack200.config", 30.0),
     target("stack100.created_to_running", 3.0),
     target("stack100.unchanged", 100.0),
-    target("run.start100.overhead", 20.0).above("start.containers100"),
+    target("run.start100.overhead", 20.0).with_floor("start.containers100"),
     target("run.ps1000", 50.0),
-    target("run.memory.difference", 0.0).above("run.memory_of_task"),
-    target("exec.local", 15.0).above("exec.crun"),
+    target("run.memory.difference", 0.0).with_floor("run.memory_of_task"),
+    target("exec.local", 15.0).with_floor("exec.crun"),
     target("exec.local.difference", 5.0),
     target("exec.routed", 30.0),
     target("exec.idle200", 0.5),
     target("events.readers1000", 5.0),
     target("cp.memory", 20.0),
-    target("volumes.large.move.overhead", 0.0).above("volumes.large.tar"),
-    target("volumes.small.move.overhead", 0.0).above("volumes.small.tar"),
+    target("volumes.large.move.overhead", 0.0).with_floor("volumes.large.tar"),
+    target("volumes.small.move.overhead", 0.0).with_floor("volumes.small.tar"),
     target("volumes.large.memory", 30.0),
     target("volumes.small.memory", 30.0),
     target("volumes.large.downtime", 2.0),
@@ -86,12 +86,12 @@ const TARGETS: &[Target] = &[
     target("docker.ping", 20_000.0),
     target("docker.services1000", 3.0),
     target("docker.tasks_of_service", 0.3),
-    target("docker.create_to_grpc.create", 0.9).above("grpc.create"),
+    target("docker.create_to_grpc.create", 0.9).with_floor("grpc.create"),
     target("docker.waiting200", 30.0),
     target("docker.idle_memory", 3.0),
     target("attach.one", 5.0),
-    target("encrypted.tcp", 3.0).above("underlay.tcp"),
-    target("encrypted.tcp_to_boringtun.tcp", 3.0).above("boringtun.tcp"),
+    target("encrypted.tcp", 3.0).with_floor("underlay.tcp"),
+    target("encrypted.tcp_to_boringtun.tcp", 3.0).with_floor("boringtun.tcp"),
     target("endpoint.usable_everywhere", 100.0),
     target("silent_node.out_of_rotation", 1.5),
     target("silent_node.known_down", 11.0),
@@ -102,18 +102,18 @@ const TARGETS: &[Target] = &[
     target("dns.p99", 1.0),
     target("memory.datapath100", 6.0),
     target("scrape1000.time", 50.0),
-    target("unpack.gzip.overhead", 20.0).above("tar.gzip"),
-    target("unpack.zstd.overhead", 20.0).above("tar.zstd"),
-    target("pull.image.overhead", 10.0).above("pull.floor"),
+    target("unpack.gzip.overhead", 20.0).with_floor("tar.gzip"),
+    target("unpack.zstd.overhead", 20.0).with_floor("tar.zstd"),
+    target("pull.image.overhead", 10.0).with_floor("pull.floor"),
     target("pull.memory", 40.0),
-    target("peer_pull.cpu.overhead", 20.0).above("pull.cpu"),
+    target("peer_pull.cpu.overhead", 20.0).with_floor("pull.cpu"),
     target("build.unchanged", 0.02),
     target("build.files10000", 1.0),
     target("build.stages3", 3.3),
     target("buildkit.unchanged_to_build.unchanged", 3.0),
     target("buildkit.files10000_to_build.files10000", 3.0),
     target("buildkit.file500_to_build.file500", 3.0),
-    target("logs.rate", 500.0).above("logs.floor"),
+    target("logs.rate", 500.0).with_floor("logs.floor"),
     target("logs.memory", 10.0),
     target("nodes10000.place_1x100000", 60_000.0),
     target("nodes10000.place_1000x100", 60_000.0),
@@ -142,11 +142,12 @@ const TARGETS: &[Target] = &[
 /// All results so far.
 #[derive(Default)]
 pub(crate) struct Results {
+    /// The latest median and the unit of each of our results, by name.
     ours: BTreeMap<String, (f64, String)>,
     /// Docker's results, in the units of ours.
     peer: BTreeMap<String, f64>,
     /// Names of our results in the current round.
-    fresh: Vec<String>,
+    round_names: Vec<String>,
     rounds: Rounds,
     comparisons: Comparisons,
 }
@@ -165,7 +166,7 @@ impl Results {
             println!("{name}.max: {:.4} {unit}", runs[runs.len() - 1]);
         }
         self.ours.insert(name.to_owned(), (median, unit.to_owned()));
-        self.fresh.push(name.to_owned());
+        self.round_names.push(name.to_owned());
         self.comparisons.add(name.to_owned(), unit, median);
         self.comparisons.add(format!("{name}.max"), unit, runs[runs.len() - 1]);
     }
@@ -178,7 +179,7 @@ impl Results {
         }
     }
 
-    /// Adds the time relative to that of the same work elsewhere, which should be small.
+    /// Adds `NAME.overhead`: by how many percent the result `name` exceeds the result `floor`.
     pub(crate) fn overhead(&mut self, name: &str, floor: &str) {
         let value = |of: &str| self.ours.get(of).map(|(value, _)| *value);
         if let (Some(value), Some(floor_value)) = (value(name), value(floor)) {
@@ -187,7 +188,7 @@ impl Results {
         }
     }
 
-    /// Adds the difference to the result of the same work elsewhere.
+    /// Adds `NAME.difference`: the result `name` minus the result `floor`.
     pub(crate) fn difference(&mut self, name: &str, floor: &str) {
         let value = |of: &str| self.ours.get(of).cloned();
         if let (Some((value, unit)), Some((floor_value, _))) = (value(name), value(floor)) {
@@ -216,7 +217,7 @@ impl Results {
 
     /// Pairs our new results with those of Docker.
     pub(crate) fn end_round(&mut self) {
-        for name in std::mem::take(&mut self.fresh) {
+        for name in std::mem::take(&mut self.round_names) {
             if let Some((value, unit)) = self.ours.get(&name)
                 && let Some(docker) = self.peer.get(&name)
             {
@@ -233,11 +234,11 @@ impl Results {
                 continue;
             };
             let is_rate = is_rate(unit);
-            let kept = if is_rate { *value >= target.bound } else { *value <= target.bound };
-            let measured = self.peer.get(target.name);
-            let docker = measured.map_or("-".to_owned(), |value| format!("{value:.3}"));
+            let is_met = if is_rate { *value >= target.bound } else { *value <= target.bound };
+            let peer_value = self.peer.get(target.name);
+            let docker = peer_value.map_or("-".to_owned(), |value| format!("{value:.3}"));
             let relation = if is_rate { '\u{2265}' } else { '\u{2264}' };
-            let verdict = if kept { "" } else { "  MISSED" };
+            let verdict = if is_met { "" } else { "  MISSED" };
             let floor = target
                 .floor
                 .and_then(|name| {
@@ -249,7 +250,7 @@ impl Results {
                 "# {:<30} {value:>10.3} {relation}{:>11} {docker:>12} {unit}{floor}{verdict}",
                 target.name, target.bound
             );
-            if let Some(docker) = measured {
+            if let Some(docker) = peer_value {
                 let ratio = if is_rate { value / docker } else { docker / value };
                 println!("ratio.{}: {ratio:.2} times_better", target.name);
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// The result of each round, by name.
+/// Our values and Docker's from all rounds, each in ascending order, by the name of the result.
 #[derive(Default)]
 pub(crate) struct Rounds(BTreeMap<String, Pair>);
 
@@ -22,8 +22,8 @@ impl Rounds {
     pub(crate) fn add(&mut self, name: &str, unit: &str, ours: f64, docker: f64) {
         let pair = self.0.entry(name.to_owned()).or_default();
         unit.clone_into(&mut pair.unit);
-        for (all, value) in [(&mut pair.ours, ours), (&mut pair.docker, docker)] {
-            all.insert(all.partition_point(|other| *other < value), value);
+        for (values, value) in [(&mut pair.ours, ours), (&mut pair.docker, docker)] {
+            values.insert(values.partition_point(|other| *other < value), value);
         }
     }
 
@@ -31,9 +31,10 @@ impl Rounds {
     /// than the larger range.
     pub(crate) fn summary(&self) {
         for (name, Pair { unit, ours, docker }) in &self.0 {
-            let figures = |all: &[f64]| (all[all.len() / 2], all[0], all[all.len() - 1]);
+            let median_min_max =
+                |values: &[f64]| (values[values.len() / 2], values[0], values[values.len() - 1]);
             let [(ours, min, max), (docker, docker_min, docker_max)] =
-                [figures(ours), figures(docker)];
+                [median_min_max(ours), median_min_max(docker)];
             let loss = if is_rate(unit) { docker - ours } else { ours - docker };
             let is_slower = loss > (max - min).max(docker_max - docker_min);
             eprintln!(

@@ -19,12 +19,13 @@ pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = crate::swarm(programs, 3, 0)?;
     let site = deploy(&lab)?;
     let idle = memory(&lab, "swarm-proxy")?;
-    let open: Vec<_> =
+    let connections: Vec<_> =
         lab.outside(|| (0..IDLE_CONNECTIONS).map(|_| site.idle(lab.node(0).address())).collect())?;
-    let each = (memory(&lab, "swarm-proxy")? - idle) * 1024.0 / f64::from(IDLE_CONNECTIONS);
-    drop(open);
+    let kib_per_connection =
+        (memory(&lab, "swarm-proxy")? - idle) * 1024.0 / f64::from(IDLE_CONNECTIONS);
+    drop(connections);
     results.add("routes.memory_idle", "MiB", vec![idle]);
-    results.add("routes.memory_per_connection", "KiB", vec![each]);
+    results.add("routes.memory_per_connection", "KiB", vec![kib_per_connection]);
     lab.outside(|| {
         hanging_shadow(&lab, &site, results)?;
         results.add(
@@ -64,7 +65,7 @@ fn p99(mut times: Vec<f64>) -> f64 {
 }
 
 /// The duration of a request through the first node, in seconds.
-fn timed(lab: &Lab, site: &Site, path: &str) -> Result<f64> {
+fn time_get(lab: &Lab, site: &Site, path: &str) -> Result<f64> {
     let start = Instant::now();
     site.get(lab.node(0).address(), path, &[])?;
     Ok(start.elapsed().as_secs_f64())
@@ -72,8 +73,9 @@ fn timed(lab: &Lab, site: &Site, path: &str) -> Result<f64> {
 
 /// Requests for 5 ms of work, with and without copies to a candidate that never answers.
 fn hanging_shadow(lab: &Lab, site: &Site, results: &mut Results) -> Result<()> {
-    let measure =
-        || (0..600).map(|_| Ok(timed(lab, site, "/slow/5")? * 1e3)).collect::<Result<_>>().map(p99);
+    let measure = || {
+        (0..600).map(|_| Ok(time_get(lab, site, "/slow/5")? * 1e3)).collect::<Result<_>>().map(p99)
+    };
     let mut stable = vec![];
     let mut shadowed = vec![];
     for _ in 0..RUNS {
@@ -89,7 +91,7 @@ fn hanging_shadow(lab: &Lab, site: &Site, results: &mut Results) -> Result<()> {
     Ok(())
 }
 
-/// From the 100th request to a failing candidate until stable tasks answer its visitors.
+/// Seconds from the 100th error of a failing candidate until a stable task answers instead.
 fn rollback(lab: &Lab, site: &Site) -> Result<f64> {
     lab.node(0).try_run(
         "service update -q --env-add FAULT=error --update-steps 50% --update-max-error-rate 2% web",
@@ -98,6 +100,7 @@ fn rollback(lab: &Lab, site: &Site) -> Result<f64> {
     let mut start = Instant::now();
     loop {
         ensure!(start.elapsed() < TIMEOUT, "no rollback");
+        // The cookie keeps the visitor with the candidate for as long as the trial lasts.
         match site.request(lab.node(0).address(), "GET /", &["Cookie: swarm-trial=0"])?.status {
             200 if errors >= 100 => return Ok(start.elapsed().as_secs_f64()),
             500 if errors < 100 => (errors, start) = (errors + 1, Instant::now()),
@@ -128,7 +131,7 @@ fn new_routes(lab: &Lab) -> Result<Vec<f64>> {
 /// The longest request after the node of a task has become silent. All of them must succeed.
 fn lost_node(lab: &Lab, site: &Site) -> Result<f64> {
     let longest = |count| {
-        (0..count).try_fold(0.0, |longest, _| Ok(timed(lab, site, "/slow/5")?.max(longest)))
+        (0..count).try_fold(0.0, |longest, _| Ok(time_get(lab, site, "/slow/5")?.max(longest)))
     };
     longest(30)?;
     lab.node(2).unplug()?;

@@ -21,12 +21,12 @@ use crate::start;
 /// Containers that run one after the other, alternating with those of crun.
 const ROUNDS: usize = 20;
 /// Containers that start at the same time.
-const MANY: usize = 100;
+const SIMULTANEOUS: usize = 100;
 const RUNS: usize = 3;
 /// Containers in the list.
 const LISTED: usize = 1000;
 /// Requests at the same time, as by `swarmctl`.
-const AT_ONCE_MAX: usize = 50;
+const CONCURRENT_REQUESTS_MAX: usize = 50;
 /// Waiting time until the daemon is idle.
 const SETTLE: Duration = Duration::from_secs(3);
 
@@ -38,7 +38,7 @@ pub(crate) fn containers(programs: &Programs, results: &mut Results) -> Result<(
     lab.node(0).start_daemon()?;
     lab.load_image(&ImageRecipe::busybox())?;
     let node = lab.node(0);
-    start::many_alone(programs, results)?;
+    start::only_simultaneous(programs, results)?;
     let local = Local::new(node)?;
     at_once(&local, results)?;
     list(node, &local, results)?;
@@ -62,7 +62,7 @@ pub(crate) fn one_by_one(node: &Node, results: &mut Results) -> Result<()> {
         ours.push(start.elapsed().as_secs_f64() * 1000.0);
         ensure!(status.success(), "run: {status}");
         let start = Instant::now();
-        crun.complete(&format!("swarm-bench-{}-{round}", std::process::id()))?;
+        crun.run_and_wait(&format!("swarm-bench-{}-{round}", std::process::id()))?;
         theirs.push(start.elapsed().as_secs_f64() * 1000.0);
     }
     results.add("run.one", "ms", ours);
@@ -74,11 +74,11 @@ pub(crate) fn one_by_one(node: &Node, results: &mut Results) -> Result<()> {
 fn at_once(local: &Local, results: &mut Results) -> Result<()> {
     let mut times = vec![];
     for _ in 0..RUNS {
-        local.create(MANY)?;
+        local.create(SIMULTANEOUS)?;
         let start = Instant::now();
-        local.start(MANY)?;
+        local.start(SIMULTANEOUS)?;
         times.push(start.elapsed().as_secs_f64());
-        local.remove(MANY)?;
+        local.remove(SIMULTANEOUS)?;
     }
     results.add("run.start100", "s", times);
     results.overhead("run.start100", "start.containers100");
@@ -102,7 +102,7 @@ fn list(node: &Node, local: &Local, results: &mut Results) -> Result<()> {
 
 /// Compares the additional memory of the daemon for a container with that for a task.
 fn memory(node: &Node, results: &mut Results) -> Result<()> {
-    let additional = |add: &mut dyn FnMut() -> Result<()>| -> Result<Vec<f64>> {
+    let additional_kib_each = |add: &mut dyn FnMut() -> Result<()>| -> Result<Vec<f64>> {
         node.stop_daemon(Signal::TERM)?;
         node.start_daemon()?;
         std::thread::sleep(SETTLE);
@@ -111,28 +111,29 @@ fn memory(node: &Node, results: &mut Results) -> Result<()> {
         std::thread::sleep(SETTLE);
         Ok(vec![1024.0 * (daemon_mib(node)? - before) / 100.0])
     };
-    let of_container = additional(&mut || {
+    let kib_per_container = additional_kib_each(&mut || {
         let local = Local::new(node)?;
-        local.create(MANY)?;
-        local.start(MANY)
+        local.create(SIMULTANEOUS)?;
+        local.start(SIMULTANEOUS)
     })?;
-    Local::new(node)?.remove(MANY)?;
+    Local::new(node)?.remove(SIMULTANEOUS)?;
     node.ctl(&["init", "--advertise-addr", &node.address().to_string()])?;
-    let of_task = additional(&mut || {
+    let kib_per_task = additional_kib_each(&mut || {
         let mut client = Client::new(node)?;
-        let mut service = spec("m", MANY as u64);
+        let mut service = spec("m", SIMULTANEOUS as u64);
         if let Some(container) = service.task.as_mut().and_then(|task| task.container.as_mut()) {
             *container = program();
         }
         client.create(service)?;
-        client.wait_running("m", MANY as u64)
+        client.wait_running("m", SIMULTANEOUS as u64)
     })?;
-    results.add("run.memory", "KiB", of_container);
-    results.add("run.memory_of_task", "KiB", of_task);
+    results.add("run.memory", "KiB", kib_per_container);
+    results.add("run.memory_of_task", "KiB", kib_per_task);
     results.difference("run.memory", "run.memory_of_task");
     Ok(())
 }
 
+/// A container that only sleeps.
 pub(crate) fn program() -> objects::ContainerSpec {
     objects::ContainerSpec {
         image: IMAGE.into(),
@@ -141,7 +142,7 @@ pub(crate) fn program() -> objects::ContainerSpec {
     }
 }
 
-/// Sends requests for many containers, whose names are numbers.
+/// A client for local containers. Each method acts on the first `count` of `c0`, `c1` and so on.
 pub(crate) struct Local {
     runtime: tokio::runtime::Runtime,
     client: LocalContainersClient,
@@ -159,26 +160,26 @@ impl Local {
             task: Some(objects::TaskSpec { container: Some(program()), ..Default::default() }),
             ..Default::default()
         };
-        self.each(count, |mut client, name| {
+        self.for_each_container(count, |mut client, name| {
             let spec = Some(spec.clone());
             async move { client.create(CreateRequest { name, spec }).await.map(drop) }
         })
     }
 
     pub(crate) fn start(&self, count: usize) -> Result<()> {
-        self.each(count, |mut client, key| async move {
+        self.for_each_container(count, |mut client, key| async move {
             client.start(StartRequest { key }).await.map(drop)
         })
     }
 
     pub(crate) fn remove(&self, count: usize) -> Result<()> {
-        self.each(count, |mut client, key| async move {
+        self.for_each_container(count, |mut client, key| async move {
             let request = RemoveRequest { key, force: true, ..Default::default() };
             client.remove(request).await.map(drop)
         })
     }
 
-    fn each<F>(
+    fn for_each_container<F>(
         &self,
         count: usize,
         request: impl Fn(LocalContainersClient, String) -> F,
@@ -189,7 +190,7 @@ impl Local {
         self.runtime.block_on(async {
             let mut requests = JoinSet::new();
             for number in 0..count {
-                if requests.len() >= AT_ONCE_MAX {
+                if requests.len() >= CONCURRENT_REQUESTS_MAX {
                     requests.join_next().await.context("it has requests")???;
                 }
                 requests.spawn(request(self.client.clone(), format!("c{number}")));

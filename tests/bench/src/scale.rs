@@ -14,7 +14,8 @@ use types::{Node, TaskId, TaskSpec, TaskState};
 use self::leader::{Leader, status};
 use crate::results::Results;
 
-/// Nodes and running tasks. The largest comes first, because later ones reuse its memory.
+/// Numbers of nodes and running tasks. Memory is measured only for the first size, because later
+/// ones reuse the memory that it has freed.
 const SIZES: [(usize, usize); 3] = [(10_000, 1_000_000), (3_000, 100_000), (1_000, 10_000)];
 const TASKS_PER_SERVICE: usize = 1_000;
 const EVENTS: usize = 21;
@@ -24,7 +25,7 @@ pub(crate) fn planners(_: &Programs, results: &mut Results) -> Result<()> {
         let mut add = |name: &str, unit: &str, runs| {
             results.add(&format!("nodes{nodes}.{name}"), unit, runs);
         };
-        running(nodes, tasks, &mut add)?;
+        measure_running_cluster(nodes, tasks, &mut add)?;
         let mut demanding = spec();
         let constraints = ["node.labels.disk==ssd", "node.role==worker"];
         demanding.placement.constraints = constraints.map(Into::into).into();
@@ -59,6 +60,7 @@ fn place(nodes: usize, spec: &TaskSpec, services: usize, replicas: usize) -> Res
             task.status.state = TaskState::Pending;
         })?;
     }
+    // No node reports a status, so only the placement is measured.
     leader.down = leader.nodes.iter().copied().collect();
     leader.elect(|name| name == "scheduler");
     let took = seconds(|| leader.settle())?;
@@ -67,7 +69,7 @@ fn place(nodes: usize, spec: &TaskSpec, services: usize, replicas: usize) -> Res
     Ok((services * replicas) as f64 / took)
 }
 
-fn running(nodes: usize, tasks: usize, add: &mut Add<'_>) -> Result<()> {
+fn measure_running_cluster(nodes: usize, tasks: usize, add: &mut Add<'_>) -> Result<()> {
     let mut leader = Leader::new(nodes)?;
     let before = memory("VmRSS")?;
     for _ in 0..tasks / TASKS_PER_SERVICE {
@@ -76,17 +78,17 @@ fn running(nodes: usize, tasks: usize, add: &mut Add<'_>) -> Result<()> {
             task.node_id = Some(nodes[number % nodes.len()]);
         })?;
     }
-    let first = seconds(|| {
+    let first_plans = seconds(|| {
         leader.elect(|_| true);
         leader.plan().map(drop)
     })?;
-    add("first_plans", "s", vec![first]);
-    add("all_plans", "s", vec![first + seconds(|| leader.settle())?]);
+    add("first_plans", "s", vec![first_plans]);
+    add("all_plans", "s", vec![first_plans + seconds(|| leader.settle())?]);
     let longest = leader.longest_plan.as_secs_f64() * 1e3;
     add("longest_plan", "ms", vec![longest]);
-    let held = memory("VmRSS")? - before;
+    let growth = memory("VmRSS")? - before;
     if (nodes, tasks) == SIZES[0] {
-        add("memory", "bytes_per_task", vec![held / tasks as f64]);
+        add("memory", "bytes_per_task", vec![growth / tasks as f64]);
     }
     events(&mut leader, add)?;
 
@@ -107,9 +109,9 @@ fn running(nodes: usize, tasks: usize, add: &mut Add<'_>) -> Result<()> {
 
 /// Measures single changes, each until the planners and nodes have reacted.
 fn events(leader: &mut Leader, add: &mut Add<'_>) -> Result<()> {
-    let spread = leader.state.tasks().step_by(leader.state.tasks_count() / 5_000);
-    let mut tasks: Vec<TaskId> = spread.map(|task| task.id).collect();
-    // Neighbors in the index would already be in the processor's cache.
+    let sample = leader.state.tasks().step_by(leader.state.tasks_count() / 5_000);
+    let mut tasks: Vec<TaskId> = sample.map(|task| task.id).collect();
+    // Shuffles the tasks, because neighbors in the index would share the processor's cache.
     tasks.sort_by_key(|id| id.as_str().bytes().rev().collect::<Vec<_>>());
     let mut reports = |count: usize, state| {
         let tasks = tasks.split_off(tasks.len() - count).into_iter();
@@ -128,19 +130,20 @@ fn events(leader: &mut Leader, add: &mut Add<'_>) -> Result<()> {
     })?;
     measure("task_fails", 1.0, &mut |leader| leader.commit(reports(1, TaskState::Failed)))?;
     let mut number = 0;
-    let mut next = |leader: &Leader| {
+    let mut next_node = |leader: &Leader| {
+        // Each event affects another node. The step is odd so that zones and disks vary.
         number += 7;
         let node = leader.state.node(leader.nodes[number]);
         node.map(|node| Node::clone(node)).context("a node is missing")
     };
     measure("label", 1.0, &mut |leader| {
-        let mut node = next(leader)?;
+        let mut node = next_node(leader)?;
         node.spec.labels.insert("rack".into(), "r1".into());
         leader.commit([Action::Update(node.into())])
     })?;
     measure("node_joins", 1.0, &mut Leader::join)?;
     measure("node_lost", 1.0, &mut |leader| {
-        let node = next(leader)?.id;
+        let node = next_node(leader)?.id;
         let state = NodeState::Down;
         leader.down.insert(node);
         leader.commit([Action::NodeStatus {

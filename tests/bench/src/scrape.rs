@@ -14,7 +14,7 @@ const PORT: u16 = 9323;
 
 const RUNS: usize = 10;
 
-/// Longer than the daemon keeps metrics for other clients.
+/// Longer than the daemon caches metrics, so that each request collects them again.
 const PAUSE: Duration = Duration::from_millis(1100);
 
 pub(crate) fn many_containers(programs: &Programs, results: &mut Results) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Processor time of the dispatcher with 1,000, 3,000 and 10,000 sessions, over gRPC in memory.
 //!
-//! The dispatcher and its store have this thread, and the agents another one.
+//! The dispatcher and its store run on the measured thread, and the agents on another thread.
 #![allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
 
 use std::sync::Arc;
@@ -33,6 +33,8 @@ use types::{ClusterId, Network, NetworkId, NodeId, NodeRole, Task, TaskState, Ti
 use crate::results::Results;
 
 const EVENTS: u32 = 11;
+/// The thread counts as idle when it works less than this within 100 ms.
+const IDLE_CPU_MS: f64 = 0.3;
 
 pub(crate) fn dispatcher(_: &Programs, results: &mut Results) -> Result<()> {
     [1_000, 3_000, 10_000].into_iter().try_for_each(|nodes| run(nodes, Work::SmallChanges, results))
@@ -49,12 +51,12 @@ enum Work {
 }
 
 fn run(nodes: u32, work: Work, results: &mut Results) -> Result<()> {
-    let mut own = tokio::runtime::Builder::new_current_thread();
-    let mut other = tokio::runtime::Builder::new_multi_thread();
-    let agents = other.worker_threads(1).enable_all().build()?;
+    let mut dispatcher_runtime = tokio::runtime::Builder::new_current_thread();
+    let mut agent_runtime = tokio::runtime::Builder::new_multi_thread();
+    let agents = agent_runtime.worker_threads(1).enable_all().build()?;
     let add = |name: &str, runs| results.add(&format!("sessions{nodes}.{name}"), "ms", runs);
     let measuring = measure(nodes, work, agents.handle(), add);
-    own.enable_all().build()?.block_on(measuring)
+    dispatcher_runtime.enable_all().build()?.block_on(measuring)
 }
 
 async fn measure(
@@ -66,10 +68,10 @@ async fn measure(
     let mut tasks = JoinSet::new();
     let (proposer, connections) = start(nodes, &mut tasks).await?;
     let propose = async |actions: Vec<Action>| {
-        cost(async { Ok(proposer.propose(actions).await.map(drop)?) }).await
+        cpu_ms(async { Ok(proposer.propose(actions).await.map(drop)?) }).await
     };
     let mut senders = vec![];
-    let registration = cost(async {
+    let registration = cpu_ms(async {
         for number in 1..=nodes {
             let (client, server) = tokio::io::duplex(1 << 16);
             connections.send(server).await?;
@@ -87,23 +89,23 @@ async fn measure(
     })
     .await?;
     if work == Work::NetworkOfAllNodes {
-        let all = (1..=nodes).map(|number| attached(number, number, 2));
+        let all = (1..=nodes).map(|number| create_attached_task(number, number, 2));
         add("network_of_all_nodes", vec![propose(all.collect()).await?]);
         return Ok(());
     }
     add("registration", vec![registration / f64::from(nodes)]);
-    let heartbeats = cost(async {
+    let heartbeats = cpu_ms(async {
         for sender in &senders {
             sender.send(Message::Heartbeat(Heartbeat {})).await?;
         }
         Ok(())
     });
     add("heartbeat", vec![heartbeats.await? / f64::from(nodes)]);
-    propose((1..=10).map(|number| attached(number, number, 1)).collect()).await?;
+    propose((1..=10).map(|number| create_attached_task(number, number, 1)).collect()).await?;
     let events: [(&str, &dyn Fn(u32) -> Action); 3] = [
         ("other_commit", &|number| Action::Create(task((nodes + number).into()).into())),
         ("node_joins", &|number| Action::Create(node((nodes + number).into()).into())),
-        ("task_on_10_nodes", &|number| attached(100 + number, 1 + number % 10, 1)),
+        ("task_on_10_nodes", &|number| create_attached_task(100 + number, 1 + number % 10, 1)),
     ];
     for (name, event) in events {
         let mut runs = vec![];
@@ -115,7 +117,7 @@ async fn measure(
     Ok(())
 }
 
-/// Starts a dispatcher, and returns its store and the way to connect to it.
+/// Starts a dispatcher. Returns the proposer of its store, and a channel for new connections to it.
 async fn start(
     nodes: u32,
     tasks: &mut JoinSet<Result<()>>,
@@ -152,11 +154,12 @@ async fn start(
     let incoming = ReceiverStream::new(incoming).map(Ok::<_, std::io::Error>);
     let serving = Server::builder().add_service(service).serve_with_incoming(incoming);
     tasks.spawn(async { Ok(serving.await?) });
-    cost(async { Ok(()) }).await?;
+    // Waits until the dispatcher is idle.
+    cpu_ms(async { Ok(()) }).await?;
     Ok((proposer, connections))
 }
 
-/// A header takes the place of the certificate.
+/// Identifies the caller by the header `node`, because these connections have no certificates.
 fn identify(mut request: Request<()>) -> Result<Request<()>, tonic::Status> {
     let number = request.metadata().get("node").and_then(|value| value.to_str().ok()?.parse().ok());
     let identity = NodeIdentity {
@@ -176,7 +179,7 @@ fn identify(mut request: Request<()>) -> Result<Request<()>, tonic::Status> {
     Ok(request)
 }
 
-/// Sends the messages, and reads all of the dispatcher.
+/// Runs a session: sends `messages`, and discards everything that the dispatcher sends.
 async fn agent(
     number: u32,
     connection: DuplexStream,
@@ -196,7 +199,7 @@ async fn agent(
 }
 
 /// Creates a running task on a node and a network.
-fn attached(number: u32, node: u32, network: u128) -> Action {
+fn create_attached_task(number: u32, node: u32, network: u128) -> Action {
     let mut task = Task {
         node_id: Some(NodeId::from_number(node.into())),
         slot: number.into(),
@@ -212,7 +215,7 @@ fn attached(number: u32, node: u32, network: u128) -> Action {
 }
 
 /// Milliseconds that this thread works for a change, until it is idle.
-async fn cost(change: impl Future<Output = Result<()>>) -> Result<f64> {
+async fn cpu_ms(change: impl Future<Output = Result<()>>) -> Result<f64> {
     let used = || {
         let time = clock_gettime(ClockId::ThreadCPUTime);
         time.tv_sec as f64 * 1e3 + time.tv_nsec as f64 / 1e6
@@ -222,7 +225,7 @@ async fn cost(change: impl Future<Output = Result<()>>) -> Result<f64> {
     loop {
         let before = used();
         tokio::time::sleep(Duration::from_millis(100)).await;
-        if used() - before < 0.3 {
+        if used() - before < IDLE_CPU_MS {
             return Ok(used() - start);
         }
     }

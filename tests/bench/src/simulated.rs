@@ -1,7 +1,7 @@
 //! A large swarm, and the processor time of its leader.
 //!
-//! All are complete daemons in this process, with TLS on the loopback interface and simulated containers. The names
-//! of the threads separate the leader from the workers.
+//! All nodes are complete daemons in this process, with TLS on the loopback interface and simulated
+//! containers. Thread names distinguish the processor time of the leader from that of the workers.
 
 use std::time::{Duration, Instant};
 
@@ -29,16 +29,16 @@ impl SimulatedSwarm {
         setrlimit(Resource::Nofile, files)?;
         let runtime = |name: &str| {
             let mut builder = tokio::runtime::Builder::new_multi_thread();
-            // A thread that ends takes its time with it.
+            // Idle threads must stay, because /proc no longer lists the time of an ended thread.
             builder
                 .thread_name(name)
                 .thread_keep_alive(Duration::from_hours(1))
                 .enable_all()
                 .build()
         };
-        let own = runtime("leader")?;
+        let leader = runtime("leader")?;
         let workers = runtime(WORKER_THREADS)?;
-        let mut cluster = own.block_on(Cluster::new().managers(1).start())?;
+        let mut cluster = leader.block_on(Cluster::new().managers(1).start())?;
         workers.block_on(async {
             for number in 1..nodes {
                 tokio::time::sleep(JOIN_PAUSE).await;
@@ -46,7 +46,7 @@ impl SimulatedSwarm {
             }
             cluster.ready(nodes).await
         })?;
-        Ok(Self { cluster, workers, _leader: own })
+        Ok(Self { cluster, workers, _leader: leader })
     }
 }
 

@@ -15,8 +15,8 @@ use crate::swarm;
 
 const RUNS: usize = 5;
 
-/// A file with this number of services that use most sections.
-fn file(services: usize) -> Result<String> {
+/// A file with this number of services, which use anchors, variables, networks and `deploy`.
+fn compose_file(services: usize) -> Result<String> {
     let mut text = String::from(
         "x-defaults: &defaults\n  image: web:1\n  networks: [back]\nnetworks:\n  back:\nservices:\n",
     );
@@ -40,29 +40,29 @@ pub(crate) fn deploy(programs: &Programs, results: &mut Results) -> Result<()> {
         Ok(start.elapsed().as_secs_f64())
     };
     let large = lab.dir().join("large.yaml");
-    std::fs::write(&large, file(200)?)?;
+    std::fs::write(&large, compose_file(200)?)?;
     let times = (0..RUNS * 2).map(|_| Ok(stack(&["config"], &large)? * 1000.0));
     results.add("stack200.config", "ms", times.collect::<Result<_>>()?);
 
     let many = lab.dir().join("many.yaml");
-    std::fs::write(&many, file(100)?)?;
+    std::fs::write(&many, compose_file(100)?)?;
     let mut client = Client::new(lab.node(0))?;
-    let mut up = vec![];
-    let mut same = vec![];
+    let mut first_deployments = vec![];
+    let mut unchanged_deployments = vec![];
     for _ in 0..RUNS {
         let start = Instant::now();
         stack(&["deploy", "many"], &many)?;
         client.wait("all services to run", |client| {
-            let tasks = client.tasks("")?;
+            let tasks = client.all_tasks()?;
             let is_running =
                 |task: &&Task| task.status.as_ref().is_some_and(|status| status.state == RUNNING);
             Ok(tasks.iter().filter(is_running).count() == 100)
         })?;
-        up.push(start.elapsed().as_secs_f64());
-        same.push(stack(&["deploy", "many"], &many)? * 1000.0);
+        first_deployments.push(start.elapsed().as_secs_f64());
+        unchanged_deployments.push(stack(&["deploy", "many"], &many)? * 1000.0);
         lab.node(0).ctl(&["stack", "rm", "--wait", "many"])?;
     }
-    results.add("stack100.created_to_running", "s", up);
-    results.add("stack100.unchanged", "ms", same);
+    results.add("stack100.created_to_running", "s", first_deployments);
+    results.add("stack100.unchanged", "ms", unchanged_deployments);
     Ok(())
 }

@@ -22,10 +22,10 @@ use crate::results::Results;
 /// Containers that start one after the other, alternating with those of crun.
 const ROUNDS: usize = 50;
 /// Containers that are requested at the same time.
-const MANY: usize = 100;
+const SIMULTANEOUS: usize = 100;
 /// Containers that are created at the same time, per CPU, as by the agent.
-const BUSY_PER_CPU: usize = 2;
-/// Number of runs with [`MANY`] containers.
+const CREATIONS_PER_CPU: usize = 2;
+/// Number of runs with [`SIMULTANEOUS`] containers.
 const RUNS: usize = 5;
 
 /// Named pipe to which the program writes a byte as soon as it runs.
@@ -34,13 +34,13 @@ const STARTED: &str = "/started";
 pub(crate) fn containers(programs: &Programs, results: &mut Results) -> Result<()> {
     measure(programs, async |bench| {
         bench.one_by_one(results).await?;
-        bench.many(results).await
+        bench.simultaneous(results).await
     })
 }
 
 /// Only measures containers that start at the same time.
-pub(crate) fn many_alone(programs: &Programs, results: &mut Results) -> Result<()> {
-    measure(programs, async |bench| bench.many(results).await)
+pub(crate) fn only_simultaneous(programs: &Programs, results: &mut Results) -> Result<()> {
+    measure(programs, async |bench| bench.simultaneous(results).await)
 }
 
 fn measure(programs: &Programs, work: impl AsyncFnOnce(&Bench) -> Result<()>) -> Result<()> {
@@ -56,7 +56,7 @@ struct Bench {
     dir: tempfile::TempDir,
     image: PathBuf,
     runtime: Runtime,
-    /// Both ends of the named pipe.
+    /// The named pipe, opened for writing too, so that opening does not block and reads see no EOF.
     started: File,
 }
 
@@ -110,8 +110,8 @@ impl Bench {
         let config = crun::config(&self.image, &spec.args, &[pipe]);
         let command = "crun run --bundle \"$0\" \"$word\"";
         let mut crun = Crun::start(&self.dir.path().join("bundle"), &config, command)?;
-        // The first container also waits for the shell.
-        crun.complete(&crun_id(ROUNDS))?;
+        // A warm-up, because the first container also waits for the shell to start.
+        crun.run_and_wait(&crun_id(ROUNDS))?;
         self.wait_started(1)?;
         Ok(crun)
     }
@@ -138,7 +138,7 @@ impl Bench {
             container.remove().await?;
             if let Some(crun) = &mut crun {
                 let start = Instant::now();
-                crun.run(&crun_id(round))?;
+                crun.launch(&crun_id(round))?;
                 self.wait_started(1)?;
                 theirs.push(start.elapsed().as_secs_f64() * 1000.0);
                 crun.wait()?;
@@ -150,21 +150,21 @@ impl Bench {
         Ok(())
     }
 
-    async fn many(&self, results: &mut Results) -> Result<()> {
+    async fn simultaneous(&self, results: &mut Results) -> Result<()> {
         let script = format!("echo > {STARTED}; exec /bin/busybox sleep 1000");
         let spec = self.spec(&script);
         let cpus = std::thread::available_parallelism()?.get();
-        let busy = Arc::new(Semaphore::new(BUSY_PER_CPU * cpus));
+        let permits = Arc::new(Semaphore::new(CREATIONS_PER_CPU * cpus));
         let mut times = vec![];
         for run in 0..RUNS {
             let start = Instant::now();
             let mut tasks = JoinSet::new();
-            for number in 0..MANY {
+            for number in 0..SIMULTANEOUS {
                 let runtime = self.runtime.clone();
                 let spec = spec.clone();
-                let busy = busy.clone();
+                let permits = permits.clone();
                 tasks.spawn(async move {
-                    let _permit = busy.acquire().await;
+                    let _permit = permits.acquire().await;
                     let id = format!("many-{run}-{number}");
                     let container = runtime.create(&id, &spec).await?;
                     container.start().await?;
@@ -174,7 +174,7 @@ impl Bench {
             let containers: Result<Vec<_>, runtime::Error> =
                 tasks.join_all().await.into_iter().collect();
             let containers = containers?;
-            self.wait_started(MANY)?;
+            self.wait_started(SIMULTANEOUS)?;
             times.push(start.elapsed().as_secs_f64());
             let mut tasks: JoinSet<_> = containers
                 .into_iter()

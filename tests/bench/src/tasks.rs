@@ -15,7 +15,7 @@ pub(crate) fn start_and_remove(programs: &Programs, results: &mut Results) -> Re
     bursts(programs, results, "tasks", &[])
 }
 
-/// Like above, with each task on an overlay network.
+/// Like [`start_and_remove`], with each task on an overlay network.
 pub(crate) fn on_overlay(programs: &Programs, results: &mut Results) -> Result<()> {
     bursts(programs, results, "overlay_tasks", &["net"])
 }
@@ -33,28 +33,29 @@ fn bursts(
     let node = lab.node(0);
     let mut client = Client::new(node)?;
     for count in [1_u32, 100] {
-        let mut up = vec![];
+        let mut start_times = vec![];
         let mut cpu = vec![];
-        let mut down = vec![];
+        let mut removal_times = vec![];
         for run in 0..RUNS {
             let name = format!("s{count}x{run}");
             let cpu_before = node.cpu_time()?;
             let start = Instant::now();
             client.create(on_networks(spec(&name, count.into()), networks))?;
             client.wait_running(&name, count.into())?;
-            up.push(start.elapsed().as_secs_f64());
+            start_times.push(start.elapsed().as_secs_f64());
             let used = node.cpu_time()?.saturating_sub(cpu_before);
             cpu.push(used.as_secs_f64() * 1000.0 / f64::from(count));
 
             let start = Instant::now();
             client.remove(&name)?;
             eventually("the containers to be gone", || Ok(node.pids_of("web")?.is_empty()))?;
-            down.push(start.elapsed().as_secs_f64());
-            client.wait("the tasks to be forgotten", |client| Ok(client.tasks("")?.is_empty()))?;
+            removal_times.push(start.elapsed().as_secs_f64());
+            client
+                .wait("the tasks to be forgotten", |client| Ok(client.all_tasks()?.is_empty()))?;
         }
-        results.add(&format!("{prefix}{count}.created_to_running"), "s", up);
+        results.add(&format!("{prefix}{count}.created_to_running"), "s", start_times);
         results.add(&format!("{prefix}{count}.cpu_per_task"), "ms", cpu);
-        results.add(&format!("{prefix}{count}.removed"), "s", down);
+        results.add(&format!("{prefix}{count}.removed"), "s", removal_times);
     }
     Ok(())
 }
@@ -108,13 +109,14 @@ pub(crate) fn crowd(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut cost = |name: String, count| {
         let before = node.cpu_time()?;
         client.create(spec(&name, count))?;
-        // Polling would be most of the work.
+        // Polling from the start would cause most of the measured processor time.
         std::thread::sleep(std::time::Duration::from_millis(150));
         client.wait_running(&name, count)?;
         Ok(node.cpu_time()?.saturating_sub(before).as_secs_f64() * 1000.0)
     };
-    for (name, others) in [("first", 1), ("after500", 490)] {
-        cost(name.to_owned(), others)?;
+    // The ten tasks of the first case remain, so 490 more make 500.
+    for (name, added_tasks) in [("first", 1), ("after500", 490)] {
+        cost(name.to_owned(), added_tasks)?;
         let runs = (0..9).map(|run| cost(format!("{name}-{run}"), 1));
         results.add(&format!("crowd.{name}"), "ms", runs.collect::<Result<_>>()?);
     }

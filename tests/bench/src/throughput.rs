@@ -14,9 +14,8 @@ use crate::results::Results;
 use crate::swarm;
 use crate::transfer::throughput;
 
-/// Number and duration of runs.
 const RUNS: usize = 3;
-const RUN: Duration = Duration::from_secs(1);
+const RUN_TIME: Duration = Duration::from_secs(1);
 
 /// Subnets of manually created networks. They do not overlap with those of the lab.
 const VXLAN_SUBNET: &str = "10.97.1";
@@ -25,27 +24,29 @@ const BORINGTUN_SUBNET: &str = "10.97.2";
 /// The version of the boringtun library that the daemon uses.
 const BORINGTUN_CLI: &str = "boringtun-cli@0.7.1";
 
-/// The plain device is on machines without a daemon, whose rules would slow it down too.
+/// Compares an overlay network with a manually created VXLAN. The VXLAN connects machines without a
+/// daemon, because the daemon's nftables rules would slow it down too.
 pub(crate) fn overlay(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 1, 1)?;
-    let mut bare = Lab::new(harness::LabOptions::new(programs.clone()))?;
-    bare.add_node()?;
-    bare.add_node()?;
-    let (ends, address) = tasks(&lab, "")?;
-    let by_hand = VxlanByHand::new(&bare)?;
+    let mut lab_without_daemons = Lab::new(harness::LabOptions::new(programs.clone()))?;
+    lab_without_daemons.add_node()?;
+    lab_without_daemons.add_node()?;
+    let (ends, address) = start_tasks(&lab, "")?;
+    let vxlan = ManualVxlan::new(&lab_without_daemons)?;
     let mut ours = vec![];
     let mut floor = vec![];
     for _ in 0..2 {
         ours.extend(rates(ends.each_ref(), address)?);
-        floor.extend(rates(by_hand.ends.each_ref(), by_hand.address()?)?);
+        floor.extend(rates(vxlan.ends.each_ref(), vxlan.address()?)?);
     }
     results.add("overlay.tcp", "Gbit/s", ours);
     results.add("vxlan.tcp", "Gbit/s", floor);
     Ok(())
 }
 
-/// The namespaces of a task on each node of a network with these options, and the address of the second.
-fn tasks(lab: &Lab, options: &str) -> Result<([Namespace; 2], IpAddr)> {
+/// Starts a task on each of two nodes, on an overlay network with these options. Returns their
+/// network namespaces, and the address of the second task.
+fn start_tasks(lab: &Lab, options: &str) -> Result<([Namespace; 2], IpAddr)> {
     lab.node(0).try_run(&format!("network create -d overlay {options} net"))?;
     lab.node(0).try_run("service create -d --name web --mode global --network net web:1")?;
     let probes = Probe::of_service(lab, 0, "web", 2)?;
@@ -58,7 +59,7 @@ pub(crate) fn encrypted(programs: &Programs, results: &mut Results) -> Result<()
     let nodes = [0, 1].map(|index| lab.node(index).net());
     measure(results, "underlay.tcp", nodes, lab.node(1).address())?;
 
-    let (ends, address) = tasks(&lab, "--opt encrypted")?;
+    let (ends, address) = start_tasks(&lab, "--opt encrypted")?;
     measure(results, "encrypted.tcp", ends.each_ref(), address)?;
     let addresses = [0, 1].map(|index| lab.node(index).address());
     match boringtun_program().and_then(|program| Boringtun::new(&program, nodes, addresses)) {
@@ -89,17 +90,17 @@ pub(crate) fn rates(ends: [&Namespace; 2], address: IpAddr) -> Result<Vec<f64>> 
     let address = SocketAddr::new(address, 0);
     // The first transfer resolves addresses and performs handshakes.
     throughput(ends[0], ends[1], address, Duration::from_millis(200))?;
-    let runs = (0..RUNS).map(|_| throughput(ends[0], ends[1], address, RUN));
+    let runs = (0..RUNS).map(|_| throughput(ends[0], ends[1], address, RUN_TIME));
     runs.collect()
 }
 
 /// Two namespaces on a VXLAN of the kernel between the nodes.
-struct VxlanByHand<'a> {
+struct ManualVxlan<'a> {
     nodes: [&'a Node; 2],
     ends: [Namespace; 2],
 }
 
-impl<'a> VxlanByHand<'a> {
+impl<'a> ManualVxlan<'a> {
     fn new(lab: &'a Lab) -> Result<Self> {
         let created = Self {
             nodes: [lab.node(0), lab.node(1)],
@@ -134,7 +135,7 @@ impl<'a> VxlanByHand<'a> {
     }
 }
 
-impl Drop for VxlanByHand<'_> {
+impl Drop for ManualVxlan<'_> {
     fn drop(&mut self) {
         for node in self.nodes {
             for link in ["hand2", "hand1", "hand0"] {
@@ -187,12 +188,12 @@ impl Boringtun {
             })?;
             tunnels.0.push(child);
             let number = index + 1;
-            let other = 2 - index;
+            let other_number = 2 - index;
             configure(
                 &device,
                 &format!(
                     "private_key={}\nlisten_port=51999\npublic_key={}\n\
-                     endpoint={}:51999\nallowed_ip={BORINGTUN_SUBNET}.{other}/32\n",
+                     endpoint={}:51999\nallowed_ip={BORINGTUN_SUBNET}.{other_number}/32\n",
                     hex(&*keys[index].to_bytes()),
                     hex(&keys[1 - index].public().0),
                     addresses[1 - index],
@@ -215,7 +216,7 @@ impl Drop for Boringtun {
 }
 
 /// Configures a tunnel through its socket, once the socket exists.
-fn configure(device: &str, words: &str) -> Result<()> {
+fn configure(device: &str, settings: &str) -> Result<()> {
     use std::io::{Read as _, Write as _};
     let path = format!("/var/run/wireguard/{device}.sock");
     let start = Instant::now();
@@ -229,7 +230,7 @@ fn configure(device: &str, words: &str) -> Result<()> {
         }
     };
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    stream.write_all(format!("set=1\n{words}\n").as_bytes())?;
+    stream.write_all(format!("set=1\n{settings}\n").as_bytes())?;
     let mut response = [0; 256];
     let length = uninterrupted(|| stream.read(&mut response))?;
     let response = String::from_utf8_lossy(&response[..length]);

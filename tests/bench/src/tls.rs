@@ -34,22 +34,22 @@ pub(crate) fn transfer(from: &Node, to: &Node, bytes: u64) -> Result<f64> {
     })
 }
 
-/// Like [`transfer`], from a file to another one. As with `cp`, that replaces the target at the end.
+/// Like [`transfer`], between files. As `cp` does, it writes a temporary file and then renames it.
 pub(crate) fn copy(from: &Node, to: &Node, source: &Path, target: &Path) -> Result<f64> {
     let send = |stream: &mut dyn Write| -> Result<()> {
         let mut source = BufReader::with_capacity(BLOCK_BYTES, File::open(source)?);
         Ok(io::copy(&mut source, stream).map(drop)?)
     };
     pipe(from, to, send, |stream| {
-        let draft = target.with_extension("new");
-        let mut file = BufWriter::with_capacity(BLOCK_BYTES, File::create(&draft)?);
+        let temporary = target.with_extension("new");
+        let mut file = BufWriter::with_capacity(BLOCK_BYTES, File::create(&temporary)?);
         io::copy(stream, &mut file)?;
         file.flush()?;
-        Ok(std::fs::rename(draft, target)?)
+        Ok(std::fs::rename(temporary, target)?)
     })
 }
 
-/// Returns how many seconds a sender and a receiver need.
+/// Connects `send` and `receive` through TLS, and returns the seconds until both have finished.
 pub(crate) fn pipe(
     from: &Node,
     to: &Node,
@@ -64,7 +64,7 @@ pub(crate) fn pipe(
     let mut server = ServerConfig::builder()
         .with_no_client_auth()
         .with_single_cert(vec![cert.der().clone()], key)?;
-    // The client would close the connection before it has read them.
+    // The client never reads, and closing with unread session tickets would reset the connection.
     server.send_tls13_tickets = 0;
     let server = Arc::new(server);
     let client = ClientConfig::builder().with_root_certificates(roots);

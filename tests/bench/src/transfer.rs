@@ -10,7 +10,6 @@ use harness::{Namespace, uninterrupted};
 /// Timeout for connecting, including tunnel handshakes and address resolution.
 const CONNECT_MAX: Duration = Duration::from_secs(15);
 
-/// Buffer size for reads and writes.
 const BLOCK_BYTES: usize = 256 << 10;
 
 /// Sends data over one TCP connection. Returns the received rate in Gbit/s.

@@ -15,7 +15,6 @@ const MANAGERS: usize = 3;
 const RUNS: usize = 5;
 /// Pause between two writes of a client.
 const PAUSE: Duration = Duration::from_millis(2);
-/// Time limit for a write.
 const WRITE_MAX: Duration = Duration::from_secs(30);
 
 /// Measures the longest time without a successful write through a manager that keeps running.
@@ -29,7 +28,7 @@ pub(crate) fn rolling_restart(programs: &Programs, results: &mut Results) -> Res
         for node in 0..MANAGERS {
             let writes = during_restart(&lab, node, run)?;
             eprintln!("# manager {node}: {writes:?}");
-            total = total.with(writes);
+            total = total.merge(writes);
         }
         gaps.push(total.longest_gap.as_secs_f64() * 1000.0);
         failures.push(f64::from(total.failed));
@@ -48,7 +47,7 @@ struct Writes {
 }
 
 impl Writes {
-    fn with(self, other: Self) -> Self {
+    fn merge(self, other: Self) -> Self {
         Self {
             successful: self.successful + other.successful,
             failed: self.failed + other.failed,
@@ -77,7 +76,7 @@ fn during_restart(lab: &Lab, node: usize, run: usize) -> Result<Writes> {
         is_over.store(true, Ordering::Relaxed);
         let mut total = Writes::default();
         for writer in writers {
-            total = total.with(writer.join().expect("a writer does not panic")?);
+            total = total.merge(writer.join().expect("a writer does not panic")?);
         }
         restarted.map(|()| total)
     })
@@ -88,15 +87,15 @@ fn write(node: &Node, prefix: &str, is_over: &AtomicBool) -> Result<Writes> {
     let mut client = Client::new(node)?;
     let mut writes = Writes::default();
     client.create(spec(&format!("{prefix}-first"), 0))?;
-    let mut last = Instant::now();
+    let mut last_success = Instant::now();
     let mut number = 0;
     while !is_over.load(Ordering::Relaxed) {
         number += 1;
         match client.try_create(spec(&format!("{prefix}-{number}"), 0), WRITE_MAX) {
             Ok(()) => {
                 writes.successful += 1;
-                writes.longest_gap = writes.longest_gap.max(last.elapsed());
-                last = Instant::now();
+                writes.longest_gap = writes.longest_gap.max(last_success.elapsed());
+                last_success = Instant::now();
             }
             Err(error) => {
                 eprintln!("# {prefix}-{number}: {error:#}");
@@ -105,7 +104,7 @@ fn write(node: &Node, prefix: &str, is_over: &AtomicBool) -> Result<Writes> {
         }
         std::thread::sleep(PAUSE);
     }
-    writes.longest_gap = writes.longest_gap.max(last.elapsed());
+    writes.longest_gap = writes.longest_gap.max(last_success.elapsed());
     Ok(writes)
 }
 

@@ -19,10 +19,10 @@ const VOLUMES: [(&str, usize, usize); 2] = [("large", 1, 1_000 << 20), ("small",
 /// The unit in which a database changes a large file.
 const PAGE_BYTES: usize = 8 << 10;
 const BUFFER_BYTES: usize = 256 << 10;
-/// A move reads files again that have changed within this time, so the bulk of a volume must be older.
+/// A move sends recently changed files twice, so the files must be this old before it starts.
 const AGE: Duration = Duration::from_secs(3);
 
-/// Waits after its stop signal until the file `stopping` is removed.
+/// Writes its hostname to `started`. On SIGTERM, creates `stopping` and waits for its removal.
 const SCRIPT: &str = "stop() { : >/data/stopping; while [ -e /data/stopping ]; do /bin/busybox sleep 0.01; done; exit; }
 trap stop TERM
 echo $HOSTNAME >/data/started
@@ -37,7 +37,7 @@ pub(crate) fn moves(programs: &Programs, results: &mut Results) -> Result<()> {
     for (name, files, bytes) in VOLUMES {
         let result = |what: &str| format!("volumes.{name}.{what}");
         first.ctl(&["volume", "create", name])?;
-        fill(&data(first, name), files, bytes)?;
+        fill(&data_dir(first, name), files, bytes)?;
         let floor = tar(first, second, name)?;
         results.add(&result("tar"), "s", vec![floor]);
         let (seconds, memory) = timed_move(manager, [first, second], name)?;
@@ -51,11 +51,11 @@ pub(crate) fn moves(programs: &Programs, results: &mut Results) -> Result<()> {
     Ok(())
 }
 
-fn data(node: &Node, volume: &str) -> PathBuf {
+fn data_dir(node: &Node, volume: &str) -> PathBuf {
     node.state_dir().join(format!("volumes/{volume}/data"))
 }
 
-fn path(dir: &Path, number: usize) -> PathBuf {
+fn file_path(dir: &Path, number: usize) -> PathBuf {
     dir.join(format!("{}/{number}", number / 1000))
 }
 
@@ -65,7 +65,7 @@ fn fill(dir: &Path, files: usize, bytes: usize) -> Result<()> {
         if number % 1000 == 0 {
             std::fs::create_dir(dir.join((number / 1000).to_string()))?;
         }
-        let file = File::create(path(dir, number))?;
+        let file = File::create(file_path(dir, number))?;
         for offset in (0..bytes).step_by(block.len()) {
             file.write_all_at(&block, offset as u64)?;
         }
@@ -76,11 +76,11 @@ fn fill(dir: &Path, files: usize, bytes: usize) -> Result<()> {
 }
 
 /// Changes every hundredth page, or every hundredth file of those that are smaller.
-fn change(dir: &Path, files: usize, bytes: usize) -> Result<()> {
+fn change_one_percent(dir: &Path, files: usize, bytes: usize) -> Result<()> {
     let page = vec![2_u8; bytes.min(PAGE_BYTES)];
     let pages = bytes / page.len();
     for index in (0..files * pages).step_by(100) {
-        let file = File::options().write(true).open(path(dir, index / pages))?;
+        let file = File::options().write(true).open(file_path(dir, index / pages))?;
         file.write_all_at(&page, (index % pages * page.len()) as u64)?;
     }
     Ok(())
@@ -92,17 +92,17 @@ fn sync(dir: &Path) -> Result<()> {
 
 /// The time of `tar | tar` until the files are on disk, as those of a move are.
 fn tar(from: &Node, to: &Node, volume: &str) -> Result<f64> {
-    // It stays, because ext4 can avoid recently freed inodes, which would slow the move down.
+    // The copy is kept: ext4 skips recently freed inodes, so removing it would slow the move down.
     let copy = to.state_dir().join(format!("tar-{volume}"));
     std::fs::create_dir(&copy)?;
-    let dir = &data(from, volume);
+    let dir = &data_dir(from, volume);
     let send = |stream: &mut dyn io::Write| -> Result<()> {
         let mut command = Command::new("tar");
         command.args(["--create", "--file=-", "--directory"]).arg(dir).arg(".");
         let mut tar = command.stdout(Stdio::piped()).spawn()?;
         let output = tar.stdout.take().context("tar has no output")?;
         io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, output), stream)?;
-        finish(tar)
+        wait_for_success(tar)
     };
     tls::pipe(from, to, send, |stream| {
         let mut command = Command::new("tar");
@@ -111,12 +111,12 @@ fn tar(from: &Node, to: &Node, volume: &str) -> Result<f64> {
         let mut input = tar.stdin.take().context("tar has no input")?;
         io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, stream), &mut input)?;
         drop(input);
-        finish(tar)?;
+        wait_for_success(tar)?;
         sync(&copy)
     })
 }
 
-fn finish(mut child: Child) -> Result<()> {
+fn wait_for_success(mut child: Child) -> Result<()> {
     let status = child.wait()?;
     ensure!(status.success(), "a program ended with {status}");
     Ok(())
@@ -127,7 +127,7 @@ fn start_move(manager: &Node, volume: &str, to: &Node) -> Result<Child> {
     Ok(command.stdout(Stdio::null()).spawn()?)
 }
 
-/// The time of a move in seconds, and the largest growth of one of both daemons in MiB.
+/// Returns the seconds of a move, and the larger memory growth of the two daemons in MiB.
 fn timed_move(manager: &Node, nodes: [&Node; 2], volume: &str) -> Result<(f64, f64)> {
     let mut daemons = vec![];
     for node in nodes {
@@ -144,7 +144,7 @@ fn timed_move(manager: &Node, nodes: [&Node; 2], volume: &str) -> Result<(f64, f
         std::thread::sleep(Duration::from_millis(50));
     }
     let seconds = start.elapsed().as_secs_f64();
-    finish(client)?;
+    wait_for_success(client)?;
     Ok((seconds, growth as f64 / 1024.0))
 }
 
@@ -159,20 +159,20 @@ fn downtime(
     );
     manager.ctl(&[words(&create), vec![SCRIPT]].concat())?;
     std::thread::sleep(AGE);
-    let old = data(from, name);
-    let new = data(to, name);
-    let first = std::fs::read(old.join("started"))?;
+    let old = data_dir(from, name);
+    let new = data_dir(to, name);
+    let old_hostname = std::fs::read(old.join("started"))?;
     let client = start_move(manager, name, to)?;
     let stopping = old.join("stopping");
     wait_for("the stop signal", || Ok(stopping.exists().then_some(()).ok_or_else(String::new)))?;
-    change(&old, files, bytes)?;
+    change_one_percent(&old, files, bytes)?;
     std::fs::remove_file(stopping)?;
     let start = Instant::now();
     wait_for("the successor", || {
         let started = std::fs::read(new.join("started"))?;
-        Ok((started != first).then_some(()).ok_or_else(String::new))
+        Ok((started != old_hostname).then_some(()).ok_or_else(String::new))
     })?;
     let seconds = start.elapsed().as_secs_f64();
-    finish(client)?;
+    wait_for_success(client)?;
     Ok(seconds)
 }

@@ -15,7 +15,7 @@ use crate::swarm;
 /// Services per run.
 pub(crate) const SERVICES: usize = 1000;
 
-/// Repetitions of each part of the floor.
+/// Repetitions of a synced write and of an empty request. Their sum is the floor for one write.
 const REPEATS: u32 = 1000;
 
 /// Number of runs. Each one needs a new swarm.
@@ -77,11 +77,11 @@ fn empty_request(node: &Node) -> Result<f64> {
 fn create_all(node: &Node, clients: usize) -> Result<f64> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let mut running = tokio::task::JoinSet::new();
+        let mut writers = tokio::task::JoinSet::new();
         let start = Instant::now();
         for client in 0..clients {
             let mut control = connect(node.socket()).await?;
-            running.spawn(async move {
+            writers.spawn(async move {
                 for number in (client..SERVICES).step_by(clients) {
                     let request = creation(spec(&format!("s{number}"), 0));
                     control.create_service(request).await?;
@@ -89,7 +89,7 @@ fn create_all(node: &Node, clients: usize) -> Result<f64> {
                 anyhow::Ok(())
             });
         }
-        while let Some(done) = running.join_next().await {
+        while let Some(done) = writers.join_next().await {
             done??;
         }
         #[expect(clippy::cast_precision_loss, reason = "a thousand is exact")]

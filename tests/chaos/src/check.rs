@@ -73,8 +73,8 @@ pub fn check(history: &History) -> Vec<Violation> {
     violations
 }
 
-/// Clients succeed after the faults. Without this, a swarm that never answers would lose nothing, and no
-/// read would notice the loss of the last write.
+/// Each kind of call and request succeeds after the faults. Without this check, a swarm that never
+/// answers would pass all others, and no read would reveal the loss of the last write.
 fn progress(history: &History) -> Findings {
     let calls = history.operations.iter().map(|operation| {
         let name = match operation.call {
@@ -99,17 +99,17 @@ fn progress(history: &History) -> Findings {
             missing.retain(|other| *other != name);
         }
     }
-    at_the_end(history, missing, |name| format!("no {name} succeeded after the faults"))
+    final_findings(history, missing, |name| format!("no {name} succeeded after the faults"))
 }
 
 fn convergence(history: &History) -> Findings {
-    at_the_end(history, &history.end.unsettled, String::clone)
+    final_findings(history, &history.end.unsettled, String::clone)
 }
 
 fn leaks(history: &History) -> Findings {
     let resources = history.end.resources.iter();
     let grown = resources.filter(|resource| resource.after > resource.before + resource.tolerance);
-    at_the_end(history, grown, |resource| {
+    final_findings(history, grown, |resource| {
         let node = resource.node + 1;
         let name = &resource.name;
         let before = resource.before;
@@ -119,14 +119,16 @@ fn leaks(history: &History) -> Findings {
 }
 
 fn secrets(history: &History) -> Findings {
-    at_the_end(history, &history.end.secrets_on_disk, |file| format!("{file} contains a secret"))
+    final_findings(history, &history.end.secrets_on_disk, |file| {
+        format!("{file} contains a secret")
+    })
 }
 
 fn crashes(history: &History) -> Findings {
-    at_the_end(history, &history.end.crashes, String::clone)
+    final_findings(history, &history.end.crashes, String::clone)
 }
 
-fn at_the_end<T>(
+fn final_findings<T>(
     history: &History,
     problems: impl IntoIterator<Item = T>,
     describe: impl Fn(T) -> String,

@@ -10,16 +10,16 @@ use crate::schedule::{FaultKind, Schedule, WorkKind};
 /// Time since the application first ran completely. Earlier events have the time zero.
 pub type Time = Duration;
 
-/// All lists are sorted by their start.
+/// Everything that the checkers know about a run. All lists are sorted by start time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct History {
     pub schedule: Schedule,
-    /// The time zero, since 1970.
+    /// The time zero as a Unix time.
     pub epoch: Duration,
-    /// The last fault and the last work have ended.
+    /// The time at which the last fault and the last work had ended.
     pub healed: Time,
-    /// Clients have stopped. Only the removal of the application follows, which is not recorded.
-    /// Before, they continue on the converged swarm until each kind of call and request is done.
+    /// The time at which the clients stopped, after each kind of call and request had succeeded on
+    /// the converged swarm. Only the removal of the application follows, which is not recorded.
     pub finished: Time,
     /// Faults that this machine cannot inject, with the reason.
     pub skipped: Vec<String>,
@@ -30,7 +30,7 @@ pub struct History {
     pub containers: Vec<Container>,
     pub job_runs: Vec<JobRun>,
     pub leaders: Vec<LeaderSample>,
-    /// The changes of the factor of Raft's timeouts, which starts with 1.
+    /// Each change of the factor by which Raft stretches its timeouts under load. It is 1 at first.
     pub timeout_factors: Vec<(Time, u32)>,
     /// The replicas in the spec of the web service, from the query that first showed each number.
     pub web_replicas: Vec<(Time, usize)>,
@@ -119,7 +119,7 @@ pub struct Operation {
     pub outcome: Outcome,
 }
 
-/// The register is a label of a config, and starts with 0. Each number is written only once.
+/// The register that is read and written is a config label, at first 0. No number is written twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
     /// The value, if the read is done. An answer with a warning about its age counts as failed.
@@ -163,8 +163,8 @@ pub enum Role {
     Local,
 }
 
-/// The life of a container's process. It is connected to the test while it lives, so this does not
-/// depend on reports of the product.
+/// The life of a container's process. The process stays connected to the test while it lives, so
+/// these times do not depend on reports of the product.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Container {
     /// The ID of the task, or `local-NODE`, which repeats after each restart.
@@ -225,7 +225,7 @@ pub struct End {
     pub crashes: Vec<String>,
 }
 
-/// A number before the deployment of the application, and after its removal.
+/// The count of a resource before the deployment of the application, and after its removal.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Resource {
     pub node: usize,

@@ -14,8 +14,9 @@ struct Options {
     nodes: u64,
     faults: Option<String>,
     steps: Option<String>,
+    /// Whether to search for fewer steps that still fail, after a failed run.
     shrinks: bool,
-    /// The directory of an earlier run.
+    /// The directory of an earlier run, whose history is checked again instead of a new run.
     check: Option<PathBuf>,
 }
 
@@ -44,29 +45,29 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options> {
         check: None,
     };
     while let Some(word) = words.next() {
-        let (name, attached) = match word.split_once('=') {
+        let (name, inline_value) = match word.split_once('=') {
             Some((name, value)) => (name, Some(value)),
             None => (word.as_str(), None),
         };
         let mut value = || {
-            let value = attached.map(str::to_owned).or_else(|| words.next());
+            let value = inline_value.map(str::to_owned).or_else(|| words.next());
             value.with_context(|| format!("{name} needs a value"))
         };
         match name {
-            "--seed" => options.seed = number(name, &value()?, 0..=u64::MAX)?,
-            "--minutes" => options.minutes = number(name, &value()?, 1..=1440)?,
-            "--nodes" => options.nodes = number(name, &value()?, 3..=20)?,
+            "--seed" => options.seed = parse_number(name, &value()?, 0..=u64::MAX)?,
+            "--minutes" => options.minutes = parse_number(name, &value()?, 1..=1440)?,
+            "--nodes" => options.nodes = parse_number(name, &value()?, 3..=20)?,
             "--faults" => options.faults = Some(value()?),
             "--steps" => options.steps = Some(value()?),
             "--check" => options.check = Some(PathBuf::from(value()?)),
-            "--shrink" if attached.is_none() => options.shrinks = true,
+            "--shrink" if inline_value.is_none() => options.shrinks = true,
             _ => bail!("unknown option {word:?}: `cargo xtask help` lists the valid ones"),
         }
     }
     Ok(options)
 }
 
-fn number(name: &str, value: &str, range: RangeInclusive<u64>) -> Result<u64> {
+fn parse_number(name: &str, value: &str, range: RangeInclusive<u64>) -> Result<u64> {
     let number = value.parse::<u64>().ok();
     let min = range.start();
     let max = range.end();

@@ -38,8 +38,8 @@ pub fn select(schedule: &mut Schedule, list: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Drops steps from a failing schedule while `fails` confirms the failure: first halves, because
-/// each attempt takes minutes, and finally single steps.
+/// Drops steps from a failing schedule while `fails` confirms the failure. Each attempt takes
+/// minutes, so it first tries to drop half of the steps, then quarters, and finally single steps.
 ///
 /// # Errors
 /// The first error of `fails`.

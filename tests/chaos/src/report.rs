@@ -67,8 +67,8 @@ fn table(rows: impl Iterator<Item = (Time, String)>) -> String {
     format!("<table>\n{}</table>\n", rows.collect::<Vec<_>>().concat())
 }
 
-/// Makes recorded text safe in HTML and XML. The latter allows no control characters, and those that
-/// change the reading direction could disguise a message.
+/// Makes recorded text safe in HTML and XML. Unprintable characters become Rust escapes: XML
+/// forbids control characters, and bidirectional overrides could disguise a message.
 fn escape(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {
@@ -103,7 +103,7 @@ mod tests {
         let violation = Violation { checker: "store", at: Time::ZERO, message: text() };
         let page = html(&history, &[violation]);
         assert!(!page.contains("<script") && !page.contains(['\u{1b}', '\u{202e}']));
-        // Fault, work and violation are in a table and in the timeline.
+        // Seven texts, of which fault, work and violation are both in a table and in the timeline.
         let escaped = r"&lt;script&gt;&quot;&amp;\u{1b}\u{202e}";
         assert_eq!(page.matches(escaped).count(), 10);
     }

@@ -1,7 +1,7 @@
 //! Executes a schedule on real daemons.
 //!
-//! One thread injects the faults, two do the operator's work, and others are clients. All of them
-//! run in the network namespace of the lab's hub.
+//! One thread injects the faults, two do the operator's work, and the others are clients. All of
+//! them run in the network namespace of the lab's hub, the bridge that connects the nodes.
 
 mod application;
 mod clients;
@@ -66,7 +66,7 @@ fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     std::thread::scope(|scope| {
         clients::start(scope, cluster, &is_over);
         let _end = SetOnDrop(&is_over);
-        disturb(cluster, schedule, &mut injector)?;
+        run_steps(cluster, schedule, &mut injector)?;
         let healed = cluster.clock.now();
         cluster.history().healed = healed;
         cluster.print("faults and work have ended");
@@ -74,18 +74,18 @@ fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
         clients::wait_for_success(cluster);
         anyhow::Ok(())
     })?;
-    cluster.proceed()?;
+    cluster.ensure_not_aborted()?;
     end::collect(cluster);
     injector.restore_nodes()?;
 
     cluster.print("removing the application");
     cluster.observe("removal", application::remove(cluster));
     resources::compare(cluster, &before);
-    cluster.proceed()
+    cluster.ensure_not_aborted()
 }
 
 /// Runs all steps, and reverts what would keep the swarm from converging.
-fn disturb(cluster: &Cluster, schedule: &Schedule, injector: &mut Injector<'_>) -> Result<()> {
+fn run_steps(cluster: &Cluster, schedule: &Schedule, injector: &mut Injector<'_>) -> Result<()> {
     let operators = std::thread::scope(|scope| {
         // Commands for local containers need no manager, so they do not wait for other work.
         let threads = [false, true].map(|is_local| {

@@ -21,7 +21,7 @@ pub struct Schedule {
     pub steps: Vec<Step>,
 }
 
-/// The version that the step with this ID deploys. The first version is 1.
+/// The version that the step with this ID deploys. IDs start at 0, and version 1 runs before them.
 pub fn version_of_step(id: usize) -> usize {
     id + 2
 }
@@ -69,14 +69,14 @@ pub enum FaultKind {
     PauseDaemon,
     KillShim,
     PauseShim,
-    /// Like the pause, it also hits the proxy.
+    /// Kills the datapath process and the proxy. [`Self::PauseDataPath`] also affects both.
     KillDataPath,
     PauseDataPath,
     KillContainer,
     PauseContainer,
     /// Also drops what was not synchronized to the disk.
     PowerLoss,
-    /// A power loss after which the node lacks the volume of the database, until the last state of that is restored.
+    /// A power loss that also destroys the database's volume, until it is restored from a backup.
     LostDisk,
     /// Like [`Self::StopDaemon`], but the next daemon has other programs, which replace the data path and the proxy.
     Upgrade,

@@ -16,7 +16,8 @@ pub fn directory(schedule: &Schedule) -> Result<PathBuf> {
     Ok(parent.join(format!("{}-{}", schedule.seed, std::process::id())))
 }
 
-/// Returns the violations. Without any, it removes the disks from `dir`, and keeps report and logs.
+/// Checks a history, writes its report to `dir`, and prints and returns the violations. If there
+/// are none, removes the disks of the nodes from `dir`, and keeps the report and the logs.
 pub fn conclude(history: &History, dir: &Path) -> Result<Vec<Violation>> {
     let violations = check(history);
     let page = dir.join("report.html");

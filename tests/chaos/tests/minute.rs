@@ -2,7 +2,7 @@
 
 use swarm_chaos::{Schedule, verdict};
 
-/// Its faults overlap: a killed daemon and container, a power loss and a partition. Its work includes a trial.
+/// Yields a trial and overlapping faults: killed daemon and container, power loss and partition.
 const SEED: u64 = 37541;
 
 #[test]
@@ -18,7 +18,9 @@ fn swarm_keeps_its_guarantees_in_a_minute_of_chaos() {
         harness::missing(&format!("{error:#}; run `cargo xtask test`"));
         return;
     }
-    let schedule = Schedule::generate(SEED, 5, 1, None).unwrap();
+    let nodes = 5;
+    let minutes = 1;
+    let schedule = Schedule::generate(SEED, nodes, minutes, None).unwrap();
     let dir = verdict::directory(&schedule).unwrap();
     let history = swarm_chaos::run(&schedule, &dir).unwrap();
     assert_eq!(verdict::conclude(&history, &dir).unwrap(), Vec::new());

@@ -1,4 +1,4 @@
-//! A client of Docker's API that keeps its connection, and costs less than the server.
+//! A keep-alive client of Docker's API, so minimal that measurements show the server's cost.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -40,6 +40,7 @@ impl Connection {
         self.skip(length)?;
         while is_chunked {
             let size = u64::from_str_radix(&self.line()?, 16)?;
+            // Each chunk ends with CRLF.
             self.skip(size + 2)?;
             length += size;
             is_chunked = size > 0;

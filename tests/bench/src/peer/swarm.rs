@@ -9,8 +9,7 @@ use harness::dockerd;
 use harness::{Lab, LabOptions, Node, Programs};
 use serde_json::{Value, json};
 
-/// Timeout of each condition.
-const LIMIT: Duration = Duration::from_secs(300);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Creates a swarm with the example image on all nodes. The first node is its leader.
 pub(super) fn create(programs: &Programs, managers: usize, workers: usize) -> Result<Lab> {
@@ -114,15 +113,15 @@ pub(super) fn try_create(node: &Node, spec: &Value, timeout: Duration) -> Result
     let head = "POST /services/create HTTP/1.1\r\nHost: docker\r\nContent-Type: application/json";
     stream
         .write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
-    let mut status = [0; 12];
+    let mut status = [0; "HTTP/1.1 201".len()];
     Ok(stream.read_exact(&mut status).is_ok() && status.ends_with(b"201"))
 }
 
-/// Polls until `look` returns true.
-pub(super) fn wait(what: &str, mut look: impl FnMut() -> Result<bool>) -> Result<()> {
+/// Polls until `is_done` returns true.
+pub(super) fn wait(what: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
     let start = Instant::now();
-    while !look()? {
-        ensure!(start.elapsed() < LIMIT, "waited {LIMIT:?} for {what}");
+    while !is_done()? {
+        ensure!(start.elapsed() < WAIT_TIMEOUT, "waited {WAIT_TIMEOUT:?} for {what}");
         std::thread::sleep(crate::client::poll_interval(start));
     }
     Ok(())

@@ -10,6 +10,7 @@ use types::service::labels::AUTOSCALE;
 use crate::results::Results;
 use crate::simulated::{SimulatedSwarm, percentages};
 
+/// The number of services, and also of nodes.
 const COUNT: usize = 1000;
 const REPLICAS: u64 = 3;
 
@@ -20,20 +21,20 @@ pub(super) fn cost(results: &mut Results) -> Result<()> {
         for number in 0..COUNT {
             cluster.machines[0].create_service(&format!("s{number}"), REPLICAS).await?;
         }
-        settled(&cluster.machines[0]).await
+        wait_until_settled(&cluster.machines[0]).await
     })?;
-    let without = percentages()?;
-    workers.block_on(enable(&cluster.machines[0]))?;
-    let with = percentages()?;
-    workers.block_on(settled(&cluster.machines[0]))?;
-    let added = with.iter().zip(&without).map(|(with, without)| with - without);
+    let baseline = percentages()?;
+    workers.block_on(enable_autoscaling(&cluster.machines[0]))?;
+    let scaled = percentages()?;
+    workers.block_on(wait_until_settled(&cluster.machines[0]))?;
+    let added = scaled.iter().zip(&baseline).map(|(scaled, baseline)| scaled - baseline);
     results.add("releases.nodes1000.autoscaling", "%", added.collect());
-    results.add("releases.nodes1000.leader_without", "%", without);
-    results.add("releases.nodes1000.leader_with", "%", with);
+    results.add("releases.nodes1000.leader_without", "%", baseline);
+    results.add("releases.nodes1000.leader_with", "%", scaled);
     Ok(())
 }
 
-async fn enable(leader: &Machine) -> Result<()> {
+async fn enable_autoscaling(leader: &Machine) -> Result<()> {
     let mut control = leader.control().await?;
     let list = control.list_services(ListServicesRequest::default()).await?;
     for service in list.services.into_iter().filter_map(|view| view.service) {
@@ -51,8 +52,8 @@ async fn enable(leader: &Machine) -> Result<()> {
     Ok(())
 }
 
-/// Waits until all tasks run, and no report is missing.
-async fn settled(leader: &Machine) -> Result<()> {
+/// Waits until all tasks run, and autoscaling has no problem, such as a missing load report.
+async fn wait_until_settled(leader: &Machine) -> Result<()> {
     eventually("all tasks", async || {
         let list = leader.control().await?.list_services(ListServicesRequest::default()).await?;
         for view in list.services {

@@ -1,6 +1,7 @@
 //! Rate, latency and memory of the proxy next to Caddy, Traefik and nginx.
 //!
-//! All run on one node, with one certificate. They pass 1 KiB from an nginx in the network namespace of a task.
+//! All proxies run on one node and share one certificate. Their backend is an nginx in the network
+//! namespace of a task, which answers with 1 KiB.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, TcpStream};
@@ -84,7 +85,8 @@ fn nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
     Ok(format!("{name}/usr/sbin/nginx -e stderr -p $PWD -c {name}.conf"))
 }
 
-/// They end with the node. Each keeps enough connections to the backend for all clients.
+/// Starts nginx, Caddy and Traefik, which end with the node. Each keeps enough idle connections to
+/// the backend for all clients.
 fn start_peers(lab: &Lab, task: IpAddr) -> Result<Child> {
     let nginx = nginx(lab, "nginx", &format!(
         "upstream task {{ server {task}:9000; keepalive 128; keepalive_requests 1000000; }}
@@ -121,7 +123,7 @@ fn start_peers(lab: &Lab, task: IpAddr) -> Result<Child> {
 }
 
 /// The word at this distance from a marker.
-fn word<'a>(output: &'a str, marker: &str, distance: isize) -> Result<&'a str> {
+fn word_at<'a>(output: &'a str, marker: &str, distance: isize) -> Result<&'a str> {
     let words = words(output);
     let index = words
         .iter()
@@ -132,8 +134,9 @@ fn word<'a>(output: &'a str, marker: &str, distance: isize) -> Result<&'a str> {
         .with_context(|| format!("no {marker} in {output}"))
 }
 
-/// HTTP/1.1 on 64 connections. For the latency, each waits before its first request, because wrk would count the
-/// time of its own handshakes. That script would limit the rate.
+/// HTTP/1.1 on 64 connections. In the run for the latency, a script delays each connection's first
+/// request, because wrk would otherwise count its own TLS handshakes. The script lowers the rate,
+/// so a second run measures the rate without it.
 fn wrk(client: &Node, url: &str) -> Result<(f64, f64)> {
     let script = client.dir().join("wait.lua");
     std::fs::write(&script, "n = 0 function delay() n = n + 1 return n <= 64 and 400 or 0 end")?;
@@ -144,8 +147,8 @@ fn wrk(client: &Node, url: &str) -> Result<(f64, f64)> {
         Ok(output)
     };
     let latencies = load(&format!("--latency -s {}", script.display()))?;
-    let p99 = types::duration::parse(word(&latencies, "99%", 1)?).ok().context("no duration")?;
-    Ok((word(&load("")?, "Requests/sec:", 1)?.parse()?, p99.as_secs_f64() * 1e3))
+    let p99 = types::duration::parse(word_at(&latencies, "99%", 1)?).ok().context("no duration")?;
+    Ok((word_at(&load("")?, "Requests/sec:", 1)?.parse()?, p99.as_secs_f64() * 1e3))
 }
 
 /// HTTP/2 on 8 connections with 8 streams each.
@@ -154,8 +157,9 @@ fn h2load(client: &Node, url: &str) -> Result<(f64, f64)> {
     std::fs::write(&log, "")?;
     let output =
         run(client.command("h2load")?.args(words("-c8 -m8 -D3 --log-file")).arg(&log).arg(url))?;
-    ensure!(output.contains("protocol: h2") && word(&output, "failed,", -1)? == "0", "{output}");
+    ensure!(output.contains("protocol: h2") && word_at(&output, "failed,", -1)? == "0", "{output}");
     let log = std::fs::read_to_string(log)?;
+    // The third column is the duration of a request in microseconds.
     let micros = log.lines().filter_map(|line| line.split('\t').nth(2)?.parse().ok());
-    Ok((word(&output, "req/s,", -1)?.parse()?, p99(micros.collect()) / 1e3))
+    Ok((word_at(&output, "req/s,", -1)?.parse()?, p99(micros.collect()) / 1e3))
 }

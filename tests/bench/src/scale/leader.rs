@@ -39,6 +39,7 @@ pub(super) struct Leader {
     pub(super) longest_plan: Duration,
     now: Timestamp,
     planners: Vec<Box<dyn Planner>>,
+    /// Task statuses that the nodes report next.
     reports: Vec<Action>,
 }
 
@@ -60,7 +61,7 @@ impl Leader {
         Ok(leader)
     }
 
-    /// Starts the planners with these names, as a new leader does.
+    /// Starts the planners whose names `is_wanted` accepts, as a new leader does.
     pub(super) fn elect(&mut self, is_wanted: impl Fn(&str) -> bool) {
         let wanted = planners().filter(|(name, _)| is_wanted(name));
         self.planners = wanted.map(|(_, planner)| planner).collect();
@@ -89,7 +90,7 @@ impl Leader {
         self.commit([Action::Create(node.into())])
     }
 
-    /// Adds a service with all of its tasks, which `edit` receives with their numbers.
+    /// Adds a service and its tasks. `edit` gets each task, its overall number, and all nodes.
     pub(super) fn add_service(
         &mut self,
         spec: &TaskSpec,
@@ -105,17 +106,17 @@ impl Leader {
         };
         self.commit([Action::Create(Service::new(id, spec).into())])?;
         let service = self.state.service(id);
-        let first = self.state.tasks_count();
+        let existing_tasks = self.state.tasks_count();
         let mut tasks = vec![];
         for (slot, service) in (1..=replicas).zip(service.into_iter().cycle()) {
             let mut task = Task::new(TaskId::generate(&mut self.ids), service, slot as u64);
-            edit(&mut task, first + slot, &self.nodes);
+            edit(&mut task, existing_tasks + slot, &self.nodes);
             tasks.push(Action::Create(task.into()));
         }
         self.commit(tasks)
     }
 
-    /// Does what a manager does with transactions: encodes, decodes, applies and tells the planners.
+    /// Commits as a manager does: encodes, decodes, applies, and notifies the planners.
     pub(super) fn commit(&mut self, actions: impl IntoIterator<Item = Action>) -> Result<()> {
         let mut actions = actions.into_iter().peekable();
         while actions.peek().is_some() {

@@ -1,9 +1,10 @@
 //! The application of the chaos tests. `ROLE` selects its part.
 //!
-//! A request is one line: `page`, `busy`, `write NUMBER` or `rows`. The response ends with `ok` if it has
-//! succeeded. An HTTP request is one for `page`.
+//! A request is one line: `page`, `busy`, `write NUMBER` or `rows`. The response ends with `ok` on
+//! success. Every HTTP request counts as `page`. `BAD` selects a defect: with `true` the process
+//! exits at once, with `silent` it never listens on its port, and with `hanging` it never answers.
 //!
-//! Each process stays connected to the test, which so sees when it starts and ends.
+//! Each process stays connected to the witness, a socket on which the test sees it start and end.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -37,15 +38,15 @@ fn main() -> io::Result<()> {
     let role = variable("ROLE");
     let mut witness = UnixStream::connect("/witness/socket")?;
     let is_empty = role == "Database" && !std::fs::exists(ROWS)?;
-    let data = if is_empty { "empty" } else { "-" };
-    let greeting = format!("{role} {} {} {data}\n", variable("NODE"), variable("TASK"));
+    let volume_state = if is_empty { "empty" } else { "-" };
+    let greeting = format!("{role} {} {} {volume_state}\n", variable("NODE"), variable("TASK"));
     witness.write_all(greeting.as_bytes())?;
     let is_bad = variable("BAD") == "true";
     if role == "Job" || is_bad {
         witness.write_all(b"exit\n")?;
         std::process::exit(i32::from(is_bad));
     }
-    // A silent version never listens on its port, and a hanging one never answers.
+    // Port 0 binds a random port, which no client knows.
     let port = if variable("BAD") == "silent" { 0 } else { PORT };
     if role == "Web" || role == "Worker" {
         std::fs::read("/run/secrets/key")?;
@@ -87,6 +88,7 @@ fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
     let mut reader = BufReader::new(&client);
     reader.read_line(&mut request)?;
     if request.starts_with("GET ") {
+        // Skips the headers, up to the empty line (CRLF).
         while reader.read_line(&mut request)? > 2 {}
         let page = handler("page")?;
         let head = format!(
@@ -140,7 +142,7 @@ fn database(request: &str) -> io::Result<String> {
     }
     if let Some(row) = request.strip_prefix("write ") {
         let mut file = OpenOptions::new().create(true).append(true).open(ROWS)?;
-        // A row without its period is incomplete, and does not damage the next one.
+        // The period marks a complete row. The line break separates it from a torn previous row.
         file.write_all(format!("\n{row}.").as_bytes())?;
         file.sync_data()?;
         File::open("/data")?.sync_all()?;

@@ -1,4 +1,4 @@
-//! Checks when containers run: never two on a volume, and no stop without a reason or a replacement.
+//! Checks that containers never share a volume, stop only for a reason, and are replaced in time.
 
 use super::Findings;
 use super::limits::{LINK_FAILURE, OBSERVATION, RECONNECTION, REPLACEMENT, SLACK, WITHDRAWAL};
@@ -32,7 +32,7 @@ pub(super) fn stops(history: &History) -> Findings {
         let has_reason = (container.has_exited && container.terminated.is_none())
             || faults.any(|fault| is_stopped_by_fault(history, container, at, fault))
             || work.any(|work| is_stopped_by_work(history, container, at, work))
-            || was_given_up(history, container, at);
+            || may_have_been_down(history, container, at);
         if !has_reason {
             let text = format!("{container} stopped without a reason; {LINK_FAILURE}");
             findings.push((at, text));
@@ -41,7 +41,7 @@ pub(super) fn stops(history: &History) -> Findings {
     findings
 }
 
-/// The last time at which a container stops because of an event.
+/// The latest time at which an event can still cause a container to stop.
 fn last_stop(history: &History, event: Time) -> Time {
     outages::reaction_of_all(history, event) + WITHDRAWAL.time
 }
@@ -53,7 +53,7 @@ fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault
         return false;
     }
     let applies = match outages::effect(fault) {
-        // A pause can fail the health check.
+        // Even a pause can stop the container, because its health check then fails.
         Effect::Container => {
             fault.container.as_ref() == Some(&container.name)
                 && container.start <= span.start + OBSERVATION
@@ -62,8 +62,8 @@ fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault
             if fault.kind == FaultKind::PowerLoss && is_own_node && at <= span.end + OBSERVATION {
                 return true;
             }
-            // Tasks that were not reported as running are replaced, and early replacements are removed
-            // when the node returns.
+            // A task that started around or during the outage may stop: on the lost node if it was
+            // not reported as running, elsewhere if it is surplus when that node returns.
             let can_be_surplus = matches!(container.role, Role::Web | Role::Worker);
             (is_own_node || can_be_surplus) && container.start + SLACK >= span.start
         }
@@ -104,9 +104,9 @@ fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: 
             .is_some_and(|span| span.start <= at && at <= last_stop(history, span.end))
 }
 
-/// Whether the node of a task may have been down: it had no session for long enough, and its machine did
-/// not answer gossip at some time. The loss of only the daemon or only the data path stops nothing.
-fn was_given_up(history: &History, container: &Container, at: Time) -> bool {
+/// Whether the managers may have marked the node of a task as down. That takes a long time without
+/// a session and a time without gossip; losing only the daemon or the data path is not enough.
+fn may_have_been_down(history: &History, container: &Container, at: Time) -> bool {
     let node = container.node;
     let sessionless = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDaemon]);
     let silent = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDataPath]);
@@ -121,8 +121,8 @@ fn was_given_up(history: &History, container: &Container, at: Time) -> bool {
         })
 }
 
-/// Missing tasks are replaced in time. Those without data do not wait for a node that has lost power,
-/// even if it had the database or built their image.
+/// Missing tasks are replaced in time. Only the database may wait for a node that has lost power;
+/// other tasks must not, even if that node had the database or built their image.
 pub(super) fn replacements(history: &History) -> Findings {
     let mut findings = Vec::new();
     for role in [Role::Web, Role::Worker, Role::Database] {
@@ -148,7 +148,7 @@ pub(super) fn replacements(history: &History) -> Findings {
         let returns = history.faults.iter().map(|fault| fault.span.end);
         obstacles.extend(returns.map(|at| outages::with_reconnection(Span::new(at, at))));
         for span in outages::shortages(history, role) {
-            // The second allowance is for the transfer of the image. The restart delay is shorter.
+            // The extra `SLACK` covers the transfer of the image, and the shorter restart delay.
             let limit = REPLACEMENT.with_slack() + SLACK;
             let deadline = outages::deadline(span.start, limit, &obstacles);
             if span.end > deadline {

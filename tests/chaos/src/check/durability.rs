@@ -6,12 +6,13 @@ use super::Findings;
 use crate::history::{AuditEntry, Call, History, Outcome, RequestKind, Span, Time};
 use crate::schedule::WorkKind;
 
-/// The attempts to store a number.
+/// The period and outcome of each attempt to store a number, by that number. The number is a row of
+/// the database, or a mark: a config that a client creates and never removes.
 type Attempts<'a> = BTreeMap<u64, (Span, &'a Outcome)>;
 
 /// Every manager has the acknowledged changes, and all agree on those with an unknown result.
 pub(super) fn changes(history: &History) -> Findings {
-    let attempts = marks(history);
+    let attempts = mark_attempts(history);
     let lists = &history.end.marks;
     let Some((first, expected)) = lists.first_key_value() else {
         return vec![(history.finished, "no manager listed its marks".to_owned())];
@@ -47,23 +48,25 @@ pub(super) fn never_empty(history: &History) -> Findings {
     let writes = history.requests.iter().filter(|request| {
         matches!(request.kind, RequestKind::Write(_)) && request.outcome == Outcome::Done
     });
-    let first = writes.map(|request| request.span.end).min().unwrap_or(Time::MAX);
-    let empty =
-        history.containers.iter().filter(|container| container.is_empty && container.start > first);
+    let first_row = writes.map(|request| request.span.end).min().unwrap_or(Time::MAX);
+    let empty = history
+        .containers
+        .iter()
+        .filter(|container| container.is_empty && container.start > first_row);
     empty
         .map(|container| (container.start, format!("{container} started on an empty volume")))
         .collect()
 }
 
-/// Each change has its audit entry, or a record of a gap where the entry belongs. A gap elsewhere in the
-/// log excuses nothing.
+/// Each mark has an entry in every manager's audit log, or that log records a gap where the entry
+/// belongs. A gap elsewhere in the log excuses nothing.
 pub(super) fn audit(history: &History) -> Findings {
     let logs = history.audit.iter();
     logs.flat_map(|(manager, entries)| audit_of(history, *manager, entries)).collect()
 }
 
 fn audit_of(history: &History, manager: usize, entries: &[AuditEntry]) -> Findings {
-    let attempts = marks(history);
+    let attempts = mark_attempts(history);
     // A change with an unknown result can take effect at any later time.
     let period = |mark: &u64| match attempts.get(mark) {
         Some((span, Outcome::Done)) => *span,
@@ -71,7 +74,7 @@ fn audit_of(history: &History, manager: usize, entries: &[AuditEntry]) -> Findin
         None => Span::new(Time::ZERO, Time::MAX),
     };
     let mut missing: BTreeSet<u64> = history.end.marks.values().flatten().copied().collect();
-    // The periods of the entries, and `None` for gaps.
+    // For each entry, the period in which its mark was created, or `None` for a gap.
     let mut log: Vec<Option<Span>> = Vec::new();
     // "A manager that joins knows only events since the last snapshot" (docs/design/streams.md).
     let mut work = history.work.iter();
@@ -89,20 +92,20 @@ fn audit_of(history: &History, manager: usize, entries: &[AuditEntry]) -> Findin
     }
     let mut findings = Vec::new();
     for mark in missing {
-        let own = period(&mark);
-        let is_earlier = |entry: &Option<Span>| entry.is_some_and(|other| other.end < own.start);
-        let is_later = |entry: &Option<Span>| entry.is_some_and(|other| other.start > own.end);
-        let first = log.iter().rposition(is_earlier).unwrap_or(0);
-        let mut between = log[first..].iter().take_while(|entry| !is_later(entry));
+        let change = period(&mark);
+        let is_earlier = |entry: &Option<Span>| entry.is_some_and(|other| other.end < change.start);
+        let is_later = |entry: &Option<Span>| entry.is_some_and(|other| other.start > change.end);
+        let last_earlier = log.iter().rposition(is_earlier).unwrap_or(0);
+        let mut between = log[last_earlier..].iter().take_while(|entry| !is_later(entry));
         if !between.any(Option::is_none) {
             let text = format!("n{} has neither mark {mark} nor a gap in its place", manager + 1);
-            findings.push((own.start, text));
+            findings.push((change.start, text));
         }
     }
     findings
 }
 
-fn marks(history: &History) -> Attempts<'_> {
+fn mark_attempts(history: &History) -> Attempts<'_> {
     let mut attempts = Attempts::new();
     for operation in &history.operations {
         if let Call::Mark(mark) = operation.call {
@@ -133,6 +136,10 @@ fn compare(owner: &str, attempts: &Attempts<'_>, stored: &BTreeSet<u64>) -> Find
 
 #[cfg(test)]
 mod tests {
+    // Times are seconds. `call` takes a start and an end, `work` a node before those, and
+    // `request` a node and a time. The base history has row 1, and mark 1 (at 95 s) in the log of
+    // manager 0.
+
     use super::*;
     use crate::check::testing::{accepts, call, failed, request, secs, unknown, work};
 
@@ -148,7 +155,7 @@ mod tests {
         ]
     }
 
-    fn store(history: &mut History, mark: u64) {
+    fn store_mark(history: &mut History, mark: u64) {
         for marks in history.end.marks.values_mut() {
             marks.insert(mark);
         }
@@ -160,12 +167,12 @@ mod tests {
             let is_accepted = accepts(changes, |history| {
                 call(history, Call::Mark(2), 1, 2, outcome.clone());
                 if exists {
-                    store(history, 2);
+                    store_mark(history, 2);
                 }
             });
             assert_eq!(is_accepted, expected, "{outcome} {exists}");
         }
-        assert!(!accepts(changes, |history| store(history, 9)));
+        assert!(!accepts(changes, |history| store_mark(history, 9)));
         assert!(!accepts(changes, |history| history.end.marks.clear()));
         assert!(!accepts(changes, |history| {
             history.end.marks.insert(2, BTreeSet::new());
@@ -204,7 +211,7 @@ mod tests {
             let is_accepted = accepts(audit, |history| {
                 work(history, WorkKind::Promote, promoted, 10, 11);
                 call(history, Call::Mark(2), at, at + 1, Outcome::Done);
-                store(history, 2);
+                store_mark(history, 2);
             });
             assert_eq!(is_accepted, expected, "{promoted} {at}");
         }
@@ -212,7 +219,7 @@ mod tests {
 
     #[test]
     fn missing_audit_entry_needs_a_gap_in_its_place() {
-        for (outcome, position, expected) in [
+        for (outcome, gap_position, expected) in [
             (Outcome::Done, None, false),
             (Outcome::Done, Some(0), false),
             (Outcome::Done, Some(1), true),
@@ -223,16 +230,16 @@ mod tests {
             let is_accepted = accepts(audit, |history| {
                 call(history, Call::Mark(2), 1, 2, Outcome::Done);
                 call(history, Call::Mark(3), 3, 4, outcome.clone());
-                store(history, 2);
-                store(history, 3);
+                store_mark(history, 2);
+                store_mark(history, 3);
                 let log = history.audit.get_mut(&0).unwrap();
                 log.insert(0, AuditEntry::Mark(2));
-                if let Some(position) = position {
+                if let Some(gap_position) = gap_position {
                     let gap = AuditEntry::Gap(secs(5), "a snapshot".to_owned());
-                    log.insert(position, gap);
+                    log.insert(gap_position, gap);
                 }
             });
-            assert_eq!(is_accepted, expected, "{outcome} {position:?}");
+            assert_eq!(is_accepted, expected, "{outcome} {gap_position:?}");
         }
     }
 }

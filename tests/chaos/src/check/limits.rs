@@ -1,9 +1,9 @@
-//! The times that the manual promises, each with its sentence.
+//! The time limits that the manual promises, each with the sentence that violations quote.
 
 use std::fmt;
 use std::time::Duration;
 
-/// Added to each limit: all nodes share the processors of one machine, and are not optimized.
+/// Added to each limit, because all nodes are unoptimized builds that share one machine.
 pub(super) const SLACK: Duration = Duration::from_secs(3);
 
 /// The time that the test may need to notice the start or end of a container.

@@ -1,9 +1,10 @@
-//! Checks that the reads and writes of the register are linearizable.
+//! Checks that the reads and writes of the register, a label of one config, are linearizable.
 //!
-//! Each value is written once, so no search is needed. A write and its reads take effect without
-//! another write between them. Such a group precedes another one if one of its calls ends before one of
-//! the other starts. An order of all groups exists unless two precede each other: in a longer circle, the
-//! group that ends first does so with its predecessor.
+//! Each value is written once, so no search is needed. A write and the reads of its value form a
+//! group, which must take effect without another write in between. Group A precedes group B if a
+//! call of A ends before a call of B starts. The groups can be ordered unless this relation has a
+//! cycle. Checking pairs suffices: in any cycle, the group with the earliest end and its
+//! predecessor precede each other.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,7 @@ use crate::history::{Call, History, Outcome, Time};
 #[derive(Default)]
 struct Group {
     write_start: Time,
+    /// The earliest end and the latest start among the calls of the group.
     first_end: Time,
     last_start: Time,
 }
@@ -58,8 +60,8 @@ pub(super) fn check(history: &History) -> Findings {
     findings
 }
 
-/// The initial value, and the writes that may have taken effect. One with an unknown result never ends,
-/// so it precedes nothing unless it was read.
+/// The groups of the initial value and of all writes that may have taken effect. A write with an
+/// unknown result counts as never ending, so it precedes nothing unless its value was read.
 fn writes(history: &History) -> BTreeMap<u64, Group> {
     let mut groups = BTreeMap::from([(0, Group::default())]);
     for operation in &history.operations {
@@ -89,6 +91,7 @@ mod tests {
 
     #[test]
     fn stale_reads_and_lost_writes_are_rejected() {
+        // The value 2 is written from 1 to 2 s, and two reads follow. 0 is the initial value.
         for (outcome, reads, expected) in [
             (Outcome::Done, [2, 2], true),
             (Outcome::Done, [0, 0], false),
@@ -109,7 +112,7 @@ mod tests {
         }
     }
 
-    /// The definition: tries every order.
+    /// Linearizability by its definition: tries every order of `calls`, starting from `value`.
     fn has_order(value: u64, calls: &[Operation]) -> bool {
         let is_done = |call: &Operation| call.outcome == Outcome::Done;
         if !calls.iter().any(is_done) {
@@ -129,8 +132,9 @@ mod tests {
 
     #[test]
     fn verdicts_equal_those_of_an_exhaustive_search() {
+        // The MINSTD random number generator.
         let mut state = 1_u64;
-        let mut below = |limit: u64| {
+        let mut random_below = |limit: u64| {
             state = state * 48_271 % 2_147_483_647;
             state % limit
         };
@@ -138,18 +142,19 @@ mod tests {
         for _ in 0..2000 {
             let mut history = History::default();
             for number in 1..=6 {
-                let (kind, outcome) = match (number, below(3)) {
+                let (kind, outcome) = match (number, random_below(3)) {
                     (1..=3, 0) => (Call::Write(number), unknown()),
                     (1..=3, _) => (Call::Write(number), Outcome::Done),
-                    _ => (Call::Read(Some(below(4))), Outcome::Done),
+                    _ => (Call::Read(Some(random_below(4))), Outcome::Done),
                 };
-                let start = 1 + below(8);
-                call(&mut history, kind, start, start + below(6), outcome);
+                let start = 1 + random_below(8);
+                call(&mut history, kind, start, start + random_below(6), outcome);
             }
             let expected = has_order(0, &history.operations);
             assert_eq!(check(&history).is_empty(), expected, "{history:?}");
             accepted += usize::from(expected);
         }
+        // Both verdicts are frequent, so the comparison covers both.
         assert!((200..1800).contains(&accepted), "{accepted}");
     }
 }

@@ -11,8 +11,8 @@ use crate::schedule::{FaultKind, WorkKind};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The failure of one node leaves a quorum. Other checkers excuse much while there is no leader, so
-/// this one limits that time.
+/// A leader is elected in time while at most one node has failed, which leaves a quorum. Other
+/// checkers excuse many failures while there is no leader, so this checker limits that time.
 pub(super) fn leader(history: &History) -> Findings {
     let mut obstacles: Vec<Span> = Vec::new();
     let mut failures: Vec<(usize, Span)> = Vec::new();
@@ -60,18 +60,18 @@ pub(super) fn leader(history: &History) -> Findings {
     findings
 }
 
-/// The highest factor in a period: "one distant or overloaded manager slows the failover of all"
-/// (docs/design/raft.md).
+/// The highest factor by which Raft stretched its timeouts in a period: "one distant or overloaded
+/// manager slows the failover of all" (docs/design/raft.md).
 fn timeout_factor(history: &History, span: Span) -> u32 {
     let changes = &history.timeout_factors;
-    let first = changes.iter().rfind(|(at, _)| *at < span.start);
-    let later = changes.iter().filter(|(at, _)| span.contains(*at));
-    let factors = later.chain(first).map(|(_, factor)| *factor);
+    let in_effect_at_start = changes.iter().rfind(|(at, _)| *at < span.start);
+    let during_span = changes.iter().filter(|(at, _)| span.contains(*at));
+    let factors = during_span.chain(in_effect_at_start).map(|(_, factor)| *factor);
     factors.max().unwrap_or(1)
 }
 
-/// Divides a period at the calls that succeeded. Each of them needed a leader, even if the queries for it
-/// were slow.
+/// Splits a period at each successful call. Such a call proves that a leader existed, even if the
+/// queries for the leader were too slow to show it.
 fn between_successes(history: &History, span: Span) -> Vec<Span> {
     let calls = history.operations.iter();
     let done = calls.filter(|call| call.outcome == Outcome::Done && span.contains(call.span.end));
@@ -103,8 +103,8 @@ pub(super) fn schedule(history: &History) -> Findings {
             obstacles.push(Span::new(fault.span.start, history.finished));
         }
     }
-    let first = Time::from_secs((history.epoch.as_secs() / 60 + 1) * 60);
-    let mut at = first - history.epoch;
+    let first_minute = Time::from_secs((history.epoch.as_secs() / 60 + 1) * 60);
+    let mut at = first_minute - history.epoch;
     while at < history.finished {
         // The run has to start, and a manager has to list it.
         let deadline = outages::deadline(at, SLACK * 2, &obstacles);
@@ -120,6 +120,9 @@ pub(super) fn schedule(history: &History) -> Findings {
 
 #[cfg(test)]
 mod tests {
+    // Times are seconds. `fault` takes a node, a start and an end; `call` and `lose_leader` take a
+    // start and an end. The scheduled job is due at 30 and 90 s.
+
     use super::*;
     use crate::check::testing::{accepts, call, failed, fault, lose_leader, secs};
     use crate::history::Call;

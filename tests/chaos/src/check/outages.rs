@@ -1,4 +1,4 @@
-//! Derives from a history when parts of the swarm could not work, and so when a limit runs out.
+//! Derives from a history when parts of the swarm could not work, which postpones time limits.
 
 use std::time::Duration;
 
@@ -52,7 +52,8 @@ pub(super) fn spans(history: &History, node: usize, effects: &[Effect]) -> Vec<S
         .collect()
 }
 
-/// The end of a limit that begins again after each obstacle.
+/// The time at which `limit` expires after `start`. An obstacle is a period in which progress
+/// cannot be expected: if one begins before the limit expires, the limit restarts at its end.
 pub(super) fn deadline(mut start: Time, limit: Duration, obstacles: &[Span]) -> Time {
     while let Some(obstacle) =
         obstacles.iter().find(|obstacle| obstacle.end > start && obstacle.start <= start + limit)
@@ -62,7 +63,7 @@ pub(super) fn deadline(mut start: Time, limit: Duration, obstacles: &[Span]) -> 
     start + limit
 }
 
-/// Adds the time in which nodes connect again.
+/// Extends a period by the time that nodes need to reconnect.
 pub(super) fn with_reconnection(span: Span) -> Span {
     Span::new(span.start, span.end + RECONNECTION.time)
 }
@@ -90,13 +91,13 @@ pub(super) fn leaderless(history: &History) -> Vec<Span> {
 }
 
 /// The periods in which the nodes of the selected faults may be unable to report or to follow changes.
-pub(super) fn troubles(history: &History, selects: impl Fn(&Fault) -> bool) -> Vec<Span> {
+pub(super) fn troubles(history: &History, is_selected: impl Fn(&Fault) -> bool) -> Vec<Span> {
     let hinders =
         |fault: &Fault| effect(fault) != Effect::Container || fault.kind == FaultKind::PauseShim;
     let faults = history
         .faults
         .iter()
-        .filter(|fault| is_partial(fault) || (hinders(fault) && selects(fault)));
+        .filter(|fault| is_partial(fault) || (hinders(fault) && is_selected(fault)));
     let spans = faults.map(|fault| fault.span).chain(leaderless(history));
     spans.map(with_reconnection).collect()
 }
@@ -125,8 +126,8 @@ pub(super) fn is_update(kind: WorkKind) -> bool {
     )
 }
 
-/// The period in which work can take effect. With an unknown result, it lasts until work of the same
-/// kind succeeds.
+/// The period in which work can take effect, or `None` if it has failed. With an unknown result,
+/// the period lasts until work of the same kind succeeds; all updates count as one kind.
 pub(super) fn effective(history: &History, work: &Work) -> Option<Span> {
     if matches!(work.outcome, Outcome::Failed(_)) {
         return None;
@@ -150,7 +151,8 @@ pub(super) fn with_role(history: &History, role: Role) -> impl Iterator<Item = &
     containers.filter(move |container| container.role == role)
 }
 
-/// The periods in which a condition holds that changes only at these times. Evaluates it in their order.
+/// The periods in which a condition holds that can only change at the starts and ends of `edges`.
+/// `holds` is called once for each interval between them, in chronological order.
 pub(super) fn periods(
     history: &History,
     edges: impl Iterator<Item = Span>,
@@ -165,8 +167,8 @@ pub(super) fn periods(
     merge(parts.filter(|part| holds(part.start + part.length() / 2)))
 }
 
-/// The periods in which a service lacked a task. A new replica counts from its first start, because that
-/// may wait for the database.
+/// The periods in which a service lacked a task. A replica added by scaling is only expected after
+/// it has started once, because its first start may wait for the database.
 pub(super) fn shortages(history: &History, role: Role) -> Vec<Span> {
     let lives: Vec<Span> =
         with_role(history, role).map(|container| life(history, container)).collect();

@@ -1,4 +1,5 @@
-//! Checks the limits of trials and autoscaling. `stops` and `requests` check that they, and moves, disturb nothing.
+//! Checks the limits of trials and autoscaling. The checkers `stops` and `requests` verify that
+//! trials, autoscaling and moves disturb no other container and no request.
 
 use super::Findings;
 use super::outages;
@@ -11,13 +12,13 @@ pub(super) fn check(history: &History) -> Findings {
         .candidate_answers
         .iter()
         .map(|(at, node)| (*at, format!("a candidate at 0 % answered through n{}", node + 1)));
-    let outside = history
+    let out_of_range = history
         .web_replicas
         .iter()
         .filter(|(_, count)| !(2..=4).contains(count))
         .map(|(at, count)| (*at, format!("the web service had {count} replicas, not 2 to 4")));
     let broken = history.broken_promises.iter().cloned();
-    answers.chain(outside).chain(broken).chain(older_versions(history)).collect()
+    answers.chain(out_of_range).chain(broken).chain(older_versions(history)).collect()
 }
 
 /// After a deployment, no visitor gets an older version until the next rollback.
@@ -43,6 +44,9 @@ fn older_versions(history: &History) -> Findings {
 
 #[cfg(test)]
 mod tests {
+    // Times are seconds. `work` takes a node, a start and an end. Container 0 is a stable web
+    // task, and the first one that a test starts is container 5.
+
     use super::*;
     use crate::check::containers::stops;
     use crate::check::testing::{accepts, secs, start, stop, work};

@@ -1,4 +1,4 @@
-//! Checks that requests fail only when a fault explains it, and pages never because of planned work.
+//! Checks that requests fail only when a fault explains it. Planned work must never fail a page.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,7 @@ use crate::history::{Container, Fault, History, Outcome, Request, RequestKind, R
 use crate::schedule::{FaultKind, WorkKind};
 
 pub(super) fn check(history: &History) -> Findings {
+    // A cache of the periods in which requests may fail, by node, `is_write` and `is_routed`.
     let mut excuses: BTreeMap<(usize, bool, bool), Vec<Span>> = BTreeMap::new();
     let mut findings = Vec::new();
     for request in &history.requests {
@@ -20,8 +21,8 @@ pub(super) fn check(history: &History) -> Findings {
         }
         let is_write = matches!(kind, RequestKind::Write(_));
         let is_routed = kind == RequestKind::Routed;
-        let route = Route { history, node, is_write, is_routed };
-        let spans = excuses.entry((node, is_write, is_routed)).or_insert_with(|| route.excuses());
+        let path = RequestPath { history, node, is_write, is_routed };
+        let spans = excuses.entry((node, is_write, is_routed)).or_insert_with(|| path.excuses());
         if !spans.iter().any(|span| span.overlaps(request.span))
             && !is_from_unknown_task(history, request)
         {
@@ -64,19 +65,19 @@ fn database_nodes(history: &History, span: Span) -> impl Iterator<Item = usize> 
 }
 
 /// The requests of one kind through one node.
-struct Route<'a> {
+struct RequestPath<'a> {
     history: &'a History,
     node: usize,
     is_write: bool,
     is_routed: bool,
 }
 
-impl Route<'_> {
+impl RequestPath<'_> {
     /// The periods in which these requests may fail.
     fn excuses(&self) -> Vec<Span> {
         let history = self.history;
         let faults = history.faults.iter();
-        let mut spans: Vec<Span> = faults.flat_map(|fault| self.of_fault(fault)).collect();
+        let mut spans: Vec<Span> = faults.flat_map(|fault| self.excuses_of_fault(fault)).collect();
         spans.extend(self.without_web_tasks());
         // A node without a session does not learn that a task has stopped.
         let troubles = outages::troubles(history, |fault| fault.nodes.contains(&self.node));
@@ -104,7 +105,8 @@ impl Route<'_> {
         spans
     }
 
-    /// Extends a period until its end is known on the way of the requests. A write can pass any node.
+    /// Extends a period until `nodes` and the entry node have learned of its end. A write can pass
+    /// through any node, so for writes all nodes must have learned of it.
     fn until_known(&self, span: Span, nodes: &[usize]) -> Span {
         let end = if self.is_write {
             outages::reaction_of_all(self.history, span.end)
@@ -116,11 +118,11 @@ impl Route<'_> {
         Span::new(span.start, end)
     }
 
-    fn of_fault(&self, fault: &Fault) -> Vec<Span> {
+    fn excuses_of_fault(&self, fault: &Fault) -> Vec<Span> {
         let history = self.history;
         let span = fault.span;
-        let whole = self.until_known(span, &fault.nodes);
-        let ending = Span::new(span.end, whole.end);
+        let whole_fault = self.until_known(span, &fault.nodes);
+        let recovery = Span::new(span.end, whole_fault.end);
         let overlaps = |node: usize, effects: &[Effect]| {
             let others = outages::spans(history, node, effects);
             others.iter().any(|other| other.overlaps(span))
@@ -129,29 +131,31 @@ impl Route<'_> {
             self.is_write && database_nodes(history, span).any(|node| fault.nodes.contains(&node));
         let applies = match outages::effect(fault) {
             Effect::Unreachable => {
-                // The node needs gossip and its daemon to avoid the tasks of another one.
+                // The entry node needs its own gossip and daemon to avoid an unreachable node's
+                // tasks. If it has both, requests may fail only until detection and during
+                // recovery.
                 let can_avoid = !outages::is_partial(fault)
                     && !hits_database
                     && !fault.nodes.contains(&self.node)
                     && !overlaps(self.node, &[Effect::NoDaemon, Effect::NoDataPath]);
                 if can_avoid {
                     let detected = span.start + DETECTION.with_slack();
-                    return vec![Span::new(span.start, detected), ending];
+                    return vec![Span::new(span.start, detected), recovery];
                 }
                 true
             }
             Effect::NoDaemon => {
-                // Without gossip too, the node counts as down.
+                // A node that has lost both its daemon and its gossip is marked as down.
                 let is_down =
                     fault.nodes.contains(&self.node) && overlaps(self.node, &[Effect::NoDataPath]);
                 // A daemon that starts on a full disk pauses the containers.
                 let is_full = |node: &usize| overlaps(*node, &[Effect::Impaired]);
                 if !is_down && fault.nodes.iter().any(is_full) {
-                    return vec![ending];
+                    return vec![recovery];
                 }
                 is_down
             }
-            // Only the network of the database is encrypted and needs DNS.
+            // Only writes need DNS and encryption, and only routed requests need the proxy.
             Effect::NoDataPath => {
                 self.is_write || (self.is_routed && fault.nodes.contains(&self.node))
             }
@@ -161,15 +165,15 @@ impl Route<'_> {
             }),
             Effect::Impaired => fault.kind == FaultKind::FullDisk && hits_database,
         };
-        if applies { vec![whole] } else { Vec::new() }
+        if applies { vec![whole_fault] } else { Vec::new() }
     }
 
     fn needs(&self, container: &Container) -> bool {
         container.role == Role::Web || (self.is_write && container.role == Role::Database)
     }
 
-    /// The periods in which faults left no web task that gossip reaches. Another checker limits their
-    /// length.
+    /// The periods in which faults left no web task that gossip reaches. `replacements` limits
+    /// them.
     fn without_web_tasks(&self) -> Vec<Span> {
         let history = self.history;
         let is_hidden = |node: usize, at: Time| {
@@ -195,6 +199,9 @@ impl Route<'_> {
 
 #[cfg(test)]
 mod tests {
+    // Times are seconds. `fault` and `work` take a node, a start and an end; `request` and `start`
+    // a node and a time. Container `N` runs on node `N`: 0 and 1 are web tasks, 3 is the database.
+
     use super::*;
     use crate::check::testing::{accepts, failed, fault, request, start, stop, work};
 
@@ -251,7 +258,6 @@ mod tests {
 
     #[test]
     fn only_new_tasks_may_miss_a_database_without_a_daemon() {
-        // The database runs on node 3.
         for (node, started, kind, at, error, expected) in [
             (3, 15, WRITE, 20, "timed out", true),
             (3, 15, WRITE, 20, "refused", false),
@@ -263,6 +269,7 @@ mod tests {
             let is_accepted = accepts(check, |history| {
                 fault(history, FaultKind::KillDaemon, node, 10, 40);
                 start(history, Role::Web, 0, started);
+                // The response names the web task that was just started, which is container 5.
                 let response = format!("5: connection {error}");
                 request(history, kind, 4, at, Outcome::Unknown(response));
             });

@@ -7,8 +7,8 @@ use crate::history::{
 };
 use crate::schedule::{FaultKind, WorkKind};
 
-/// 100 s on five nodes, of which the first leads. Container `N` runs on node `N`: two of the web service,
-/// the worker, the database and a local one. The job is due at 30 and 90 s.
+/// A history of 100 s on five nodes, led by node 0. Container `N` runs on node `N`: 0 and 1 are web
+/// tasks, 2 is the worker, 3 the database and 4 a local container. The job is due at 30 and 90 s.
 pub(crate) fn healthy() -> History {
     let mut history = History {
         epoch: secs(6030),
@@ -28,6 +28,7 @@ pub(crate) fn healthy() -> History {
         let leader = Some(0);
         history.leaders.push(LeaderSample { at, leader });
     }
+    // The full minutes after the epoch above.
     for second in [6060, 6120] {
         let id = second.to_string();
         let scheduled = secs(second);
@@ -63,7 +64,7 @@ pub(super) fn unknown() -> Outcome {
     Outcome::Unknown("timeout".to_owned())
 }
 
-/// Adds a fault. One of a container hits the first container of its node.
+/// Adds a fault. A fault of a container hits the container that `healthy` has put on the node.
 pub(crate) fn fault(
     history: &mut History,
     kind: FaultKind,

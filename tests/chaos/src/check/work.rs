@@ -1,11 +1,11 @@
-//! Checks that the operator's work succeeds. Other checkers would also accept commands without an effect.
+//! Checks that the operator's work succeeds. To other checkers, a failed command looks harmless.
 
 use super::Findings;
 use super::outages;
 use crate::history::{History, Outcome, Span};
 
-/// Work fails only around a fault. The operator finally repeats each kind that has never succeeded, so
-/// this also finds a mistyped command.
+/// Work fails only around a fault, and each kind succeeds at least once. At the end of a run, the
+/// operator repeats each kind that has only failed, so this also finds a mistyped command.
 pub(super) fn check(history: &History) -> Findings {
     let faults = history.faults.iter().map(|fault| {
         let end = outages::reaction_of_all(history, fault.span.end);
@@ -17,10 +17,10 @@ pub(super) fn check(history: &History) -> Findings {
         if work.outcome == Outcome::Done {
             continue;
         }
-        let mut same = history.work.iter().filter(|other| other.kind == work.kind);
+        let mut same_kind = history.work.iter().filter(|other| other.kind == work.kind);
         if !disturbances.iter().any(|span| span.overlaps(work.span)) {
             findings.push((work.span.end, format!("without a fault, {work}")));
-        } else if !same.any(|other| other.outcome == Outcome::Done) {
+        } else if !same_kind.any(|other| other.outcome == Outcome::Done) {
             findings.push((work.span.end, format!("it never succeeded: {work}")));
         }
     }
@@ -35,7 +35,8 @@ mod tests {
 
     #[test]
     fn work_fails_only_around_faults_and_not_always() {
-        for (at, later, expected) in [
+        // A fault lasts from 10 to 20 s. A backup fails at `at`, and other work succeeds at 60 s.
+        for (at, later_kind, expected) in [
             (15, WorkKind::Backup, true),
             (15, WorkKind::Prune, false),
             (50, WorkKind::Backup, false),
@@ -43,9 +44,9 @@ mod tests {
             let is_accepted = accepts(check, |history| {
                 fault(history, FaultKind::KillDaemon, 0, 10, 20);
                 work(history, WorkKind::Backup, 0, at, at + 1).outcome = unknown();
-                work(history, later, 0, 60, 61);
+                work(history, later_kind, 0, 60, 61);
             });
-            assert_eq!(is_accepted, expected, "{at} {later:?}");
+            assert_eq!(is_accepted, expected, "{at} {later_kind:?}");
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::history::{History, Outcome, Role, Span, Time};
 const LABELS_WIDTH: f64 = 110.0;
 const WIDTH_MIN: f64 = 900.0;
 const SECOND_WIDTH_MIN: f64 = 6.0;
+/// The heights of a row of bars and of a latency chart.
 const ROW: f64 = 14.0;
 const CHART: f64 = 48.0;
 
@@ -164,6 +165,7 @@ impl Canvas {
             bar.span,
             escape(&bar.details)
         ));
+        // The label is drawn only if it fits, at about 6 pixels per character.
         if !bar.label.is_empty() && width > 6.0 * bar.label.len() as f64 {
             self.text(x + 2.0, top, &bar.label);
         }
@@ -172,15 +174,15 @@ impl Canvas {
     /// Draws bars that are sorted by their start. Those that overlap get different rows.
     fn lane(&mut self, name: &str, bars: Vec<Bar>) {
         self.text(4.0, self.top, name);
-        let mut ends = vec![Time::ZERO];
+        let mut row_ends = vec![Time::ZERO];
         for bar in bars {
-            let free = ends.iter().position(|end| *end <= bar.span.start);
-            let row = free.unwrap_or(ends.len());
-            ends.resize(ends.len().max(row + 1), Time::ZERO);
-            ends[row] = bar.span.end;
+            let free = row_ends.iter().position(|end| *end <= bar.span.start);
+            let row = free.unwrap_or(row_ends.len());
+            row_ends.resize(row_ends.len().max(row + 1), Time::ZERO);
+            row_ends[row] = bar.span.end;
             self.bar(&bar, self.top + ROW * row as f64, ROW - 1.0);
         }
-        self.top += ROW * ends.len() as f64 + 4.0;
+        self.top += ROW * row_ends.len() as f64 + 4.0;
     }
 
     /// Draws the slowest success of each second, on a logarithmic scale from 1 ms to 10 s, and below it

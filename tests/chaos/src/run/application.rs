@@ -15,7 +15,8 @@ pub(super) const VOLUME: &str = "shop_data";
 /// The start of every version of the secret.
 pub(super) const SECRET: &str = "secret-of-the-shop-";
 
-/// Timeout of a command that waits for tasks. The option makes it explain for which.
+/// Timeout of a command that waits for tasks. `WAIT` makes the command give up a little earlier by
+/// itself, so that its error names the tasks.
 pub(super) const WORK_MAX: Duration = Duration::from_secs(45);
 pub(super) const WAIT: &str = "--wait-timeout 40s";
 
@@ -78,8 +79,8 @@ fn witness_mount(cluster: &Cluster) -> String {
     format!("--mount type=bind,source={source},target=/witness,readonly")
 }
 
-/// Starts the local containers. Runs a service once on all nodes, so that they have everything
-/// that they create at its first use.
+/// Starts the local containers. Also runs a throwaway service on all nodes, so that resources which
+/// a node creates at their first use exist before the baseline for leaks is counted.
 pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
     let program = cluster.lab().programs().web.with_file_name(PROGRAM);
     let context = cluster.dir.join("context");
@@ -123,7 +124,7 @@ pub(super) fn install(cluster: &Cluster) -> Result<()> {
         build(cluster, cluster.addresses.len() - 1, version)?;
     }
     write_secret(cluster, "first")?;
-    // The limit of the operator may be too short for a busy machine.
+    // On a busy machine, the first deployment can take longer than `WORK_MAX`.
     cluster.retry(TIMEOUT, || Deployment::FIRST.deploy(cluster, 0))?;
     let dir = cluster.dir.display();
     let register = format!("config create --label value=0 register {dir}/context/Dockerfile");
@@ -152,7 +153,8 @@ pub(super) fn write_secret(cluster: &Cluster, version: &str) -> Result<()> {
     Ok(std::fs::write(cluster.dir.join("key"), secret)?)
 }
 
-/// The reason why the web service lacks a good version. Fails while an update or a rollback proceeds.
+/// Describes why the web service lacks a good version, or returns `None` if it has one. Fails while
+/// an update or a rollback is in progress.
 pub(super) fn web_problem(cluster: &Cluster) -> Result<Option<String>> {
     let web = cluster.get(cluster.manager()?, "services/shop_web")?;
     let status = &web["UpdateStatus"];

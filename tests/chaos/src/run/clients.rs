@@ -56,21 +56,21 @@ fn repeat(is_over: &AtomicBool, pause: Duration, mut act: impl FnMut(u64)) {
     }
 }
 
-/// Waits until each kind of call and request has succeeded once more. If one does not, a checker
-/// reports it.
+/// Waits until each kind of call and request has succeeded once more. A timeout is ignored here,
+/// because the checker `progress` reports it.
 pub(super) fn wait_for_success(cluster: &Cluster) {
     let since = cluster.clock.now();
     let is_new = |span: Span, outcome: &Outcome| span.start >= since && *outcome == Outcome::Done;
     drop(cluster.retry(WORK_MAX, || {
         let history = cluster.history();
-        let mut kinds = [false; 6];
+        let mut has_succeeded = [false; 6];
         for operation in &history.operations {
             let kind = match operation.call {
                 Call::Read(_) => 0,
                 Call::Write(_) => 1,
                 Call::Mark(_) => 2,
             };
-            kinds[kind] |= is_new(operation.span, &operation.outcome);
+            has_succeeded[kind] |= is_new(operation.span, &operation.outcome);
         }
         for request in &history.requests {
             let kind = match request.kind {
@@ -78,15 +78,15 @@ pub(super) fn wait_for_success(cluster: &Cluster) {
                 RequestKind::Routed => 4,
                 RequestKind::Write(_) => 5,
             };
-            kinds[kind] |= is_new(request.span, &request.outcome);
+            has_succeeded[kind] |= is_new(request.span, &request.outcome);
         }
-        ensure!(!kinds.contains(&false), "a client has had no success");
+        ensure!(!has_succeeded.contains(&false), "a client has had no success");
         Ok(())
     }));
 }
 
 /// A number that no other client uses.
-fn unique(client: usize, turn: u64) -> u64 {
+fn unique_number(client: usize, turn: u64) -> u64 {
     turn * 100 + client as u64
 }
 
@@ -95,7 +95,7 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
         return;
     }
     let start = cluster.clock.now();
-    let row = unique(node, turn);
+    let row = unique_number(node, turn);
     let (kind, response) = match turn % 3 {
         0 => (RequestKind::Write(row), request(cluster, node, &format!("write {row}"))),
         1 => (RequestKind::Page, request(cluster, node, "page")),
@@ -112,6 +112,7 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
             cluster.history().versions.extend(version.map(|version| (start, version)));
             Outcome::Done
         }
+        // Only a write can have taken effect despite an error.
         Err(error) if !matches!(kind, RequestKind::Write(_)) => {
             Outcome::Failed(format!("{error:#}"))
         }
@@ -140,25 +141,25 @@ fn use_store(cluster: &Cluster, client: usize, turn: u64, random: &mut Random) {
     };
     // Starting swarmctl costs much more than a call of Docker's API.
     let uses_docker = random.below(4) > 0;
-    let number = unique(client, turn);
+    let number = unique_number(client, turn);
     let failed = |error: anyhow::Error| Outcome::Failed(format!("{error:#}"));
-    let sent = |result: Result<()>| match result {
+    let write_outcome = |result: Result<()>| match result {
         Ok(()) => Outcome::Done,
-        // Docker's API has no status code for this conflict.
+        // A version conflict certainly had no effect. Docker's API has no status code for it.
         Err(error) if format!("{error:#}").contains("update out of sequence") => failed(error),
         Err(error) => Outcome::Unknown(format!("{error:#}")),
     };
     let start = cluster.clock.now();
     let (call, outcome) = match random.below(5) {
         0 => {
-            let result = mark(cluster, manager, uses_docker, number);
-            (Call::Mark(number), sent(result))
+            let result = create_mark(cluster, manager, uses_docker, number);
+            (Call::Mark(number), write_outcome(result))
         }
         1 | 2 => match cluster.get(manager, "configs/register") {
             Ok(mut register) => {
                 register["Spec"]["Labels"]["value"] = json!(number.to_string());
                 let result = cluster.put(manager, "configs", &register);
-                (Call::Write(number), sent(result))
+                (Call::Write(number), write_outcome(result))
             }
             Err(error) => (Call::Write(number), failed(error)),
         },
@@ -180,7 +181,7 @@ fn read(cluster: &Cluster, manager: usize, uses_docker: bool) -> Result<u64> {
     Ok(cluster.ctl(manager, inspect)?.trim().parse()?)
 }
 
-fn mark(cluster: &Cluster, manager: usize, uses_docker: bool, number: u64) -> Result<()> {
+fn create_mark(cluster: &Cluster, manager: usize, uses_docker: bool, number: u64) -> Result<()> {
     let name = format!("mark-{number}");
     if uses_docker {
         let spec = json!({ "Name": name, "Data": "eA==" });
@@ -192,8 +193,8 @@ fn mark(cluster: &Cluster, manager: usize, uses_docker: bool, number: u64) -> Re
     cluster.ctl(manager, &create).map(drop)
 }
 
-/// Records the leader, the last run of the job and the replicas of the web service. Stays with a manager
-/// while it responds, because the time for a failed one would look like a time without a leader.
+/// Records the leader, the job's last run and the web service's replicas. Keeps using one manager
+/// while it responds, because a failed manager's timeout would look like a time without a leader.
 fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     let mut leader = None;
     if let Ok((responding, nodes)) = cluster.survey(*manager) {
@@ -213,7 +214,7 @@ fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     cluster.roles().leader = leader;
     if let Some(run) = last_job_run(cluster, *manager) {
         let mut history = cluster.history();
-        // If a later time is skipped, the run stays the same.
+        // A skipped minute keeps the ID of the previous run, so only its first sighting counts.
         if history.job_runs.iter().all(|known| known.id != run.id) {
             history.job_runs.push(run);
         }

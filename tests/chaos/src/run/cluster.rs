@@ -1,4 +1,4 @@
-//! The lab of a run as all threads share it, and calls to its daemons that end in time.
+//! The lab that all threads of a run share, and calls to its daemons with timeouts.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -42,7 +42,7 @@ pub(super) struct Cluster {
     pub(super) hub: Namespace,
     pub(super) dir: PathBuf,
     pub(super) addresses: Vec<IpAddr>,
-    /// The reason why the nodes have no disks of their own.
+    /// The reason why this host cannot give each node its own disk, or `None` if they have disks.
     pub(super) disk_obstacle: Option<String>,
     pub(super) clock: Clock,
     history: Mutex<History>,
@@ -58,7 +58,7 @@ pub(super) struct Roles {
     /// Nodes that the operator has removed, or has begun to.
     pub(super) absent: BTreeSet<usize>,
     pub(super) full_disks: BTreeSet<usize>,
-    /// Whether the operator moves the volume of the database, or its disk is lost. Neither begins during the other.
+    /// Whether the database's volume is being moved or its disk is lost, which must not overlap.
     pub(super) is_volume_busy: bool,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct ListedNode {
     pub(super) id: String,
     /// The declared role.
     pub(super) is_manager: bool,
-    /// Whether it is in the Raft group, and responds.
+    /// Whether it responds as a member of the Raft group. `None` if it is not a member.
     pub(super) is_reachable: Option<bool>,
     pub(super) is_leader: bool,
     pub(super) is_ready: bool,
@@ -102,7 +102,7 @@ impl Cluster {
         let hub = lab.namespaces().pop().context("a lab has a hub")?;
         let hub = Namespace::open(format!("/run/netns/{hub}"))?;
         let workers = schedule.nodes.saturating_sub(MANAGERS);
-        // With frequent snapshots, managers that return also receive some.
+        // With frequent snapshots, a returning manager sometimes has to catch up from one.
         let init = ["--snapshot-interval", "200"];
         hub.inside(|| lab.form_swarm_with(MANAGERS, workers, &init))?;
         for node in 0..MANAGERS + workers {
@@ -151,7 +151,7 @@ impl Cluster {
         println!("{:6.1} s  {line}", self.clock.now().as_secs_f64());
     }
 
-    /// Records a failed observation after the faults.
+    /// Returns the value of a result. An error is recorded in the history as a lack of convergence.
     pub(super) fn observe<T>(&self, subject: &str, result: Result<T>) -> Option<T> {
         if let Err(error) = &result {
             let problem = format!("{subject}: {error:#}");
@@ -164,8 +164,7 @@ impl Cluster {
         self.is_aborted.store(true, Ordering::Relaxed);
     }
 
-    /// Fails if the run has to end early.
-    pub(super) fn proceed(&self) -> Result<()> {
+    pub(super) fn ensure_not_aborted(&self) -> Result<()> {
         ensure!(!self.is_aborted.load(Ordering::Relaxed), "interrupted");
         Ok(())
     }
@@ -178,7 +177,7 @@ impl Cluster {
     ) -> Result<T> {
         let start = Instant::now();
         loop {
-            self.proceed()?;
+            self.ensure_not_aborted()?;
             let result = attempt();
             if result.is_ok() || start.elapsed() > limit {
                 return result;
@@ -187,7 +186,7 @@ impl Cluster {
         }
     }
 
-    /// Runs `swarmctl` with the words of a line. An answer that may be old is an error.
+    /// Runs `swarmctl` with the words of a line. A warning about stale data counts as an error.
     pub(super) fn ctl(&self, node: usize, line: &str) -> Result<String> {
         self.ctl_within(CALL_MAX, node, line)
     }

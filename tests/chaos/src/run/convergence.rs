@@ -18,7 +18,7 @@ pub(super) fn wait(cluster: &Cluster) {
     if cluster.observe("no convergence", converged).is_some() {
         cluster.print("the swarm has converged");
     }
-    let copied = cluster.retry(WORK_MAX, || check_copies(cluster));
+    let copied = cluster.retry(WORK_MAX, || check_image_copies(cluster));
     cluster.observe("copies of images", copied);
     // The command also repairs what it finds, so a second attempt would hide the differences.
     let verified = cluster
@@ -45,9 +45,9 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
             continue;
         };
         let name = text(&spec["Name"]);
-        let own = items(&tasks).iter().filter(|task| task["ServiceID"] == service["ID"]);
+        let service_tasks = items(&tasks).iter().filter(|task| task["ServiceID"] == service["ID"]);
         let mut count = 0;
-        for task in own {
+        for task in service_tasks {
             let desired = &task["DesiredState"];
             let status = &task["Status"];
             let is_running = status["State"] == "running";
@@ -63,9 +63,9 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
         ensure!(count == replicas, "{name} has {count} of {replicas} tasks");
     }
     check_containers(cluster, &nodes, &running)?;
-    check_names(cluster, &running)?;
+    check_dns(cluster, &running)?;
     for node in cluster.all() {
-        // The row 0 belongs to no client.
+        // No client writes row 0, so the checker of rows can ignore this write.
         let written = clients::request(cluster, node, "write 0");
         written.with_context(|| format!("a write through n{}", node + 1))?;
         let page = cluster.site.get(cluster.addresses[node], "/", &[]);
@@ -76,8 +76,8 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Every manager has the image of each service, because no registry has it.
-fn check_copies(cluster: &Cluster) -> Result<()> {
+/// Every manager must keep a copy of the image of each service, because no registry has it.
+fn check_image_copies(cluster: &Cluster) -> Result<()> {
     let (manager, nodes) = cluster.survey(0)?;
     let services = cluster.get(manager, "services")?;
     for node in nodes.iter().filter(|node| node.is_manager) {
@@ -132,7 +132,7 @@ fn check_containers(
 }
 
 /// Each task resolves the addresses of exactly the running tasks of the web service.
-fn check_names(cluster: &Cluster, tasks: &[(&str, &Value)]) -> Result<()> {
+fn check_dns(cluster: &Cluster, tasks: &[(&str, &Value)]) -> Result<()> {
     let mut expected: BTreeSet<IpAddr> = BTreeSet::new();
     for (_, task) in tasks.iter().filter(|(name, _)| *name == "shop_web") {
         for attachment in items(&task["NetworksAttachments"]) {

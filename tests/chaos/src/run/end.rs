@@ -22,6 +22,7 @@ pub(super) fn collect(cluster: &Cluster) {
 
     let rows = cluster.retry(WORK_MAX, || clients::request(cluster, 0, "rows"));
     let rows = cluster.observe("the rows", rows).map(|response| {
+        // A row without a final period was torn by a fault.
         let complete = response.lines().filter_map(|line| line.strip_suffix('.'));
         let numbers = complete.filter_map(|row| row.parse::<u64>().ok());
         // The check of convergence has written the row 0.
@@ -43,7 +44,8 @@ pub(super) fn collect(cluster: &Cluster) {
 fn collect_audit_log(cluster: &Cluster, manager: usize) {
     let newest = newest_mark(&cluster.history().operations);
     let mut audit: Result<Vec<AuditEntry>> = Ok(Vec::new());
-    // Entries arrive in order, after their changes. A checker reports those that never do.
+    // Audit entries arrive in order but with a delay, so the log is complete once it has the newest
+    // mark. If that never arrives, the checker `audit` reports it.
     drop(cluster.retry(WORK_MAX, || {
         audit = audit_log(cluster, manager);
         let is_complete = match (&audit, &newest) {
@@ -59,8 +61,8 @@ fn collect_audit_log(cluster: &Cluster, manager: usize) {
 }
 
 fn newest_mark(operations: &[Operation]) -> Option<AuditEntry> {
-    operations.iter().rev().find_map(|done| match done.call {
-        Call::Mark(mark) if done.outcome == Outcome::Done => Some(AuditEntry::Mark(mark)),
+    operations.iter().rev().find_map(|operation| match operation.call {
+        Call::Mark(mark) if operation.outcome == Outcome::Done => Some(AuditEntry::Mark(mark)),
         _ => None,
     })
 }
@@ -88,7 +90,8 @@ fn audit_log(cluster: &Cluster, manager: usize) -> Result<Vec<AuditEntry>> {
     Ok(entries)
 }
 
-/// The time and the new value, if a line of a log reports a change. Queries would miss short ones.
+/// The time and new value of Raft's timeout factor, if this log line reports a change. Polling the
+/// daemon would miss short changes.
 fn timeout_factor(line: &str, epoch: Time) -> Option<(Time, u32)> {
     let factor = line.split_once(" timeout_factor=")?.1.parse().ok()?;
     let time = OffsetDateTime::parse(line.split(' ').next()?, &Rfc3339).ok()?;
@@ -108,13 +111,13 @@ pub(super) fn examine_disks(cluster: &Cluster, dir: &Path) -> Result<()> {
         for line in String::from_utf8_lossy(&log).lines() {
             let epoch = cluster.history().epoch;
             cluster.history().timeout_factors.extend(timeout_factor(line, epoch));
-            // No fault damages what was written, so the daemon must cope with all that it finds.
+            // No fault corrupts synchronized data, so a report of a damaged file is a bug.
             if line.contains("panicked") || line.contains("is damaged") {
                 let crash = format!("{name}: {line}");
                 cluster.history().end.crashes.push(crash);
             }
         }
-        // The image of a disk also contains deleted files.
+        // This searches the raw disk image, so it also finds secrets in deleted files.
         let search = Command::new("grep")
             .args(["-r", "-l", "-F", SECRET, &name])
             .current_dir(&cluster.dir)

@@ -32,17 +32,17 @@ pub(super) struct Injector<'a> {
 
 #[derive(Clone, Copy)]
 enum Daemon {
-    /// With its PID in the node.
+    /// The PID in the PID namespace of the node.
     Running(u32),
     /// It starts at this time, unless a fault prevents that.
     Stopped(Time),
 }
 
 struct ActiveFault {
-    /// Its end is the planned one.
+    /// While the fault is active, the end of its span is the planned end.
     fault: Fault,
     random: Random,
-    changed: Time,
+    changed_at: Time,
     /// Nodes and PIDs of paused processes.
     paused: Vec<(usize, u32)>,
 }
@@ -68,7 +68,7 @@ impl<'a> Injector<'a> {
     pub(super) fn run(&mut self, schedule: &Schedule, is_done: impl Fn() -> bool) -> Result<()> {
         let mut steps = schedule.steps.iter().peekable();
         loop {
-            self.cluster.proceed()?;
+            self.cluster.ensure_not_aborted()?;
             let now = self.cluster.clock.now();
             while let Some(step) = steps.next_if(|step| step.at <= now) {
                 if let Action::Fault { kind, target, lasts } = step.action {
@@ -77,9 +77,9 @@ impl<'a> Injector<'a> {
                 }
             }
             self.advance()?;
-            let is_calm =
+            let are_faults_over =
                 steps.peek().is_none() && self.active.is_empty() && self.lost_disk.is_none();
-            if is_calm && now >= schedule.length && is_done() {
+            if are_faults_over && now >= schedule.length && is_done() {
                 return Ok(());
             }
             std::thread::sleep(TICK);
@@ -102,6 +102,7 @@ impl<'a> Injector<'a> {
             Target::All => cluster.all().collect(),
         };
         if kind == FaultKind::LostDisk {
+            // A lost disk begins as a power loss. The volume is removed when the power returns.
             kind = FaultKind::PowerLoss;
             let lost = nodes.first().and_then(|node| LostDisk::begin(cluster, step, *node));
             self.lost_disk = lost.or(self.lost_disk.take());
@@ -111,9 +112,10 @@ impl<'a> Injector<'a> {
         }
         let now = cluster.clock.now();
         let fault = Fault { step, kind, nodes, span: Span::new(now, now + lasts), container: None };
-        let mut active = ActiveFault { fault, random, changed: now, paused: Vec::new() };
+        let mut active = ActiveFault { fault, random, changed_at: now, paused: Vec::new() };
         if let Err(error) = self.inject(&mut active, target) {
             skip(cluster, format!("{kind:?}: {error:#}"));
+            // Even a failed power cut leaves the nodes off, so it must stay active to be undone.
             if kind != FaultKind::PowerLoss {
                 return;
             }
@@ -128,12 +130,12 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// Leaves the fault without nodes if it finds no victim.
+    /// Applies a fault. If it finds no process to hit, it clears the fault's list of nodes.
     fn inject(&mut self, active: &mut ActiveFault, target: Target) -> Result<()> {
         use FaultKind as Kind;
         let cluster = self.cluster;
         let nodes = active.fault.nodes.clone();
-        let mut each = nodes.iter().copied();
+        let mut targets = nodes.iter().copied();
         match active.fault.kind {
             Kind::KillDaemon => self.signal_daemons(active, Signal::KILL),
             Kind::StopDaemon => self.signal_daemons(active, Signal::TERM),
@@ -151,7 +153,7 @@ impl<'a> Injector<'a> {
                 active.signal_one(cluster, target, Signal::STOP)
             }
             Kind::PowerLoss | Kind::LostDisk => {
-                for node in each {
+                for node in targets {
                     self.daemons[node] = Daemon::Stopped(Time::ZERO);
                 }
                 machine::cut_power(cluster, &nodes)?;
@@ -159,8 +161,8 @@ impl<'a> Injector<'a> {
             Kind::Partition | Kind::OneWayPartition | Kind::ChangingPartition | Kind::Loss => {
                 active.filter_packets(cluster)?;
             }
-            Kind::Delay => each.try_for_each(|node| delay(cluster, node))?,
-            Kind::FullDisk => each.try_for_each(|node| machine::fill_disk(cluster, node))?,
+            Kind::Delay => targets.try_for_each(|node| delay(cluster, node))?,
+            Kind::FullDisk => targets.try_for_each(|node| machine::fill_disk(cluster, node))?,
             Kind::ClockJump => {
                 bail!("all nodes share the kernel's date, which no time namespace can shift");
             }
@@ -192,8 +194,8 @@ impl<'a> Injector<'a> {
         }
         for active in &mut self.active {
             let changes = active.fault.kind == FaultKind::ChangingPartition;
-            if changes && now >= active.changed + CHANGE_PERIOD {
-                active.changed = now;
+            if changes && now >= active.changed_at + CHANGE_PERIOD {
+                active.changed_at = now;
                 active.filter_packets(cluster)?;
             }
         }
@@ -223,7 +225,7 @@ impl<'a> Injector<'a> {
             if !is_on {
                 machine::restore_power(cluster, node)?;
                 if let Some(lost) = &mut self.lost_disk {
-                    lost.strike(cluster, node)?;
+                    lost.remove_volume(cluster, node)?;
                 }
             }
             let is_full = cluster.roles().full_disks.contains(&node);
@@ -306,7 +308,8 @@ impl ActiveFault {
             return;
         };
         let mut process = Some(victim.pid);
-        // A container has one more PID namespace than its node.
+        // `NSpid` lists the PID in each nested namespace. The PID in the node is the last one for a
+        // shim, and the one before the last for a container.
         let mut depth = 1;
         if matches!(self.fault.kind, FaultKind::KillShim | FaultKind::PauseShim) {
             process = shim_of(victim.pid);
@@ -325,15 +328,15 @@ impl ActiveFault {
     fn filter_packets(&mut self, cluster: &Cluster) -> Result<()> {
         let mut matches = Vec::new();
         for node in &self.fault.nodes {
-            let from = port("iifname", *node);
-            let to = port("oifname", *node);
+            let from = hub_port("iifname", *node);
+            let to = hub_port("oifname", *node);
             match self.fault.kind {
                 FaultKind::OneWayPartition => matches.push(from),
                 FaultKind::Loss => matches.push(format!("{to} numgen random mod 10 0")),
                 FaultKind::ChangingPartition => {
                     for other in cluster.all().filter(|_| self.random.below(2) == 0) {
-                        matches.push(format!("{from} {}", port("oifname", other)));
-                        matches.push(format!("{} {to}", port("iifname", other)));
+                        matches.push(format!("{from} {}", hub_port("oifname", other)));
+                        matches.push(format!("{} {to}", hub_port("iifname", other)));
                     }
                 }
                 _ => matches.extend([from, to]),
@@ -350,7 +353,7 @@ impl ActiveFault {
         cluster.hub.run("nft", &script).map(drop)
     }
 
-    /// Reverts what [`Injector::restore_nodes`] does not.
+    /// Reverts pauses, packet filters and delays. [`Injector::restore_nodes`] reverts the rest.
     fn revert(&self, cluster: &Cluster) -> Result<()> {
         for &(node, pid) in &self.paused {
             // Another fault may have ended the process.
@@ -378,7 +381,7 @@ impl ActiveFault {
 }
 
 /// A condition for the interface of a node in the hub.
-fn port(direction: &str, node: usize) -> String {
+fn hub_port(direction: &str, node: usize) -> String {
     format!("{direction} v{}", node + 1)
 }
 

@@ -13,13 +13,13 @@ use crate::history::{Fault, Span, Time};
 use crate::schedule::FaultKind;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Time after which the swarm is known to have used an empty volume, or to refuse the restore.
+/// If no restore succeeds within this time, the swarm uses an empty volume or refuses the restore.
 const RESTORE_MAX: Duration = Duration::from_secs(120);
 
 pub(super) struct LostDisk {
     step: usize,
     node: usize,
-    /// The time at which the volume was removed, and that of the next attempt to restore it.
+    /// When the volume was removed, and when to try the next restore. `None` before the removal.
     removed: Option<(Time, Time)>,
 }
 
@@ -30,15 +30,16 @@ impl LostDisk {
         (!is_busy).then_some(Self { step, node, removed: None })
     }
 
-    /// Removes the volume, if this is its node. That has power again, but no daemon yet.
-    pub(super) fn strike(&mut self, cluster: &Cluster, node: usize) -> Result<()> {
+    /// Archives and removes the volume, if `node` is the one that loses its disk. Call this after
+    /// the node's power has returned and before its daemon starts.
+    pub(super) fn remove_volume(&mut self, cluster: &Cluster, node: usize) -> Result<()> {
         if node != self.node || self.removed.is_some() {
             return Ok(());
         }
         let now = cluster.clock.now();
         self.removed = Some((now, now));
         let volume = cluster.lab().node(node).state_dir().join("volumes").join(VOLUME);
-        // A move can outlast the command of the operator.
+        // A move can outlast the operator's command. A volume that is still moving is left alone.
         if volume.exists() && !volume.join("moving").exists() {
             let mut tar = Command::new("tar");
             harness::run(
@@ -56,7 +57,8 @@ impl LostDisk {
     /// Restores the volume as soon as the managers have noticed its loss. Returns whether the fault is over.
     pub(super) fn advance(&mut self, cluster: &Cluster) -> bool {
         let now = cluster.clock.now();
-        let Some((since, next)) = self.removed.as_mut().filter(|(_, next)| *next <= now) else {
+        let Some((removed_at, retry_at)) = self.removed.as_mut().filter(|(_, at)| *at <= now)
+        else {
             return false;
         };
         let archive = cluster.dir.join("lost.tar");
@@ -70,8 +72,8 @@ impl LostDisk {
             Ok(std::fs::remove_file(&archive)?)
         };
         match archive.exists().then(restore) {
-            Some(Err(_)) if now < *since + RESTORE_MAX => {
-                *next = cluster.clock.now() + RETRY_PAUSE;
+            Some(Err(_)) if now < *removed_at + RESTORE_MAX => {
+                *retry_at = cluster.clock.now() + RETRY_PAUSE;
                 return false;
             }
             Some(Err(error)) => {
@@ -85,7 +87,7 @@ impl LostDisk {
             step: self.step,
             kind: FaultKind::LostDisk,
             nodes: vec![self.node],
-            span: Span::new(*since, cluster.clock.now()),
+            span: Span::new(*removed_at, cluster.clock.now()),
             container: None,
         });
         cluster.roles().is_volume_busy = false;

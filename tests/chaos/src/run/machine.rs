@@ -25,14 +25,14 @@ pub(super) fn tree(root: &Path) -> Vec<PathBuf> {
         let metadata = path.symlink_metadata().ok();
         metadata.filter(|found| found.is_dir()).map(|dir| dir.dev())
     };
-    let Some(own) = device(root) else {
+    let Some(root_device) = device(root) else {
         return Vec::new();
     };
     let mut paths = vec![root.to_owned()];
     let mut next = 0;
     while let Some(path) = paths.get(next).cloned() {
         next += 1;
-        if device(&path) == Some(own) {
+        if device(&path) == Some(root_device) {
             let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
             paths.extend(entries.map(|entry| entry.path()));
         }
@@ -53,8 +53,8 @@ pub(super) fn path_in(node: &Node, path: &str) -> Result<PathBuf> {
     Ok(PathBuf::from(format!("/proc/{pid}/root{path}")))
 }
 
-/// Cuts the power of these nodes at the same time. After an error, they are off too, but may have
-/// written their caches.
+/// Cuts the power of these nodes at the same time. Even after an error they are off, but their
+/// unsynchronized data may have reached the disk.
 pub(super) fn cut_power(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
     let mut lab = cluster.lab_mut();
     let mut nodes = nodes.to_vec();
@@ -70,7 +70,7 @@ pub(super) fn cut_power(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
         }
     }
     for &node in &nodes {
-        let dropped = own_disk(cluster, lab.node(node)).and_then(|dir| drop_caches(&dir));
+        let dropped = own_disk(cluster, lab.node(node)).and_then(|dir| shut_down_file_system(&dir));
         result = result.and(dropped.context("unsynchronized data is not dropped"));
     }
     for &node in &nodes {
@@ -96,7 +96,7 @@ fn own_disk(cluster: &Cluster, node: &Node) -> Result<PathBuf> {
 
 /// Stops a file system without writing anything. The next mount replays its journal.
 #[expect(unsafe_code, reason = "rustix has no function for this request")]
-fn drop_caches(dir: &Path) -> Result<()> {
+fn shut_down_file_system(dir: &Path) -> Result<()> {
     let dir = File::open(dir)?;
     // SAFETY: the request only reads one u32, which the setter owns.
     unsafe { ioctl(&dir, Setter::<SHUTDOWN, u32>::new(NO_LOG_FLUSH)) }?;
@@ -127,8 +127,8 @@ fn clear_kernel(node: &Node) -> Result<()> {
     node.net().run("nft", "flush ruleset").map(drop)
 }
 
-/// Waits until the kernel has unmounted the disk of a node that is off. An earlier mount would
-/// return the old file system.
+/// Waits until the kernel has unmounted the disk of a node that is off. Mounting it earlier would
+/// return the old instance of the file system.
 pub(super) fn wait_for_disk(cluster: &Cluster, node: usize) -> Result<()> {
     if cluster.disk_obstacle.is_some() {
         return Ok(());
@@ -162,7 +162,8 @@ pub(super) fn install_next_release(cluster: &Cluster, nodes: &[usize], step: usi
     let dir = cluster.dir.join(format!("release-{step}"));
     std::fs::create_dir_all(&dir)?;
     for name in ["swarmd", "swarm-datapath", "swarm-proxy"] {
-        // Another thread could fork while a file is open for writing, which prevents its execution.
+        // A child copies the file: if this process had it open for writing while another thread
+        // forks, executing it would fail with ETXTBSY. The appended path makes each copy unique.
         let mut copy = Command::new("sh");
         copy.args(["-c", r#"cp "$0" "$1" && echo "$1" >>"$1""#]);
         harness::run(copy.arg(programs.swarmd.with_file_name(name)).arg(dir.join(name)))?;
@@ -193,7 +194,7 @@ pub(super) fn fill_disk(cluster: &Cluster, node: usize) -> Result<()> {
 pub(super) fn free_disk(cluster: &Cluster, node: usize) -> Result<()> {
     let dir = cluster.lab().node(node).state_dir();
     let path = dir.join(FILLER);
-    // A power loss may have dropped it.
+    // A power loss may have dropped the file.
     if path.exists() {
         std::fs::remove_file(path)?;
         // Otherwise the next power loss brings it back.

@@ -44,7 +44,7 @@ fn is_local(kind: WorkKind) -> bool {
 }
 
 /// The work that makes other work possible.
-fn preparation(kind: WorkKind) -> Option<WorkKind> {
+fn prerequisite(kind: WorkKind) -> Option<WorkKind> {
     match kind {
         WorkKind::Demote => Some(WorkKind::Promote),
         WorkKind::Promote | WorkKind::Remove => Some(WorkKind::Demote),
@@ -66,7 +66,7 @@ impl<'a> Operator<'a> {
         }
     }
 
-    /// Omits what earlier work has delayed beyond the end of the schedule.
+    /// Does this operator's steps, except those that earlier work delays past the schedule's end.
     pub(super) fn run(&mut self, schedule: &Schedule) {
         let cluster = self.cluster;
         for step in &schedule.steps {
@@ -76,21 +76,22 @@ impl<'a> Operator<'a> {
             if is_local(kind) != self.is_local {
                 continue;
             }
-            while cluster.clock.now() < step.at && cluster.proceed().is_ok() {
+            while cluster.clock.now() < step.at && cluster.ensure_not_aborted().is_ok() {
                 std::thread::sleep(Duration::from_millis(50));
             }
-            if cluster.clock.now() > schedule.length || cluster.proceed().is_err() {
+            if cluster.clock.now() > schedule.length || cluster.ensure_not_aborted().is_err() {
                 return;
             }
             let moves_volume =
                 matches!(kind, WorkKind::MoveVolume | WorkKind::Drain | WorkKind::Remove);
+            // Takes the flag like a lock, waiting while a lost disk holds it.
             while moves_volume
                 && std::mem::replace(&mut cluster.roles().is_volume_busy, true)
-                && cluster.proceed().is_ok()
+                && cluster.ensure_not_aborted().is_ok()
             {
                 std::thread::sleep(Duration::from_millis(50));
             }
-            self.perform(step.id, kind, choice);
+            self.do_and_record(step.id, kind, choice);
             cluster.roles().is_volume_busy &= !moves_volume;
         }
     }
@@ -108,15 +109,16 @@ impl<'a> Operator<'a> {
         self.revert(step)
     }
 
-    /// Does work unless it has succeeded. If no node suits it, does the work that changes this.
+    /// Does a kind of work unless it has already succeeded. If no node is suitable, does its
+    /// prerequisite instead, so that the next call can succeed.
     fn repeat(&mut self, step: usize, kind: WorkKind) -> Result<()> {
         let mut next = Some(kind).filter(|kind| !self.has_succeeded(*kind));
-        // The longest chain is a demotion for a removal for a join.
+        // The longest chain has three links: a join needs a removal, which needs a demotion.
         for _ in 0..3 {
             let Some(kind) = next else { break };
-            let count = self.cluster.history().work.len();
-            self.perform(step, kind, 0);
-            next = preparation(kind).filter(|_| self.cluster.history().work.len() == count);
+            let recorded = self.cluster.history().work.len();
+            self.do_and_record(step, kind, 0);
+            next = prerequisite(kind).filter(|_| self.cluster.history().work.len() == recorded);
         }
         ensure!(self.has_succeeded(kind), "{kind:?} fails");
         Ok(())
@@ -125,21 +127,22 @@ impl<'a> Operator<'a> {
     fn revert(&mut self, step: usize) -> Result<()> {
         let cluster = self.cluster;
         cluster.retry(TIMEOUT, || {
-            self.perform(step, WorkKind::StartLocal, 0);
+            self.do_and_record(step, WorkKind::StartLocal, 0);
             let has_absent_node = !cluster.roles().absent.is_empty();
             if has_absent_node {
-                self.perform(step, WorkKind::Join, 0);
+                self.do_and_record(step, WorkKind::Join, 0);
             }
             let absent = cluster.roles().absent.clone();
             ensure!(absent.is_empty(), "the nodes {absent:?} do not join");
             let stopped = &self.stopped;
             ensure!(stopped.is_empty(), "containers of {stopped:?} do not start");
-            for node in cluster.survey(0)?.1.iter().filter(|node| !node.is_active) {
+            let (_, nodes) = cluster.survey(0)?;
+            for node in nodes.iter().filter(|node| !node.is_active) {
                 self.activate(node.index)?;
             }
             self.end_release()?;
             if application::web_problem(cluster)?.is_some() {
-                self.perform(step, WorkKind::Deploy, 0);
+                self.do_and_record(step, WorkKind::Deploy, 0);
                 application::expect_good_web(cluster)?;
             }
             Ok(())
@@ -152,8 +155,9 @@ impl<'a> Operator<'a> {
         work.any(|work| work.kind == kind && work.outcome == Outcome::Done)
     }
 
-    /// Does work and records it, unless no node is suitable.
-    fn perform(&mut self, step: usize, kind: WorkKind, choice: usize) {
+    /// Does work and records it, unless no node is suitable. `choice` is a random number: its
+    /// remainder selects the manager, bit 8 the API, and the higher bits the node.
+    fn do_and_record(&mut self, step: usize, kind: WorkKind, choice: usize) {
         let cluster = self.cluster;
         let start = cluster.clock.now();
         let first = choice % cluster.addresses.len();
@@ -213,6 +217,7 @@ impl<'a> Operator<'a> {
                 }
         };
         match kind {
+            // A rollback needs an earlier deployment to return from.
             WorkKind::Rollback
                 if !self.has_succeeded(WorkKind::Deploy)
                     && !self.has_succeeded(WorkKind::RotateSecret) =>

@@ -30,7 +30,7 @@ const REMOVAL_MAX: Duration = Duration::from_secs(90);
 /// The numbers of one node, in the order of [`RESOURCES`].
 pub(super) type Counts = [usize; RESOURCES.len()];
 
-/// The numbers when only the local containers run, and nothing changes.
+/// The counts of each node once only its local container runs, and two samples in a row agree.
 pub(super) fn baseline(cluster: &Cluster) -> Result<Vec<Counts>> {
     let mut last = Vec::new();
     cluster.retry(TIMEOUT, || {
@@ -39,7 +39,7 @@ pub(super) fn baseline(cluster: &Cluster) -> Result<Vec<Counts>> {
         for node in lab.nodes() {
             let pids = node.pids_of(PROGRAM)?;
             ensure!(pids.len() == 1, "{} runs {pids:?}", node.name());
-            counts.push(count(node)?);
+            counts.push(count_resources(node)?);
         }
         let previous = std::mem::replace(&mut last, counts.clone());
         ensure!(previous == counts, "{previous:?} have become {counts:?}");
@@ -47,7 +47,7 @@ pub(super) fn baseline(cluster: &Cluster) -> Result<Vec<Counts>> {
     })
 }
 
-/// Waits until the numbers have returned, and records them.
+/// Waits until the counts are back within their tolerances of the baseline, and records them.
 pub(super) fn compare(cluster: &Cluster, before: &[Counts]) {
     let mut counted = Ok(Vec::new());
     // A checker reports the numbers that remain too high.
@@ -67,7 +67,7 @@ pub(super) fn compare(cluster: &Cluster, before: &[Counts]) {
 fn differences(cluster: &Cluster, before: &[Counts]) -> Result<Vec<Resource>> {
     let mut resources = Vec::new();
     for (node, before) in before.iter().enumerate() {
-        let after = count(cluster.lab().node(node))?;
+        let after = count_resources(cluster.lab().node(node))?;
         for (index, (name, tolerance)) in RESOURCES.into_iter().enumerate() {
             resources.push(Resource {
                 node,
@@ -81,14 +81,14 @@ fn differences(cluster: &Cluster, before: &[Counts]) -> Result<Vec<Resource>> {
     Ok(resources)
 }
 
-fn count(node: &Node) -> Result<Counts> {
+fn count_resources(node: &Node) -> Result<Counts> {
     let proc = path_in(node, "/proc")?;
     let read = |file: &str| std::fs::read_to_string(proc.join(file));
     // A node also inherits the mounts of the host, which other tests change.
     let dir = node.dir().to_string_lossy();
-    let own: [&str; 2] = [&dir, RUN_DIR];
+    let node_dirs: [&str; 2] = [&dir, RUN_DIR];
     let mounts = read("1/mountinfo")?;
-    let mounts = mounts.lines().filter(|line| own.iter().any(|dir| line.contains(dir)));
+    let mounts = mounts.lines().filter(|line| node_dirs.iter().any(|dir| line.contains(dir)));
     let entries = std::fs::read_dir(&proc)?.flatten();
     let processes = entries.filter(|entry| {
         let name = entry.file_name();

@@ -65,7 +65,7 @@ impl Witness {
                 }
                 let processes = Arc::clone(&processes);
                 let clock = clock.clone();
-                std::thread::spawn(move || follow(stream, &processes, &clock));
+                std::thread::spawn(move || record(stream, &processes, &clock));
             }
         });
         Ok(witness)
@@ -103,8 +103,9 @@ impl Drop for Witness {
     }
 }
 
-/// Records one process. Returns `None` if it has no role in the application.
-fn follow(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) -> Option<()> {
+/// Records one process until its connection closes. Its first line is `ROLE NODE TASK DATA`, and it
+/// can later send `exit` or `terminated`. Returns `None` if the first line is not valid.
+fn record(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) -> Option<()> {
     let peer = rustix::net::sockopt::socket_peercred(&stream).ok()?;
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
     let greeting = lines.next()?;

@@ -30,7 +30,7 @@ const FAULTS: [(&str, FaultKind); 19] = [
     ("clock-jump", FaultKind::ClockJump),
 ];
 
-/// Each entry is work, and the work that reverts it when the entry is drawn again.
+/// The kinds of work. In an entry with two kinds, every second draw reverts the previous one.
 const WORK: [&[WorkKind]; 20] = [
     &[WorkKind::Deploy],
     &[WorkKind::DeployBad],
@@ -90,7 +90,7 @@ fn parse_faults(list: Option<&str>) -> Result<Vec<FaultKind>> {
         Some("none") => Ok(Vec::new()),
         Some(list) => list.split(',').map(parse).collect(),
         None => {
-            // Power losses have the most variants.
+            // Power losses are drawn more often, because they have the most variants.
             let mut kinds = vec![FaultKind::PowerLoss; 3];
             kinds.extend(FAULTS.map(|(_, kind)| kind));
             Ok(kinds)
@@ -105,12 +105,13 @@ struct Generator {
 }
 
 impl Generator {
+    /// A random multiple of 0.1 s below `to` seconds, raised to at least `from` seconds.
     fn seconds(&mut self, from: u64, to: usize) -> Duration {
         let tenths = self.random.below(to * 10) as u64;
         Duration::from_millis(tenths * 100).max(Duration::from_secs(from))
     }
 
-    /// An index below `count`. None repeats before all were drawn, so that short runs cover much.
+    /// An index below `count`. None repeats until all were drawn, so short runs cover many kinds.
     fn draw(&mut self, deck: &mut Vec<usize>, count: usize) -> usize {
         if deck.is_empty() {
             deck.extend(0..count);
@@ -149,8 +150,9 @@ impl Generator {
         }
     }
 
-    /// Faults come in groups, so that they overlap. Every third minute only has one, near its end:
-    /// most promises about requests and containers can only be checked without other faults.
+    /// Faults come in groups, so that they overlap. Every third minute has only one, late in it,
+    /// because most promises about requests and containers can only be checked without other
+    /// faults.
     fn add_faults(&mut self, minutes: u64, kinds: &[FaultKind]) {
         if kinds.contains(&FaultKind::LostDisk) {
             // Between two groups, so that the restore can end before the next one.
@@ -186,7 +188,7 @@ impl Generator {
         }
     }
 
-    fn add_fault(&mut self, at: Duration, kind: FaultKind, may_kill: bool) {
+    fn add_fault(&mut self, at: Duration, kind: FaultKind, may_kill_daemon: bool) {
         let target = match self.random.below(8) {
             0 => Target::All,
             1 | 2 => Target::Leader,
@@ -203,7 +205,7 @@ impl Generator {
         if kind == FaultKind::FullDisk {
             // Only a restart shows whether a change on a full disk was stored.
             self.push_work(at + seconds(2), WorkKind::StopLocal);
-            if may_kill {
+            if may_kill_daemon {
                 self.push_fault(at + seconds(7), FaultKind::KillDaemon, target, seconds(1));
             }
             self.push_work(at + lasts + seconds(10), WorkKind::StartLocal);
@@ -239,10 +241,10 @@ mod tests {
                 assert!(injected.contains(&kind), "seed {seed} lacks {name}");
             }
             for expected in WORK.concat() {
-                let has_it = schedule.steps.iter().any(
+                let is_scheduled = schedule.steps.iter().any(
                     |step| matches!(step.action, Action::Work { kind, .. } if kind == expected),
                 );
-                assert!(has_it, "seed {seed} lacks {expected:?}");
+                assert!(is_scheduled, "seed {seed} lacks {expected:?}");
             }
         }
     }

@@ -1,4 +1,9 @@
 //! Histories of containers that the checkers accept and reject.
+//!
+//! Each case changes a healthy history in which container `N` runs on node `N`: 0 and 1 are web
+//! tasks, 2 is the worker, 3 the database and 4 a local container. Added containers count from 5.
+//! Times are seconds: `fault` and `work` take a node, a start and an end, `start` a node and a
+//! time, and `stop` a container and a time. `expected` is whether the checker accepts the history.
 
 use super::*;
 use crate::check::testing::{
@@ -74,7 +79,7 @@ fn work_stops_only_its_containers() {
 
 #[test]
 fn only_the_database_waits_for_a_lost_node() {
-    for (role, node, has_leader, replaced, expected) in [
+    for (role, node, has_leader, replaced_at, expected) in [
         (Role::Worker, 2, true, 13, true),
         (Role::Worker, 2, true, 42, false),
         (Role::Worker, 2, false, 42, true),
@@ -85,30 +90,30 @@ fn only_the_database_waits_for_a_lost_node() {
         let is_accepted = accepts(replacements, |history| {
             fault(history, FaultKind::PowerLoss, node, 10, 40);
             stop(history, node, 10);
-            start(history, role, node, replaced);
+            start(history, role, node, replaced_at);
             if !has_leader {
                 lose_leader(history, 10, 40);
             }
         });
-        assert_eq!(is_accepted, expected, "{role:?} {has_leader} {replaced}");
+        assert_eq!(is_accepted, expected, "{role:?} {has_leader} {replaced_at}");
     }
 }
 
 #[test]
 fn stop_first_update_waits_until_a_lost_node_is_down() {
-    for (role, node, kind, replaced, expected) in [
+    for (role, node, kind, replaced_at, expected) in [
         (Role::Worker, 2, WorkKind::RotateSecret, 21, true),
         (Role::Worker, 2, WorkKind::RotateSecret, 30, false),
         (Role::Worker, 2, WorkKind::Backup, 21, false),
         (Role::Web, 1, WorkKind::RotateSecret, 21, false),
     ] {
         let is_accepted = accepts(replacements, |history| {
-            work(history, kind, 0, 9, replaced);
+            work(history, kind, 0, 9, replaced_at);
             fault(history, FaultKind::PowerLoss, node, 10, 40);
             stop(history, node, 10);
-            start(history, role, node, replaced);
+            start(history, role, node, replaced_at);
         });
-        assert_eq!(is_accepted, expected, "{role:?} {kind:?} {replaced}");
+        assert_eq!(is_accepted, expected, "{role:?} {kind:?} {replaced_at}");
     }
 }
 

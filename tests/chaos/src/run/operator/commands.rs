@@ -30,7 +30,7 @@ impl Operator<'_> {
         match kind {
             WorkKind::Deploy => self.deployment.deploy(cluster, manager),
             WorkKind::DeployBad => self.deploy_bad(manager, "true", |_| Ok(())),
-            WorkKind::DeploySilent => self.deploy_bad(manager, "silent", |own| own.scale(order)),
+            WorkKind::DeploySilent => self.deploy_bad(manager, "silent", |this| this.scale(order)),
             WorkKind::TryHanging => self.release(order, Self::try_hanging),
             WorkKind::ChangeInTrial => self.change_in_trial(order),
             WorkKind::Rollback => self.roll_back(manager),
@@ -56,6 +56,7 @@ impl Operator<'_> {
             WorkKind::Remove => self.remove(order),
             WorkKind::Join => self.join(order),
             WorkKind::Prune => {
+                // The filter is `{"dangling":["false"]}`, which equals `--all`.
                 let call = "POST /images/prune?filters=%7B%22dangling%22:%5B%22false%22%5D%7D";
                 self.call_node(order, call, "image prune --all --force")
             }
@@ -119,7 +120,8 @@ impl Operator<'_> {
     fn roll_back(&self, manager: usize) -> Result<()> {
         let rollback = format!("stack rollback --quiet --wait {WAIT} shop");
         match self.run_ctl(manager, &rollback) {
-            // A deployment that is replaced during an outage does not count as having worked.
+            // A deployment that was replaced during an outage is not a working version, so none may
+            // exist to return to. The first deployment is then named explicitly.
             Err(error) if error.to_string().contains("no other deployment of the stack") => {
                 self.run_ctl(manager, &format!("{rollback} --to 1"))
             }
@@ -162,6 +164,7 @@ impl Operator<'_> {
         Ok(nodes.into_iter().find(|listed| listed.index == node))
     }
 
+    /// Sets the role, and waits until [`ListedNode::is_reachable`] has the value for that role.
     fn change_role(&self, order: Order, role: &str, is_reachable: Option<bool>) -> Result<()> {
         let name = format!("n{}", order.node + 1);
         if order.uses_docker {
@@ -181,7 +184,7 @@ impl Operator<'_> {
     fn remove(&self, order: Order) -> Result<()> {
         let cluster = self.cluster;
         let emptied = self.drain(order).and_then(|()| {
-            // An earlier move may have ended after its client.
+            // An earlier move may have outlasted its command, and brought the volume here.
             let volumes = cluster.get(order.node, "volumes")?;
             let mut volumes = items(&volumes["Volumes"]).iter();
             let has_data = volumes.any(|volume| volume["Name"] == VOLUME);
@@ -192,11 +195,11 @@ impl Operator<'_> {
             return emptied.and(cluster.retry(WORK_MAX, || self.activate(order.node)));
         }
         cluster.roles().absent.insert(order.node);
-        cluster.retry(WORK_MAX, || self.detach(order.node))
+        cluster.retry(WORK_MAX, || self.leave_and_delete(order.node))
     }
 
     /// Makes a node leave, and deletes its object. Continues an interrupted attempt.
-    fn detach(&self, node: usize) -> Result<()> {
+    fn leave_and_delete(&self, node: usize) -> Result<()> {
         let cluster = self.cluster;
         if cluster.get(node, "info")?["Swarm"]["LocalNodeState"] != "inactive" {
             cluster.ctl(node, "leave")?;
@@ -215,12 +218,12 @@ impl Operator<'_> {
         let listed = self.listed(node)?;
         // An earlier attempt may have succeeded after its timeout.
         if !listed.is_some_and(|listed| listed.is_ready && listed.is_active) {
-            cluster.retry(WORK_MAX, || self.detach(node))?;
+            cluster.retry(WORK_MAX, || self.leave_and_delete(node))?;
             let token = cluster.ctl(manager, "join-token -q worker")?;
-            let own = cluster.addresses[node];
+            let own_address = cluster.addresses[node];
             let remote = cluster.addresses[manager];
             let token = token.trim();
-            let join = format!("join --token {token} --advertise-addr {own} {remote}:2377");
+            let join = format!("join --token {token} --advertise-addr {own_address} {remote}:2377");
             self.run_ctl(node, &join)?;
         }
         cluster.retry(WORK_MAX, || clients::request(cluster, node, "page"))?;

@@ -17,10 +17,10 @@ const CANDIDATE: &str = "ROLE=Candidate";
 /// A route that only exists for some work.
 const PLAIN_HOST: &str = "plain.example.com";
 /// The time after which a client gives up on a version that hangs.
-const PATIENCE: Duration = Duration::from_millis(500);
+const CLIENT_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Operator<'_> {
-    /// Does work whose settings must not remain for later work.
+    /// Runs a trial or autoscaling, then removes its settings so that later work is not affected.
     pub(super) fn release(
         &mut self,
         order: Order,
@@ -43,7 +43,7 @@ impl Operator<'_> {
             if items(&web["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"])
                 .contains(&json!(CANDIDATE))
             {
-                // With the version, a repetition cannot revert the rollback.
+                // The version in the request keeps a retry from rolling back the rollback.
                 let call = format!(
                     "POST /services/shop_web/update?rollback=previous&version={}",
                     web["Version"]["Index"]
@@ -53,7 +53,8 @@ impl Operator<'_> {
             if let Value::Object(labels) = &mut web["Spec"]["Labels"] {
                 labels.retain(|key, _| key != STEPS && key != AUTOSCALE);
             }
-            // Even without a change, this excludes a late effect of commands with an unknown result.
+            // Even an unchanged spec raises the version, so an earlier update with an unknown
+            // result can no longer take effect.
             cluster.put(manager, "services", &web)
         })?;
         self.has_release = false;
@@ -91,19 +92,19 @@ impl Operator<'_> {
         cluster.retry(WORK_MAX, || {
             let mut clients = vec![];
             for _ in 0..40 {
-                let mut client = TcpStream::connect_timeout(&proxy, PATIENCE)?;
+                let mut client = TcpStream::connect_timeout(&proxy, CLIENT_TIMEOUT)?;
                 client.write_all(request.as_bytes())?;
                 clients.push(client);
             }
-            clients[0].set_read_timeout(Some(PATIENCE))?;
-            // It either times out, or the candidate is gone.
+            clients[0].set_read_timeout(Some(CLIENT_TIMEOUT))?;
+            // Waits for the timeout, unless the rollback has happened and a stable task answers.
             drop(clients[0].peek(&mut [0]));
             application::expect_good_web(cluster)
         })?;
         self.expect_rejected(order.manager)
     }
 
-    /// Changes that are no new version must survive the rollback of a trial.
+    /// Checks that changes of routes, secret and replicas during a trial survive its rollback.
     pub(super) fn change_in_trial(&mut self, order: Order) -> Result<()> {
         let cluster = self.cluster;
         let manager = order.manager;
@@ -118,7 +119,7 @@ impl Operator<'_> {
             &format!("secret update --yes --quiet {WAIT} shop_key {}", file.display()),
         )?;
         self.scale(order)?;
-        let kept = || {
+        let lasting_settings = || {
             let web = cluster.get(cluster.manager()?, "services/shop_web")?;
             let secret =
                 "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Secrets}} shop_web";
@@ -126,10 +127,12 @@ impl Operator<'_> {
             let routes = text(&web["Spec"]["Labels"]["swarm.route"]);
             anyhow::Ok(format!("{routes} {} {secret}", web["Spec"]["Mode"]))
         };
-        let before = kept()?;
+        let before = lasting_settings()?;
         self.end_release()?;
-        let after = kept()?;
-        self.promise(before == after, || format!("a rollback has changed {before} to {after}"));
+        let after = lasting_settings()?;
+        self.check_promise(before == after, || {
+            format!("a rollback has changed {before} to {after}")
+        });
         cluster.retry(WORK_MAX, || application::expect_good_web(cluster))?;
         self.expect_rejected(manager)
     }
@@ -139,21 +142,22 @@ impl Operator<'_> {
         let history = "service history --format {{.Result}} shop_web";
         let results = self.cluster.ctl(manager, history)?;
         let is_rejected = results.lines().nth_back(1) != Some("succeeded");
-        self.promise(is_rejected, || {
+        self.check_promise(is_rejected, || {
             format!("a deployment that was rolled back has succeeded: {results}")
         });
         Ok(())
     }
 
-    /// Records a broken promise, which no fault excuses.
-    fn promise(&self, is_kept: bool, problem: impl FnOnce() -> String) {
+    /// Records `problem` as a violation unless `is_kept`. No fault excuses such a violation.
+    fn check_promise(&self, is_kept: bool, problem: impl FnOnce() -> String) {
         if !is_kept {
             let broken = (self.cluster.clock.now(), problem());
             self.cluster.history().broken_promises.push(broken);
         }
     }
 
-    /// The clients cause far less load than the one target, and more than the other.
+    /// Makes the service grow from its minimum, or shrink otherwise. The load of the clients is
+    /// above the CPU target for growing, and far below the target for shrinking.
     pub(super) fn autoscale(&self, order: Order) -> Result<()> {
         let cluster = self.cluster;
         let is_smallest = || {
@@ -176,7 +180,7 @@ impl Operator<'_> {
     }
 
     pub(super) fn rebalance(&self, order: Order) -> Result<()> {
-        // A task of the job can make another node the better one.
+        // A task of the scheduled job can change the best placement meanwhile, so this retries.
         self.cluster.retry(WORK_MAX, || {
             self.on_web(order, "rebalance")?;
             let moves = self.cluster.ctl(order.manager, "service rebalance --plan shop_web")?;

@@ -10,10 +10,10 @@ use crate::image::write_image;
 use crate::layer::{Layer, LayerFiles};
 
 /// Packages that PostgreSQL only needs to compile expensive queries. They are half of its image.
-const COMPILER: &[&str] = &["libllvm", "libz3"];
+const JIT_PACKAGES: &[&str] = &["libllvm", "libz3"];
 
-/// User ID of the servers.
-const SERVER: u64 = 999;
+/// The ID of the user `server` in [`PASSWD`].
+const SERVER_UID: u64 = 999;
 
 const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh
 www-data:x:33:33:www-data:/var/www:/usr/sbin/nologin
@@ -29,7 +29,7 @@ server:x:999:
 struct Application {
     name: &'static str,
     packages: &'static [&'static str],
-    /// Path and content of a file that no package has.
+    /// Path and content of one additional file; an empty placeholder if the application needs none.
     file: (&'static str, &'static str),
     /// The `config` object of the image configuration.
     config: Value,
@@ -135,8 +135,8 @@ fn applications() -> [Application; 10] {
     ]
 }
 
-/// Downloads packages, or prints why the test is skipped. Cargo keeps its directory for temporary
-/// files between runs.
+/// Downloads packages, or prints why the test is skipped. They are cached in `cargo_tmpdir`, which
+/// Cargo keeps between runs.
 pub fn download<T>(cargo_tmpdir: &Path, packages: impl FnOnce(&Debian) -> Result<T>) -> Option<T> {
     let dir = cargo_tmpdir.join("debian");
     match Debian::open(&dir).and_then(|debian| packages(&debian)) {
@@ -164,7 +164,7 @@ impl Packages {
             let mut packages = debian.packages(application.packages)?;
             packages.retain(|path| {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
-                !COMPILER.iter().any(|prefix| name.starts_with(prefix))
+                !JIT_PACKAGES.iter().any(|prefix| name.starts_with(prefix))
             });
             Ok((application, packages))
         };
@@ -208,6 +208,6 @@ pub fn base(packages: &[PathBuf]) -> Result<Layer> {
     }
     files.add_file("etc/passwd", 0o644, PASSWD.as_bytes())?;
     files.add_file("etc/group", 0o644, GROUP.as_bytes())?;
-    files.add_dir("data", 0o700, SERVER)?;
+    files.add_dir("data", 0o700, SERVER_UID)?;
     files.finish()
 }

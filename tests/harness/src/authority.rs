@@ -1,4 +1,4 @@
-//! The ACME authority pebble and its DNS server, on the hub of a lab.
+//! The ACME test server pebble and its DNS server, on the hub (the host outside of a lab's swarm).
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::{Lab, has_package, run, wait_for, words};
 pub struct Authority {
     pebble: Server,
     _dns: Server,
-    /// The arguments of `swarmctl` that select this authority.
+    /// The `swarmctl` command line that makes the swarm order its certificates from this authority.
     pub consent: String,
     /// The root of the certificates that the authority issues.
     pub root: PathBuf,
@@ -27,7 +27,7 @@ impl Authority {
         ["pebble", "openssl", "curl"].iter().all(|program| has_package(program, program))
     }
 
-    /// Starts both servers. DNS knows only these hosts, and gives them this address.
+    /// Starts both servers. The DNS server resolves only `hosts`, all of them to `address`.
     pub fn start(lab: &Lab, hosts: &[&str], address: IpAddr) -> Result<Self> {
         let dir = lab.dir();
         let hub = lab.outside_addresses()[0];
@@ -56,12 +56,13 @@ impl Authority {
             ),
             root: dir.join("root.crt"),
         };
+        // Saves the root certificate, and waits until the ACME directory responds too.
         curl(lab, &format!("-o root.crt https://{hub}:15000/roots/0 https://{hub}:14000/dir"))?;
         hosts.iter().try_for_each(|host| Self::point(lab, host, address))?;
         Ok(authority)
     }
 
-    /// Replaces the address of a host.
+    /// Makes the DNS server resolve `host` to `address`, through its management API at port 8055.
     pub fn point(lab: &Lab, host: &str, address: IpAddr) -> Result<()> {
         let record = json!({"host": host, "addresses": [address.to_string()]});
         curl(lab, &format!("-d {record} 127.0.0.1:8055/clear-a 127.0.0.1:8055/add-a"))

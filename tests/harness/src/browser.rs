@@ -1,4 +1,4 @@
-//! Headless Chromium on the hub of a lab, controlled through WebDriver.
+//! Headless Chromium outside of the swarm, on the hub of a lab, controlled through WebDriver.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,6 +15,7 @@ const OPTIONS: &str = "--headless --no-sandbox --no-proxy-server --disable-gpu -
 
 pub struct Browser {
     hub: Namespace,
+    /// The path prefix `session/ID/` of all commands. Empty until the session is created.
     session: String,
     _driver: Server,
 }
@@ -36,14 +37,14 @@ impl Browser {
             && has_package("curl", "curl")
     }
 
-    /// Starts a browser that also trusts `root`, and finds `*.example.com` at the first node.
+    /// Starts a browser that also trusts the CA `root`, and resolves `*.example.com` to node 0.
     pub fn start(lab: &Lab, root: Option<&Path>) -> Result<Self> {
         let home = lab.dir().join("browser");
-        let trusted = home.join(".pki/nssdb");
-        std::fs::create_dir_all(&trusted)?;
+        let trust_store = home.join(".pki/nssdb");
+        std::fs::create_dir_all(&trust_store)?;
         if let Some(root) = root {
             run(Command::new("certutil")
-                .current_dir(trusted)
+                .current_dir(trust_store)
                 .args(words("-A -d sql:. -t C,, -n root -i"))
                 .arg(root))?;
         }
@@ -68,7 +69,7 @@ impl Browser {
         Ok(browser)
     }
 
-    /// Sends a command of WebDriver; without a body, as GET.
+    /// Sends a WebDriver command as POST, or as GET if `body` is null.
     pub fn call(&self, command: &str, body: &Value) -> Result<Value> {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "--noproxy", "*", &format!("127.0.0.1:9515/{}{command}", self.session)]);
@@ -85,7 +86,7 @@ impl Browser {
         self.call("url", &json!({ "url": url })).map(drop)
     }
 
-    /// The value of an expression of JavaScript, or that of its promise.
+    /// Evaluates a JavaScript expression. If it yields a promise, waits for the result.
     pub fn evaluate(&self, expression: &str) -> Result<Value> {
         self.call("execute/sync", &json!({"script": format!("return {expression}"), "args": []}))
     }
@@ -107,16 +108,16 @@ impl Browser {
 
     /// Waits for the element with a CSS selector, and clicks it.
     pub fn click(&self, selector: &str) -> Result<()> {
-        self.operate(selector, "click", &json!({}))
+        self.send_to_element(selector, "click", &json!({}))
     }
 
     /// Replaces the text of a field.
     pub fn enter(&self, selector: &str, text: &str) -> Result<()> {
-        self.operate(selector, "clear", &json!({}))?;
-        self.operate(selector, "value", &json!({ "text": text }))
+        self.send_to_element(selector, "clear", &json!({}))?;
+        self.send_to_element(selector, "value", &json!({ "text": text }))
     }
 
-    fn operate(&self, selector: &str, command: &str, body: &Value) -> Result<()> {
+    fn send_to_element(&self, selector: &str, command: &str, body: &Value) -> Result<()> {
         wait_for(selector, || {
             let element =
                 self.call("element", &json!({"using": "css selector", "value": selector}))?;

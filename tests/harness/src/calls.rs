@@ -10,8 +10,7 @@ use rustix::net::{AddressFamily, SocketType, ipproto};
 
 use crate::uninterrupted;
 
-/// Timeout of a request.
-const CALL_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The response to `/whoami`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,30 +38,30 @@ impl Caller {
     }
 }
 
-/// Sends a request on a new connection.
-pub fn whoami(at: SocketAddr) -> Result<Caller> {
-    Caller::parse(&Conversation::with(at)?.last("GET /whoami")?)
+/// Requests `/whoami` on a new TCP connection.
+pub fn whoami(server: SocketAddr) -> Result<Caller> {
+    Caller::parse(&Conversation::with(server)?.last("GET /whoami")?)
 }
 
 /// Like [`whoami`], from a given client address.
-pub fn whoami_from(client: IpAddr, at: SocketAddr) -> Result<Caller> {
-    let family = if at.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+pub fn whoami_from(client: IpAddr, server: SocketAddr) -> Result<Caller> {
+    let family = if server.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = rustix::net::socket(family, SocketType::STREAM, None)?;
     rustix::net::bind(&socket, &SocketAddr::new(client, 0))?;
-    rustix::net::connect(&socket, &at).with_context(|| format!("connecting to {at}"))?;
+    rustix::net::connect(&socket, &server).with_context(|| format!("connecting to {server}"))?;
     Caller::parse(&Conversation::over(socket.into())?.last("GET /whoami")?)
 }
 
-/// Sends a datagram from a new port.
-pub fn whoami_by_udp(at: SocketAddr) -> Result<Caller> {
-    let any: IpAddr = if at.is_ipv4() { [0; 4].into() } else { [0_u16; 8].into() };
+/// Like [`whoami`], with a UDP datagram from a new port.
+pub fn whoami_by_udp(server: SocketAddr) -> Result<Caller> {
+    let any: IpAddr = if server.is_ipv4() { [0; 4].into() } else { [0_u16; 8].into() };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0))?;
-    socket.set_read_timeout(Some(CALL_MAX))?;
-    socket.connect(at)?;
+    socket.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    socket.connect(server)?;
     socket.send(b"who?")?;
     let mut response = [0; 512];
     let length = uninterrupted(|| socket.recv(&mut response))
-        .with_context(|| format!("an answer by UDP of {at}"))?;
+        .with_context(|| format!("an answer by UDP of {server}"))?;
     Caller::parse(&String::from_utf8_lossy(&response[..length]))
 }
 
@@ -72,11 +71,12 @@ pub fn has_sctp() -> bool {
     rustix::net::socket(AddressFamily::INET, SocketType::STREAM, Some(ipproto::SCTP)).is_ok()
 }
 
-/// Sends an SCTP message.
-pub fn whoami_by_sctp(at: SocketAddr) -> Result<Caller> {
-    let family = if at.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+/// Like [`whoami`], over SCTP.
+pub fn whoami_by_sctp(server: SocketAddr) -> Result<Caller> {
+    let family = if server.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = rustix::net::socket(family, SocketType::STREAM, Some(ipproto::SCTP))?;
-    rustix::net::connect(&socket, &at).with_context(|| format!("connecting to {at} by SCTP"))?;
+    rustix::net::connect(&socket, &server)
+        .with_context(|| format!("connecting to {server} by SCTP"))?;
     let mut stream = TcpStream::from(socket);
     stream.write_all(b"who?")?;
     let mut response = [0; 512];
@@ -85,11 +85,11 @@ pub fn whoami_by_sctp(at: SocketAddr) -> Result<Caller> {
 }
 
 /// Whether a connection is refused, as opposed to accepted or timed out.
-pub fn is_refused(at: SocketAddr) -> Result<bool> {
-    match TcpStream::connect_timeout(&at, CALL_MAX) {
+pub fn is_refused(server: SocketAddr) -> Result<bool> {
+    match TcpStream::connect_timeout(&server, REQUEST_TIMEOUT) {
         Ok(_) => Ok(false),
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => Ok(true),
-        Err(error) => Err(error).with_context(|| format!("connecting to {at}")),
+        Err(error) => Err(error).with_context(|| format!("connecting to {server}")),
     }
 }
 
@@ -97,25 +97,25 @@ pub fn is_refused(at: SocketAddr) -> Result<bool> {
 #[derive(Debug)]
 pub struct Conversation {
     reader: BufReader<TcpStream>,
-    stays: bool,
+    is_kept_alive: bool,
 }
 
 impl Conversation {
-    pub fn with(at: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect_timeout(&at, CALL_MAX);
-        Self::over(stream.with_context(|| format!("connecting to {at}"))?)
+    pub fn with(server: SocketAddr) -> Result<Self> {
+        let stream = TcpStream::connect_timeout(&server, REQUEST_TIMEOUT);
+        Self::over(stream.with_context(|| format!("connecting to {server}"))?)
     }
 
     fn over(stream: TcpStream) -> Result<Self> {
-        stream.set_read_timeout(Some(CALL_MAX))?;
-        stream.set_write_timeout(Some(CALL_MAX))?;
+        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+        stream.set_write_timeout(Some(REQUEST_TIMEOUT))?;
         stream.set_nodelay(true)?;
-        Ok(Self { reader: BufReader::new(stream), stays: true })
+        Ok(Self { reader: BufReader::new(stream), is_kept_alive: true })
     }
 
-    /// Whether the service keeps the connection open.
+    /// Whether the service keeps the connection open, according to its last `Connection` header.
     pub fn stays(&self) -> bool {
-        self.stays
+        self.is_kept_alive
     }
 
     /// Sends a request and waits for the response.
@@ -136,7 +136,8 @@ impl Conversation {
         self.response()
     }
 
-    /// Sends a request without waiting for the response.
+    /// Sends a request such as `GET /` without waiting for the response. `connection` is the value
+    /// of the `Connection` header.
     pub fn send(&mut self, request: &str, connection: &str, body: &[u8]) -> Result<()> {
         let head = format!(
             "{request} HTTP/1.1\r\nHost: service\r\nConnection: {connection}\r\n\
@@ -163,7 +164,7 @@ impl Conversation {
             let text = line.trim_end().to_ascii_lowercase();
             match text.split_once(": ") {
                 Some(("content-length", value)) => length = value.parse()?,
-                Some(("connection", value)) => self.stays = value == "keep-alive",
+                Some(("connection", value)) => self.is_kept_alive = value == "keep-alive",
                 Some(_) => {}
                 None => break,
             }

@@ -1,4 +1,4 @@
-//! Cases of a test that share a cluster, because its start takes longer than they do.
+//! Runs several cases of a test on one cluster, whose start takes longer than a case.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -17,12 +17,13 @@ pub enum Client {
     Cli29,
     Compose,
     Buildx,
-    /// A buildx that knows its version, which `docker compose build` requires.
+    /// Debian's buildx. Unlike [`Self::Buildx`], it knows its version, which `docker compose build`
+    /// requires.
     DebianBuildx,
     Ansible,
     /// The CLI for machines without micromamba. Its version changes with Debian unstable.
     DebianCli,
-    /// Like [`Self::DebianCli`].
+    /// Compose for machines without micromamba, also from Debian unstable.
     DebianCompose,
     /// Not a client: the root file system in which [`crate::dockerd`] runs Docker's engine.
     Dockerd,
@@ -35,7 +36,7 @@ pub enum Client {
     Trivy,
     /// Not a client: an external CA.
     Cfssl,
-    /// Not a client: a peer of the benchmarks.
+    /// Not a client: a proxy with which the benchmarks compare ours.
     Caddy,
 }
 
@@ -86,7 +87,8 @@ impl Client {
         let (source, path) = self.source();
         let installed = source.install().inspect_err(|error| {
             let reason = format!("cannot install {}: {error:#}", source.package());
-            // Debian has no package of micromamba that the tests could have installed.
+            // `missing` fails the run in CI, which is wrong for micromamba: Debian has no package
+            // of it.
             if matches!(source, Source::CondaForge(_)) && !has_program("micromamba") {
                 skip(&reason);
             } else {
@@ -97,7 +99,7 @@ impl Client {
     }
 }
 
-/// The directory with all clients, in the target directory. Cargo marks that with `CACHEDIR.TAG`.
+/// The directory with all clients. It is in the target directory, which has a `CACHEDIR.TAG`.
 pub fn directory() -> Result<PathBuf> {
     let exe = std::env::current_exe()?;
     let mut dirs = exe.ancestors();
@@ -119,13 +121,13 @@ impl Source {
 
     fn install(&self) -> Result<PathBuf> {
         let name = self.package().replace("==", "-").replace(['=', '@'], "-");
-        let all = directory()?;
+        let clients_dir = directory()?;
         // Other tests wait for this lock, so that the package is downloaded only once.
-        let lock = File::create(all.join(format!("{name}.lock")))?;
+        let lock = File::create(clients_dir.join(format!("{name}.lock")))?;
         lock.lock()?;
-        let dir = all.join(&name);
+        let dir = clients_dir.join(&name);
         if !dir.exists() {
-            let scratch = all.join(format!("{name}.partial"));
+            let scratch = clients_dir.join(format!("{name}.partial"));
             if scratch.exists() {
                 fs::remove_dir_all(&scratch)?;
             }
@@ -146,7 +148,7 @@ impl Source {
         };
         match self {
             Self::CondaForge(_) => {
-                // These programs only need the C library.
+                // These programs only need the C library, so their dependencies are not installed.
                 let create = "create -qy --no-deps --override-channels -c conda-forge -r";
                 let mut create = command("micromamba", create);
                 run(create.arg(scratch).arg("-p").arg(to).arg(package))?;

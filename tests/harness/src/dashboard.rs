@@ -13,9 +13,9 @@ const IS_LIVE: &str = "'live' in document.body.dataset";
 
 pub struct Dashboard<'a> {
     browser: &'a Browser,
-    /// The printed address.
+    /// The URL that `swarmctl dashboard` prints.
     pub url: String,
-    /// The address of the overview.
+    /// The URL of the overview page, to which the paths of other pages are relative.
     pub base: String,
     _server: Server,
 }
@@ -26,7 +26,7 @@ impl<'a> Dashboard<'a> {
         Self::start(lab, browser, &format!("SWARM_HOST=unix://{}", socket.display()))
     }
 
-    /// Uses a context of this name with TLS, which the first node creates.
+    /// Starts a dashboard that connects over TLS, as a new client with this name and role.
     pub fn of_client(lab: &Lab, browser: &'a Browser, name: &str, role: &str) -> Result<Self> {
         let file = lab.dir().join(format!("{name}.context"));
         lab.node(0)
@@ -36,7 +36,8 @@ impl<'a> Dashboard<'a> {
         Self::start(lab, browser, &format!("SWARM_CONTEXT={name}"))
     }
 
-    /// Opens the file that the command passes to the user's browser.
+    /// Runs the command with `variable` (`NAME=value`) in its environment. The command writes an
+    /// HTML file for the user's browser, which this function opens in `browser`.
     fn start(lab: &Lab, browser: &'a Browser, variable: &str) -> Result<Self> {
         let home = lab.dir().display();
         let program = lab.programs().swarmctl.display();

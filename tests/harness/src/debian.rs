@@ -8,13 +8,13 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use test_machine::run;
 
-/// Runs apt-get, and waits while another process holds its locks.
+/// A script that runs apt-get, and waits while another process holds its locks.
 const APT_GET: &str = include_str!("../../../deploy/apt-get.sh");
 
 /// The packages with a shell and the C library that all others need.
 const BASE: &[&str] = &["base-files", "coreutils", "dash", "libc-bin", "libcrypt1"];
 
-/// Packages that others only need during their installation.
+/// Packages that only installation scripts need. They are marked as installed to skip them.
 const INSTALLERS: &[&str] = &[
     "adduser",
     "debconf",
@@ -27,7 +27,7 @@ const INSTALLERS: &[&str] = &[
     "ucf",
 ];
 
-/// Downloaded packages. Each request is downloaded once and then kept.
+/// A cache of downloaded packages, with one directory for each requested list of names.
 pub struct Debian {
     dir: PathBuf,
     /// A status file of dpkg. It lists packages as installed, so that apt-get does not download
@@ -45,13 +45,14 @@ impl Debian {
         lock.lock()?;
         let debian = Self { dir: dir.to_owned(), status: dir.join("status"), _lock: lock };
         let installers = INSTALLERS.iter().map(|name| {
+            // The high version satisfies every dependency on the package.
             let fields = "Architecture: all\nMulti-Arch: allowed\nVersion: 9999";
-            installed(&format!("Package: {name}\n{fields}\n"))
+            status_entry(&format!("Package: {name}\n{fields}\n"))
         });
         let mut status: String = installers.collect();
         fs::write(&debian.status, &status)?;
         for package in debian.base()? {
-            status += &installed(&run(Command::new("dpkg-deb").arg("--field").arg(package))?);
+            status += &status_entry(&run(Command::new("dpkg-deb").arg("--field").arg(package))?);
         }
         fs::write(&debian.status, status)?;
         Ok(debian)
@@ -103,6 +104,6 @@ impl Debian {
 }
 
 /// The entry of an installed package in dpkg's status file.
-fn installed(fields: &str) -> String {
+fn status_entry(fields: &str) -> String {
     format!("{fields}Status: install ok installed\n\n")
 }

@@ -34,6 +34,7 @@ pub struct Demo<'a> {
     /// Its nodes, managers first.
     pub lab: &'a mut Lab,
     reporter: &'a mut dyn Reporter,
+    /// The user's image archive, which replaces the example. It need not serve HTTP.
     image: Option<PathBuf>,
     registry: Option<LabRegistry>,
 }
@@ -73,8 +74,8 @@ impl<'a> Demo<'a> {
         let start = Instant::now();
         self.lab.form_swarm(MANAGERS, WORKERS)?;
         self.wait_nodes_ready(MANAGERS + WORKERS)?;
-        self.reporter.report(&format!("All nodes are ready after {}.", seconds(start)));
-        self.show(0, &["node", "ls"])
+        self.reporter.report(&format!("All nodes are ready after {}.", seconds_since(start)));
+        self.show(&["node", "ls"])
     }
 
     /// Starts a registry with both versions of the example image, or with `image` if given.
@@ -125,10 +126,10 @@ impl<'a> Demo<'a> {
             "1s",
         ];
         let create = [&create[..], &["--detach", &image]].concat();
-        self.show(0, &create)?;
+        self.show(&create)?;
         self.wait_replicas("web", "5/5")?;
-        self.reporter.report(&format!("Five replicas are running after {}.", seconds(start)));
-        self.show(0, &["service", "ps", "web"])?;
+        self.reporter.report(&format!("Five replicas are running after {}.", seconds_since(start)));
+        self.show(&["service", "ps", "web"])?;
         if self.image.is_some() {
             self.reporter.report("Skipping HTTP requests, because the image is not the example.");
             return Ok(());
@@ -184,8 +185,9 @@ impl<'a> Demo<'a> {
             Ok(if failed { Ok(()) } else { Err(history) })
         })?;
         self.wait_all_running()?;
-        self.reporter.report(&format!("Its replacement is running after {}.", seconds(start)));
-        self.show(0, &["service", "ps", "web"])
+        self.reporter
+            .report(&format!("Its replacement is running after {}.", seconds_since(start)));
+        self.show(&["service", "ps", "web"])
     }
 
     /// Powers off a worker. Its tasks are rescheduled, or wait if no other node is suitable.
@@ -203,15 +205,16 @@ impl<'a> Demo<'a> {
         self.reporter.report(&format!(
             "Its tasks run on other nodes after {}. `web` waits for a fifth node, because it is \
              limited to one replica per node.",
-            seconds(start)
+            seconds_since(start)
         ));
-        self.show(0, &["node", "ls"])?;
+        self.show(&["node", "ls"])?;
         self.reporter.report(&format!("Powering on {name}."));
         let start = Instant::now();
         self.lab.node_mut(worker).power_on()?;
         self.lab.node(worker).start_daemon()?;
         self.wait_replicas("web", "5/5")?;
-        self.reporter.report(&format!("`web` has five replicas again after {}.", seconds(start)));
+        self.reporter
+            .report(&format!("`web` has five replicas again after {}.", seconds_since(start)));
         Ok(())
     }
 
@@ -227,12 +230,13 @@ impl<'a> Demo<'a> {
             let update = ["service", "update", "--detach", "--label-add", &label, "second"];
             Ok(self.manager()?.ctl(&update).map(drop).map_err(|error| format!("{error:#}")))
         })?;
-        self.reporter.report(&format!("The new leader accepts writes after {}.", seconds(start)));
+        self.reporter
+            .report(&format!("The new leader accepts writes after {}.", seconds_since(start)));
         self.lab.node_mut(leader).power_on()?;
         self.lab.node(leader).start_daemon()?;
         self.wait_replicas("web", "5/5")?;
         self.reporter.report(&format!("{name} has rejoined."));
-        self.show(0, &["node", "ls"])
+        self.show(&["node", "ls"])
     }
 
     /// Scales the second service to 20 replicas.
@@ -241,8 +245,8 @@ impl<'a> Demo<'a> {
         let start = Instant::now();
         self.manager()?.ctl(&["service", "scale", "--detach", "second=20"])?;
         self.wait_replicas("second", "20/20")?;
-        self.reporter.report(&format!("20 replicas are running after {}.", seconds(start)));
-        self.show(0, &["service", "ls"])
+        self.reporter.report(&format!("20 replicas are running after {}.", seconds_since(start)));
+        self.show(&["service", "ls"])
     }
 
     /// Updates `web` to the second image.
@@ -267,8 +271,8 @@ impl<'a> Demo<'a> {
             Ok(if state.trim() == "completed" { Ok(()) } else { Err(state) })
         })?;
         self.wait_replicas("web", "5/5")?;
-        self.reporter.report(&format!("The update is complete after {}.", seconds(start)));
-        self.show(0, &["service", "ps", "web"])?;
+        self.reporter.report(&format!("The update is complete after {}.", seconds_since(start)));
+        self.show(&["service", "ps", "web"])?;
         if self.image.is_some() { Ok(()) } else { self.fetch_everywhere("version 2") }
     }
 
@@ -276,7 +280,7 @@ impl<'a> Demo<'a> {
     fn canary(&mut self) -> Result<()> {
         self.reporter.report("Trying a new version on a tenth of the connections.");
         let [old, new] = ["1", "2"].map(|version| self.web_image(version));
-        // Another image may not listen at this port.
+        // The user's own image may not listen at the port of the example, so no port is published.
         let port = self
             .image
             .as_ref()
@@ -284,14 +288,11 @@ impl<'a> Demo<'a> {
         self.manager()?
             .try_run(&format!("service create --detach --name shop --replicas 3 {port} {old}"))?;
         self.wait_replicas("shop", "3/3")?;
-        self.show(
-            0,
-            &crate::words(&format!("service update --image {new} --update-steps 10% shop")),
-        )?;
-        self.show(0, &["service", "ps", "shop"])?;
+        self.show(&crate::words(&format!("service update --image {new} --update-steps 10% shop")))?;
+        self.show(&["service", "ps", "shop"])?;
         self.count_versions(10)?;
         self.reporter.report("Rolling the canary back. The stable tasks keep running.");
-        self.show(0, &["service", "rollback", "shop"])?;
+        self.show(&["service", "rollback", "shop"])?;
         self.count_versions(0)
     }
 
@@ -301,14 +302,15 @@ impl<'a> Demo<'a> {
             return Ok(());
         }
         let address = self.manager()?.address();
-        let new = wait_for("the share of version 2", || {
-            let mut new = 0;
+        let new_count = wait_for("the share of version 2", || {
+            let mut count = 0;
             for _ in 0..100 {
-                new += usize::from(self.lab.fetch(address, SHOP_PORT, "/")?.contains("version 2"));
+                count +=
+                    usize::from(self.lab.fetch(address, SHOP_PORT, "/")?.contains("version 2"));
             }
-            Ok(if new == expected { Ok(new) } else { Err(format!("{new} %")) })
+            Ok(if count == expected { Ok(count) } else { Err(format!("{count} %")) })
         })?;
-        let counts = format!("version 1: {}\nversion 2: {new}\n", 100 - new);
+        let counts = format!("version 1: {}\nversion 2: {new_count}\n", 100 - new_count);
         self.reporter.show(&format!("curl http://{address}:{SHOP_PORT}/    # 100 times"), &counts);
         Ok(())
     }
@@ -358,15 +360,15 @@ impl<'a> Demo<'a> {
         wait_for("the nodes to be ready", || self.lab.check_nodes_ready(count).map(Ok))
     }
 
-    /// Waits until `service ls` shows this for the service.
+    /// Waits until `service ls` shows `replicas`, such as `4/5`, for the service.
     fn wait_replicas(&self, service: &str, replicas: &str) -> Result<()> {
         wait_for(&format!("{service} to be at {replicas}"), || {
             let list =
                 self.manager()?.ctl(&["service", "ls", "--format", "{{.Name}} {{.Replicas}}"])?;
             let wanted = format!("{service} {replicas}");
-            let is_there =
+            let is_listed =
                 list.lines().any(|line| line == wanted || line.starts_with(&format!("{wanted} ")));
-            Ok(if is_there { Ok(()) } else { Err(list) })
+            Ok(if is_listed { Ok(()) } else { Err(list) })
         })
     }
 
@@ -382,14 +384,14 @@ impl<'a> Demo<'a> {
         })
     }
 
-    fn show(&mut self, node: usize, args: &[&str]) -> Result<()> {
-        let node = if self.lab.node(node).is_on() { self.lab.node(node) } else { self.manager()? };
-        let output = node.ctl(args)?;
+    /// Runs `swarmctl` on the first manager that is on, and reports the command and its output.
+    fn show(&mut self, args: &[&str]) -> Result<()> {
+        let output = self.manager()?.ctl(args)?;
         self.reporter.show(&format!("swarmctl {}", args.join(" ")), &output);
         Ok(())
     }
 }
 
-fn seconds(start: Instant) -> String {
+fn seconds_since(start: Instant) -> String {
     format!("{:.2} s", start.elapsed().as_secs_f64())
 }

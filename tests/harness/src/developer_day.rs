@@ -3,8 +3,8 @@
 //!
 //! They need `swarmctl`, `script` and the image `busybox:1`, and fail at the first difference.
 
-/// Until the machine reboots.
+/// The script for the first half of the day. The caller then reboots the machine.
 pub const BEFORE_REBOOT: &str = concat!(include_str!("developer_day.sh"), "before_reboot");
 
-/// Until everything is removed.
+/// The script for the second half of the day. It ends by removing everything.
 pub const AFTER_REBOOT: &str = concat!(include_str!("developer_day.sh"), "after_reboot");

@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::Node;
 use crate::clients::Client;
 
-const PAGE: &str = "docs/reference/compatibility.md";
+const COMPATIBILITY_PAGE: &str = "docs/reference/compatibility.md";
 
 /// The socket of a node for Docker's clients, as processes outside of the node reach it.
 ///
@@ -165,12 +165,12 @@ impl Docker {
 
 impl Drop for Docker {
     fn drop(&mut self) {
-        // The lab may be gone.
+        // If the lab was dropped first, the log no longer exists and nothing is checked.
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let unlisted = unlisted_calls(&log);
         assert!(
             unlisted.is_empty() || std::thread::panicking(),
-            "{PAGE} does not list these calls, which were answered with 404 or 501: {unlisted:?}"
+            "{COMPATIBILITY_PAGE} does not list these calls, which were answered with 404 or 501: {unlisted:?}"
         );
     }
 }
@@ -178,8 +178,9 @@ impl Drop for Docker {
 /// The unsupported calls in the log of a daemon for which the compatibility page gives no reason.
 #[must_use]
 pub fn unlisted_calls(log: &str) -> Vec<&str> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(PAGE);
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(COMPATIBILITY_PAGE);
     let page = fs::read_to_string(page).unwrap_or_default();
+    // The row of a supported call ends with "yes". Any other row explains what is missing.
     let has_reason = |call: &&str| {
         let row = format!("| `{call}` |");
         let mut rows = page.lines();

@@ -22,16 +22,16 @@ const PORT: u16 = 5000;
 const HTPASSWD: &str = "alice:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n";
 
 pub struct DockerRegistry {
-    node: usize,
-    password: PathBuf,
+    node_index: usize,
+    password_file: PathBuf,
 }
 
 impl DockerRegistry {
     /// Downloads the package. It is not installed, because it would start a registry on this host.
     pub fn download(debian: &Debian) -> Result<PathBuf> {
         let packages = debian.packages(&["docker-registry"])?;
-        let name = |path: &PathBuf| path.to_string_lossy().contains("docker-registry_");
-        let package = packages.into_iter().find(name);
+        let is_registry = |path: &PathBuf| path.to_string_lossy().contains("docker-registry_");
+        let package = packages.into_iter().find(is_registry);
         package.context("apt-get downloads the requested package")
     }
 
@@ -61,7 +61,7 @@ impl DockerRegistry {
             },
         });
         let path = dir.join("config.yml");
-        // YAML includes JSON.
+        // The registry expects YAML, of which JSON is a subset.
         fs::write(&path, config.to_string())?;
         let args = ["serve".to_owned(), path.to_string_lossy().into_owned()];
         lab.node(node).launch(&dir.join("usr/bin/docker-registry"), &args)?;
@@ -73,18 +73,18 @@ impl DockerRegistry {
         for client in &lab.nodes()[..node] {
             configure(client, address, &authority.pem())?;
         }
-        Ok(Self { node, password: dir.join("password") })
+        Ok(Self { node_index: node, password_file: dir.join("password") })
     }
 
     /// Runs a `login` command with the name and the password of the registry's user.
     pub fn login(&self, command: &mut Command) -> Result<()> {
         let args = ["--username", "alice", "--password-stdin", HOST];
-        run(command.args(args).stdin(File::open(&self.password)?)).map(drop)
+        run(command.args(args).stdin(File::open(&self.password_file)?)).map(drop)
     }
 
     /// Powers off the node of the registry.
     pub fn stop(self, lab: &mut Lab) {
-        lab.node_mut(self.node).power_off();
+        lab.node_mut(self.node_index).power_off();
     }
 }
 

@@ -1,5 +1,5 @@
-//! Docker's engine on a node of a lab, in place of swarmd: the reference of the recorded scenarios,
-//! and the peer of the benchmarks.
+//! Docker's engine on a node of a lab, in place of swarmd. Tests record its behavior as the
+//! reference for their scenarios, and the benchmarks compare swarmd with it.
 //!
 //! It comes from Debian unstable and is never installed. It has the socket and the state directory
 //! that swarmd would have, so [`crate::docker`] reaches both in the same way.
@@ -18,7 +18,7 @@ const SCRIPT: &str = include_str!("dockerd.sh");
 /// Starts the engine with further options, and waits until it responds. Downloads it the first
 /// time.
 pub fn start(node: &Node, options: &[&str]) -> Result<()> {
-    let system = Client::Dockerd
+    let rootfs = Client::Dockerd
         .install()
         .context("failed to download Docker's engine from Debian unstable")?;
     let script = node.dir().join("dockerd.sh");
@@ -28,7 +28,7 @@ pub fn start(node: &Node, options: &[&str]) -> Result<()> {
         "--mount".to_owned(),
         "sh".to_owned(),
         text(&script),
-        text(&system),
+        text(&rootfs),
         text(node.dir()),
         format!("--cgroup-parent=/{}", node.cgroup_parent()),
     ];
@@ -49,6 +49,7 @@ pub fn import(node: &Node, name: &str, files: &[u8], instructions: &[&str]) -> R
     }
     let response = http::request(node, &call, files)?;
     let text = response.text();
+    // The status is sent before the import ends, so a later failure only appears in the body.
     let is_imported = response.status == 200 && !text.contains("errorDetail");
     ensure!(is_imported, "failed to import {name}: {text}");
     Ok(())

@@ -22,7 +22,7 @@ const STATE_DISK_MIB: u32 = 256;
 /// Properties of real hosts that the nodes of a lab can have.
 #[derive(Clone, Debug, Default)]
 pub struct HostOptions {
-    /// Mount the cgroup file systems as systemd does, and share all mounts.
+    /// Mount the cgroup file systems as systemd does, and give all mounts shared propagation.
     pub systemd_cgroups: bool,
     /// Run an IPv6 router on the hub network. Nodes get an additional address and a default route
     /// from its advertisements.
@@ -72,8 +72,8 @@ impl HostOptions {
     }
 }
 
-/// Replaces the DNS servers in the mount namespace of the caller. Called by the node's init
-/// process; `dir` is on a file system that ends with it.
+/// Points `/etc/resolv.conf` in the caller's mount namespace to the DNS server of the lab. Called
+/// by the node's init process; `dir` is on a tmpfs that disappears with that process.
 pub fn mount_dns_server(dir: &str) -> Result<()> {
     const PATH: &str = "/etc/resolv.conf";
     if !Path::new(PATH).exists() {
@@ -82,7 +82,7 @@ pub fn mount_dns_server(dir: &str) -> Result<()> {
     let file = format!("{dir}/resolv.conf");
     std::fs::write(&file, format!("nameserver {}\n", Subnet::dns_server()))?;
     mount_bind(&file, PATH).context(PATH)?;
-    // The mount keeps the file.
+    // The bind mount keeps the content available after the file is unlinked.
     std::fs::remove_file(&file).context(file)
 }
 
@@ -111,7 +111,7 @@ pub fn mount_cgroups() -> Result<()> {
     let hierarchies: Vec<&str> = text.lines().filter_map(|line| line.split(':').nth(1)).collect();
     let options = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     let relatime = options | MountFlags::RELATIME;
-    // Some hosts have no mounted cgroups.
+    // Fails harmlessly on hosts that have no mounted cgroups.
     let _ = unmount(CGROUPS, UnmountFlags::DETACH);
     if hierarchies.iter().all(|controllers| controllers.is_empty()) {
         mount("cgroup2", CGROUPS, "cgroup2", relatime, None::<&CStr>).context("cgroup2")?;

@@ -19,16 +19,16 @@ pub struct Response {
 impl Response {
     /// Parses the first response in `bytes`.
     pub fn parse(bytes: &[u8]) -> Result<Self> {
-        let text = || format!("not a response: {:?}", String::from_utf8_lossy(bytes));
-        let (head, mut rest) = split(bytes, b"\r\n\r\n").with_context(text)?;
+        let parse_error = || format!("not a response: {:?}", String::from_utf8_lossy(bytes));
+        let (head, mut rest) = split_once(bytes, b"\r\n\r\n").with_context(parse_error)?;
         let head = String::from_utf8(head.to_vec())?;
-        let status = head.split(' ').nth(1).with_context(text)?.parse()?;
+        let status = head.split(' ').nth(1).with_context(parse_error)?.parse()?;
         let mut body = vec![];
         if head.to_lowercase().contains("transfer-encoding: chunked") {
-            while let Some((size, chunk)) = split(rest, b"\r\n") {
+            while let Some((size, chunk)) = split_once(rest, b"\r\n") {
                 let size = usize::from_str_radix(str::from_utf8(size)?, 16)?;
-                body.extend(chunk.get(..size).with_context(text)?);
-                rest = chunk.get(size + 2..).with_context(text)?;
+                body.extend(chunk.get(..size).with_context(parse_error)?);
+                rest = chunk.get(size + 2..).with_context(parse_error)?;
             }
         } else {
             body.extend(rest);
@@ -52,9 +52,9 @@ impl Response {
     }
 }
 
-fn split<'a>(bytes: &'a [u8], at: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let index = bytes.windows(at.len()).position(|window| window == at)?;
-    Some((&bytes[..index], &bytes[index + at.len()..]))
+fn split_once<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let index = bytes.windows(separator.len()).position(|window| window == separator)?;
+    Some((&bytes[..index], &bytes[index + separator.len()..]))
 }
 
 /// The bytes of a request such as `GET /`, with headers such as `Cookie: a=1`. The server closes

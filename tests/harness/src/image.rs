@@ -50,7 +50,7 @@ pub fn write_archive(recipe: &ImageRecipe<'_>, to: &Path) -> Result<()> {
         let test: Vec<&str> = ["CMD"].iter().chain(recipe.check).copied().collect();
         settings["Healthcheck"] = json!({ "Test": test, "Interval": CHECK_INTERVAL_NS });
     }
-    write_image(recipe.name, &settings, &[&layer(recipe.program)?], to)
+    write_image(recipe.name, &settings, &[&program_layer(recipe.program)?], to)
 }
 
 /// Writes an image archive with this version of the example service to `to`.
@@ -69,8 +69,8 @@ fn settings(command: &[&str]) -> Value {
     json!({ "Cmd": command, "WorkingDir": "/" })
 }
 
-/// Writes an archive whose image has these layers below the program. Their compressed files, see
-/// [`packed`], remain next to them.
+/// Writes an archive whose image has the tar files `layers`, and `program` in a layer above them.
+/// Also writes a compressed copy of each tar file, at the path that [`packed`] returns.
 pub fn write_layers(name: &str, layers: &[PathBuf], program: &Path, to: &Path) -> Result<()> {
     let mut all = Vec::new();
     for path in layers {
@@ -78,12 +78,12 @@ pub fn write_layers(name: &str, layers: &[PathBuf], program: &Path, to: &Path) -
         std::fs::write(packed(path), &layer.packed)?;
         all.push(layer);
     }
-    all.push(layer(program)?);
+    all.push(program_layer(program)?);
     let all: Vec<&Layer> = all.iter().collect();
     write_image(name, &settings(&["/bin/web"]), &all, to)
 }
 
-/// The compressed file of a layer.
+/// The path of the compressed copy that [`write_layers`] makes of a tar file.
 #[must_use]
 pub fn packed(layer: &Path) -> PathBuf {
     layer.with_extension("tar.gz")
@@ -105,7 +105,7 @@ pub fn write_image(name: &str, settings: &Value, layers: &[&Layer], to: &Path) -
         "rootfs": { "type": "layers", "diff_ids": diff_ids },
         "history": [],
     }))?;
-    let described = layers.iter().map(|layer| {
+    let layer_descriptors = layers.iter().map(|layer| {
         let media_type = "application/vnd.oci.image.layer.v1.tar+gzip";
         descriptor(media_type, &layer.packed)
     });
@@ -113,7 +113,7 @@ pub fn write_image(name: &str, settings: &Value, layers: &[&Layer], to: &Path) -
         "schemaVersion": 2,
         "mediaType": "application/vnd.oci.image.manifest.v1+json",
         "config": descriptor("application/vnd.oci.image.config.v1+json", &config),
-        "layers": described.collect::<Vec<_>>(),
+        "layers": layer_descriptors.collect::<Vec<_>>(),
     }))?;
     let mut entry = descriptor("application/vnd.oci.image.manifest.v1+json", &manifest);
     entry["annotations"] = json!({
@@ -140,7 +140,7 @@ pub fn write_image(name: &str, settings: &Value, layers: &[&Layer], to: &Path) -
     Ok(())
 }
 
-fn layer(program: &Path) -> Result<Layer> {
+fn program_layer(program: &Path) -> Result<Layer> {
     let bytes = std::fs::read(program).with_context(|| format!("reading {}", program.display()))?;
     let name = program.file_name().context("a program has a file name")?.to_string_lossy();
     let mut files = LayerFiles::default();

@@ -25,7 +25,8 @@ const LIFETIME_S: u16 = 1800;
 pub fn send_router_advertisement(interface: &str, prefix: Ipv6Addr) -> Result<()> {
     let socket = rustix::net::socket(AddressFamily::INET6, SocketType::RAW, Some(ipproto::ICMPV6))
         .context("failed to open a raw ICMPv6 socket")?;
-    // Hosts ignore advertisements that a router may have forwarded (RFC 4861, 6.1.2).
+    // Hosts only accept the hop limit 255, which shows that no router has forwarded the packet (RFC
+    // 4861, 6.1.2).
     sockopt::set_ipv6_multicast_hops(&socket, 255)?;
     // Any socket can look up the index.
     let lookup = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?;
@@ -41,6 +42,7 @@ pub fn send_router_advertisement(interface: &str, prefix: Ipv6Addr) -> Result<()
 fn advertisement(prefix: Ipv6Addr) -> Vec<u8> {
     const ROUTER_ADVERTISEMENT: u8 = 134;
     const HOP_LIMIT: u8 = 64;
+    // The type of the option, its length in units of 8 bytes, and the prefix length in bits.
     const PREFIX_OPTION: [u8; 3] = [3, 4, 64];
     const ON_LINK_AND_AUTONOMOUS: u8 = 0xc0;
     let mut message = vec![ROUTER_ADVERTISEMENT, 0, 0, 0, HOP_LIMIT, 0];
@@ -49,7 +51,7 @@ fn advertisement(prefix: Ipv6Addr) -> Vec<u8> {
     message.extend([0; 8]);
     message.extend(PREFIX_OPTION);
     message.push(ON_LINK_AND_AUTONOMOUS);
-    // Valid and preferred lifetime.
+    // Valid lifetime, preferred lifetime, and four reserved bytes.
     message.extend(u32::from(LIFETIME_S).to_be_bytes());
     message.extend(u32::from(LIFETIME_S).to_be_bytes());
     message.extend([0; 4]);
@@ -60,7 +62,7 @@ fn advertisement(prefix: Ipv6Addr) -> Vec<u8> {
 /// Sends router advertisements until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Router {
-    /// Dropped first, which ends the thread.
+    /// Dropping this sender ends the thread.
     stop: Option<SyncSender<()>>,
     thread: Option<JoinHandle<Result<()>>>,
 }

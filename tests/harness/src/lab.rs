@@ -1,4 +1,5 @@
-//! A lab: nodes on a hub network. Everything is removed when it is dropped.
+//! A lab: nodes on a hub network. The hub is the network namespace with their bridge, and acts as a
+//! host outside of the cluster. Everything is removed when the lab is dropped.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use crate::ipv6::Router;
 use crate::{HostOptions, Node, Programs, http, wait_ok};
 
 /// Number of labs that this process has created, for unique names.
-static LABS: AtomicU32 = AtomicU32::new(0);
+static LAB_COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// The directory in which `ip netns` keeps the names of namespaces.
 const NAMESPACES_DIR: &str = "/run/netns";
@@ -23,13 +24,11 @@ const NAMESPACES_DIR: &str = "/run/netns";
 /// Prefix in the router advertisements on the hub network.
 const AUTOCONF_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd79, 0, 0, 0, 0, 0, 0, 0);
 
-/// Timeout of an HTTP request.
-const FETCH_MAX: Duration = Duration::from_secs(2);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Options of a lab.
 #[derive(Clone, Debug)]
 pub struct LabOptions {
-    /// The programs to run.
     pub programs: Programs,
     /// Parent of the lab's temporary directory, which contains state and logs.
     pub parent_dir: PathBuf,
@@ -61,7 +60,7 @@ pub struct Lab {
     dir: PathBuf,
     options: LabOptions,
     nodes: Vec<Node>,
-    /// Names of the hubs.
+    /// The namespace names of the hubs, one per network. The hub of `network` is last.
     hubs: Vec<NamespaceName>,
     network: Network,
     /// Only with [`HostOptions::second_interface`].
@@ -74,15 +73,14 @@ pub struct Lab {
 pub(crate) struct NamespaceName {
     text: String,
     /// Whether the namespace remains after this value is dropped.
-    stays: bool,
+    is_kept: bool,
 }
 
 impl NamespaceName {
     /// Creates a namespace with this name.
     pub(crate) fn create(text: String, options: &LabOptions) -> Result<(Self, Namespace)> {
         run(Command::new("ip").args(["netns", "add", &text]))?;
-        let stays = options.keep;
-        let name = Self { text, stays };
+        let name = Self { text, is_kept: options.keep };
         let namespace = Namespace::open(Path::new(NAMESPACES_DIR).join(name.as_str()))?;
         namespace.ip("link set lo up")?;
         Ok((name, namespace))
@@ -95,7 +93,7 @@ impl NamespaceName {
 
 impl Drop for NamespaceName {
     fn drop(&mut self) {
-        if !self.stays {
+        if !self.is_kept {
             drop(run(Command::new("ip").args(["netns", "del", &self.text])));
         }
     }
@@ -109,15 +107,17 @@ impl Lab {
         }
         let name = unused_name(&options.parent_dir);
         let mut hubs = Vec::new();
-        let mut network = |part: &str, subnet| {
+        let mut create_network = |part: &str, subnet| {
             let (name, hub) = NamespaceName::create(format!("{name}-{part}"), &options)?;
             hubs.push(name);
             Network::with_hub(hub, subnet)
         };
         let host = &options.host;
-        let private =
-            host.second_interface.then(|| network("private", Subnet::PRIVATE)).transpose()?;
-        let network = network("hub", Subnet::NODES)?;
+        let private = host
+            .second_interface
+            .then(|| create_network("private", Subnet::PRIVATE))
+            .transpose()?;
+        let network = create_network("hub", Subnet::NODES)?;
         let router =
             host.ipv6_autoconf.then(|| Router::start(network.hub(), BRIDGE, AUTOCONF_PREFIX));
         let dir = options.parent_dir.join(&name);
@@ -130,12 +130,11 @@ impl Lab {
         &self.dir
     }
 
-    /// The programs to run.
     pub fn programs(&self) -> &Programs {
         &self.options.programs
     }
 
-    /// Sets the programs of future nodes.
+    /// Sets the programs for the nodes that are added from now on.
     pub fn install(&mut self, programs: Programs) {
         self.options.programs = programs;
     }
@@ -233,7 +232,7 @@ impl Lab {
 
     /// Fetches a page from a client outside the cluster and returns its body.
     pub fn fetch(&self, address: IpAddr, port: u16, path: &str) -> Result<String> {
-        self.outside(|| http::get(SocketAddr::new(address, port), path, FETCH_MAX))
+        self.outside(|| http::get(SocketAddr::new(address, port), path, FETCH_TIMEOUT))
     }
 
     /// Runs `work` on a thread in the hub's network namespace, outside the cluster.
@@ -271,7 +270,7 @@ impl Lab {
         addresses_of_hub(Subnet::PRIVATE)
     }
 
-    /// Adds addresses to the hub, one per client.
+    /// Gives the hub `count` more addresses, so that a test can act as several clients.
     pub fn more_outside_addresses(&self, count: u8) -> Result<Vec<IpAddr>> {
         let first = (HUB - 1).checked_sub(count).context("more addresses than the network has")?;
         (first..HUB - 1)
@@ -370,7 +369,7 @@ impl Drop for Lab {
         for cgroup in leftovers::cgroups(&self.name) {
             remove_cgroup(&cgroup);
         }
-        // Disks with the mount option `discard` can take milliseconds for each file.
+        // In parallel, because with the mount option `discard` each file can take milliseconds.
         std::thread::scope(|scope| {
             for node in &self.nodes {
                 scope.spawn(|| std::fs::remove_dir_all(node.dir()));
@@ -386,7 +385,8 @@ impl Drop for Lab {
 /// that still have a namespace, a directory or a cgroup are skipped.
 fn unused_name(parent_dir: &Path) -> String {
     loop {
-        let name = format!("swl{}x{}", std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
+        let name =
+            format!("swl{}x{}", std::process::id(), LAB_COUNT.fetch_add(1, Ordering::Relaxed));
         let prefix = format!("{name}-");
         let mut namespaces = std::fs::read_dir(NAMESPACES_DIR).into_iter().flatten().flatten();
         let is_used = namespaces

@@ -11,11 +11,11 @@ use tar::{Archive, Builder, EntryType, Header};
 
 use crate::image::digest;
 
-/// Directories that Debian has moved to `/usr`. Some packages still use the previous paths.
-const MOVED: &[&str] = &["bin", "lib", "lib64", "sbin"];
+/// Directories that Debian has merged into `/usr`. Some packages still use the top-level paths.
+const MERGED_DIRS: &[&str] = &["bin", "lib", "lib64", "sbin"];
 
 /// Files that containers do not need.
-const UNUSED: &[&str] = &["usr/share/doc", "usr/share/locale", "usr/share/man"];
+const UNUSED_DIRS: &[&str] = &["usr/share/doc", "usr/share/locale", "usr/share/man"];
 
 /// A layer of an image.
 #[derive(Clone, Debug)]
@@ -53,9 +53,9 @@ impl Default for LayerFiles {
 }
 
 impl LayerFiles {
-    /// Adds links from the previous directories to those in `/usr`.
+    /// Adds the symbolic links of a merged `/usr`, such as `bin` to `usr/bin`.
     pub fn add_links(&mut self) -> Result<()> {
-        for name in MOVED {
+        for name in MERGED_DIRS {
             let mut header = header(EntryType::Symlink, 0o777, 0);
             self.tar.append_link(&mut header, name, format!("usr/{name}"))?;
         }
@@ -85,7 +85,7 @@ impl LayerFiles {
             .context("running dpkg-deb")?;
         let content = unpack.stdout.take().context("its stdout is a pipe")?;
         let added = self.add_archive(Archive::new(content));
-        // The pipe is closed, so the process ends.
+        // `add_archive` has closed the pipe, so dpkg-deb ends even if output is left unread.
         if !unpack.wait()?.success() {
             bail!("dpkg-deb cannot read {}", package.display());
         }
@@ -97,17 +97,18 @@ impl LayerFiles {
             let mut entry = entry?;
             let mut header = entry.header().clone();
             let kind = header.entry_type();
-            let path = moved(&entry.path()?);
-            // Some packages have the links of `add_links`.
-            let is_link = kind == EntryType::Symlink && path.parent() == Some(Path::new("usr"));
-            let is_known = kind == EntryType::Directory && !self.dirs.insert(path.clone());
-            let is_unused = UNUSED.iter().any(|dir| path.starts_with(dir));
-            if is_link || is_known || is_unused || path == Path::new("") {
+            let path = usr_merged_path(&entry.path()?);
+            // Some packages contain the links of `add_links`, which would land directly in `usr`.
+            let is_merge_link =
+                kind == EntryType::Symlink && path.parent() == Some(Path::new("usr"));
+            let is_duplicate_dir = kind == EntryType::Directory && !self.dirs.insert(path.clone());
+            let is_unused = UNUSED_DIRS.iter().any(|dir| path.starts_with(dir));
+            if is_merge_link || is_duplicate_dir || is_unused || path == Path::new("") {
                 continue;
             }
             match entry.link_name()? {
                 Some(target) if kind == EntryType::Link => {
-                    self.tar.append_link(&mut header, path, moved(&target))?;
+                    self.tar.append_link(&mut header, path, usr_merged_path(&target))?;
                 }
                 Some(target) => self.tar.append_link(&mut header, path, target)?,
                 None => self.tar.append_data(&mut header, path, &mut entry)?,
@@ -131,10 +132,10 @@ fn header(kind: EntryType, mode: u32, user: u64) -> Header {
     header
 }
 
-/// The current path of a file in a package.
-fn moved(path: &Path) -> PathBuf {
+/// The path of a file of a package in a system with a merged `/usr`.
+fn usr_merged_path(path: &Path) -> PathBuf {
     let path = path.strip_prefix("./").unwrap_or(path);
-    if MOVED.iter().any(|dir| path.starts_with(dir)) {
+    if MERGED_DIRS.iter().any(|dir| path.starts_with(dir)) {
         Path::new("usr").join(path)
     } else {
         path.to_owned()
@@ -154,7 +155,7 @@ mod tests {
             ("./library", "library"),
         ];
         for (path, expected) in table {
-            assert_eq!(moved(Path::new(path)), Path::new(expected), "{path}");
+            assert_eq!(usr_merged_path(Path::new(path)), Path::new(expected), "{path}");
         }
     }
 }

@@ -14,11 +14,11 @@ use crate::Lab;
 use crate::calls::{Caller, Conversation, whoami};
 
 /// Number of clients that open a connection per request.
-const SHORT_CLIENTS: usize = 8;
-const SHORT_PAUSE: Duration = Duration::from_millis(20);
+const RECONNECTING_CLIENTS: usize = 8;
+const RECONNECTING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Time between requests on a persistent connection.
-const LONG_PAUSE: Duration = Duration::from_millis(100);
+const PERSISTENT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Clients that send requests until [`Load::stop`].
 pub struct Load {
@@ -52,19 +52,20 @@ impl Load {
     /// Starts to send requests to all addresses, on new connections and on one persistent
     /// connection per address.
     #[must_use]
-    pub fn start(lab: &Lab, at: &[SocketAddr]) -> Self {
+    pub fn start(lab: &Lab, servers: &[SocketAddr]) -> Self {
         let shared = Arc::new(Shared::default());
         let started = Instant::now();
         let mut clients = Vec::new();
-        for number in 0..SHORT_CLIENTS {
+        for number in 0..RECONNECTING_CLIENTS {
             let shared = Arc::clone(&shared);
-            let at = at.to_vec();
-            clients.push(lab.stay_outside(move || short_client(&shared, &at, number, started)));
+            let servers = servers.to_vec();
+            clients.push(
+                lab.stay_outside(move || reconnecting_client(&shared, &servers, number, started)),
+            );
         }
-        for at in at {
+        for &server in servers {
             let shared = Arc::clone(&shared);
-            let at = *at;
-            clients.push(lab.stay_outside(move || long_client(&shared, at, started)));
+            clients.push(lab.stay_outside(move || persistent_client(&shared, server, started)));
         }
         Self { shared, clients, started }
     }
@@ -108,14 +109,14 @@ impl Shared {
     }
 
     /// Counts a response, or records a lost request with its time since `started`.
-    fn note(&self, outcome: Result<()>, at: SocketAddr, started: Instant) {
+    fn record(&self, outcome: Result<()>, server: SocketAddr, started: Instant) {
         match outcome {
             Ok(()) => {
                 self.responses.fetch_add(1, Ordering::Relaxed);
             }
             Err(error) => {
-                let after = started.elapsed();
-                let text = format!("{after:.3?} at {at}: {error:#}");
+                let elapsed = started.elapsed();
+                let text = format!("{elapsed:.3?} at {server}: {error:#}");
                 self.lost.lock().push(text);
             }
         }
@@ -123,45 +124,51 @@ impl Shared {
 }
 
 /// Opens a connection for each request. `number` selects the first address of this client.
-fn short_client(shared: &Shared, at: &[SocketAddr], number: usize, started: Instant) -> Result<()> {
+fn reconnecting_client(
+    shared: &Shared,
+    servers: &[SocketAddr],
+    number: usize,
+    started: Instant,
+) -> Result<()> {
     for turn in number.. {
         if shared.is_over() {
             break;
         }
-        let at = at[turn % at.len()];
-        let outcome = whoami(at).map(|caller| {
+        let server = servers[turn % servers.len()];
+        let outcome = whoami(server).map(|caller| {
             shared.versions.lock().insert(caller.version);
         });
-        shared.note(outcome, at, started);
-        std::thread::sleep(SHORT_PAUSE);
+        shared.record(outcome, server, started);
+        std::thread::sleep(RECONNECTING_PAUSE);
     }
     Ok(())
 }
 
 /// Keeps one connection, and opens another one after the service has closed it.
-fn long_client(shared: &Shared, at: SocketAddr, started: Instant) -> Result<()> {
+fn persistent_client(shared: &Shared, server: SocketAddr, started: Instant) -> Result<()> {
     let mut conversation: Option<Conversation> = None;
     while !shared.is_over() {
-        let talk = |conversation: &mut Option<Conversation>| {
-            let open = match conversation.take() {
-                Some(open) => open,
-                None => Conversation::with(at)?,
+        let send_request = |conversation: &mut Option<Conversation>| {
+            let connection = match conversation.take() {
+                Some(connection) => connection,
+                None => Conversation::with(server)?,
             };
-            let open = conversation.insert(open);
-            let response = open.request("GET /whoami").context("on a persistent connection")?;
+            let connection = conversation.insert(connection);
+            let response =
+                connection.request("GET /whoami").context("on a persistent connection")?;
             Caller::parse(&response)?;
-            if !open.stays() {
+            if !connection.stays() {
                 shared.reconnects.fetch_add(1, Ordering::Relaxed);
                 *conversation = None;
             }
             Ok(())
         };
-        let outcome = talk(&mut conversation);
+        let outcome = send_request(&mut conversation);
         if outcome.is_err() {
             conversation = None;
         }
-        shared.note(outcome, at, started);
-        std::thread::sleep(LONG_PAUSE);
+        shared.record(outcome, server, started);
+        std::thread::sleep(PERSISTENT_PAUSE);
     }
     Ok(())
 }

@@ -40,9 +40,9 @@ const RESULT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// Memory of a machine.
 const MEMORY: &str = "1G";
 
-/// Options of the guest's kernel. Tests do not need protection against attacks on the processor.
-/// The emulator translates a program only once if it always has the same addresses. A login prompt
-/// would wait for a device that udev does not announce.
+/// Options of the guest's kernel. `mitigations=off` saves time. With `norandmaps`, a program always
+/// has the same addresses, so the emulator translates it only once. The serial getty is masked,
+/// because it would wait for a device that udev does not announce.
 const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 quiet systemd.show_status=0 \
                               mitigations=off norandmaps net.ifnames=0 \
                               systemd.mask=serial-getty@ttyS0.service";
@@ -50,6 +50,7 @@ const KERNEL_OPTIONS: &str = "root=/dev/vda rw console=ttyS0 quiet systemd.show_
 /// Restarts this program in new namespaces, unless it already runs there, and creates the network
 /// of the machines and a tmpfs at `dir` for their disks.
 pub fn isolate(dir: &Path) -> Result<()> {
+    // After the restart, this program is PID 1 of the new PID namespace.
     if std::process::id() != 1 {
         let mut restart = Command::new("unshare");
         restart.args(["--mount", "--net", "--pid", "--fork", "--kill-child"]);
@@ -59,9 +60,9 @@ pub fn isolate(dir: &Path) -> Result<()> {
     }
     std::fs::create_dir_all(dir)?;
     mount("tmpfs", dir, "tmpfs", MountFlags::empty(), None::<&CStr>).context("tmpfs")?;
-    let own = Namespace::open("/proc/self/ns/net")?;
-    own.ip("link set lo up")?;
-    Network::with_hub(own, Subnet::NODES).map(drop)
+    let namespace = Namespace::open("/proc/self/ns/net")?;
+    namespace.ip("link set lo up")?;
+    Network::with_hub(namespace, Subnet::NODES).map(drop)
 }
 
 /// A virtual machine. Its disk keeps its content while it is off.
@@ -142,8 +143,9 @@ impl Machine {
         } else if has_kvm() {
             ["qemu-system-x86_64", "q35", "kvm", "host"]
         } else {
-            // Newer processors have features that slow down the emulation: page tables with five
-            // levels, wide vectors, and an instruction that copies memory byte by byte.
+            // Westmere is an old model. Newer ones have features that slow down the emulation:
+            // five-level page tables, wide vectors, and an instruction that copies memory byte by
+            // byte.
             kernel_options += &clock_option().unwrap_or_default();
             ["qemu-system-x86_64", "q35", "tcg,thread=multi", "Westmere"]
         };
@@ -202,7 +204,7 @@ impl Machine {
     pub fn reboot(&self) -> Result<()> {
         let Emulator { agent, monitor, .. } = self.emulator()?;
         agent.synchronize(BOOT_MAX)?;
-        // The agent stops before it can report a result.
+        // The reboot stops the agent before it can report a result, so wait for the reset event.
         let command = json!({ "path": "/bin/systemctl", "arg": ["reboot"] });
         agent.request("guest-exec", &command, COMMAND_MAX)?;
         monitor.wait_event("RESET", BOOT_MAX)?;
@@ -293,7 +295,7 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         self.power_off();
-        // Another machine can get its number, and the disk occupies memory.
+        // A later machine may reuse the name of the tap device, and the disk occupies a tmpfs.
         drop(run(Command::new("ip").args(["link", "delete", &self.name])));
         drop(std::fs::remove_dir_all(&self.dir));
     }
@@ -304,8 +306,8 @@ pub fn fetch(address: std::net::IpAddr, port: u16, path: &str) -> Result<String>
     http::get((address, port).into(), path, FETCH_MAX)
 }
 
-/// Whether this host can run machines without emulating their processor. Some virtual machines have
-/// the device, but no processor that supports it.
+/// Whether this host can run machines without emulating their processor. A host that is itself
+/// virtual may have `/dev/kvm`, but a processor without virtualization extensions.
 fn has_kvm() -> bool {
     let processor = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let mut flags = processor.split_whitespace();
@@ -316,7 +318,7 @@ fn has_kvm() -> bool {
 /// with this host. On a busy host, the guest measures it wrongly and falls back to a slow clock.
 fn clock_option() -> Option<String> {
     let processor = std::fs::read_to_string("/proc/cpuinfo").ok()?;
-    // On x86, this is twice the frequency in MHz.
+    // On x86, BogoMIPS is twice the frequency in MHz, so multiplying by 500 gives kHz.
     let line = processor.lines().find(|line| line.starts_with("bogomips"))?;
     let bogomips: f64 = line.rsplit(' ').next()?.parse().ok()?;
     Some(format!(" tsc_early_khz={:.0}", bogomips * 500.0))

@@ -76,7 +76,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Installs other programs. A running daemon continues with its own until it is restarted.
+    /// Replaces the programs. A running daemon keeps running the old ones until it is restarted.
     pub fn install(&mut self, programs: Programs) {
         self.programs = programs;
     }
@@ -91,7 +91,7 @@ impl Node {
         Subnet::NODES.address(self.number).into()
     }
 
-    /// IPv6 address on the hub network. Only the host has it; daemons do not advertise it.
+    /// IPv6 address on the hub network. The interface has it, but the daemon does not advertise it.
     pub fn address_v6(&self) -> IpAddr {
         Subnet::NODES.address_v6(self.number).into()
     }
@@ -178,7 +178,7 @@ impl Node {
     pub fn power_on(&mut self) -> Result<()> {
         let mut command = Command::new(&self.programs.node_init);
         command.args(["outer", self.namespace(), &self.name, &self.cgroup_parent]);
-        // Instead of the file of a daemon that is installed on this machine.
+        // The daemon must not read the configuration of a swarmd that is installed on this host.
         command.env("SWARMD_CONFIG_FILE", "/dev/null");
         if self.host.systemd_cgroups {
             command.arg("cgroups");
@@ -194,15 +194,15 @@ impl Node {
         let stdin = process.stdin.take().context("the input is a pipe")?;
         let stdout = BufReader::new(process.stdout.take().context("the output is a pipe")?);
         self.init = Some(Init { process, pipes: Mutex::new((stdin, stdout)) });
-        self.order("ping")?;
+        self.send_to_init("ping")?;
         Ok(())
     }
 
     /// Powers off the node: kills all its processes and closes all its connections.
     pub fn power_off(&mut self) {
         if let Some(mut init) = self.init.take() {
-            // The outer process waits for PID 1. When PID 1 ends, the kernel kills all other
-            // processes.
+            // Closing its input ends PID 1, so the kernel kills all other processes of the node.
+            // `process` is the parent of PID 1, and exits after it.
             drop(init.pipes);
             drop(init.process.wait());
         }
@@ -260,23 +260,23 @@ impl Node {
 
     /// Sends a signal to the daemon and waits until it exits.
     pub fn stop_daemon(&self, signal: Signal) -> Result<()> {
-        self.order(&format!("stop\t{}", signal.as_raw())).map(drop)
+        self.send_to_init(&format!("stop\t{}", signal.as_raw())).map(drop)
     }
 
     /// Sends a signal to a process, identified by its PID in the node.
     pub fn signal(&self, pid: u32, signal: Signal) -> Result<()> {
-        self.order(&format!("signal\t{pid}\t{}", signal.as_raw())).map(drop)
+        self.send_to_init(&format!("signal\t{pid}\t{}", signal.as_raw())).map(drop)
     }
 
     /// PIDs (in the node) of all processes with this program name.
     pub fn pids_of(&self, program: &str) -> Result<Vec<u32>> {
-        let answer = self.order(&format!("pids\t{program}"))?;
+        let answer = self.send_to_init(&format!("pids\t{program}"))?;
         answer.split_whitespace().map(|pid| Ok(pid.parse()?)).collect()
     }
 
     /// PIDs (in the node) of the init processes of all containers.
     pub fn container_pids(&self) -> Result<Vec<u32>> {
-        let answer = self.order("children\tswarm-shim")?;
+        let answer = self.send_to_init("children\tswarm-shim")?;
         answer.split_whitespace().map(|pid| Ok(pid.parse()?)).collect()
     }
 
@@ -323,7 +323,7 @@ impl Node {
 
     /// Resident memory of a process, in KiB.
     pub fn memory_kib(&self, pid: u32) -> Result<u64> {
-        Ok(self.order(&format!("rss\t{pid}"))?.parse()?)
+        Ok(self.send_to_init(&format!("rss\t{pid}"))?.parse()?)
     }
 
     /// CPU time of all current and past processes of the node.
@@ -335,7 +335,7 @@ impl Node {
 
     /// Proportional set size of all processes, in KiB, by program name.
     pub fn memory_by_program(&self) -> Result<BTreeMap<String, u64>> {
-        let answer = self.order("pss")?;
+        let answer = self.send_to_init("pss")?;
         let mut sums = BTreeMap::new();
         for entry in answer.split('\t').filter(|entry| !entry.is_empty()) {
             let (name, kib) = entry.rsplit_once('=').context("name=KiB")?;
@@ -344,18 +344,18 @@ impl Node {
         Ok(sums)
     }
 
-    /// Sends a command to PID 1 and returns the response.
-    fn order(&self, order: &str) -> Result<String> {
+    /// Sends a command to PID 1 and returns the response. `bin/node-init.rs` defines the protocol.
+    fn send_to_init(&self, command: &str) -> Result<String> {
         let init = self.init.as_ref().with_context(|| format!("{} is switched off", self.name))?;
         let mut pipes = init.pipes.lock();
         let (stdin, stdout) = &mut *pipes;
-        writeln!(stdin, "{order}").context("sending a command to pid 1")?;
+        writeln!(stdin, "{command}").context("sending a command to pid 1")?;
         stdin.flush()?;
         let mut answer = String::new();
         stdout.read_line(&mut answer).context("reading the response of pid 1")?;
         match answer.trim_end_matches('\n').split_once('\t') {
             Some(("ok", rest)) => Ok(rest.to_owned()),
-            Some(("error", rest)) => bail!("{}: {order:?}: {rest}", self.name),
+            Some(("error", rest)) => bail!("{}: {command:?}: {rest}", self.name),
             Some(_) | None => bail!("{}: pid 1 has exited ({answer:?})", self.name),
         }
     }
@@ -363,7 +363,7 @@ impl Node {
     /// Keeps all processes running after the lab is dropped.
     pub(crate) fn leave_running(&mut self) {
         // Without this command, closing the pipe would power off the node.
-        drop(self.order("stay"));
+        drop(self.send_to_init("stay"));
         self.init = None;
     }
 

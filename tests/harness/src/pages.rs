@@ -10,8 +10,8 @@ pub struct Step {
     pub command: String,
 }
 
-/// Reads the commands of a page or, such as `troubleshooting.md#Full disk`, of one of its sections.
-/// Each line starts with a prompt such as `machine-1# `.
+/// Reads the commands in the `console` blocks of a page, or of one section if `page` is like
+/// `troubleshooting.md#Full disk`. Each line starts with a prompt such as `machine-1# `.
 ///
 /// # Panics
 /// If the page or section is missing, has no commands, or has a line without a prompt.
@@ -28,7 +28,7 @@ pub fn steps(page: &str) -> Vec<Step> {
     }
     let blocks = text.split("```console\n").skip(1);
     let lines = blocks.flat_map(|block| block.split("```").next().unwrap_or_default().lines());
-    let step = |line: &str| {
+    let parse_step = |line: &str| {
         let (machine, command) = line.strip_prefix("machine-")?.split_once("# ")?;
         Some(Step {
             machine: machine.parse::<usize>().ok()?.checked_sub(1)?,
@@ -36,7 +36,9 @@ pub fn steps(page: &str) -> Vec<Step> {
         })
     };
     let steps: Vec<Step> = lines
-        .map(|line| step(line).unwrap_or_else(|| panic!("{page}: a line without a prompt: {line}")))
+        .map(|line| {
+            parse_step(line).unwrap_or_else(|| panic!("{page}: a line without a prompt: {line}"))
+        })
         .collect();
     assert!(!steps.is_empty(), "{page} has no commands");
     steps

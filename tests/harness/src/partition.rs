@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use crate::Lab;
 
-/// An unused hardware address. All nodes drop frames to it.
+/// An unused MAC address. A permanent neighbor entry with it makes packets vanish without an error.
 const UNUSED_MAC: &str = "02:00:00:00:de:ad";
 
 impl Lab {
@@ -12,14 +12,14 @@ impl Lab {
     pub fn cut(&self, from: usize, to: usize) -> Result<()> {
         let address = self.node(to).address();
         let neighbor = format!("{address} lladdr {UNUSED_MAC} dev eth0 nud permanent");
-        let from = self.node(from).net();
-        from.ip(&format!("neigh replace {neighbor}")).map(drop)
+        let sender = self.node(from).net();
+        sender.ip(&format!("neigh replace {neighbor}")).map(drop)
     }
 
     /// Reverts [`Lab::cut`].
     pub fn mend(&self, from: usize, to: usize) -> Result<()> {
         let address = self.node(to).address();
-        let from = self.node(from).net();
-        from.ip(&format!("neigh del {address} dev eth0")).map(drop)
+        let sender = self.node(from).net();
+        sender.ip(&format!("neigh del {address} dev eth0")).map(drop)
     }
 }

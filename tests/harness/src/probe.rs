@@ -20,7 +20,7 @@ pub const DNS_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127,
 /// Timeout of a connection or datagram.
 pub const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Timeout of a DNS query. For names outside of the cluster, the server waits 4 s for the next one.
+/// Timeout of a DNS query. For external names, the DNS server waits up to 4 s per upstream server.
 const QUERY_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum size of a DNS response over UDP, in bytes.
@@ -29,6 +29,7 @@ const DNS_BYTES_MAX: u16 = 4096;
 /// A running task and its network namespace.
 #[derive(Debug)]
 pub struct Probe {
+    /// The ID of the task.
     pub task: String,
     /// `SERVICE.SLOT`, as in `service ps`.
     pub name: String,
@@ -46,7 +47,7 @@ pub struct Answer {
     pub data: Vec<String>,
 }
 
-/// The default hostname of a task: the start of the ID of its container.
+/// The default hostname of a task: the short ID of its container, from the SHA-256 of the task ID.
 pub fn hostname(task: &str) -> String {
     let digest = Sha256::digest(task.as_bytes());
     let digits = digest.iter().take(6).map(|byte| format!("{byte:02x}"));
@@ -83,6 +84,8 @@ impl Probe {
             let [task, name, node, desired, current, ..] = words[..] else {
                 continue;
             };
+            let has_ended =
+                ["Complete", "Failed", "Shutdown", "Rejected", "Orphaned"].contains(&current);
             if desired == "Running" && current == "Running" {
                 let node = lab
                     .nodes()
@@ -90,8 +93,7 @@ impl Probe {
                     .position(|candidate| candidate.name() == node)
                     .context("a task's node is one of the lab's")?;
                 probes.push(Self::of_task(lab, node, task, name)?);
-            } else if !["Complete", "Failed", "Shutdown", "Rejected", "Orphaned"].contains(&current)
-            {
+            } else if !has_ended {
                 return Ok(Err(list));
             }
         }
@@ -187,7 +189,8 @@ impl Probe {
         let network: IpAddr = network.parse()?;
         let prefix: u32 = prefix.parse()?;
         let addresses = self.addresses()?;
-        let found = addresses.iter().find(|(_, address, _)| is_in(*address, network, prefix));
+        let found =
+            addresses.iter().find(|(_, address, _)| is_in_subnet(*address, network, prefix));
         let (_, address, _) =
             found.with_context(|| format!("{} has {addresses:?}, none in {subnet}", self.name))?;
         Ok(*address)
@@ -209,6 +212,7 @@ impl Node {
             let cgroup = format!("/{}/{task}", self.cgroup_parent());
             groups.lines().find(|line| line.ends_with(&cgroup))?;
             let status = std::fs::read_to_string(entry.path().join("status")).ok()?;
+            // The last number of `NSpid` is the PID in the innermost namespace, the container's.
             let line = status.lines().find(|line| line.starts_with("NSpid:"))?;
             (line.split_whitespace().next_back()? == "1").then_some(pid)
         });
@@ -219,7 +223,7 @@ impl Node {
     }
 }
 
-fn is_in(address: IpAddr, network: IpAddr, prefix: u32) -> bool {
+fn is_in_subnet(address: IpAddr, network: IpAddr, prefix: u32) -> bool {
     match (address, network) {
         (IpAddr::V4(address), IpAddr::V4(network)) => {
             let mask = u32::MAX.checked_shl(32 - prefix).unwrap_or(0);

@@ -14,6 +14,7 @@ pub struct Programs {
     pub swarmctl: PathBuf,
     /// The parent process of containers.
     pub shim: PathBuf,
+    /// The example service.
     pub web: PathBuf,
     /// PID 1 of a node.
     pub node_init: PathBuf,

@@ -30,22 +30,22 @@ impl LabRegistry {
     pub fn start(lab: &Lab, settings: Settings) -> Result<Self> {
         let [address, _] = lab.outside_addresses();
         let settings = Settings { listen: SocketAddr::new(address, PORT), ..settings };
-        let (started, starting) = mpsc::sync_channel(1);
+        let (result_sender, result_receiver) = mpsc::sync_channel(1);
         let (stop, stopped) = oneshot::channel();
         let thread = lab.stay_outside(move || {
-            // On this thread only, because other threads are in other network namespaces.
+            // A single-threaded runtime keeps all sockets on this thread, in the hub's namespace.
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
                 let registry = Registry::start(settings).await.map(Arc::new);
                 let is_started = registry.is_ok();
-                started.send(registry).ok();
+                result_sender.send(registry).ok();
                 if is_started {
                     stopped.await.ok();
                 }
             });
             Ok(())
         });
-        let registry = starting.recv().context("the thread of the registry ended")?;
+        let registry = result_receiver.recv().context("the thread of the registry ended")?;
         Ok(Self {
             registry: registry.context("starting the registry")?,
             stop: Some(stop),
@@ -74,7 +74,7 @@ impl Drop for LabRegistry {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // A panic there has been printed already.
+            // If the thread has panicked, its message is already printed.
             drop(thread.join());
         }
     }

@@ -34,22 +34,22 @@ impl Lab {
         let mut link = self.outside(|| {
             std::fs::write("/proc/sys/net/ipv4/ip_forward", "0")?;
             // ETH_P_IP in network byte order.
-            let ip = std::num::NonZeroU32::new(0x0800_u16.to_be().into()).map(Protocol::from_raw);
+            let ipv4 = std::num::NonZeroU32::new(0x0800_u16.to_be().into()).map(Protocol::from_raw);
             let raw = Some(ipproto::RAW);
             Ok(Link {
-                input: rustix::net::socket(AddressFamily::PACKET, SocketType::DGRAM, ip)?,
+                input: rustix::net::socket(AddressFamily::PACKET, SocketType::DGRAM, ipv4)?,
                 output: rustix::net::socket(AddressFamily::INET, SocketType::RAW, raw)?,
                 nodes: self.nodes().iter().map(|node| node.address()).collect(),
                 delay: round_trip / 2,
                 lost_percent,
-                random: 1,
+                random_state: 1,
                 is_over: Arc::clone(&is_over),
             })
         })?;
         let thread = Some(std::thread::spawn(move || link.run()));
         let relay = Relay { is_over, thread };
         for node in self.nodes() {
-            // Otherwise packets are only split when they leave the machine.
+            // Disables segmentation offload, so that the relay sees packets of at most the MTU.
             node.net().ip("link set eth0 gso_max_segs 1")?;
             for other in self.nodes().iter().filter(|other| other.name() != node.name()) {
                 let route = format!("route replace {} via {hub}", other.address());
@@ -75,24 +75,25 @@ struct Link {
     nodes: Vec<std::net::IpAddr>,
     delay: Duration,
     lost_percent: u64,
-    random: u64,
+    random_state: u64,
     is_over: Arc<AtomicBool>,
 }
 
 impl Link {
     fn run(&mut self) -> Result<()> {
-        let mut under_way: VecDeque<(Instant, Ipv4Addr, Vec<u8>)> = VecDeque::new();
+        // The delayed packets, oldest first, each with the time to send it and its destination.
+        let mut in_flight: VecDeque<(Instant, Ipv4Addr, Vec<u8>)> = VecDeque::new();
         let mut buffer = vec![0; 1 << 16];
         while !self.is_over.load(Ordering::Relaxed) {
             let now = Instant::now();
             for (_, to, packet) in
-                under_way.drain(..under_way.partition_point(|(due, ..)| *due <= now))
+                in_flight.drain(..in_flight.partition_point(|(due, ..)| *due <= now))
             {
                 let to = SocketAddrV4::new(to, 0);
                 // A packet that is too large is lost, as on a real link.
                 let _ = rustix::net::sendto(&self.output, &packet, SendFlags::empty(), &to);
             }
-            let wait = under_way.front().map_or(IDLE_MAX, |(due, ..)| *due - now);
+            let wait = in_flight.front().map_or(IDLE_MAX, |(due, ..)| *due - now);
             let mut ready = [PollFd::new(&self.input, PollFlags::IN)];
             if poll(&mut ready, Some(&wait.min(IDLE_MAX).try_into()?)).unwrap_or(0) == 0 {
                 continue;
@@ -103,18 +104,18 @@ impl Link {
             let to = Ipv4Addr::from(<[u8; 4]>::try_from(&packet[16..20])?);
             if self.nodes.contains(&to.into()) && !self.is_lost() {
                 complete_checksum(&mut packet);
-                under_way.push_back((Instant::now() + self.delay, to, packet));
+                in_flight.push_back((Instant::now() + self.delay, to, packet));
             }
         }
         Ok(())
     }
 
-    /// Xorshift, so that every run has the same sequence.
+    /// Whether to drop the next packet. Xorshift with a fixed seed makes runs repeatable.
     fn is_lost(&mut self) -> bool {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        self.random % 100 < self.lost_percent
+        self.random_state ^= self.random_state << 13;
+        self.random_state ^= self.random_state >> 7;
+        self.random_state ^= self.random_state << 17;
+        self.random_state % 100 < self.lost_percent
     }
 }
 
@@ -122,20 +123,21 @@ impl Link {
 fn complete_checksum(packet: &mut [u8]) {
     let (header, content) = packet.split_at_mut(usize::from(packet[0] & 0x0f) * 4);
     // The offset of the checksum in the header of TCP (protocol 6) or UDP (17).
-    let at = match header[9] {
+    let checksum_offset = match header[9] {
         6 => 16,
         17 => 6,
         _ => return,
     };
-    let Some(field) = content.get_mut(at..at + 2) else {
+    let Some(field) = content.get_mut(checksum_offset..checksum_offset + 2) else {
         return;
     };
     field.fill(0);
     let word = |pair: &[u8]| usize::from(pair[0]) << 8 | usize::from(*pair.get(1).unwrap_or(&0));
-    // The sum includes both addresses, the protocol and the length.
+    // The sum includes the pseudo-header: both addresses, the protocol and the length.
     let words = header[12..20].chunks(2).chain(content.chunks(2)).map(word);
     let sum = words.sum::<usize>() + usize::from(header[9]) + content.len();
-    // The complement of the sum in one's complement, and never zero.
+    // The one's complement of the sum. It is never zero, which in UDP means "no checksum".
     let checksum = 0xffff - sum % 0xffff;
-    content[at..at + 2].copy_from_slice(&checksum.to_be_bytes()[size_of::<usize>() - 2..]);
+    content[checksum_offset..checksum_offset + 2]
+        .copy_from_slice(&checksum.to_be_bytes()[size_of::<usize>() - 2..]);
 }

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use crate::{Programs, run};
 
 const COMMIT: &str = include_str!("../../released/commit.txt");
-/// Each is the only program of the package with its name.
+/// The programs to build. Each has a Cargo package of the same name.
 const PROGRAMS: [&str; 5] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath", "swarm-proxy"];
 
 /// Why the release cannot be built here, if so.
@@ -20,8 +20,8 @@ pub fn unavailable() -> Option<String> {
     is_missing.then(|| format!("needs git, and a clone with the commit {commit}"))
 }
 
-/// The programs of the last release, with the example service and the test's own programs of
-/// `current`. The first call for a `cache` takes as long as the first build of the project.
+/// The programs of the last release; only the example service and `node-init` come from `current`.
+/// The first call for a `cache` takes as long as a clean build of the project.
 pub fn programs(current: &Programs, cache: &Path) -> Result<Programs> {
     let dir = cache.join(format!("release-{}", COMMIT.trim()));
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;

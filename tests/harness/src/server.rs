@@ -13,10 +13,12 @@ pub struct Server {
 }
 
 impl Server {
-    /// Runs a line of the shell in `dir`, in the network namespace of the calling thread.
+    /// Runs a shell command in `dir` and in the network namespace of the calling thread. Its output
+    /// goes to `NAME.log` in `dir`.
     pub fn start(dir: &Path, name: &str, line: &str) -> Result<Self> {
         let log = dir.join(format!("{name}.log"));
         let file = File::create(&log)?;
+        // The shell is PID 1. It waits in `read` until this process closes its input or dies.
         let init = Command::new("unshare")
             .args(["--pid", "--fork", "--mount-proc", "sh", "-c"])
             .arg(format!("{line} & read end"))

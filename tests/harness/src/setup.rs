@@ -76,7 +76,7 @@ pub fn swarm(managers: usize, workers: usize) -> Option<Lab> {
     Some(lab)
 }
 
-/// Waits for a command, which may fail or hang. Returns whether it succeeded.
+/// Waits for a command, and kills it after `time_max`. Returns whether it succeeded in time.
 ///
 /// # Panics
 /// If the process cannot be observed.
@@ -95,8 +95,8 @@ pub fn finish(mut child: Child, time_max: Duration) -> bool {
     }
 }
 
-/// Programs whose daemon has additional environment variables, with a script in `dir`. The values
-/// are words of the shell.
+/// Returns `programs` with the daemon replaced by a wrapper script in `dir` that exports
+/// `variables`. The values are not quoted, so the shell expands them.
 pub fn with_environment(
     programs: &Programs,
     dir: &Path,

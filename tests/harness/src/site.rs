@@ -16,7 +16,7 @@ use crate::http::{self, Response};
 use crate::{Lab, wait_for};
 
 /// Timeout of a connection, and of each read.
-const STEP_MAX: Duration = Duration::from_secs(5);
+const IO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The host of a route. Each request has a connection of its own.
 #[derive(Clone)]
@@ -37,16 +37,17 @@ impl Site {
         roots.add(CertificateDer::from_pem_file(root)?)?;
         let mut config =
             ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        // A resumed session would not show the certificate that the node presents now.
         config.resumption = Resumption::disabled();
         Ok(Self { tls: Some(Arc::new(config)), ..Self::http(host) })
     }
 
     /// Sends a request such as `GET /`, with headers such as `Cookie: a=1`.
     pub fn request(&self, node: IpAddr, call: &str, headers: &[&str]) -> Result<Response> {
-        self.send(node, call, headers, &[], STEP_MAX)
+        self.send(node, call, headers, &[], IO_TIMEOUT)
     }
 
-    /// Sends a request with a body, whose response can take as long as any other wait of a test.
+    /// Sends a request with a body, and waits up to [`crate::TIMEOUT`] for the response.
     pub fn upload(
         &self,
         node: IpAddr,
@@ -98,7 +99,7 @@ impl Site {
     fn handshake(&self, node: IpAddr) -> Result<StreamOwned<ClientConnection, TcpStream>> {
         let config = self.tls.clone().context("the site has no TLS")?;
         let connection = ClientConnection::new(config, self.host.clone().try_into()?)?;
-        let mut stream = StreamOwned::new(connection, connect(node, 443, STEP_MAX)?);
+        let mut stream = StreamOwned::new(connection, connect(node, 443, IO_TIMEOUT)?);
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
         }
@@ -115,7 +116,7 @@ impl Site {
 }
 
 fn connect(node: IpAddr, port: u16, limit: Duration) -> Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&(node, port).into(), STEP_MAX)?;
+    let stream = TcpStream::connect_timeout(&(node, port).into(), IO_TIMEOUT)?;
     stream.set_read_timeout(Some(limit))?;
     stream.set_nodelay(true)?;
     Ok(stream)

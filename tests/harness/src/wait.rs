@@ -1,4 +1,4 @@
-//! Waits for tests. After [`TIMEOUT`](crate::TIMEOUT), they panic with the last observation.
+//! Polling for tests. After [`TIMEOUT`](crate::TIMEOUT), it panics with the last error.
 //!
 //! ```text
 //! let pid = wait_ok("the replacement", || {

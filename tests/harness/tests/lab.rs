@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use swarm_harness::image::WEB_PORT;
 use swarm_harness::{
     HostOptions, Lab, LabOptions, Programs, Signal, ipv6, missing, wait_ok, wait_until,
 };
@@ -36,7 +37,7 @@ fn lab_removes_all_resources() {
         let index = lab.add_node().unwrap();
         lab.node(index).launch_daemon().unwrap();
     }
-    let page = |lab: &Lab, index: usize| lab.fetch(lab.node(index).address(), 8080, "/");
+    let page = |lab: &Lab, index: usize| lab.fetch(lab.node(index).address(), WEB_PORT, "/");
     for index in 0..2 {
         let name = lab.node(index).name().to_owned();
         wait_ok("a page", || {
@@ -89,6 +90,7 @@ fn systemd_cgroups_are_mounted_like_systemd_mounts_them() {
         assert!(mount.contains("nosuid,nodev,noexec"), "{mount}");
         assert!(mount.contains(" shared:"), "{mount}");
     }
+    // With cgroup version 1, a read-only tmpfs contains one mount per hierarchy.
     if cgroups.len() > 1 {
         assert!(cgroups[0].contains(" /sys/fs/cgroup ro,"), "{}", cgroups[0]);
         assert!(mounts.contains(" /sys/fs/cgroup/unified "), "{mounts}");
@@ -115,9 +117,11 @@ fn ipv6_autoconf_configures_address_and_default_route() {
         Ok(Command::new("ip").args(words).output()?)
     });
     let addresses = String::from_utf8(output.unwrap().stdout).unwrap();
-    assert!(addresses.contains("fd79::"), "{addresses}");
+    let advertised_prefix = "fd79::";
+    assert!(addresses.contains(advertised_prefix), "{addresses}");
 
-    // Not connected to the hub. A router advertisement adds its sender as a second gateway.
+    // On a veth pair that the router of the hub does not reach, an advertisement from `b0` gives
+    // the node a second default route, through `a0`. `proto ra` marks such routes.
     let namespace = lab.node(0).namespace();
     let add = ["-n", namespace, "link", "add", "a0", "type", "veth"];
     for words in [

@@ -17,7 +17,8 @@ const APPLETS: [&str; 36] = [
 const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh\nweb:x:1000:1001:Web:/srv:/bin/sh\n";
 const GROUP: &str = "root:x:0:\nweb:x:1001:\nwww:x:33:web\n";
 
-/// Creates a tar archive of the file system, with further files and directories of the user 999.
+/// Creates a tar archive of the file system. `files` are additional pairs of path and content,
+/// which belong to user 999. A path that ends with `/` is a directory.
 pub fn archive(files: &[(&str, &str)]) -> Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     archive.append_path_with_name(PROGRAM, "bin/busybox")?;
@@ -28,10 +29,10 @@ pub fn archive(files: &[(&str, &str)]) -> Result<Vec<u8>> {
         header.set_size(0);
         archive.append_link(&mut header, format!("bin/{applet}"), "busybox")?;
     }
-    let system =
+    let system_files =
         [("etc/passwd", PASSWD), ("etc/group", GROUP)].map(|(path, text)| (path, text, 0, 0o644));
-    let further = files.iter().map(|(path, text)| (*path, *text, 999, 0o750));
-    for (path, text, owner, mode) in system.into_iter().chain(further) {
+    let extra_files = files.iter().map(|(path, text)| (*path, *text, 999, 0o750));
+    for (path, text, owner, mode) in system_files.into_iter().chain(extra_files) {
         let mut header = tar::Header::new_gnu();
         if path.ends_with('/') {
             header.set_entry_type(tar::EntryType::Directory);

@@ -26,11 +26,10 @@ const BUFFER_BYTES: usize = 64 << 20;
 /// Maximum frame size with segmentation offload between virtual devices.
 const FRAME_BYTES_MAX: usize = 256 << 10;
 
-/// Interval at which the thread checks whether to stop.
-const LOOK_EVERY_NS: i64 = 20_000_000;
+const STOP_CHECK_INTERVAL_NS: i64 = 20_000_000;
 
-/// A running capture; it stops when dropped. On a hub, each frame is captured when it enters and
-/// when it leaves, so once or twice.
+/// A running capture; it stops when dropped. On a bridge, a frame can be captured twice: when it
+/// enters and when it leaves.
 pub struct Capture {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -64,10 +63,12 @@ impl Capture {
     /// Starts a capture on all links of the calling thread's network namespace.
     pub fn start() -> Result<Self> {
         // ETH_P_ALL in network byte order.
-        let all = std::num::NonZeroU32::new(u32::from(3_u16.to_be())).map(Protocol::from_raw);
+        let all_protocols =
+            std::num::NonZeroU32::new(u32::from(3_u16.to_be())).map(Protocol::from_raw);
         let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-        let socket = rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, flags, all)
-            .context("opening a packet socket")?;
+        let socket =
+            rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, flags, all_protocols)
+                .context("opening a packet socket")?;
         rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER_BYTES)?;
         let shared =
             Arc::new(Shared { socket, frames: Mutex::default(), is_over: AtomicBool::new(false) });
@@ -89,11 +90,11 @@ impl Capture {
     }
 
     /// Distinct source addresses of matching datagrams to a port.
-    pub fn senders(&self, port: u16, is_meant: impl Fn(Datagram<'_>) -> bool) -> Vec<Ipv4Addr> {
+    pub fn senders(&self, port: u16, is_match: impl Fn(Datagram<'_>) -> bool) -> Vec<Ipv4Addr> {
         let frames = self.frames();
         let datagrams = frames.iter().filter_map(Frame::datagram);
-        let meant = datagrams.filter(|datagram| datagram.port == port && is_meant(*datagram));
-        let mut senders: Vec<_> = meant.map(|datagram| datagram.from).collect();
+        let matching = datagrams.filter(|datagram| datagram.port == port && is_match(*datagram));
+        let mut senders: Vec<_> = matching.map(|datagram| datagram.from).collect();
         senders.sort_unstable();
         senders.dedup();
         senders
@@ -104,9 +105,9 @@ impl Capture {
     pub fn write(&self, path: &Path) -> Result<()> {
         let file = std::fs::File::create(path).with_context(|| path.display().to_string())?;
         let mut file = std::io::BufWriter::new(file);
-        let snap = u32::try_from(FRAME_BYTES_MAX)?;
+        let snapshot_length = u32::try_from(FRAME_BYTES_MAX)?;
         // Magic number, version 2.4, time zone and accuracy, snapshot length, Ethernet.
-        for word in [0xa1b2_c3d4, 2 | 4 << 16, 0, 0, snap, 1] {
+        for word in [0xa1b2_c3d4, 2 | 4 << 16, 0, 0, snapshot_length, 1] {
             file.write_all(&u32::to_le_bytes(word))?;
         }
         for Frame { at, bytes } in &*self.frames() {
@@ -135,8 +136,8 @@ impl Shared {
     /// Empties the kernel's buffer from time to time.
     fn run(&self) {
         while !self.is_over.load(Ordering::Relaxed) {
-            let timeout = Timespec { tv_sec: 0, tv_nsec: LOOK_EVERY_NS };
-            // The following read reports errors.
+            let timeout = Timespec { tv_sec: 0, tv_nsec: STOP_CHECK_INTERVAL_NS };
+            // An error is ignored: `receive` reads until it fails, and the loop then polls again.
             let _ = poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], Some(&timeout));
             drop(self.receive());
         }
@@ -167,8 +168,9 @@ impl Frame {
         const UDP: u8 = 17;
         // The Ethernet header has 14 bytes. It ends with the type, which is 0x0800 for IPv4.
         let packet = self.bytes.get(14..).filter(|_| self.bytes[12..14] == [0x08, 0x00])?;
-        let header = usize::from(packet.first()? & 0x0f) * 4;
-        let (ip, rest) = packet.split_at_checked(header).filter(|(ip, _)| ip.len() >= 20)?;
+        // The low four bits of the first byte are the length of the IP header, in 32-bit words.
+        let ip_length = usize::from(packet.first()? & 0x0f) * 4;
+        let (ip, rest) = packet.split_at_checked(ip_length).filter(|(ip, _)| ip.len() >= 20)?;
         let (udp, content) = rest.split_first_chunk::<8>().filter(|_| ip[9] == UDP)?;
         Some(Datagram {
             from: Ipv4Addr::new(ip[12], ip[13], ip[14], ip[15]),

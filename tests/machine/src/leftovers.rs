@@ -1,4 +1,4 @@
-//! Objects that removed containers must not leave behind.
+//! Finds cgroups and mounts that removed containers have left behind.
 
 use std::path::{Path, PathBuf};
 
@@ -9,9 +9,10 @@ fn mounts() -> String {
 /// Existing cgroups with this relative path, in all hierarchies.
 pub fn cgroups(path: impl AsRef<Path>) -> Vec<PathBuf> {
     let mounts = mounts();
+    // In mountinfo, the file system type follows " - ", and the fifth field is the mount point.
     let hierarchies = mounts.lines().filter(|line| line.contains(" - cgroup"));
-    let points = hierarchies.filter_map(|line| line.split(' ').nth(4));
-    let cgroups = points.map(|point| Path::new(point).join(&path));
+    let mount_points = hierarchies.filter_map(|line| line.split(' ').nth(4));
+    let cgroups = mount_points.map(|point| Path::new(point).join(&path));
     cgroups.filter(|path| path.exists()).collect()
 }
 

@@ -91,7 +91,7 @@ fn print_uncaptured(kind: &str, reason: &str) {
     let thread = std::thread::current();
     let name = thread.name().unwrap_or("a test");
     let line = format!("{kind}: {} ({name})\n", reason.replace('\n', " "));
-    // The other end may be closed.
+    // `println!` would be captured by the test runner. Errors are ignored: stdout may be closed.
     let _ = std::io::stdout().write_all(line.as_bytes());
 }
 

@@ -16,6 +16,7 @@ use crate::run;
 #[derive(Debug)]
 pub struct Namespace {
     file: File,
+    /// A sleeping process in the namespace, which [`Self::pid`] starts on first use.
     process: OnceLock<Child>,
 }
 
@@ -119,7 +120,7 @@ impl Namespace {
 impl Drop for Namespace {
     fn drop(&mut self) {
         if let Some(process) = self.process.get_mut() {
-            // It may have ended.
+            // Errors are ignored, because the process may have ended already.
             let _ = process.kill();
             let _ = process.wait();
         }

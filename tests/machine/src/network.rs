@@ -1,4 +1,5 @@
-//! Networks that connect machines, with the addresses that many users have.
+//! Networks that connect the machines of a test. They use address ranges that are common in real
+//! networks, so that tests notice conflicts with them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
@@ -7,7 +8,7 @@ use anyhow::Result;
 
 use crate::Namespace;
 
-/// Number of the hub.
+/// The last part of the addresses of the hub, the namespace that contains the bridge.
 pub const HUB: u8 = 254;
 
 /// The bridge in the hub.
@@ -16,11 +17,11 @@ pub const BRIDGE: &str = "br0";
 /// Last part of the address of the DNS server in [`Subnet::NODES`].
 const DNS_SERVER: u8 = 2;
 
-/// A network behind the hub of [`Subnet::NODES`], for example an office behind a VPN. Docker uses
-/// it by default.
+/// A network behind the hub of [`Subnet::NODES`], for example an office behind a VPN. It
+/// deliberately conflicts with the range that Docker uses by default.
 const REMOTE: &str = "172.17.0.0/16";
 
-/// The addresses of a network.
+/// The addresses of a network. The number N selects 10.N.0.0/24 and fdN::/64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subnet(u8);
 
@@ -40,13 +41,13 @@ impl Subnet {
     /// The IPv4 address of a machine. In [`Self::NODES`], the DNS server has the address that
     /// ends in 2, so machines from number 2 on have the next higher address.
     pub fn address(self, number: u8) -> Ipv4Addr {
-        let is_moved = self == Self::NODES && (DNS_SERVER..HUB).contains(&number);
-        Ipv4Addr::new(10, self.0, 0, number + u8::from(is_moved))
+        let skips_dns_server = self == Self::NODES && (DNS_SERVER..HUB).contains(&number);
+        Ipv4Addr::new(10, self.0, 0, number + u8::from(skips_dns_server))
     }
 
     /// The IPv6 address of a machine.
     pub fn address_v6(self, number: u8) -> Ipv6Addr {
-        // 77 in decimal is written as 0x77.
+        // The IPv6 prefix shows the same digits as the IPv4 subnet: 78 becomes 0x78.
         let digits = u16::from(self.0 / 10) << 4 | u16::from(self.0 % 10);
         Ipv6Addr::new(0xfd00 | digits, 0, 0, 0, 0, 0, 0, number.into())
     }

@@ -17,16 +17,16 @@ fn interval(start: Instant) -> Duration {
     (start.elapsed() / 10).clamp(INTERVAL_MIN, INTERVAL_MAX)
 }
 
-/// Calls `look` until it returns `Ok(Ok(value))`. Both kinds of error cause another call; the inner
-/// error describes a state that is not yet the expected one.
+/// Calls `check` until it returns `Ok(Ok(value))`. Both kinds of error cause another call; the
+/// inner error describes a state that is not yet the expected one.
 ///
 /// # Errors
 /// After [`TIMEOUT`]; contains the last error.
-pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Result<Result<T, String>>) -> Result<T> {
+pub fn wait_for<T>(what: &str, mut check: impl FnMut() -> Result<Result<T, String>>) -> Result<T> {
     let start = Instant::now();
     loop {
-        let check = Instant::now();
-        let problem = match look() {
+        let check_start = Instant::now();
+        let problem = match check() {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(problem)) => problem,
             Err(error) => format!("{error:#}"),
@@ -35,14 +35,14 @@ pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Result<Result<T, String
             bail!("waited {TIMEOUT:?} for {what}; last: {problem}");
         }
         // On a busy machine, checks must not take the processor from the processes they wait for.
-        let pause = check.elapsed().min(INTERVAL_MAX) * 2;
+        let pause = check_start.elapsed().min(INTERVAL_MAX) * 2;
         std::thread::sleep(interval(start).max(pause));
     }
 }
 
-/// Waits until `look` returns true.
-pub fn eventually(what: &str, mut look: impl FnMut() -> Result<bool>) -> Result<()> {
-    wait_for(what, || Ok(look()?.then_some(()).ok_or("not yet".to_owned())))
+/// Waits until `check` returns true.
+pub fn eventually(what: &str, mut check: impl FnMut() -> Result<bool>) -> Result<()> {
+    wait_for(what, || Ok(check()?.then_some(()).ok_or("not yet".to_owned())))
 }
 
 /// Repeats a system call that a signal interrupts. The end of any child process can interrupt a

@@ -38,7 +38,7 @@ impl Cluster {
     pub(crate) fn init(&mut self) -> Result<()> {
         let first = &self.machines[0];
         first.wait_until("swarmctl info", CHANGE_MAX)?;
-        // Emulated machines miss heartbeats every second.
+        // Emulated machines are too slow to send a heartbeat every second.
         first.run("swarmctl init --dispatcher-heartbeat 5s")?;
         first.run("swarmctl image load /root/busybox.tar")?;
         self.members = 1;
@@ -52,9 +52,10 @@ impl Cluster {
         };
         let token = first.run("swarmctl join-token --quiet manager")?;
         // The client stops waiting after 20 s, but the node continues to join.
-        let joining = "test \"$(swarmctl info --format '{{.Swarm.LocalNodeState}}')\" != inactive";
+        let is_joining =
+            "test \"$(swarmctl info --format '{{.Swarm.LocalNodeState}}')\" != inactive";
         let join =
-            format!("swarmctl join --token {} {} || {joining}", token.trim(), first.address());
+            format!("swarmctl join --token {} {} || {is_joining}", token.trim(), first.address());
         for machine in others {
             machine.wait_until("swarmctl info", CHANGE_MAX)?;
             let start = Instant::now();
@@ -88,7 +89,7 @@ impl Cluster {
         Ok(result)
     }
 
-    /// Restores what a test has changed: power, cables and services. Waits until all nodes are ready.
+    /// Restores power and cables, waits for ready nodes, and removes all services except `web`.
     pub(crate) fn restore(&mut self) -> Result<()> {
         for machine in &mut self.machines {
             if !machine.is_on() {
@@ -99,10 +100,10 @@ impl Cluster {
         if self.members == 0 {
             return Ok(());
         }
-        let others = " Ready Reachable".repeat(self.members - 1);
+        let follower_states = " Ready Reachable".repeat(self.members - 1);
         let ready = format!(
             "test \"$(swarmctl node ls --format '{{{{.Status}}}} {{{{.ManagerStatus}}}}' | sort | xargs)\" \
-             = 'Ready Leader{others}'"
+             = 'Ready Leader{follower_states}'"
         );
         for machine in &self.machines[..self.members] {
             machine.wait_until(&ready, CHANGE_MAX)?;
@@ -139,7 +140,7 @@ impl Cluster {
 
 /// Prints how to use the machines, and waits until the user stops this process.
 pub(crate) fn wait_for_user<'a>(machines: impl IntoIterator<Item = &'a Machine>) -> Result<()> {
-    // The PID on the host, because /proc still belongs to it.
+    // This process is PID 1 in its namespace, but the host's /proc shows the outer PID.
     let pid = std::fs::read_link("/proc/self")?;
     println!("\nThe machines are running. To use them in another terminal:");
     for machine in machines {

@@ -14,7 +14,7 @@ const HALF_DAY_MAX: Duration = Duration::from_mins(10);
 pub(crate) fn published_port_is_reachable_from_outside(cluster: &mut Cluster) -> Result<()> {
     for machine in &cluster.machines {
         let page = machine.fetch(WEB_PORT, "/whoami")?;
-        // The routing mesh preserves the address of the client.
+        // The routing mesh preserves the address of the client, which is this test on the hub.
         ensure!(page.contains("client=10.0.0.254"), "{}: {page}", machine.name());
     }
     Ok(())
@@ -22,7 +22,8 @@ pub(crate) fn published_port_is_reachable_from_outside(cluster: &mut Cluster) ->
 
 pub(crate) fn limits_are_enforced(cluster: &mut Cluster) -> Result<()> {
     let [machine, ..] = &cluster.machines[..] else { unreachable!() };
-    // A shell exits when it cannot create a process, so an inner one reaches the limit.
+    // `yes` reaches the CPU limit. An inner shell reaches the PID limit, because a shell exits when
+    // it cannot fork, and the container must keep running.
     machine.run(
         "swarmctl service create --quiet --name limited --constraint node.hostname==n1 \
          --limit-memory 64m --limit-cpu 0.2 --limit-pids 20 busybox:1 /bin/busybox sh -c \
@@ -32,6 +33,7 @@ pub(crate) fn limits_are_enforced(cluster: &mut Cluster) -> Result<()> {
     let cgroup = "pid=$(pgrep -xf 'busybox sleep 2000') && \
                   cd /sys/fs/cgroup$(cut -d : -f 3 /proc/$pid/cgroup)";
     let limits = machine.run(&format!("{cgroup} && cat memory.max cpu.max pids.max"))?;
+    // 64 MiB, 20 ms of CPU time in each 100 ms, and 20 processes.
     ensure!(limits == "67108864\n20000 100000\n20\n", "{limits}");
     let reached = "grep 'nr_throttled [1-9]' cpu.stat && grep 'max [1-9]' pids.events";
     machine.wait_until(&format!("{cgroup} && {reached}"), CHANGE_MAX)?;
@@ -67,7 +69,7 @@ pub(crate) fn local_containers_survive_a_reboot(cluster: &mut Cluster) -> Result
         "swarmctl ps --all --filter is-task=false --format '{{.Names}}={{.State}}' | sort | xargs";
     let expected = "always=running once=exited stopped=exited unless-stopped=running";
     machine.wait_until(&format!("test \"$({states})\" = '{expected}'"), CHANGE_MAX)?;
-    // Each of them has the file of its earlier runs.
+    // Each container appends a line per start, so two lines prove that its files survived.
     let runs = machine.run(
         "set -e
          swarmctl start once stopped > /dev/null
@@ -89,8 +91,10 @@ pub(crate) fn containers_survive_package_upgrade(cluster: &mut Cluster) -> Resul
     machine.fetch(WEB_PORT, "/whoami")?;
     machine.wait_until("swarmctl node ls", CHANGE_MAX)?;
     let after = (machine.run(daemon)?, machine.run(containers)?);
-    ensure!(before.0 != after.0, "the daemon was not replaced: {after:?}");
-    ensure!(before.1 == after.1, "{before:?} became {after:?}");
+    let (old_daemon, old_containers) = &before;
+    let (new_daemon, new_containers) = &after;
+    ensure!(old_daemon != new_daemon, "the daemon was not replaced: {after:?}");
+    ensure!(old_containers == new_containers, "{before:?} became {after:?}");
     Ok(())
 }
 

@@ -11,13 +11,14 @@ use crate::cluster::{CHANGE_MAX, Cluster};
 /// The page that the tasks serve.
 const TEXT: &str = "this text is never visible between nodes";
 
-/// A shell variable with the PID of the task on a machine.
-const PID: &str = "pid=$(pgrep -xf 'busybox httpd -f -p 7000 -h /')";
+/// A shell command that sets `$pid` to the PID of the task on a machine.
+const SET_PID: &str = "pid=$(pgrep -xf 'busybox httpd -f -p 7000 -h /')";
 
 /// Tasks on all nodes reach each other, although one node has WireGuard in user space. Nothing is
 /// sent in plaintext, even without the packet filter and the WireGuard device.
 pub(crate) fn encrypted_network_uses_wireguard_of_the_kernel(cluster: &mut Cluster) -> Result<()> {
-    // The machines keep the option, so the following tests run with both.
+    // Two machines switch to the kernel. They keep this option, so later tests also run with both
+    // implementations of WireGuard.
     for machine in [0, 2] {
         cluster.machines[machine].run(
             "grep -q wireguard /etc/default/swarmd ||
@@ -42,20 +43,23 @@ pub(crate) fn encrypted_network_uses_wireguard_of_the_kernel(cluster: &mut Clust
         machine.wait_until(&fetch_all(&addresses), CHANGE_MAX)?;
     }
 
-    // Until the daemon has restored the device, requests fail.
+    // Without firewall rules and WireGuard device, requests may fail until the daemon has restored
+    // both, but must not leave in plaintext.
     let remove = "nft flush ruleset; ip link delete swarm-wg";
     first.run(&format!("{remove}; {} || true", fetch_all(&addresses)))?;
     for machine in &cluster.machines {
         machine.wait_until(&fetch_all(&addresses), CHANGE_MAX)?;
     }
 
-    let encrypted = capture.senders(WIREGUARD_PORT, |_| true);
-    ensure!(encrypted.len() == 3, "WireGuard is used by {encrypted:?}");
+    let wireguard_senders = capture.senders(WIREGUARD_PORT, |_| true);
+    ensure!(wireguard_senders.len() == 3, "WireGuard is used by {wireguard_senders:?}");
     let plaintext = capture.holding(TEXT);
     ensure!(plaintext == 0, "{plaintext} frames contain the page");
-    let shown = first.run("swarmctl network inspect sealed | grep VNI")?;
-    let vni: u32 =
-        shown.trim_matches(|c: char| !c.is_ascii_digit()).parse().with_context(|| shown.clone())?;
+    let vni_line = first.run("swarmctl network inspect sealed | grep VNI")?;
+    let vni: u32 = vni_line
+        .trim_matches(|c: char| !c.is_ascii_digit())
+        .parse()
+        .with_context(|| vni_line.clone())?;
     let vxlan = capture.senders(VXLAN_PORT, |datagram| datagram.vni() == Some(vni));
     ensure!(vxlan.is_empty(), "{vxlan:?} sent packets in plaintext");
     Ok(())
@@ -64,7 +68,7 @@ pub(crate) fn encrypted_network_uses_wireguard_of_the_kernel(cluster: &mut Clust
 /// The address of a machine's task on the encrypted network.
 fn address(machine: &Machine) -> Result<Ipv4Addr> {
     let show = "ip -4 -o address show eth0 | sed 's|.*inet \\([0-9.]*\\)/.*|\\1|'";
-    let address = machine.run(&format!("{PID}; nsenter --net --target $pid {show}"))?;
+    let address = machine.run(&format!("{SET_PID}; nsenter --net --target $pid {show}"))?;
     address.trim().parse().with_context(|| address.clone())
 }
 
@@ -76,5 +80,5 @@ fn fetch_all(addresses: &[Ipv4Addr]) -> String {
              printf \"GET / HTTP/1.0\\r\\n\\r\\n\" >&3; cat <&3' | grep '{TEXT}'"
         )
     });
-    [PID.to_owned()].into_iter().chain(fetch).collect()
+    [SET_PID.to_owned()].into_iter().chain(fetch).collect()
 }

@@ -18,29 +18,29 @@ fn wait_status(observer: &Machine, node: &str, status: &str) -> Result<()> {
 }
 
 pub(crate) fn disconnected_node_returns(cluster: &mut Cluster) -> Result<()> {
-    let last = cluster.machines.len() - 1;
-    let name = cluster.machines[last].name().to_owned();
-    cluster.machines[last].unplug()?;
+    let last_index = cluster.machines.len() - 1;
+    let name = cluster.machines[last_index].name().to_owned();
+    cluster.machines[last_index].unplug()?;
     cluster.measure("detection of a disconnected node", |cluster| {
         wait_status(&cluster.machines[0], &name, "Down")
     })?;
     wait_served(&cluster.machines[0])?;
-    cluster.machines[last].plug()?;
+    cluster.machines[last_index].plug()?;
     cluster.measure("return of a disconnected node", |cluster| {
         wait_status(&cluster.machines[0], &name, "Ready")?;
-        wait_served(&cluster.machines[last])
+        wait_served(&cluster.machines[last_index])
     })
 }
 
 pub(crate) fn leader_loses_power(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.leader()?;
-    let other = (leader + 1) % cluster.machines.len();
+    let survivor = (leader + 1) % cluster.machines.len();
     cluster.machines[leader].power_off();
     cluster.measure("failover to a new leader", |cluster| {
         let write = "swarmctl service update --detach --label-add leader=new web";
-        cluster.machines[other].wait_until(write, CHANGE_MAX)
+        cluster.machines[survivor].wait_until(write, CHANGE_MAX)
     })?;
-    wait_served(&cluster.machines[other])?;
+    wait_served(&cluster.machines[survivor])?;
     cluster.measure("return of a machine that lost its power", |cluster| {
         cluster.restore()?;
         wait_served(&cluster.machines[leader])

@@ -21,14 +21,14 @@ use node::Node;
 use pair::Pair;
 use table::{HOSTS, Host};
 
-/// The archive for Arm, set by `cargo xtask`.
+/// The environment variable with the path of the release archive for Arm, set by `cargo xtask`.
 const ARM_ARCHIVE_VAR: &str = "SWARM_ARM_ARCHIVE";
 
-/// The machines of the other tests have the numbers below.
+/// The number, and thus the address, of the first host. Other tests use the lower numbers.
 const FIRST_NUMBER: u8 = 5;
 
 /// A host with its disk.
-struct Prepared {
+struct PreparedHost {
     host: &'static Host,
     number: u8,
     system: System,
@@ -40,12 +40,12 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
         || words.next().map(PathBuf::from).context("usage: swarm-vm hosts DIRECTORY RELEASE-SITE");
     let dir = file()?;
     let site = file()?;
-    let (keep, selected): (Vec<_>, Vec<_>) = words.partition(|word| word == "--keep");
+    let (keep_flags, selected): (Vec<_>, Vec<_>) = words.partition(|word| word == "--keep");
     let hosts = select(&selected)?
         .into_iter()
         .map(|(host, number)| {
             let system = System::of_server(&dir, host.name, &host.server, number)?;
-            Ok(Prepared { host, number, system })
+            Ok(PreparedHost { host, number, system })
         })
         .collect::<Result<Vec<_>>>()?;
     let machines = dir.join("machines");
@@ -65,7 +65,7 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
         let pair = Pair { nodes, hub: &hub, programs: &programs };
         let name = format!("{} with {}", manager.host.name, worker.host.name);
         results.record(&name, || pair.test());
-        if !keep.is_empty() {
+        if !keep_flags.is_empty() {
             results.print_failures();
             pair.wait_for_user()?;
         }
@@ -86,11 +86,12 @@ fn select(words: &[String]) -> Result<Vec<(&'static Host, u8)>> {
     }
     let is_named =
         |host: &Host| words.is_empty() || words.iter().any(|word| host.name.contains(word));
-    let (mut hosts, others): (Vec<_>, Vec<_>) =
+    let (mut hosts, unselected): (Vec<_>, Vec<_>) =
         HOSTS.iter().zip(FIRST_NUMBER..).partition(|(host, _)| is_named(host));
     if hosts.len() % 2 == 1 {
-        // The Arm machine needs a build of its own. If no other one is left, a host runs twice.
-        let peer = others.into_iter().find(|(host, _)| !matches!(host.server, Server::Arm));
+        // The host without a peer gets an unselected one, but not the Arm machine, which needs a
+        // build of its own. If no other is left, the first host runs twice.
+        let peer = unselected.into_iter().find(|(host, _)| !matches!(host.server, Server::Arm));
         hosts.insert(hosts.len() - 1, peer.unwrap_or(hosts[0]));
     }
     Ok(hosts)

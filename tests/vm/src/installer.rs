@@ -18,7 +18,7 @@ use crate::cluster::{CHANGE_MAX, report};
 pub(crate) const SERVER: &str = "10.0.0.254";
 
 /// Settings of the swarm. On a busy host, emulated machines are silent for many seconds.
-pub(crate) const PATIENCE: &str =
+pub(crate) const RELAXED_TIMEOUTS: &str =
     "--dispatcher-heartbeat 5s --replace-after 30s --disconnect-grace 45s";
 
 /// The input of tests that start without swarm.
@@ -67,14 +67,14 @@ const OTHER_KEY: &str = "
 pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Result<()> {
     let site = fresh.dir.join("site");
     std::fs::create_dir(&site)?;
-    // Offers the release with changes.
+    // Copies the release to the web server, and modifies the copy with the shell command `change`.
     let publish = |change: &str| {
         let script = format!("rm -rf ./*; cp \"$1\"/* .; {change}");
         let mut shell = Command::new("sh");
         run(shell.current_dir(&site).args(["-ec", &script, "sh"]).arg(&fresh.site))
     };
     let _server = fresh.serve(&site)?;
-    // The machines of the cluster have the first numbers.
+    // The machines of the shared cluster have the numbers 1 to 3.
     let mut machine = Machine::new(4, &fresh.system, &fresh.dir)?;
     machine.power_on()?;
     machine.wait_booted()?;
@@ -83,6 +83,7 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
     publish("")?;
     machine.wait_until(&download, CHANGE_MAX)?;
 
+    // An unsupported machine or a damaged download fails, and leaves no files.
     let files = "find /etc /usr/local /var/lib /tmp -path /var/lib/sudo -prune -o -print | sort";
     let before = machine.run(files)?;
     let on_other_machine = format!("{{ echo 'uname() {{ echo riscv64; }}'; {download}; }} | sh");
@@ -97,6 +98,7 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
     }
     ensure!(machine.run(files)? == before, "a failed installation left files");
 
+    // The unmodified release installs a working daemon.
     publish("")?;
     let start = Instant::now();
     let output = machine.run(&install)?;
@@ -105,14 +107,14 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
     machine.run(&format!(
         "set -e
          systemctl is-enabled swarmd
-         swarmctl init {PATIENCE}
+         swarmctl init {RELAXED_TIMEOUTS}
          swarmctl image load /root/web.tar
          swarmctl service create --quiet --name web --publish {WEB_PORT}:{WEB_PORT} web:1"
     ))?;
     let serves = || eventually("the service", || Ok(machine.fetch(WEB_PORT, "/").is_ok()));
     serves()?;
 
-    // The installed script has the address and the key of its release.
+    // The installed script contains the key of its release, so it rejects a key from the server.
     publish(OTHER_KEY)?;
     expect_error(&machine, "/usr/local/lib/swarmd/install.sh", "is not signed")?;
     let processes = || anyhow::Ok((machine.run("pidof swarmd")?, machine.run("pidof web")?));
@@ -120,9 +122,9 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
     publish(NEXT_RELEASE)?;
     machine.run(&install)?;
     machine.run("grep 'next release' /etc/sysctl.d/60-swarmd.conf")?;
-    let after = processes()?;
-    ensure!(after.0 != daemon, "the upgrade kept the daemon");
-    ensure!(after.1 == container, "the upgrade replaced the container");
+    let (new_daemon, new_container) = processes()?;
+    ensure!(new_daemon != daemon, "the upgrade kept the daemon");
+    ensure!(new_container == container, "the upgrade replaced the container");
     serves()
 }
 

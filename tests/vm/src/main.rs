@@ -25,6 +25,7 @@ use harness::busybox::PROGRAM as BUSYBOX;
 use harness::image::{ImageRecipe, write_archive, write_example_image};
 use harness::machine::system::{Base, RELEASES, Release, System};
 use harness::machine::{hypervisor, isolate};
+use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use cluster::Cluster;
@@ -37,7 +38,7 @@ struct Test<T = Cluster> {
     run: fn(&mut T) -> Result<()>,
 }
 
-/// Tests before there is a swarm, which needs processor time.
+/// Tests that run before the swarm is created, because its daemons would take processor time.
 const WITHOUT_SWARM: &[Test] = &[
     Test {
         name: "runtime_isolates_and_limits_containers",
@@ -81,7 +82,7 @@ const ON_ONE_NODE: &[Test] = &[
     },
 ];
 
-/// Tests on three managers. Two processors cannot emulate them reliably in a few minutes.
+/// Tests on three managers. None is basic: a host with two processors emulates them too slowly.
 const ON_THREE_NODES: &[Test] = &[
     Test {
         name: "published_port_is_reachable_from_outside",
@@ -138,7 +139,9 @@ struct Options {
     release: Release,
     /// Only create the disk of the machines.
     create_disk: bool,
+    /// Leave the cluster running for the user. Only named tests run.
     keep: bool,
+    /// Without names, run only the tests with [`Test::is_basic`].
     basic: bool,
     names: Vec<String>,
 }
@@ -192,7 +195,8 @@ impl Options {
 
     fn selects<T>(&self, test: &Test<T>) -> bool {
         let is_named = self.names.iter().any(|name| test.name.contains(name.as_str()));
-        is_named || self.names.is_empty() && !self.keep && (test.is_basic || !self.basic)
+        let runs_default_tests = self.names.is_empty() && !self.keep;
+        is_named || runs_default_tests && (test.is_basic || !self.basic)
     }
 }
 
@@ -219,7 +223,7 @@ fn main() -> Result<()> {
         on_fresh.clear();
     }
     let fresh = (!on_fresh.is_empty()).then(|| base.fresh(&[dir.join(WEB_IMAGE)])).transpose()?;
-    // Downloads need the network of the host.
+    // Download before `isolate`, which cuts this process off from the network of the host.
     let needs_vagrant = on_fresh.iter().any(|test| test.name.starts_with("vagrant"));
     let hypervisor = needs_vagrant.then(|| hypervisor::download(dir));
     if options.create_disk {
@@ -249,11 +253,11 @@ fn run_on_cluster(
 ) -> Result<()> {
     let [without_swarm, on_one, on_three] =
         [WITHOUT_SWARM, ON_ONE_NODE, ON_THREE_NODES].map(|tests| options.select(tests));
-    let needs_one = !options.keep && without_swarm.is_empty() && on_three.is_empty();
-    if needs_one && on_one.is_empty() {
+    let is_one_machine_enough = !options.keep && without_swarm.is_empty() && on_three.is_empty();
+    if is_one_machine_enough && on_one.is_empty() {
         return Ok(());
     }
-    let mut cluster = Cluster::boot(system, dir, if needs_one { 1 } else { 3 })?;
+    let mut cluster = Cluster::boot(system, dir, if is_one_machine_enough { 1 } else { 3 })?;
     results.run(&without_swarm, &mut cluster);
     if options.keep || on_one.len() + on_three.len() > 0 {
         cluster.init()?;
@@ -334,10 +338,10 @@ impl Results {
 
 /// Ends this process after Ctrl-C. As PID 1 of its namespace, it would otherwise ignore signals.
 fn exit_on_signal() -> Result<()> {
-    let mut signals = Signals::new([2, 15])?;
+    let mut signals = Signals::new([SIGINT, SIGTERM])?;
     std::thread::spawn(move || {
         if signals.forever().next().is_some() {
-            std::process::exit(130);
+            std::process::exit(128 + SIGINT);
         }
     });
     Ok(())

@@ -10,24 +10,27 @@ use crate::cluster::Cluster;
 /// Name of their program in `/root` of the machines.
 pub(crate) const PROGRAM: &str = "runtime";
 
-/// Modules that depend on the cgroup version and on AppArmor, and those with the worst attacks. CI runs
-/// them.
-const SELECTION: [&str; 5] = ["apparmor::", "cgroups::", "escape::", "exec::", "limits::"];
+/// The test modules that CI runs: they depend on the cgroup version or on AppArmor, or try the most
+/// dangerous attacks.
+const BASIC_MODULES: [&str; 5] = ["apparmor::", "cgroups::", "escape::", "exec::", "limits::"];
 
-/// Modules for other hosts: with cgroup version 1, and with SELinux.
-const OTHER_HOSTS: [&str; 2] = ["differential::", "selinux::"];
+/// Test modules that need cgroup version 1 or SELinux, which these machines lack.
+const UNSUPPORTED_MODULES: [&str; 2] = ["differential::", "selinux::"];
 
 /// Timeout of all tests on one machine, on a busy host.
 const TESTS_MAX: Duration = Duration::from_mins(30);
 
 pub(crate) fn runtime_isolates_and_limits_containers(cluster: &mut Cluster) -> Result<()> {
-    run(cluster, &SELECTION.join(" "))
+    run(cluster, &BASIC_MODULES.join(" "))
 }
 
 pub(crate) fn runtime_passes_other_tests(cluster: &mut Cluster) -> Result<()> {
-    let others: Vec<String> =
-        SELECTION.into_iter().chain(OTHER_HOSTS).map(|name| format!("--skip {name}")).collect();
-    run(cluster, &others.join(" "))
+    let skip_options: Vec<String> = BASIC_MODULES
+        .into_iter()
+        .chain(UNSUPPORTED_MODULES)
+        .map(|name| format!("--skip {name}"))
+        .collect();
+    run(cluster, &skip_options.join(" "))
 }
 
 /// Runs the selected tests, a part on each machine.
@@ -53,7 +56,7 @@ fn run(cluster: &Cluster, selection: &str) -> Result<()> {
         let mut failures = String::new();
         for run in runs {
             match run.join().expect("a machine does not panic") {
-                // The machines have all that the tests need.
+                // The machines have all that the tests need, so a skipped test is a failure.
                 Ok(output) if output.contains("skipped: ") || output.contains("missing: ") => {
                     failures += &output
                 }

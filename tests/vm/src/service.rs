@@ -33,7 +33,7 @@ pub(crate) fn service_unit_does_not_restrict_containers(cluster: &mut Cluster) -
     machine.wait_until(&format!("{logs} | grep -x done"), CHANGE_MAX)?;
     let inside = machine.run(logs)?;
     let all_capabilities = machine.run("grep CapBnd /proc/1/status")?;
-    // The only filter is the seccomp profile of the container.
+    // `Seccomp_filters` is 1: the container has its own seccomp profile, and none from the unit.
     let expected = format!(
         "{all_capabilities}NoNewPrivs:\t0\nSeccomp_filters:\t1\noom 0 umask 0022\nclock\nexit code 42\ndone\n"
     );
@@ -49,12 +49,13 @@ pub(crate) fn service_unit_does_not_restrict_containers(cluster: &mut Cluster) -
          head -c 1 /dev/vda > /dev/null
          : <> /dev/net/tun",
     )?;
-    let private = machine.run("stat -c %a /var/lib/swarmd /run/swarm/swarmd.sock")?;
-    ensure!(private == "700\n600\n", "{private}");
+    let modes = machine.run("stat -c %a /var/lib/swarmd /run/swarm/swarmd.sock")?;
+    ensure!(modes == "700\n600\n", "{modes}");
     Ok(())
 }
 
-/// systemd would give up after five attempts.
+/// The unit disables the start limit, with which systemd gives up after five attempts. Here the
+/// daemon fails until the host has the address at which it must listen.
 pub(crate) fn daemon_starts_when_its_problem_is_solved(cluster: &mut Cluster) -> Result<()> {
     let machine = &cluster.machines[0];
     machine.run(
@@ -88,6 +89,7 @@ pub(crate) fn install_script_reads_drop_ins(cluster: &mut Cluster) -> Result<()>
         "EnvironmentFile=/root/options".to_owned(),
         format!("ExecStart=\nExecStart=/usr/bin/swarmd {options}"),
     ] {
+        // Extracts the function `daemon_option NAME DEFAULT` from the script, and calls it.
         let found = machine.run(&format!(
             "directory=/run/systemd/system/swarmd.service.d
              mkdir -p $directory

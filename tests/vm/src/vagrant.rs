@@ -12,10 +12,16 @@ use harness::machine::hypervisor::Hypervisor;
 use harness::{run, wait_for};
 
 use crate::cluster::{CHANGE_MAX, report};
-use crate::installer::{Fresh, PATIENCE, SERVER};
+use crate::installer::{Fresh, RELAXED_TIMEOUTS, SERVER};
+
+/// The last parts of the addresses that the Vagrantfile gives its machines.
+const MANAGER: u8 = 11;
+const WORKER_1: u8 = 12;
+const WORKER_2: u8 = 13;
 
 /// Replaces `deploy/build.sh`, which would take a day with emulation, and has a test of its own. It
-/// checks what the build needs, and downloads the finished archive.
+/// checks the source archive `$1`, the processors and the memory, and downloads the finished
+/// archive to the directory `$2`.
 const BUILD: &str = "
     set -eux
     tar -tzf \"$1\" | grep -x ./deploy/build.sh
@@ -46,27 +52,28 @@ pub(crate) fn vagrant_creates_a_swarm_that_heals(fresh: &mut Fresh) -> Result<()
 
     let output = vagrant.step("vagrant up")?;
     ensure!(output.matches("building it once").count() == 1, "{output}");
-    let kept = checkout.join("target/dist").join(archive);
-    run(Command::new("cmp").arg(kept).arg(fresh.site.join(archive)))?;
-    vagrant.on_manager(&format!("sudo swarmctl update {PATIENCE}"))?;
+    let saved_archive = checkout.join("target/dist").join(archive);
+    run(Command::new("cmp").arg(saved_archive).arg(fresh.site.join(archive)))?;
+    vagrant.on_manager(&format!("sudo swarmctl update {RELAXED_TIMEOUTS}"))?;
     vagrant.wait_for_nodes("manager-1 Ready worker-1 Ready worker-2 Ready")?;
     vagrant.on_manager(&format!(
         "sudo swarmctl image load /root/web.tar && sudo swarmctl service create --quiet --name web \
          --replicas 3 --publish {WEB_PORT}:{WEB_PORT} --route web.test,port={WEB_PORT},tls=off web:1"
     ))?;
     vagrant.wait_for_tasks("uniq", "manager-1 worker-1 worker-2")?;
-    serves(&[11, 12, 13])?;
+    wait_served(&[MANAGER, WORKER_1, WORKER_2])?;
     wait_for("the route", || {
         let mut curl = Command::new("curl");
         curl.args(["-fsS", "-m", "10", "--noproxy", "*", "-H", "Host: web.test"]);
         Ok(run(curl.arg("http://192.168.56.11/")).map_err(|error| format!("{error:#}")))
     })?;
 
+    // A worker loses its power, and its task moves to another machine.
     vagrant.step("vagrant halt -f worker-2")?;
     let start = Instant::now();
     vagrant.wait_for_nodes("manager-1 Ready worker-1 Ready worker-2 Down")?;
     vagrant.wait_for_tasks("grep -cv worker-2", "3")?;
-    serves(&[11, 12])?;
+    wait_served(&[MANAGER, WORKER_1])?;
     report("three tasks on the other machines", start);
 
     // The machine returns as the same node, and downloads its archive.
@@ -76,12 +83,12 @@ pub(crate) fn vagrant_creates_a_swarm_that_heals(fresh: &mut Fresh) -> Result<()
     ensure!(output.contains("is already installed"), "{output}");
     ensure!(downloads() == before + 1, "{}", server.output());
     vagrant.wait_for_nodes("manager-1 Ready worker-1 Ready worker-2 Ready")?;
-    serves(&[13])?;
+    wait_served(&[WORKER_2])?;
 
     vagrant.step("vagrant destroy -f")?;
-    let left =
+    let leftovers =
         host.run("virsh -q list --all; virsh -q vol-list default | sed /vagrant_box_image/d")?;
-    ensure!(left.trim().is_empty(), "{left}");
+    ensure!(leftovers.trim().is_empty(), "{leftovers}");
     Ok(())
 }
 
@@ -96,7 +103,7 @@ fn create_checkout(checkout: &Path, url: &str) -> Result<()> {
 }
 
 /// Waits until these machines answer several requests in a row at the published port.
-fn serves(machines: &[u8]) -> Result<()> {
+fn wait_served(machines: &[u8]) -> Result<()> {
     for &number in machines {
         let address = IpAddr::from([192, 168, 56, number]);
         wait_for("the published port", || {

@@ -1,4 +1,4 @@
-//! Uses a swarm with the image busybox:1 through bollard, whose models refuse values of another type.
+//! Calls a one-node swarm through bollard, which fails if a JSON field has an unexpected type.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use bollard::models::{
 use bollard::query_parameters as query;
 
 const IMAGE: &str = "busybox:1";
+const TIMEOUT_SECONDS: u64 = 180;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let host = std::env::var("DOCKER_HOST").expect("the test sets it");
-    let docker = Docker::connect_with_unix(&host, 180, bollard::API_DEFAULT_VERSION)?;
+    let docker = Docker::connect_with_unix(&host, TIMEOUT_SECONDS, bollard::API_DEFAULT_VERSION)?;
     let docker = docker.negotiate_version().await?;
     assert!(docker.info().await?.swarm.is_some());
     assert!(docker.inspect_swarm().await?.join_tokens.is_some());
@@ -26,13 +27,13 @@ async fn main() -> Result<(), Error> {
             .len(),
         1
     );
-    services(&docker).await?;
+    create_and_update_service(&docker).await?;
     docker.inspect_image(IMAGE).await?;
     println!("done");
     Ok(())
 }
 
-async fn services(docker: &Docker) -> Result<(), Error> {
+async fn create_and_update_service(docker: &Docker) -> Result<(), Error> {
     let network = NetworkCreateRequest {
         name: "front".into(),
         driver: Some("overlay".into()),
@@ -67,7 +68,7 @@ async fn services(docker: &Docker) -> Result<(), Error> {
         if tasks.pop().and_then(|task| task.status?.state) == Some(TaskState::RUNNING) {
             break;
         }
-        assert!(attempt < 1800, "the task does not run");
+        assert!(attempt < TIMEOUT_SECONDS * 10, "the task does not run");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let services = docker
@@ -82,6 +83,7 @@ let version = services[0].version.clone();
     docker
         .update_service("web", spec.expect("a spec"), options, None)
         .await?;
+    // The list has `front` in addition to the predefined `bridge`, `host` and `none`.
     assert!(
         docker
             .list_networks(None::<query::ListNetworksOptions>)

@@ -1,4 +1,4 @@
-//! State of earlier versions, for tests: an archive for each format version.
+//! Archives of the state that earlier versions stored, one per format version, for tests.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,8 @@ pub fn unpack(archive: &Path, arguments: &[String], dir: &Path) -> Result<()> {
         .spawn()
         .context("failed to run tar")?;
     let mut input = tar.stdin.take().context("its input is a pipe")?;
-    let mut content = lzma_rust2::XzReader::new(File::open(archive)?, true);
+    let allow_multiple_streams = true;
+    let mut content = lzma_rust2::XzReader::new(File::open(archive)?, allow_multiple_streams);
     std::io::copy(&mut content, &mut input)?;
     drop(input);
     let output = tar.wait_with_output()?;
@@ -42,8 +43,8 @@ pub fn unpack(archive: &Path, arguments: &[String], dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Copies of these files and directories from each archive that contains all of them, with the name of the
-/// archive. They are next to each other.
+/// For each archive that contains all of `paths`, its name and a directory with their copies. Each
+/// copy is directly in that directory, under the last component of its path.
 ///
 /// # Panics
 /// If no archive contains them, or one is damaged.

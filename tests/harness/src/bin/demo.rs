@@ -57,7 +57,7 @@ fn main() -> Result<()> {
     let mut lab = Lab::new(LabOptions { keep, ..LabOptions::new(programs) })?;
     let mut printer = Printer { start: Instant::now() };
     let result = Demo::new(&mut lab, &mut printer, image).run().and_then(|()| {
-        screenshot.map_or(Ok(()), |screenshot| photograph(&mut lab, screenshot.as_ref()))
+        screenshot.map_or(Ok(()), |screenshot| screenshot_dashboard(&mut lab, screenshot.as_ref()))
     });
     if keep {
         print_instructions(&lab);
@@ -71,8 +71,8 @@ fn main() -> Result<()> {
 }
 
 /// Takes a picture of the dashboard after the loss of a worker.
-fn photograph(lab: &mut Lab, file: &Path) -> Result<()> {
-    // It has one task on each node.
+fn screenshot_dashboard(lab: &mut Lab, file: &Path) -> Result<()> {
+    // `web` runs at most one task per node, so only four replicas fit after the loss of a node.
     lab.node(0).try_run("service scale -q web=4")?;
     let browser = Browser::start(lab, None)?;
     browser.emulate(1280, 820, "light")?;
@@ -80,6 +80,7 @@ fn photograph(lab: &mut Lab, file: &Path) -> Result<()> {
     browser.wait_text("DNS: checked")?;
     lab.node_mut(4).power_off();
     browser.wait_text("the node is down")?;
+    // The picture must not show a task that is still being replaced.
     browser.wait(
         "!document.querySelector('.tiles .busy') && !/of [0-9]+ tasks run/.test(main.innerText)",
     )?;

@@ -31,8 +31,7 @@ use swarm_harness::host;
 
 /// Directory for data that must not be stored on disk.
 const RUN_DIR: &str = "/run/swarm";
-/// Timeout for stopping the daemon.
-const STOP_MAX: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -47,7 +46,7 @@ fn main() -> Result<()> {
 
 #[expect(unsafe_code, reason = "unshare is unsafe in rustix; this process has one thread")]
 fn outer(namespace: &str, name: &str, cgroup: &str, mounts: &[&str]) -> Result<()> {
-    // Best effort, because it is only used to measure CPU time.
+    // Errors are ignored, because this cgroup is only used to measure the CPU time of the node.
     let dir = format!("/sys/fs/cgroup/cpuacct/{cgroup}");
     if std::fs::create_dir_all(&dir).is_ok() {
         drop(std::fs::write(format!("{dir}/cgroup.procs"), std::process::id().to_string()));
@@ -80,7 +79,7 @@ fn inner(name: &str, mounts: &[&str]) -> Result<()> {
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
     mount("proc", "/proc", "proc", MountFlags::empty(), None::<&std::ffi::CStr>)
         .context("mounting /proc")?;
-    // Empty after a reboot, as on a real host.
+    // A tmpfs is empty after a reboot of the node, like `/run` on a real host.
     std::fs::create_dir_all(RUN_DIR).context("making /run/swarm")?;
     mount("tmpfs", RUN_DIR, "tmpfs", MountFlags::empty(), None::<&std::ffi::CStr>)
         .context("mounting /run/swarm")?;
@@ -156,7 +155,7 @@ impl Init {
             ["start", log, program, ref args @ ..] => self.start(log, program, args),
             ["stop", signal] => self.stop(signal.parse()?),
             ["signal", pid, signal] => {
-                send(pid.parse()?, signal.parse()?)?;
+                send_signal(pid.parse()?, signal.parse()?)?;
                 Ok(String::new())
             }
             ["pids", name] => {
@@ -170,15 +169,14 @@ impl Init {
                     .collect();
                 let children = processes()
                     .map(|(pid, _)| pid)
-                    .filter(|pid| parent(*pid).is_ok_and(|parent| parents.contains(&parent)));
+                    .filter(|pid| parent_pid(*pid).is_ok_and(|parent| parents.contains(&parent)));
                 Ok(children.map(|pid| pid.to_string()).collect::<Vec<_>>().join(" "))
             }
-            ["rss", pid] => {
-                kib(&format!("/proc/{pid}/status"), "VmRSS:").map(|size| size.to_string())
-            }
+            ["rss", pid] => read_kib_field(&format!("/proc/{pid}/status"), "VmRSS:")
+                .map(|size| size.to_string()),
             ["pss"] => Ok(processes()
                 .filter_map(|(pid, name)| {
-                    let kib = kib(&format!("/proc/{pid}/smaps_rollup"), "Pss:").ok()?;
+                    let kib = read_kib_field(&format!("/proc/{pid}/smaps_rollup"), "Pss:").ok()?;
                     Some(format!("{name}={kib}"))
                 })
                 .collect::<Vec<_>>()
@@ -210,12 +208,14 @@ impl Init {
         let pid = self.daemon.lock().take().context("no daemon was started")?;
         let ended = || self.reaped.lock().get(&pid) == Some(&true);
         if !ended() {
-            send(pid, signal)?;
+            send_signal(pid, signal)?;
         }
         let start = Instant::now();
         while !ended() {
-            if start.elapsed() > STOP_MAX {
-                bail!("the daemon (pid {pid}) did not end within {STOP_MAX:?} of signal {signal}");
+            if start.elapsed() > STOP_TIMEOUT {
+                bail!(
+                    "the daemon (pid {pid}) did not end within {STOP_TIMEOUT:?} of signal {signal}"
+                );
             }
             std::thread::sleep(Duration::from_millis(2));
         }
@@ -223,12 +223,13 @@ impl Init {
     }
 }
 
-fn send(pid: u32, signal: i32) -> Result<()> {
+fn send_signal(pid: u32, signal: i32) -> Result<()> {
     let pid = Pid::from_raw(i32::try_from(pid)?).context("pid 0 is invalid")?;
     let signal = Signal::from_named_raw(signal).context("not a signal")?;
     rustix::process::kill_process(pid, signal).with_context(|| format!("signaling {pid:?}"))
 }
 
+/// The PID and the program name of each process of the node, except zombies.
 fn processes() -> impl Iterator<Item = (u32, String)> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| {
@@ -240,14 +241,14 @@ fn processes() -> impl Iterator<Item = (u32, String)> {
     })
 }
 
-fn parent(pid: u32) -> Result<u32> {
+fn parent_pid(pid: u32) -> Result<u32> {
     let path = format!("/proc/{pid}/status");
     let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
     let line = text.lines().find_map(|line| line.strip_prefix("PPid:")).context("no such field")?;
     Ok(line.trim().parse()?)
 }
 
-fn kib(path: &str, field: &str) -> Result<u64> {
+fn read_kib_field(path: &str, field: &str) -> Result<u64> {
     let text = std::fs::read_to_string(path).with_context(|| format!("reading {path}"))?;
     let line = text.lines().find(|line| line.starts_with(field)).context("no such field")?;
     Ok(line.split_whitespace().nth(1).context("no value")?.parse()?)

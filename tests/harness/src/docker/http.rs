@@ -1,4 +1,4 @@
-//! Requests to Docker's API without a client, for what no real client sends or shows.
+//! Raw requests to Docker's API, for input that no real client sends and output that none shows.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -43,7 +43,7 @@ pub fn request(node: &Node, call: &str, body: impl AsRef<[u8]>) -> Result<Respon
     Response::parse(&response).with_context(|| call.to_owned())
 }
 
-/// Encodes the characters that a URL cannot contain. Separators such as `/`, `&` and `=` remain.
+/// Percent-encodes the characters that a URL cannot contain. Separators such as `/` and `&` remain.
 #[must_use]
 pub fn escape(text: &str) -> String {
     let escape = |byte: u8| {

@@ -11,8 +11,8 @@ use base64::Engine as _;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-/// Number of the last synchronization.
-static LAST: AtomicU32 = AtomicU32::new(0);
+/// The ID for the next `guest-sync` request, which the agent echoes in its response.
+static NEXT_SYNC_ID: AtomicU32 = AtomicU32::new(0);
 
 /// A connection to QEMU or to the agent.
 pub(super) struct Channel(Mutex<BufReader<UnixStream>>);
@@ -35,7 +35,7 @@ impl Channel {
 
     /// Waits until the agent responds. Discards responses to requests from before a reboot.
     pub(super) fn synchronize(&self, limit: Duration) -> Result<()> {
-        let id = LAST.fetch_add(1, Ordering::Relaxed);
+        let id = NEXT_SYNC_ID.fetch_add(1, Ordering::Relaxed);
         let arguments = json!({ "id": id });
         self.exchange("guest-sync", &arguments, limit, |value| *value == id).map(drop)
     }
@@ -63,7 +63,7 @@ impl Channel {
             if let Some(error) = message.get("error") {
                 bail!("{command}: {error}");
             }
-            // Other messages report events.
+            // Events, which have no `return`, and results that are not accepted are skipped.
             match message.get_mut("return").map(Value::take) {
                 Some(value) if is_accepted(&value) => return Ok(value),
                 _ => {}
@@ -72,7 +72,7 @@ impl Channel {
     }
 }
 
-/// Reads the next message. `what` describes it in errors.
+/// Reads the next message; a line of invalid JSON yields null. `what` describes it in errors.
 fn receive(stream: &mut BufReader<UnixStream>, what: &str, limit: Duration) -> Result<Value> {
     stream.get_ref().set_read_timeout(Some(limit))?;
     let mut line = String::new();

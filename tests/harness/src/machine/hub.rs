@@ -1,5 +1,5 @@
-//! The internet of virtual machines: a DNS server, a registry and a web server on the hub. They
-//! need the namespaces of [`super::isolate`].
+//! The servers that replace the internet for virtual machines: DNS, a registry and a web server on
+//! the hub, the host side of their network. They need the namespaces of [`super::isolate`].
 
 use std::fs;
 use std::net::{IpAddr, TcpStream, UdpSocket};
@@ -15,8 +15,8 @@ use tokio::runtime::Runtime;
 
 use crate::server::Server;
 
-/// The name of the hub. Only the DNS server knows it, so that a lookup passes all of a machine's
-/// resolvers.
+/// The host name of the hub. Only the hub's DNS server knows it, so a successful lookup proves that
+/// the whole resolver chain of a machine works.
 pub const NAME: &str = "hub.test";
 
 /// The registry's part of image names.
@@ -71,7 +71,8 @@ impl Hub {
         let mut images = vec![];
         for (architecture, program) in programs {
             let program = fs::read(program).with_context(|| program.display().to_string())?;
-            let image = TestImage::new().platform("linux", architecture, "");
+            let no_variant = "";
+            let image = TestImage::new().platform("linux", architecture, no_variant);
             let image =
                 image.layer(&[("bin/busybox", &program, 0o755), ("bin/sh", &program, 0o755)]);
             images.push(image.layer(&[("tag", tag, 0o644)]));

@@ -10,20 +10,20 @@ use anyhow::{Context, Result, ensure};
 use test_machine::{run, wait_for};
 
 use super::KERNEL_OPTIONS;
-use super::system::{RELEASES, System, keep};
+use super::system::{RELEASES, System, create_cached};
 
 const PACKAGES: &str = "vagrant,vagrant-libvirt,libvirt-daemon-system,libvirt-clients,qemu-system-x86,\
                         qemu-utils,dnsmasq-base,iproute2,iptables,openssh-client,procps,tini";
 
-/// The name of the box.
+/// The name of the Vagrant box.
 const BOX: &str = "debian";
 
-/// Timeout of a command, for `timeout`.
-const COMMAND_MAX: &str = "25m";
+/// In the notation of the program `timeout`.
+const COMMAND_TIMEOUT: &str = "25m";
 
 /// Creates the system in `dir` unless it exists.
 pub fn download(dir: &Path) -> Result<PathBuf> {
-    keep(dir, "hypervisor", &[PACKAGES], |to| {
+    create_cached(dir, "hypervisor", &[PACKAGES], |to| {
         eprintln!("Creating a Debian system with Vagrant and libvirt: about a minute");
         let mut create = Command::new("mmdebstrap");
         create.args(["--quiet", "--variant=essential", "--format=directory"]);
@@ -46,21 +46,22 @@ impl Hypervisor {
         prepare.args(["-euc", include_str!("hypervisor.sh"), "hypervisor.sh"]);
         run(prepare.args([system, &root, guest.dir()]).arg(KERNEL_OPTIONS))?;
         let hypervisor = Self { root };
-        // libvirt waits until a stopped QEMU has been reaped, which the test does not do as PID 1.
+        // libvirt waits until a stopped QEMU has been reaped. This test is PID 1 but reaps no
+        // orphans, so tini does that as a subreaper.
         hypervisor.run("setsid -f tini -s libvirtd > /libvirtd.log 2>&1")?;
         wait_for("libvirt", || hypervisor.run("virsh uri").map(Ok))?;
         hypervisor.run(&format!("vagrant box add {BOX} /debian.box; rm /debian.box"))?;
         Ok(hypervisor)
     }
 
-    /// The root directory.
+    /// The root directory of the system, into which [`Self::run`] changes with chroot.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
     /// Runs a shell script, which ends at the first error, and returns its output and error output.
     pub fn run(&self, script: &str) -> Result<String> {
-        // Programs that remain would keep a pipe open.
+        // Output goes to a file, because daemons that the script starts would keep a pipe open.
         let path = self.root.join("command.log");
         let log = File::create(&path)?;
         let mut command = Command::new("chroot");
@@ -71,12 +72,12 @@ impl Hypervisor {
             ("VAGRANT_CHECKPOINT_DISABLE", "1"),
             ("SWARM_BOX", BOX),
         ]);
-        command.args(["timeout", COMMAND_MAX, "sh", "-ec", script]);
+        command.args(["timeout", COMMAND_TIMEOUT, "sh", "-ec", script]);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let status = command.status().context("failed to run chroot")?;
         let output = fs::read(path)?;
         let output = String::from_utf8_lossy(&output);
-        // Only the last state of a progress bar.
+        // Progress bars redraw their line after a carriage return. Keep only the last state.
         let lines = output.lines().filter_map(|line| line.rsplit('\r').next());
         let output = lines.collect::<Vec<_>>().join("\n");
         ensure!(status.success(), "{script}: {status}\n{output}");

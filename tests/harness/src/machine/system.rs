@@ -23,7 +23,7 @@ pub struct Release {
 /// Debian 12, 11 and 13, with systemd 252, 247 and 257.
 pub const RELEASES: [Release; 3] = [
     Release { name: "bookworm", kernel: "bookworm" },
-    // For its systemd. One of the hosts in `tests/vm` has its own kernel.
+    // Tests an old systemd on a newer kernel. `tests/vm/src/hosts` covers the kernel of bullseye.
     Release { name: "bullseye", kernel: "bookworm" },
     // With the newest kernel that Debian has packaged for it.
     Release { name: "trixie", kernel: "trixie-backports" },
@@ -57,7 +57,7 @@ const KERNEL_PACKAGE: &str = "linux-image-cloud-amd64";
 const ARM_PACKAGES: &str = "mawk,systemd-sysv,udev,kmod,iproute2,procps,qemu-guest-agent,\
                             busybox-static,curl,linux-image-arm64-16k";
 
-/// Replaces the scripts of these packages.
+/// Does the work of the installation scripts of [`ARM_PACKAGES`], which do not run.
 const ARM: &str = include_str!("arm.sh");
 
 /// Runs before the kernel is installed.
@@ -69,7 +69,7 @@ const CUSTOMIZE: &str = include_str!("customize.sh");
 /// Adds a user, DHCP and a trusted certificate to a system without swarm.
 const FRESH: &str = include_str!("fresh.sh");
 
-/// The files that [`FRESH`] leaves for the host.
+/// The files that [`FRESH`] writes to `/tmp`. They are moved out of the disk, for the tests.
 const SECRETS: [&str; 3] = ["ssh.key", "server.key", "server.crt"];
 
 /// Size of the disk. The file is sparse.
@@ -107,7 +107,7 @@ impl Base {
         let Release { name, kernel } = release;
         let packages = format!("{PACKAGES},{KERNEL_PACKAGE}/{kernel},{extra}");
         let inputs = [name, &packages, PREPARE, CUSTOMIZE].map(str::as_bytes);
-        let archive = keep(dir, &format!("{label}.tar"), &inputs, |to| {
+        let archive = create_cached(dir, &format!("{label}.tar"), &inputs, |to| {
             eprintln!("Creating the Debian system {label} for virtual machines: about a minute");
             let mut create = Command::new("mmdebstrap");
             create
@@ -138,7 +138,7 @@ impl Base {
         Ok(Self { name: label, emulator: unpack_emulator(dir)?, archive })
     }
 
-    /// Installs the swarm package and copies `files` to `/root`.
+    /// Installs the swarm package with these daemon `options`, and copies `files` to `/root`.
     pub fn install(&self, package: &Path, files: &[PathBuf], options: &str) -> Result<System> {
         let files = [files, &[package.to_owned()]].concat();
         self.system("system", &files, options, |root| {
@@ -161,8 +161,8 @@ impl Base {
         })
     }
 
-    /// Creates a disk with `files` in `/root`. The result of `change` depends on them and on
-    /// `settings`.
+    /// Creates a disk with `files` in `/root`, after `change` has modified its root directory. The
+    /// disk is cached, so `settings` must contain every other input of `change`.
     fn system(
         &self,
         name: &str,
@@ -177,7 +177,7 @@ impl Base {
         }
         let parent = self.archive.parent().context("the archive has a directory")?;
         let name = format!("{}-{name}", self.name);
-        let dir = keep(parent, &name, &inputs, |dir| {
+        let dir = create_cached(parent, &name, &inputs, |dir| {
             let root = dir.join("root");
             fs::create_dir_all(&root)?;
             run(Command::new("tar").arg("-xf").arg(&self.archive).arg("-C").arg(&root))?;
@@ -186,7 +186,7 @@ impl Base {
             }
             change(&root)?;
             for name in [KERNEL, INITRD] {
-                // Links to the files of the installed kernel.
+                // In the root directory, these names are symbolic links to the installed kernel.
                 fs::copy(root.join(name), dir.join(name))?;
             }
             let mut format = Command::new("mkfs.ext4");
@@ -227,7 +227,7 @@ impl System {
     }
 
     fn of_arm_server(dir: &Path, name: &'static str) -> Result<Self> {
-        let archive = keep(dir, &format!("{name}.tar"), &[ARM_PACKAGES], |to| {
+        let archive = create_cached(dir, &format!("{name}.tar"), &[ARM_PACKAGES], |to| {
             eprintln!("Unpacking a Debian system for Arm");
             let mut unpack = Command::new("mmdebstrap");
             unpack.args(["--quiet", "--variant=extract", "--format=tar", "--arch=arm64"]);
@@ -243,9 +243,9 @@ impl System {
         Ok(Self { is_arm: true, ..system })
     }
 
-    /// Contains the disk. That of [`Base::fresh`] also has `ssh.key` for the user `vagrant`, and
-    /// `server.key` and `server.crt`, which the machines trust for the address of the hub. That of
-    /// [`Server::Arm`] has `busybox` for this processor.
+    /// The directory with the disk. After [`Base::fresh`], it also has `ssh.key` for the user
+    /// `vagrant`, and `server.key` and `server.crt`, which the machines trust for the address of
+    /// the hub. For [`Server::Arm`], it also has a `busybox` for that processor.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -279,7 +279,7 @@ impl System {
 }
 
 fn unpack_emulator(dir: &Path) -> Result<PathBuf> {
-    keep(dir, "emulator", &[EMULATOR], |to| {
+    create_cached(dir, "emulator", &[EMULATOR], |to| {
         eprintln!("Unpacking QEMU");
         let mut unpack = Command::new("mmdebstrap");
         unpack.args(["--quiet", "--variant=extract", "--include", EMULATOR]);
@@ -287,9 +287,9 @@ fn unpack_emulator(dir: &Path) -> Result<PathBuf> {
     })
 }
 
-/// Creates a file or directory from these inputs unless it exists. Removes the one from other
-/// inputs.
-pub(super) fn keep(
+/// Returns the cached file or directory `name` in `dir`, whose cache key is a hash of `inputs`. If
+/// it is missing, removes the versions with other keys and calls `create`.
+pub(super) fn create_cached(
     dir: &Path,
     name: &str,
     inputs: &[impl AsRef<[u8]>],

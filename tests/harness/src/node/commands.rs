@@ -35,7 +35,8 @@ impl Finished {
             .spawn()
             .expect("the command starts");
         let mut stdin = child.stdin.take().expect("the input is a pipe");
-        // The command may fill the pipe of its output before it reads more.
+        // A thread writes the input, because the command may block on a full output pipe before it
+        // has read all input.
         let (written, output) = std::thread::scope(|scope| {
             let writer = scope.spawn(move || stdin.write_all(input.as_bytes()));
             let output = child.wait_with_output().expect("the command is a child");

@@ -15,8 +15,8 @@ impl Node {
     pub fn launch(&self, program: &Path, args: &[String]) -> Result<u32> {
         let log = self.dir.join("swarmd.log");
         let program = program.display();
-        let order = format!("start\t{}\t{program}\t{}", log.display(), args.join("\t"));
-        let pid = self.order(&order)?;
+        let command = format!("start\t{}\t{program}\t{}", log.display(), args.join("\t"));
+        let pid = self.send_to_init(&command)?;
         pid.parse().with_context(|| format!("{pid:?} should be the daemon's pid"))
     }
 
@@ -27,15 +27,15 @@ impl Node {
         command
             .arg(format!("--target={pid}"))
             .args(["--mount", "--net", "--uts"])
-            // The process itself is outside, only its children are in the node.
+            // `pid` is the parent of the node's PID 1: only its children are in the PID namespace.
             .arg(format!("--pid=/proc/{pid}/ns/pid_for_children"))
             .arg("--")
             .arg(program);
         Ok(command)
     }
 
-    /// Gives the node its own `/etc` until it is powered off. It starts with the files of this
-    /// host. Returns a directory where they can be changed from outside.
+    /// Mounts an overlay on the node's `/etc` until it is powered off, so that changes do not reach
+    /// this host. Returns the path at which the test can change these files from outside.
     pub fn own_etc(&self) -> Result<PathBuf> {
         let mut options = "lowerdir=/etc".to_owned();
         for name in ["upperdir", "workdir"] {

@@ -1,4 +1,4 @@
-//! A running host, and the steps that need no other one.
+//! A running host, and the test steps that need no second host.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use harness::Machine;
 use harness::machine::hub::{NAME as HUB, REGISTRY};
 
-use super::{Host, Prepared};
+use super::{Host, PreparedHost};
 use crate::cluster::CHANGE_MAX;
 
 /// The addresses of the machines. The hub is not among them, so firewalls treat it as any client.
@@ -30,7 +30,7 @@ pub(super) struct Node {
 
 impl Node {
     /// Powers on a new machine.
-    pub(super) fn start(prepared: &Prepared, dir: &Path) -> Result<Self> {
+    pub(super) fn start(prepared: &PreparedHost, dir: &Path) -> Result<Self> {
         let mut machine = Machine::new(prepared.number, &prepared.system, dir)?;
         machine.power_on()?;
         Ok(Self { host: prepared.host, machine })
@@ -72,7 +72,8 @@ impl Node {
         self.machine.run_within(&self.command(&install), INSTALL_MAX).map(drop)
     }
 
-    /// Checks that swarm has left the host as it was, and has opened none of its ports.
+    /// Checks that the host still has its tested properties, and that its firewall, if it has one,
+    /// still blocks the port for peers from outside of the cluster.
     pub(super) fn check_host(&self) -> Result<()> {
         self.run(self.host.check)?;
         let is_open =
@@ -93,7 +94,7 @@ impl Node {
             systemctl --failed --no-legend; swarmctl doctor; swarmctl service ps --no-trunc web
             journalctl --unit swarmd --lines 30 -o cat",
         );
-        // A container cannot read the log of the kernel.
+        // The node may be an LXC container, which cannot read the kernel's log, so use the machine.
         let machine = self.machine.run("dmesg | tail");
         let parts = [node, machine].map(|part| part.unwrap_or_else(|error| format!("{error:#}\n")));
         format!("--- {} ---\n{}", self.host.name, parts.concat())

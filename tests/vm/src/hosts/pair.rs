@@ -1,4 +1,4 @@
-//! The test of two hosts: the commands of the README, and what must work afterwards.
+//! The test of two hosts: runs the commands of the README, and checks the resulting service.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -12,12 +12,14 @@ use harness::{busybox, wait_for};
 
 use super::node::Node;
 use crate::cluster::{self, report};
-use crate::installer::PATIENCE;
+use crate::installer::RELAXED_TIMEOUTS;
 
 /// The host name of the route.
 const ROUTE: &str = "web.example.com";
+const ROUTE_PORT: u16 = 80;
 
-/// The names of the secrets, which are also their contents. Each occupies a page of memory.
+/// The names of the secrets, which are also their contents. Each occupies a page of memory, so
+/// several of them test hosts with larger pages.
 const SECRETS: [&str; 5] = ["one", "two", "three", "four", "five"];
 
 /// The command of the service: a web server whose page is the host name of its container.
@@ -65,8 +67,8 @@ impl Pair<'_> {
         let run = |node: &Node| measure(&format!("{}: {name}", node.host.name), || step(node));
         let [manager, worker] = &self.nodes;
         std::thread::scope(|scope| {
-            let other = scope.spawn(|| run(worker));
-            match (run(manager), other.join().expect("steps do not panic")) {
+            let worker_thread = scope.spawn(|| run(worker));
+            match (run(manager), worker_thread.join().expect("steps do not panic")) {
                 (Err(first), Err(second)) => Err(anyhow!("{first:#}\n{second:#}")),
                 (first, second) => first.and(second),
             }
@@ -91,7 +93,7 @@ impl Pair<'_> {
     fn deploy(&self, image: &str) -> Result<()> {
         let [manager, worker] = &self.nodes;
         let address = manager.machine.address();
-        manager.run(&format!("swarmctl init --advertise-addr {address} {PATIENCE}"))?;
+        manager.run(&format!("swarmctl init --advertise-addr {address} {RELAXED_TIMEOUTS}"))?;
         let token = manager.run("swarmctl join-token --quiet worker")?;
         worker.run(&format!("swarmctl join --token {} {address}:2377", token.trim()))?;
         let secrets = SECRETS.join(" ");
@@ -112,7 +114,7 @@ impl Pair<'_> {
         self.on_both(name, |node| {
             node.wait_until("swarmctl ps --format '{{.Names}}' | grep '^web\\.'")?;
             wait_for_both_tasks(node, WEB_PORT)?;
-            wait_for_both_tasks(node, 80)?;
+            wait_for_both_tasks(node, ROUTE_PORT)?;
             node.wait_until(&format!("curl -fsS --max-time 10 http://127.0.0.1:{WEB_PORT}"))?;
             node.check_host()
         })?;
@@ -121,20 +123,20 @@ impl Pair<'_> {
 
     /// Checks that a task has its secrets, and reaches the outside, both tasks and the published ports.
     fn check_task(&self, slot: u8) -> Result<()> {
-        let [first, second] = self.nodes.each_ref().map(|node| node.machine.address());
+        let [manager, worker] = self.nodes.each_ref().map(|node| node.machine.address());
         let secrets = SECRETS.join(" ");
         let script = format!(
             "for name in {secrets}; do grep -x $name /run/secrets/$name; done
             tasks=$(nslookup -type=a tasks.web. | sed -n \"/^Name/,\\$s/^Address: //p\")
             test $(echo $tasks | wc -w) = 2
-            for server in {HUB} $tasks web {first}:{WEB_PORT} {second}:{WEB_PORT}; do
+            for server in {HUB} $tasks web {manager}:{WEB_PORT} {worker}:{WEB_PORT}; do
                 timeout 10 wget -O- http://$server
             done"
         );
         self.nodes[0].wait_until(&format!("swarmctl exec web.{slot} sh -ec '{script}'"))
     }
 
-    /// Lets the user look at the machines.
+    /// Opens the SSH port on hosts with ufw, and waits while the user looks at the machines.
     pub(super) fn wait_for_user(&self) -> Result<()> {
         for node in &self.nodes {
             node.run("! command -v ufw || ufw allow ssh")?;

@@ -6,7 +6,7 @@ use harness::machine::system::Server;
 pub(super) struct Host {
     pub(super) name: &'static str,
     pub(super) server: Server,
-    /// The start of a command that runs its arguments on the node, if that is not the machine itself.
+    /// The command prefix that enters the node, such as `lxc-attach`. Empty for a plain machine.
     pub(super) enter: &'static str,
     /// Succeeds while the host has the properties that it is tested for.
     pub(super) check: &'static str,
@@ -16,18 +16,19 @@ pub(super) struct Host {
     pub(super) reload: Option<&'static str>,
 }
 
-/// The defaults of all hosts.
+/// The defaults for optional fields. Every host replaces `name`, `server` and `check`.
 const PLAIN: Host =
     Host { name: "", server: Server::Arm, enter: "", check: "", open_ports: None, reload: None };
 
-/// Neighbors form a cluster, whose manager is the first of them.
+/// Each two consecutive hosts form a cluster, whose manager is the first of them.
 pub(super) static HOSTS: [Host; 6] = [
     Host {
         name: "host_ufw",
         server: Server::Debian {
             release: "trixie",
-            // Those of `debian-cloud-images-packages` that affect names, networks and services. The
-            // agents of clouds would wait for their metadata servers.
+            // The packages of `debian-cloud-images-packages` that affect names, networks and
+            // services. Cloud agents are omitted, because they would wait for their metadata
+            // servers.
             packages: "ufw,libnss-myhostname,libnss-resolve,systemd-resolved,libpam-systemd,polkitd,\
                        linux-sysctl-defaults,netbase,netplan.io,iptables,ethtool,uuid-runtime",
             setup: "echo \"DNS=$DNS\" >> /etc/systemd/resolved.conf
@@ -71,7 +72,7 @@ pub(super) static HOSTS: [Host; 6] = [
         reload: Some("firewall-cmd --reload"),
         ..PLAIN
     },
-    // Netfilter has its egress hook since Linux 5.16.
+    // Lacks the egress hook of netfilter (Linux 5.16), so the routing mesh must do without.
     Host {
         name: "host_linux_5_10",
         server: Server::Debian { release: "bullseye", packages: "", setup: "" },

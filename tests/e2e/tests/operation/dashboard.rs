@@ -8,6 +8,7 @@ use harness::image::ImageRecipe;
 use harness::{Lab, Node, Signal, run, wait_until, words};
 use serde_json::json;
 
+/// HTML that the pages must show as text. It replaces the word `MARKUP` in [`STACK`].
 const MARKUP: &str = "<img/src=x/onerror=alert(1)>";
 
 const STACK: &str = "
@@ -47,9 +48,10 @@ fn shop() -> Option<(Lab, Browser)> {
     Some((lab, browser))
 }
 
-/// Waits for a text, and checks that the page has no error and fits a phone.
+/// Waits for a text, and checks that the page logs no error, fits a phone and a desktop, and has no
+/// image made from [`MARKUP`]. `name` labels screenshots and failures.
 #[track_caller]
-fn inspect(browser: &Browser, name: &str, text: &str) {
+fn check_page(browser: &Browser, name: &str, text: &str) {
     browser.wait_text(text).unwrap();
     for (width, colors) in [(390, "dark"), (1280, "light")] {
         browser.emulate(width, 800, colors).unwrap();
@@ -64,21 +66,21 @@ fn inspect(browser: &Browser, name: &str, text: &str) {
     assert_eq!(browser.console().unwrap(), json!([]), "{name}");
 }
 
-/// A verb, the fields to fill in, and a text of its plan.
+/// The verb of an action, its fields as (CSS selector, text to enter), and a part of its plan.
 type Form<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str);
 
-fn plan(browser: &Browser, (verb, fields, text): Form<'_>) {
+fn open_plan(browser: &Browser, (verb, fields, text): Form<'_>) {
     browser.click(&format!("[data-plan^='verb={verb}&']")).unwrap();
     for (field, text) in fields {
         browser.enter(&format!("dialog {field}"), text).unwrap();
     }
     browser.wait_text("swarmctl --context ada").unwrap();
-    inspect(browser, verb, text);
+    check_page(browser, verb, text);
 }
 
-/// The command prints the effect only after the confirmation.
+/// Confirms an action. `swarmctl LINE` must print `effect` after the confirmation, but not before.
 fn act(browser: &Browser, manager: &Node, form: Form<'_>, (line, effect): (&str, &str)) {
-    plan(browser, form);
+    open_plan(browser, form);
     assert!(!manager.finish(line, "").output.contains(effect), "{form:?}");
     browser.click("#confirm:enabled").unwrap();
     browser.wait("!document.querySelector('dialog form')").unwrap();
@@ -97,7 +99,7 @@ mod slow {
         let dashboard = Dashboard::of_socket(&lab, &browser, &lab.node(0).socket()).unwrap();
         let worker = format!("nodes/{}", lab.node(0).run("node inspect -f {{.ID}} n2").trim());
         for (path, text) in [
-            ("", "iB"),
+            ("", "iB"), // The end of a memory size such as "MiB".
             ("stacks", "3 of 3"),
             ("stacks/shop", "shop_db.1"),
             ("stacks/shop/logs", "shop_db.1@n1"),
@@ -119,7 +121,7 @@ mod slow {
             ("search?q=SHOP", "shop_default"),
         ] {
             dashboard.open(path).unwrap();
-            inspect(&browser, path, text);
+            check_page(&browser, path, text);
         }
 
         dashboard.open("services/shop_web").unwrap();
@@ -128,11 +130,12 @@ mod slow {
                 harness::site::Site::http("shop.localhost").get(lab.node(0).address(), path, &[])
             })
         };
+        // Counts the charts whose note "Peak VALUE" has a value above zero.
         let charts = "[...document.querySelectorAll('figure p')].filter(it => parseFloat(it.innerText.slice(5)) > 0).length";
         wait_until("processor, memory and requests", || {
             Ok(request("/busy/50").is_ok() && browser.evaluate(charts)? == 3)
         });
-        inspect(&browser, "charts", "Requests");
+        check_page(&browser, "charts", "Requests");
         browser.click("[href$=logs]").unwrap();
         browser.wait_text("GET /busy").unwrap();
         browser.enter("#filter", "WHOAMI").unwrap();
@@ -142,9 +145,9 @@ mod slow {
         dashboard.open("").unwrap();
         lab.node_mut(1).power_off();
         browser.wait("document.querySelector('.down .tiles .bad') && document.querySelectorAll('.tiles .good').length == 3").unwrap();
-        inspect(&browser, "lost-node", "that the machine is on");
+        check_page(&browser, "lost-node", "that the machine is on");
         lab.node(0).stop_daemon(Signal::KILL).unwrap();
-        inspect(&browser, "lost-daemon", "The connection is lost");
+        check_page(&browser, "lost-daemon", "The connection is lost");
         lab.node(0).start_daemon().unwrap();
         browser.wait("!document.querySelector('.banner:not(:empty)') && totals").unwrap();
         drop(dashboard);
@@ -164,15 +167,16 @@ mod slow {
         act("restart", &[], "service update --force shop_web", (web, "\"ForceUpdate\": 1"));
         browser.wait_text("update completed").unwrap();
         manager.run("service update -q --env-add VERSION=2 --update-steps 10%,50% shop_web");
-        inspect(&browser, "trial", "10 % candidates, 90 % stable");
+        check_page(&browser, "trial", "10 % candidates, 90 % stable");
         act("promote", &[], "+ Trial: step 2/2: 50%", (web, "step 2/2"));
         act("rollback", &[], "VERSION", (web, "rollback_"));
 
-        plan(&browser, ("rollback", &[], "VERSION"));
+        // A plan is refused if the service changes before the confirmation.
+        open_plan(&browser, ("rollback", &[], "VERSION"));
         manager.run("service update -d --label-add changed=meanwhile shop_web");
         browser.click("#confirm").unwrap();
         browser.wait_text("has changed since this plan").unwrap();
-        browser.console().unwrap();
+        browser.console().unwrap(); // Discards the error of the refused request.
 
         let file = lab.dir().join("shop.yaml");
         std::fs::write(&file, STACK).unwrap();
@@ -264,12 +268,12 @@ fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
     let browser = Browser::start(&lab, None).unwrap();
     let dashboard = Dashboard::of_socket(&lab, &browser, &lab.node(0).socket()).unwrap();
     lab.node(0).run(&format!("run -d --name solo -p 80:8080 --label note={MARKUP} web:1"));
-    inspect(&browser, "machine", "80 → 8080");
-    inspect(&browser, "machine", "did you mean log-level?");
+    check_page(&browser, "machine", "80 → 8080");
+    check_page(&browser, "machine", "did you mean log-level?");
     browser.click("td a").unwrap();
-    inspect(&browser, "container", "listens on 8080");
+    check_page(&browser, "container", "listens on 8080");
     dashboard.open("volumes").unwrap();
-    inspect(&browser, "empty", "volume create");
+    check_page(&browser, "empty", "volume create");
 
     let base = &dashboard.base;
     let (origin, token) = dashboard.url.split_once("/?token=").unwrap();
@@ -289,6 +293,6 @@ fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
         curl.args(words("-s --noproxy * -o /dev/null -w %{http_code}")).args(words(&request));
         assert_eq!(lab.outside(|| run(&mut curl)).unwrap(), status, "{request}");
     }
-    let inline = "(document.body.append(Object.assign(document.createElement('script'), {text: 'ran = 1'})), 'ran' in window)";
-    assert_eq!(browser.evaluate(inline).unwrap(), false);
+    let runs_inline_script = "(document.body.append(Object.assign(document.createElement('script'), {text: 'ran = 1'})), 'ran' in window)";
+    assert_eq!(browser.evaluate(runs_inline_script).unwrap(), false);
 }

@@ -11,18 +11,17 @@ use harness::{Lab, Node, Signal, TIMEOUT, uninterrupted, wait_ok};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::Value;
 
-/// Runs `swarmctl` with data on standard input.
-fn ctl_with(lab: &Lab, line: &str, input: &str) {
+fn ctl_with_input(lab: &Lab, line: &str, input: &str) {
     let finished = lab.node(0).finish(line, input);
     assert_eq!(finished.code, 0, "{line}: {finished:?}");
 }
 
-/// Base64 lines of all keys in files below a directory.
-fn keys(dir: &Path, found: &mut Vec<String>) {
+/// Appends the Base64 lines of all PEM private keys in files below a directory to `found`.
+fn collect_private_keys(dir: &Path, found: &mut Vec<String>) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            keys(&path, found);
+            collect_private_keys(&path, found);
             continue;
         }
         let text = std::fs::read(&path).unwrap_or_default();
@@ -52,8 +51,8 @@ fn bundle_contains_the_state_but_no_secrets() {
     lab.form_swarm(1, 1).unwrap();
     lab.wait_nodes_ready(2);
     lab.load_examples().unwrap();
-    ctl_with(&lab, "secret create key -", SECRETS[0]);
-    ctl_with(&lab, "config create settings -", SECRETS[1]);
+    ctl_with_input(&lab, "secret create key -", SECRETS[0]);
+    ctl_with_input(&lab, "config create settings -", SECRETS[1]);
     let environment = format!("PASSWORD={}", SECRETS[2]);
     let label = format!("token={}", SECRETS[3]);
     let node = lab.node(0);
@@ -83,7 +82,7 @@ fn bundle_contains_the_state_but_no_secrets() {
         secrets.push(node.run(line).trim().to_owned());
     }
     let count = secrets.len();
-    lab.nodes().iter().for_each(|node| keys(&node.state_dir(), &mut secrets));
+    lab.nodes().iter().for_each(|node| collect_private_keys(&node.state_dir(), &mut secrets));
     assert!(secrets.len() > count, "the worker's key is a file");
 
     let file = lab.dir().join("bundle.json");
@@ -101,7 +100,7 @@ fn bundle_contains_the_state_but_no_secrets() {
     assert_eq!(bundle["Cluster"]["Nodes"].as_array().unwrap().len(), 2);
     assert_eq!(bundle["Daemon"]["Raft"]["State"], "leader");
     assert!(text.contains("became leader"), "the log is missing");
-    // A second one does not replace the first.
+    // A second bundle does not overwrite the existing file.
     assert!(node.ctl(&command).is_err());
 }
 
@@ -143,7 +142,7 @@ fn topics_are_shown_and_the_log_level_changes() {
     }
 }
 
-/// Nodes whose daemons notify this test instead of systemd, with a watchdog.
+/// A lab with one daemon, which sends its `sd_notify` messages to this test instead of systemd.
 struct Notified {
     lab: Lab,
     messages: UnixDatagram,
@@ -157,7 +156,7 @@ impl Notified {
         let environment = [
             ("NOTIFY_SOCKET", socket.to_str().unwrap()),
             ("WATCHDOG_USEC", &watchdog.as_micros().to_string()),
-            ("WATCHDOG_PID", "$$"),
+            ("WATCHDOG_PID", "$$"), // The shell that starts the daemon inserts its PID.
         ];
         let programs = harness::with_environment(lab.programs(), lab.dir(), &environment);
         lab.install(programs.unwrap());
@@ -178,8 +177,8 @@ impl Notified {
         self.next_within(TIMEOUT).unwrap()
     }
 
-    /// Ignores all messages during `work`. A daemon whose messages no one reads has to wait.
-    fn during(&self, work: impl FnOnce(&Node) + Send) {
+    /// Discards all messages while `work` runs, because a full socket would block the daemon.
+    fn discard_during(&self, work: impl FnOnce(&Node) + Send) {
         std::thread::scope(|scope| {
             let working = scope.spawn(|| work(self.lab.node(0)));
             while !working.is_finished() {
@@ -196,7 +195,7 @@ fn systemd_is_notified() {
     };
     let next = || notified.next();
     assert_eq!(next(), "READY=1");
-    // Repeatedly, not only after the start.
+    // The daemon feeds the watchdog repeatedly, not only once after its start.
     assert_eq!([next(), next(), next()], ["WATCHDOG=1"; 3]);
     notified.lab.node(0).stop_daemon(Signal::TERM).unwrap();
     while next() != "STOPPING=1" {}
@@ -210,7 +209,7 @@ fn systemd_is_not_notified_while_the_node_hangs() {
     };
     let node = notified.lab.node(0);
     let key = node.dir().join("state/certificates/swarm-node.key");
-    notified.during(|node| {
+    notified.discard_during(|node| {
         let address = node.address().to_string();
         node.ctl(&["init", "--advertise-addr", &address]).unwrap();
         // The main loop of the node waits until it has saved its next certificate. That needs the

@@ -12,7 +12,7 @@ use super::terminal::has_terminals;
 
 const COMMANDS: &str = include_str!("docker_commands.txt");
 
-/// A service that ends with the usual signals. It prints its arguments.
+/// A fake server that prints its arguments, and runs until SIGTERM or SIGINT.
 const SERVE: &str = "#!/bin/sh
 trap 'exit 0' TERM INT
 echo \"$@\"
@@ -22,6 +22,7 @@ const POSTGRES: &str = "#!/bin/sh
 if [ -z \"$POSTGRES_PASSWORD\" ]; then echo 'POSTGRES_PASSWORD is not set' >&2; exit 1; fi
 exec serve 'database system is ready to accept connections'
 ";
+/// Paths and contents that all images have in addition to BusyBox. Directories end with `/`.
 const FILES: [(&str, &str); 12] = [
     ("bin/bash", "#!/bin/sh\nexec sh \"$@\"\n"),
     ("bin/date", "#!/bin/sh\nexec busybox date \"$@\"\n"),
@@ -36,7 +37,7 @@ const FILES: [(&str, &str); 12] = [
     ("usr/share/nginx/html/", ""),
     ("usr/share/nginx/html/index.html", "Welcome\n"),
 ];
-/// Images with their commands.
+/// The names of the fake images, and the `CMD` of each.
 const IMAGES: [(&str, &str); 9] = [
     ("busybox", "[\"sh\"]"),
     ("alpine", "[\"sh\"]"),
@@ -52,12 +53,12 @@ const IMAGES: [(&str, &str); 9] = [
     ("web", "[\"serve\"]"),
 ];
 
-/// A line of the list.
+/// A line of [`COMMANDS`]: `[TYPED <<< ][until ]COMMAND => CODE[ PART OF THE OUTPUT]`.
 struct Line<'a> {
     /// Text to type in a terminal.
     typed: Option<&'a str>,
     command: &'a str,
-    /// Whether the result can need time.
+    /// Whether the command is repeated until it has the expected result (`until`).
     is_awaited: bool,
     code: i32,
     output: &'a str,
@@ -95,22 +96,22 @@ impl<'a> Line<'a> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let finished = node.inside(|| {
             let mut child = command.spawn()?;
-            let mut keys = child.stdin.take();
+            let mut stdin_pipe = child.stdin.take();
             let mut output = child.stdout.take().unwrap();
             let mut text = vec![];
-            if let (Some(typed), Some(keys)) = (self.typed, &mut keys) {
+            if let (Some(typed), Some(stdin_pipe)) = (self.typed, &mut stdin_pipe) {
                 // The shell is ready when it shows its prompt.
                 let mut byte = [0];
                 while !text.ends_with(b"# ") && output.read(&mut byte)? == 1 {
                     text.push(byte[0]);
                 }
-                keys.write_all(format!("{typed}\nexit\n").as_bytes())?;
+                stdin_pipe.write_all(format!("{typed}\nexit\n").as_bytes())?;
             } else {
-                keys = None;
+                stdin_pipe = None;
             }
             output.read_to_end(&mut text)?;
             let status = child.wait()?;
-            drop(keys);
+            drop(stdin_pipe);
             Ok((status.code(), String::from_utf8_lossy(&text).into_owned()))
         });
         let (code, text) = finished.unwrap();
@@ -122,16 +123,17 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Creates images of these names, and the program `docker` in a directory.
+/// Imports [`IMAGES`], and fills `dir` with a script `docker` that runs `swarmctl`, and other files
+/// that the commands use.
 fn prepare(node: &Node, dir: &Path) {
-    let shell = |command: &Command| {
+    let command_line = |command: &Command| {
         let words = [command.get_program()]
             .into_iter()
             .chain(command.get_args())
             .map(|word| word.to_str().unwrap().to_owned());
         words.collect::<Vec<_>>().join(" ")
     };
-    let script = format!("#!/bin/sh\nexec {} \"$@\"\n", shell(&node.ctl_command(&[])));
+    let script = format!("#!/bin/sh\nexec {} \"$@\"\n", command_line(&node.ctl_command(&[])));
     let docker = dir.join("docker");
     std::fs::write(&docker, script).unwrap();
     std::fs::set_permissions(&docker, PermissionsExt::from_mode(0o755)).unwrap();

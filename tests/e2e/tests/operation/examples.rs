@@ -61,7 +61,7 @@ impl<'l> Examples<'l> {
         run(&mut command).unwrap()
     }
 
-    /// Runs a command for all examples at the same time.
+    /// Runs `swarmctl stack ARGS NAME` for all examples at the same time.
     fn all_stacks(&self, args: &[&str]) {
         std::thread::scope(|scope| {
             for &name in stacks() {
@@ -78,7 +78,7 @@ impl<'l> Examples<'l> {
         std::fs::write(path, text.replace(old, new)).unwrap();
     }
 
-    /// Waits until the response of the last node contains a text.
+    /// Waits until the response of the last node contains a text. `curl` has extra options.
     fn wait_page(&self, curl: &[&str], port: u16, path: &str, text: &str) {
         let node = self.lab.nodes().last().unwrap();
         let url = format!("http://{}:{port}{path}", node.address());
@@ -93,7 +93,7 @@ impl<'l> Examples<'l> {
     }
 }
 
-/// Uses the application of an example, which stores data in some of them.
+/// Sends requests to an example. Those to the wiki and the voting store data for [`check_data`].
 fn check_application(examples: &Examples<'_>, name: &str) {
     match name {
         "wiki" => {
@@ -108,7 +108,7 @@ fn check_application(examples: &Examples<'_>, name: &str) {
             }
         }
         _ => {
-            // Each of the nodes has two targets that respond: the exporter and the daemon.
+            // Monitoring: Prometheus scrapes two targets per node, the exporter and the daemon.
             let targets = format!("\"{}\"]", examples.lab.nodes().len() * 2);
             examples.wait_page(&[], 9090, "/api/v1/query?query=count(up==1)", &targets);
             examples.wait_page(&[], 9090, "/api/v1/rules", "SwarmNoLeader");
@@ -186,12 +186,12 @@ fn check_update_and_rollback(examples: &Examples<'_>) {
         let line = format!("service {name}_{service}: {result}");
         assert!(plan.contains(&line), "{plan}");
     }
-    for (command, version) in [("deploy", 1), ("rollback", 0)] {
+    for (command, shown_index) in [("deploy", 1), ("rollback", 0)] {
         examples.all_stacks(&[command, "--wait"]);
         for change in changes.clone() {
-            // Only the proxy looks at the name of the host.
+            // The reverse proxy needs this header, and the other examples ignore it.
             let host = ["-H", "Host: blog.example"];
-            examples.wait_page(&host, change.port, change.path, change.shown[version]);
+            examples.wait_page(&host, change.port, change.path, change.shown[shown_index]);
         }
     }
 }
@@ -224,8 +224,8 @@ mod slow {
             check_application(&examples, name);
         }
         check_data(&examples);
-        let again = examples.stack(short_or_long("reverse-proxy", "voting"), &["deploy"]);
-        assert!(again.contains("nothing changed"), "{again}");
+        let second_deploy = examples.stack(short_or_long("reverse-proxy", "voting"), &["deploy"]);
+        assert!(second_deploy.contains("nothing changed"), "{second_deploy}");
 
         check_update_and_rollback(&examples);
         check_data(&examples);

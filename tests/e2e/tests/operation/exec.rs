@@ -19,16 +19,17 @@ fn lab() -> Option<Lab> {
     Some(lab)
 }
 
+/// Runs `swarmctl exec`, and returns its exit code, standard output and standard error.
 fn exec(node: &Node, args: &[&str], input: &str) -> (i32, String, String) {
     run(node, &[&["exec"], args].concat(), input)
 }
 
-/// Returns the exit code, the output and the errors of `swarmctl`.
 pub(super) fn run(node: &Node, args: &[&str], input: &str) -> (i32, String, String) {
-    result(node.ctl_command(args), input)
+    run_command(node.ctl_command(args), input)
 }
 
-pub(super) fn result(mut command: Command, input: &str) -> (i32, String, String) {
+/// Runs a command with this input, and returns its exit code, standard output and standard error.
+pub(super) fn run_command(mut command: Command, input: &str) -> (i32, String, String) {
     let finished = Finished::run(&mut command, input);
     (finished.code, finished.output, finished.errors)
 }
@@ -54,7 +55,7 @@ fn command_runs_in_a_container_of_the_node() {
         assert_eq!(found, code, "{args:?}: {errors}");
         assert!(errors.starts_with(problem), "{args:?}: {errors}");
     }
-    // A signal does not wait for input that the command never reads.
+    // SIGINT ends the command (128 + 2), although input that it never reads fills the stream.
     let mut idle = node.ctl_command(&["exec", "-i", "web.1", BUSYBOX, "sleep", "997"]);
     let endless = std::fs::File::open("/dev/zero").unwrap();
     let mut idle = idle.stdin(endless).spawn().unwrap();
@@ -67,12 +68,13 @@ fn command_runs_in_a_container_of_the_node() {
     wait_process(node, "sleep 999");
     check_starting_task(node);
 
+    // A local container has the name of the service. `/web` selects it, and `web.1` the task.
     node.ctl(&["run", "-d", "--name", "web", "busybox:1"]).unwrap();
     let (code, _, errors) = exec(node, &["web", BUSYBOX, "true"], "");
     assert!(code == 1 && errors.contains("is ambiguous"), "{errors}");
     for (key, level) in [("/web", "\n"), ("web.1", "info\n")] {
-        let level_of = [key, BUSYBOX, "sh", "-c", "echo $LEVEL"];
-        assert_eq!(exec(node, &level_of, "").1, level);
+        let print_level = [key, BUSYBOX, "sh", "-c", "echo $LEVEL"];
+        assert_eq!(exec(node, &print_level, "").1, level);
     }
 }
 
@@ -114,7 +116,7 @@ fn shell(node: &Node) -> Terminal {
 fn check_terminal(node: &Node) {
     let mut terminal = shell(node);
     terminal.press("busybox stty size\n");
-    terminal.until("33 44\r\n");
+    terminal.until("33 44\r\n"); // The rows and columns of a new `Terminal`.
     terminal.resize("50", "120");
     terminal.press("busybox sleep 998\n");
     wait_process(node, "busybox sleep 998");
@@ -127,7 +129,7 @@ fn check_terminal(node: &Node) {
     assert_eq!(terminal.exit_code(), Some(7));
 
     let mut terminal = shell(node);
-    terminal.press("\x10\x11");
+    terminal.press("\x10\x11"); // Ctrl-P Ctrl-Q detaches, and the shell keeps running.
     assert_eq!(terminal.exit_code(), Some(0));
     wait_process(node, "busybox sh");
 }
@@ -142,7 +144,7 @@ fn check_copy_between_nodes(node: &Node) {
     assert_eq!(exec(node, &compare, ""), Default::default());
 }
 
-/// Users can end the container of `db.1` on another node. The rest is up to its service.
+/// Users can stop or kill the container of `db.1` on another node, but not remove or pause it.
 fn check_changes_of_a_task(node: &Node) {
     for (args, problem) in [
         (&["rm", "-f", "db.1"][..], "managed as service db"),
@@ -176,8 +178,9 @@ pub(super) fn wait_event(manager: &Node, filter: &str, texts: &[&str]) {
     });
 }
 
-/// A command of a remote client with this name and role, which uses the manager `node`.
-pub(super) fn remote(
+/// Creates a client with this name and role, which connects to the manager `node` over TLS. Returns
+/// a function that makes its `swarmctl` commands.
+pub(super) fn remote_client(
     lab: &Lab,
     node: &Node,
     name: &str,
@@ -197,7 +200,7 @@ pub(super) fn remote(
         command
     };
     let import = command(&home, &["context", "import", name, file]);
-    assert_eq!(result(import, "").0, 0);
+    assert_eq!(run_command(import, "").0, 0);
     let name = name.to_owned();
     move |args| command(&home, &[&["--context", &name], args].concat())
 }
@@ -216,15 +219,15 @@ fn command_reaches_every_node_through_every_manager() {
     lab.node(0).run(create);
     let follower = lab.node(1);
     let worker = lab.node(3);
-    let fails = ["web", BUSYBOX, "sh", "-c", "echo out; exit 7"];
+    let failing_command = ["web", BUSYBOX, "sh", "-c", "echo out; exit 7"];
     let expected = (7, "out\n".to_owned(), String::new());
-    assert_eq!(exec(follower, &fails, ""), expected);
+    assert_eq!(exec(follower, &failing_command, ""), expected);
     let subject = r#"subject=/bin/busybox sh -c "echo out; exit 7""#;
     let audit = "type=audit";
     wait_event(follower, audit, &["exec_start", subject, "user=user 0", "origin=n2"]);
     wait_event(follower, audit, &["exec_die", "exitCode=7", "name=web.1."]);
-    let of_container = ["exec_die", "exitCode=7", "image=busybox:1", "node.name=n4"];
-    wait_event(lab.node(2), "type=container", &of_container);
+    let container_event = ["exec_die", "exitCode=7", "image=busybox:1", "node.name=n4"];
+    wait_event(lab.node(2), "type=container", &container_event);
     let text = "line\n".repeat(1_000_000);
     let cat = ["-i", "web.1", BUSYBOX, "cat"];
     assert!(exec(follower, &cat, &text) == (0, text, String::new()));
@@ -239,7 +242,7 @@ fn command_reaches_every_node_through_every_manager() {
     let mut terminal = shell(follower);
     lab.node(0).stop_daemon(Signal::TERM).unwrap();
     terminal.resize("20", "100");
-    assert_eq!(exec(follower, &fails, ""), expected);
+    assert_eq!(exec(follower, &failing_command, ""), expected);
     lab.node(0).start_daemon().unwrap();
 
     check_killed_clients(follower, worker);
@@ -251,7 +254,9 @@ fn command_reaches_every_node_through_every_manager() {
     assert_eq!(terminal.exit_code(), Some(1));
     worker.start_daemon().unwrap();
     assert!(worker.container_pids().unwrap().contains(&container));
-    wait_until("a command after the restart", || Ok(exec(follower, &fails, "") == expected));
+    wait_until("a command after the restart", || {
+        Ok(exec(follower, &failing_command, "") == expected)
+    });
     super::other_nodes::check(&lab);
     check_remote_clients(&lab, &expected);
     super::other_nodes::check_lost_node(&mut lab);
@@ -284,7 +289,7 @@ fn check_killed_clients(follower: &Node, worker: &Node) {
     wait_until("the end of all commands", || Ok(sleeping() == 0));
     wait_until("closed connections", || {
         let after = [follower, worker].map(open_files);
-        // Connections between the nodes come and go.
+        // Connections between nodes vary, so allow some growth, but far less than one per client.
         Ok((0..2).all(|node| after[node] < before[node] + CLIENTS / 3))
     });
 }
@@ -292,34 +297,34 @@ fn check_killed_clients(follower: &Node, worker: &Node) {
 /// Operators may execute commands, readers may not.
 fn check_remote_clients(lab: &Lab, expected: &(i32, String, String)) {
     let follower = lab.node(1);
-    let fails = ["exec", "web.1", BUSYBOX, "sh", "-c", "echo out; exit 7"];
-    let operator = remote(lab, follower, "operator", "operator");
-    assert_eq!(result(operator(&fails), ""), *expected);
+    let failing_command = ["exec", "web.1", BUSYBOX, "sh", "-c", "echo out; exit 7"];
+    let operator = remote_client(lab, follower, "operator", "operator");
+    assert_eq!(run_command(operator(&failing_command), ""), *expected);
     let audit = "type=audit";
     wait_event(follower, audit, &["exec_start", "user=client operator", "certificate="]);
-    let reader = remote(lab, follower, "reader", "reader");
-    let (code, _, errors) = result(reader(&fails), "");
+    let reader = remote_client(lab, follower, "reader", "reader");
+    let (code, _, errors) = run_command(reader(&failing_command), "");
     assert!(code == 1 && errors.contains("may not call"), "{errors}");
     let refused = ["refuse", "request=Exec", "user=client reader", "name=web.1"];
     wait_event(follower, audit, &refused);
     let events = ["events", "--since", "1h", "--until", "0s"];
-    let (_, events, _) = result(reader(&events), "");
+    let (_, events, _) = run_command(reader(&events), "");
     assert!(events.contains("container exec_die") && !events.contains(" audit "));
     assert!(!events.contains("echo out"), "{events}");
     let audit = ["events", "--filter", audit];
-    let (code, _, errors) = result(reader(&audit), "");
+    let (code, _, errors) = run_command(reader(&audit), "");
     assert!(code == 1 && errors.contains("may not call"), "{errors}");
 
     let all = ["service", "exec", "--all", "web", "--"];
-    let all = result(operator(&[&all[..], &fails[2..]].concat()), "");
+    let all = run_command(operator(&[&all[..], &failing_command[2..]].concat()), "");
     assert_eq!(all, (7, "web.1 | out\n".to_owned(), String::new()));
     // Containers without a service belong to the users of their node.
     let local = ["run", "-d", "--name", "local", "busybox:1"];
     follower.ctl(&local).unwrap();
     assert_eq!(exec(follower, &["local", BUSYBOX, "true"], "").0, 0);
-    let (code, _, errors) = result(operator(&["exec", "local", BUSYBOX, "true"]), "");
+    let (code, _, errors) = run_command(operator(&["exec", "local", BUSYBOX, "true"]), "");
     assert!(code == 1 && errors.contains("No such container"), "{errors}");
-    // The container ends.
+    // The removal of the container kills a running command (128 + SIGKILL).
     let mut idle = operator(&["exec", "web.1", BUSYBOX, "sleep", "996"]).spawn().unwrap();
     wait_process(follower, "sleep 996");
     follower.ctl(&["service", "rm", "web"]).unwrap();

@@ -14,7 +14,7 @@ fn sh(node: &Node, script: &str) -> String {
     node.ctl(&["exec", "web.1", BUSYBOX, "sh", "-c", script]).unwrap()
 }
 
-fn error(node: &Node, args: &[&str]) -> String {
+fn error_of(node: &Node, args: &[&str]) -> String {
     node.ctl(args).unwrap_err().to_string()
 }
 
@@ -27,11 +27,11 @@ fn files_are_copied_from_and_to_containers() {
     let create = "service create --name web --replicas 2 busybox:1";
     node.run(create);
     let dir = tempfile::tempdir().unwrap();
-    let local = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-    std::fs::create_dir_all(local("conf/sub")).unwrap();
-    std::fs::write(local("conf/a:b"), "text").unwrap();
-    std::fs::write(local("conf/sub/file"), "below").unwrap();
-    std::os::unix::fs::chown(local("conf/a:b"), Some(1000), Some(1000)).unwrap();
+    let local_path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    std::fs::create_dir_all(local_path("conf/sub")).unwrap();
+    std::fs::write(local_path("conf/a:b"), "text").unwrap();
+    std::fs::write(local_path("conf/sub/file"), "below").unwrap();
+    std::os::unix::fs::chown(local_path("conf/a:b"), Some(1000), Some(1000)).unwrap();
 
     // A new directory, the content of a directory, a file with another name and one with its owner.
     sh(node, "busybox mkdir /srv");
@@ -41,7 +41,7 @@ fn files_are_copied_from_and_to_containers() {
         ("conf/sub/file", "web.1:/srv/renamed", &[]),
         ("conf/a:b", "web.1:srv/sub/", &["-a"]),
     ] {
-        let source = local(source);
+        let source = local_path(source);
         let args = [&["cp"], flags, &[&source, destination]].concat();
         assert_eq!(node.ctl(&args).unwrap(), "", "{args:?}");
     }
@@ -53,9 +53,9 @@ fn files_are_copied_from_and_to_containers() {
 
     // Between containers, and back.
     node.ctl(&["cp", "web.1:/srv/.", "web.2:/copy"]).unwrap();
-    node.ctl(&["cp", "web.2:/copy", &local("back")]).unwrap();
-    assert_eq!(std::fs::read(local("back/new/sub/file")).unwrap(), b"below");
-    assert_eq!(Path::new(&local("back/sub/a:b")).metadata().unwrap().uid(), 0);
+    node.ctl(&["cp", "web.2:/copy", &local_path("back")]).unwrap();
+    assert_eq!(std::fs::read(local_path("back/new/sub/file")).unwrap(), b"below");
+    assert_eq!(Path::new(&local_path("back/sub/a:b")).metadata().unwrap().uid(), 0);
     let archive = node.ctl_command(&["cp", "web.2:/copy/sub", "-"]).output().unwrap().stdout;
     let mut extract =
         node.ctl_command(&["cp", "-", "web.1:/tmp"]).stdin(Stdio::piped()).spawn().unwrap();
@@ -76,27 +76,27 @@ fn problems_are_those_of_docker(node: &Node) {
         (["cp", "/etc", "web.1:/srv/renamed"], "cannot copy directory"),
         (["cp", "/etc", "/srv"], "must specify at least one container source"),
     ] {
-        let refused = error(node, &args);
+        let refused = error_of(node, &args);
         assert!(refused.contains(expected), "{args:?}: {refused}");
     }
 }
 
-/// Links of a container do not lead out of the destination, nor those of a copy out of the
-/// container.
+/// A symbolic link that an earlier copy has created never redirects a later copy: neither out of
+/// the local destination, nor out of the container.
 fn links_stay_in_the_destination(node: &Node, dir: &Path) {
-    let local = |name: &str| dir.join(name).to_str().unwrap().to_owned();
-    let outside = local("outside");
+    let local_path = |name: &str| dir.join(name).to_str().unwrap().to_owned();
+    let outside = local_path("outside");
     std::fs::create_dir(&outside).unwrap();
     sh(node, &format!("busybox mkdir /evil; busybox ln -s {outside} /evil/link"));
-    node.ctl(&["cp", "web.1:/evil", &local("")]).unwrap();
-    assert_eq!(std::fs::read_link(local("evil/link")).unwrap(), Path::new(&outside));
+    node.ctl(&["cp", "web.1:/evil", &local_path("")]).unwrap();
+    assert_eq!(std::fs::read_link(local_path("evil/link")).unwrap(), Path::new(&outside));
     sh(node, "busybox rm /evil/link; busybox mkdir /evil/link; busybox touch /evil/link/file");
-    let refused = error(node, &["cp", "web.1:/evil", &local("")]);
+    let refused = error_of(node, &["cp", "web.1:/evil", &local_path("")]);
     assert!(refused.contains("cannot overwrite a non-directory"), "{refused}");
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
-    symlink("/proc/1/root", local("conf/magic")).unwrap();
-    node.ctl(&["cp", &local("conf/magic"), "web.1:/srv"]).unwrap();
-    let refused = error(node, &["cp", &local("conf/sub"), "web.1:/srv/magic/"]);
+    symlink("/proc/1/root", local_path("conf/magic")).unwrap();
+    node.ctl(&["cp", &local_path("conf/magic"), "web.1:/srv"]).unwrap();
+    let refused = error_of(node, &["cp", &local_path("conf/sub"), "web.1:/srv/magic/"]);
     assert!(refused.contains("cannot overwrite a non-directory"), "{refused}");
 }
 
@@ -110,6 +110,7 @@ fn killed_client_leaves_the_previous_file(node: &Node) {
     header.set_cksum();
     input.write_all(header.as_bytes()).unwrap();
     input.write_all(&vec![0; 4 << 20]).unwrap();
+    // Prints the number of partial files (`.swarm-copy-PID`), and then the file being replaced.
     let files = "busybox ls -A /srv | busybox grep -c copy; busybox cat /srv/renamed";
     wait_until("the copy", || Ok(sh(node, files) == "1\nbelow"));
     killed.kill().unwrap();

@@ -7,11 +7,11 @@ fn shell(node: &Node, script: &str) {
 }
 
 /// The commands that `doctor` recommends for closed ports.
-fn recommended(node: &Node) -> Vec<String> {
+fn recommended_commands(node: &Node) -> Vec<String> {
     let remedies = node.finish("doctor --format {{.Remedy}}", "").text();
     let commands = remedies.lines().filter_map(|line| line.split('`').nth(1));
-    let of_firewall = commands.filter(|command| command.starts_with("iptables "));
-    of_firewall.map(str::to_owned).collect()
+    let iptables_commands = commands.filter(|command| command.starts_with("iptables "));
+    iptables_commands.map(str::to_owned).collect()
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     shell(worker, close);
     let token = manager.run("join-token -q worker");
     let join = format!("join --token {} {}", token.trim(), manager.address());
-    // firewalld rejects connections like this.
+    // If the manager rejects the connection as firewalld does, the error suggests a firewalld rule.
     let reject = "INPUT -i eth0 -p tcp --dport 2377 -j REJECT --reject-with icmp-admin-prohibited";
     shell(manager, &format!("iptables -A {reject}"));
     worker.refuses(&join, "port port=2377 protocol=tcp accept");
@@ -43,9 +43,10 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     let joined = worker.finish(&join, "").text();
     let warning = "iptables blocks 7946/tcp, 7946/udp, 4789/udp, 51820/udp";
     assert!(joined.contains(warning), "{joined}");
+    // The warning ends with a command that opens the ports, with NODES for the other addresses.
     let (_, command) = joined.split_once("NODES: ").unwrap();
     let command = command.lines().next().unwrap();
-    // All but one port, so that `doctor` has something to find.
+    // Leave the last port closed, so that `doctor` has something to find.
     let (command, _) = command.rsplit_once(" && ").unwrap();
     shell(worker, &command.replace("NODES", &manager.address().to_string()));
 
@@ -58,11 +59,11 @@ fn closed_ports_are_named_with_commands_that_open_them() {
         "iptables -I INPUT -p tcp --dport 80 -j ACCEPT",
         "iptables -I INPUT -s 10.0.0.1 -p udp --dport 51820 -j ACCEPT",
     ];
-    assert_eq!(recommended(manager), expected);
+    assert_eq!(recommended_commands(manager), expected);
     shell(worker, &expected.join("\n"));
-    assert_eq!(recommended(manager), [""; 0]);
+    assert_eq!(recommended_commands(manager), [""; 0]);
 
-    // Many firewalls begin their reload like this.
+    // Many firewalls flush all rules when they reload. The node restores its own, and warns once.
     let warnings = || worker.log_tail(1000).matches("repairing").count();
     let before = warnings();
     shell(worker, "nft flush ruleset");

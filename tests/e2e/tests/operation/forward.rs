@@ -16,8 +16,8 @@ fn lab() -> Option<Lab> {
     Some(lab)
 }
 
-/// Creates something in the network of the only container.
-fn inside<T: Send>(node: &Node, work: impl FnOnce() -> std::io::Result<T> + Send) -> T {
+/// Runs `work` in the network namespace of the only container, to bind a socket there.
+fn in_container<T: Send>(node: &Node, work: impl FnOnce() -> std::io::Result<T> + Send) -> T {
     let pid = node.container_pids().unwrap()[0];
     node.inside_of(pid, || Ok(work()?)).unwrap()
 }
@@ -25,13 +25,13 @@ fn inside<T: Send>(node: &Node, work: impl FnOnce() -> std::io::Result<T> + Send
 /// A running `swarmctl port-forward` with its local addresses.
 struct Forwarding {
     child: Child,
-    /// The command ends if no one reads its output.
+    /// Kept open, because the command ends when the pipe of its output closes.
     output: BufReader<ChildStdout>,
     addresses: Vec<SocketAddr>,
 }
 
 impl Forwarding {
-    /// Forwards free local ports.
+    /// Forwards a free local port to each of these ports of `web.1`, which are written as `:PORT`.
     fn start(node: &Node, ports: &[&str]) -> Self {
         let mut command = node.ctl_command(&[&["port-forward", "web.1"], ports].concat());
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -46,7 +46,7 @@ impl Forwarding {
                 panic!("{line:?}");
             };
             let address: SocketAddr = address.parse().unwrap();
-            // Also on ::1, if there is IPv6.
+            // With IPv6, each port has a second line for ::1, which is skipped.
             if address.ip() == local {
                 addresses.push(address);
             }
@@ -56,14 +56,14 @@ impl Forwarding {
 
     /// Waits for the end of the command and returns its errors.
     fn end(self) -> String {
-        let errors = failure(self.child);
+        let errors = wait_failure(self.child);
         drop(self.output);
         errors
     }
 }
 
 /// Waits until a command has failed, and returns its errors.
-fn failure(mut child: Child) -> String {
+fn wait_failure(mut child: Child) -> String {
     let status = wait_ok("the end of a command", || child.try_wait()?.context("it continues"));
     let mut errors = String::new();
     let mut stderr = child.stderr.take().unwrap();
@@ -77,9 +77,9 @@ fn local_ports_lead_to_programs_in_a_container() {
     let Some(lab) = lab() else { return };
     let node = lab.node(0);
     let loopback = Ipv4Addr::LOCALHOST;
-    let listener = inside(node, || TcpListener::bind((loopback, 80)));
-    let listener_v6 = inside(node, || TcpListener::bind((Ipv6Addr::LOCALHOST, 81)));
-    let datagrams = inside(node, || UdpSocket::bind((loopback, 53)));
+    let listener = in_container(node, || TcpListener::bind((loopback, 80)));
+    let listener_v6 = in_container(node, || TcpListener::bind((Ipv6Addr::LOCALHOST, 81)));
+    let datagrams = in_container(node, || UdpSocket::bind((loopback, 53)));
     let forwarding = Forwarding::start(node, &[":80", ":81", ":82", ":53/udp"]);
     let [tcp, tcp_v6, closed, udp] = forwarding.addresses[..] else {
         panic!("{:?}", forwarding.addresses);
@@ -126,15 +126,15 @@ fn commands_end_with_their_daemon() {
         pipes.stderr(Stdio::piped()).spawn().unwrap()
     };
     let mut running = commands.map(start);
-    // The others need less time.
-    let slowest = running[4].stdout.as_mut().unwrap();
-    slowest.read_exact(&mut [0]).unwrap();
+    // `stats` is the last command to get going, so its first output shows that all have started.
+    let stats_output = running[4].stdout.as_mut().unwrap();
+    stats_output.read_exact(&mut [0]).unwrap();
     for (child, command) in running.iter_mut().zip(commands) {
         assert!(child.try_wait().unwrap().is_none(), "{command}");
     }
     node.stop_daemon(Signal::KILL).unwrap();
     for (child, command) in running.into_iter().zip(commands) {
-        let errors = failure(child);
+        let errors = wait_failure(child);
         assert!(errors.contains("daemon") || errors.contains("swarmd"), "{command}: {errors}");
     }
 }

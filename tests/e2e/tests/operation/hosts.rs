@@ -21,10 +21,10 @@ fn ip(node: &Node, line: &str) {
     run(Command::new("ip").args(["-n", node.namespace()]).args(words)).unwrap();
 }
 
-/// Gives a node another address, as a DHCP server does.
-fn change_address(node: &Node, number: u8) {
+/// Gives a node the address `10.0.0.LAST_OCTET` instead of its own, as a DHCP server does.
+fn change_address(node: &Node, last_octet: u8) {
     ip(node, &format!("address delete {}/24 dev eth0", node.address()));
-    ip(node, &format!("address add 10.0.0.{number}/24 dev eth0"));
+    ip(node, &format!("address add 10.0.0.{last_octet}/24 dev eth0"));
 }
 
 #[test]
@@ -50,19 +50,19 @@ fn changed_addresses_are_used_by_all_nodes() {
     for from in &tasks {
         for to in &tasks {
             let address = to.address_in("10.50.0.0/24").unwrap();
-            let at = SocketAddr::new(address, WEB_PORT);
+            let target = SocketAddr::new(address, WEB_PORT);
             wait_until("all tasks to reach each other", || {
-                Ok(from.whoami(at).is_ok_and(|answer| answer["host"] == to.hostname()))
+                Ok(from.whoami(target).is_ok_and(|answer| answer["host"] == to.hostname()))
             });
         }
     }
-    let after = Probe::of_service(&lab, 0, "web", 4).unwrap();
+    let tasks_after = Probe::of_service(&lab, 0, "web", 4).unwrap();
     let ids = |probes: &[Probe]| -> Vec<String> {
         let mut ids: Vec<_> = probes.iter().map(|probe| probe.task.clone()).collect();
         ids.sort();
         ids
     };
-    assert_eq!(ids(&tasks), ids(&after), "the tasks were replaced");
+    assert_eq!(ids(&tasks), ids(&tasks_after), "the tasks were replaced");
 }
 
 /// Problems that `swarmctl doctor` finds, except those of the machine on which the test runs.
@@ -72,11 +72,11 @@ fn doctor(lab: &Lab) -> Vec<String> {
     let output = doctor.output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     println!("{text}");
-    let is_of_swarm = |line: &&str| {
+    let is_swarm_check = |line: &&str| {
         let check = line.split(' ').nth(1);
         matches!(check, Some("ports" | "mtu" | "node" | "managers" | "clock" | "hostname"))
     };
-    let found: Vec<String> = text.lines().filter(is_of_swarm).map(str::to_owned).collect();
+    let found: Vec<String> = text.lines().filter(is_swarm_check).map(str::to_owned).collect();
     assert!(found.is_empty() || output.status.code() == Some(1), "{output:?}");
     found
 }
@@ -90,7 +90,7 @@ mod slow {
             return;
         };
         start(&mut lab, 1, 1);
-        // Neither the device nor the right to create it.
+        // An empty, read-only tmpfs hides `/dev/net/tun`, and prevents its creation.
         let mut mount = lab.node(1).command("mount").unwrap();
         run(mount.args(["-t", "tmpfs", "-o", "ro", "tmpfs", "/dev/net"])).unwrap();
         lab.node(0).run("network create -d overlay --opt encrypted net");
@@ -116,6 +116,7 @@ mod slow {
         start(&mut lab, 1, 2);
         assert_eq!(doctor(&lab), [""; 0]);
 
+        // n2 drops VXLAN from n1, large VXLAN packets from n3, and TCP gossip from all nodes.
         let [first, third] = [0, 2].map(|index| lab.node(index).address());
         let rules = format!(
             "add table inet test; \
@@ -128,24 +129,24 @@ mod slow {
         run(nft.arg(rules)).unwrap();
         lab.node_mut(2).stop_daemon(Signal::TERM).unwrap();
         let found = doctor(&lab);
+        // Another program takes the gossip port of n3 before its daemon starts again.
         let bind = || Ok(TcpListener::bind("0.0.0.0:7946")?);
         let _program = lab.node(2).inside(bind).unwrap();
         lab.node(2).start_daemon().unwrap();
-        let one_way =
-            "packets from n1 to 4789/udp do not arrive, only those in the other direction";
-        assert!(found.contains(&format!("n2 ports {one_way}")), "{found:#?}");
+        let udp = "packets from n1 to 4789/udp do not arrive, only those in the other direction";
+        assert!(found.contains(&format!("n2 ports {udp}")), "{found:#?}");
         let tcp = "packets from n1 to 7946/tcp do not arrive, only those in the other direction";
         assert!(found.contains(&format!("n2 ports {tcp}")), "{found:#?}");
         assert!(found.iter().any(|line| line.starts_with("n3 node ")), "{found:#?}");
         assert_eq!(found.len(), 3, "{found:#?}");
 
-        let large = "n2 mtu packets of 1500 bytes from n3 do not arrive, but smaller ones do";
-        let is_of_program =
+        let mtu_finding = "n2 mtu packets of 1500 bytes from n3 do not arrive, but smaller ones do";
+        let is_port_conflict =
             |line: &String| line.starts_with("n3 ports ") && line.contains(" uses 7946/tcp");
         wait_ok("the lost large packets and the used port", || {
             let found = doctor(&lab);
             let is_complete =
-                found.iter().any(|line| line == large) && found.iter().any(is_of_program);
+                found.iter().any(|line| line == mtu_finding) && found.iter().any(is_port_conflict);
             ensure!(is_complete, found.join("\n"));
             Ok(())
         });
@@ -154,7 +155,7 @@ mod slow {
 
 #[test]
 fn overloaded_node_keeps_its_tasks() {
-    /// A tenth of the time is left for the daemon, for longer than a silent node is tolerated.
+    /// For this time, twice the disconnect grace, the daemon runs only a tenth of each second.
     const OVERLOAD: Duration = Duration::from_secs(8);
     const STOPPED: Duration = Duration::from_millis(900);
     const RUNNING: Duration = Duration::from_millis(100);
@@ -206,7 +207,7 @@ fn copied_node_does_not_start() {
     let info = node.ctl(&["info"]).unwrap();
     assert!(info.contains("this machine is a copy of node"), "{info}");
 
-    // It can join as a new node, also with the name of the manager.
+    // The copy can join as a new node, here with a host name instead of the manager's address.
     let etc = node.own_etc().unwrap();
     let hosts = format!("{} boss\n", lab.node(0).address());
     std::fs::write(etc.join("hosts"), hosts).unwrap();

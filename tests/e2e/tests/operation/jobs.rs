@@ -22,12 +22,12 @@ fn jobs_and_plans_report_their_results() {
 }
 
 /// Runs a job with three tasks, each of which prints a line.
-fn complete_job(node: &Node, name: &str) {
+fn run_job_to_completion(node: &Node, name: &str) {
     let options = "--mode replicated-job --replicas 3 --max-concurrent 2";
     node.run(&format!("service create --name {name} {options} busybox:1 /bin/busybox echo done"));
 }
 
-fn wait_lines(node: &Node, job: &str, count: usize) {
+fn wait_log_lines(node: &Node, job: &str, count: usize) {
     wait_ok("the output of all runs", || {
         let logs = node.run(&format!("job logs --raw {job}"));
         ensure!(logs.lines().count() == count, logs);
@@ -42,17 +42,17 @@ fn assert_status(node: &Node, expected: &str) {
 }
 
 fn job_is_listed_with_its_completions(node: &Node) {
-    complete_job(node, "count");
+    run_job_to_completion(node, "count");
     let replicas = node.run("service ls --filter name=count --format {{.Replicas}}");
     assert_eq!(replicas, "0/2 (3/3 completed)\n");
     assert_status(node, "count:completed");
 }
 
 fn job_runs_again_on_request(node: &Node) {
-    complete_job(node, "again");
+    run_job_to_completion(node, "again");
     node.run("service update --force again");
     node.run("job run again");
-    wait_lines(node, "again", 9);
+    wait_log_lines(node, "again", 3 * 3); // Three runs of three tasks.
     assert_status(node, "again:completed");
 }
 
@@ -72,12 +72,12 @@ fn scheduled_job_waits_and_runs_on_request(node: &Node) {
     );
     assert_status(node, "later:waiting");
     node.run("job run later");
-    // The total defaults to the number at the same time.
-    wait_lines(node, "later", 2);
+    // Without `--replicas`, the job runs as many tasks as `--max-concurrent`.
+    wait_log_lines(node, "later", 2);
 }
 
 fn plan_of_an_update_changes_nothing(node: &Node) {
-    complete_job(node, "planned");
+    run_job_to_completion(node, "planned");
     let before = node.run("service inspect planned");
     let plan =
         node.run("service update --plan --env-add A=1 --constraint-add node.role==worker planned");

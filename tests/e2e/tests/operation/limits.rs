@@ -7,10 +7,11 @@ use anyhow::ensure;
 use harness::image::{ImageRecipe, write_archive};
 use harness::{HostOptions, Lab, Node, Signal, busybox, lab_with_busybox, wait_ok, wait_until};
 
-/// Timeout of a write during an attack. Other managers would elect a new leader soon after.
+/// Longest time for a write to the store while containers exhaust the node. If a leader stalled
+/// much longer, other managers would replace it.
 const WRITE_MAX: Duration = Duration::from_secs(3);
 
-/// Free space on a full disk: ext4 reserves 2 %.
+/// A disk with less free space counts as full. It never reaches zero, because ext4 reserves 2 %.
 const FULL_BYTES: u64 = 6 << 20;
 
 /// Limits the containers of the first node to a part of the machine. Their cgroup exists while a
@@ -30,7 +31,7 @@ fn limit_containers(lab: &Lab) {
 
 /// Runs a shell script as a service. It restarts after failures, because starting a process can
 /// fail while another container uses all that containers may have.
-fn run(node: &Node, name: &str, script: &str) {
+fn create_service(node: &Node, name: &str, script: &str) {
     let command = ["service", "create", "-d", "--name", name, "--restart-delay", "200ms"];
     let command = [&command[..], &["busybox:1", "/bin/busybox", "sh", "-c", script]].concat();
     node.ctl(&command).unwrap();
@@ -51,14 +52,14 @@ fn write_for(node: &Node, time: Duration) {
     // After a restart of the daemon, its state is unknown for a moment.
     wait_until("the node", || Ok(status()?.trim() == "Ready"));
     let start = Instant::now();
-    let mut number = 0;
+    let mut attempt = 0;
     while start.elapsed() < time {
-        let label = format!("try={number}");
+        let label = format!("try={attempt}");
         let started_at = Instant::now();
         node.ctl(&["node", "update", "--label-add", &label, "n1"]).unwrap();
         assert!(started_at.elapsed() < WRITE_MAX, "a write took {:?}", started_at.elapsed());
         assert_eq!(status().unwrap().trim(), "Ready");
-        number += 1;
+        attempt += 1;
     }
 }
 
@@ -76,7 +77,7 @@ fn full_disk_is_recovered_by_removing_the_service() {
     let node = lab.node(0);
     let before = free_bytes(node);
     // The script also takes blocks that become free later.
-    run(node, "filler", "while :; do busybox cat /dev/zero >> /fill; done 2>/dev/null");
+    create_service(node, "filler", "while :; do busybox cat /dev/zero >> /fill; done 2>/dev/null");
     wait_ok("a full disk", || {
         let free = free_bytes(node);
         let tasks = tasks(node, "filler");
@@ -84,7 +85,7 @@ fn full_disk_is_recovered_by_removing_the_service() {
         Ok(())
     });
     write_for(node, Duration::from_secs(2));
-    run(node, "late", "busybox sleep 1000");
+    create_service(node, "late", "busybox sleep 1000");
     wait_until("a refusal", || {
         let tasks = tasks(node, "late");
         Ok(tasks.contains("Rejected") && tasks.contains("disk is nearly full"))
@@ -100,7 +101,7 @@ fn full_disk_is_recovered_by_removing_the_service() {
 
     node.ctl(&["service", "rm", "filler", "late"]).unwrap();
     wait_until("free space", || Ok(free_bytes(node) + (8 << 20) > before));
-    run(node, "next", "busybox sleep 1000");
+    create_service(node, "next", "busybox sleep 1000");
     wait_running(node, "next");
 }
 
@@ -113,17 +114,17 @@ mod slow {
             return;
         };
         let node = lab.node(0);
-        run(node, "calm", "busybox sleep 1000");
+        create_service(node, "calm", "busybox sleep 1000");
         wait_running(node, "calm");
         limit_containers(&lab);
-        run(node, "forks", "bomb() { bomb | bomb & }; bomb; busybox sleep 1000");
-        run(node, "memory", "while :; do busybox tail /dev/zero; done");
-        run(node, "output", "while :; do busybox yes; done");
+        create_service(node, "forks", "bomb() { bomb | bomb & }; bomb; busybox sleep 1000");
+        create_service(node, "memory", "while :; do busybox tail /dev/zero; done");
+        create_service(node, "output", "while :; do busybox yes; done");
         for service in ["forks", "memory", "output"] {
             wait_running(node, service);
         }
         write_for(node, Duration::from_secs(5));
-        run(node, "next", "busybox sleep 1000");
+        create_service(node, "next", "busybox sleep 1000");
         wait_running(node, "next");
         node.ctl(&["service", "rm", "forks", "memory", "output"]).unwrap();
         wait_until("the end of the attack", || Ok(node.container_pids()?.len() == 2));
@@ -142,20 +143,20 @@ fn health_check_cannot_leave_its_container() {
         return;
     };
     let node = lab.node(0);
-    // The working directory becomes a link to a descriptor of the process that enters the
-    // container.
-    let replace = "mkdir /work; while :; do for fd in 3 4 5 6 7 8 9 10 11 12 13 14 15; do \
-                   rm -rf /work; ln -s /proc/self/fd/$fd /work; done; done";
-    let up = "../".repeat(12);
+    // As in CVE-2024-21626, the container links its working directory to each descriptor of the
+    // process that enters it for the check. A leaked one would lead to the files of the node.
+    let swap_workdir = "mkdir /work; while :; do for fd in 3 4 5 6 7 8 9 10 11 12 13 14 15; do \
+                        rm -rf /work; ln -s /proc/self/fd/$fd /work; done; done";
+    let to_root = "../".repeat(12);
     let archive = lab.dir().join("escape.tar");
-    let found = format!("{up}{}", archive.strip_prefix("/").unwrap().display());
-    // Without a shell, which the image does not have.
+    let host_file = format!("{to_root}{}", archive.strip_prefix("/").unwrap().display());
+    // The check runs the program directly, because the image has no `/bin/sh`.
     let recipe = ImageRecipe {
         name: "escape:1",
         program: Path::new(busybox::PROGRAM),
-        command: &[busybox::PROGRAM, "sh", "-c", replace],
+        command: &[busybox::PROGRAM, "sh", "-c", swap_workdir],
         env: &[],
-        check: &[busybox::PROGRAM, "test", "-e", &found],
+        check: &[busybox::PROGRAM, "test", "-e", &host_file],
     };
     write_archive(&recipe, &archive).unwrap();
     let archive = archive.to_str().unwrap();
@@ -177,7 +178,7 @@ fn health_check_cannot_leave_its_container() {
         "escape:1",
     ];
     node.ctl(&command).unwrap();
-    // A task runs once its check has found the file, which only exists on the node.
+    // The task only becomes Running if its check escapes and finds the file on the node.
     let ended = wait_ok("the checks to fail", || {
         let tasks = tasks(node, "escape");
         ensure!(tasks.starts_with("Failed") || tasks.starts_with("Running"), tasks);

@@ -51,13 +51,13 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     node.run("stop -t 0 stopped");
     let script = "echo run >> /runs; busybox wc -l < /runs; exit 3";
     let job = ["run", "--name", "job", "busybox:1", BUSYBOX, "sh", "-c", script];
-    let first = node.ctl_command(&job).output().unwrap();
-    assert_eq!((first.status.code(), &first.stdout[..]), (Some(3), &b"1\n"[..]));
+    let first_run = node.ctl_command(&job).output().unwrap();
+    assert_eq!((first_run.status.code(), &first_run.stdout[..]), (Some(3), &b"1\n"[..]));
     let running = state(node, "db");
     let ended = state(node, "job");
     assert_eq!(running["Status"], "running");
     assert_eq!((&ended["Status"], &ended["ExitCode"]), (&"exited".into(), &3.into()));
-    let is_same = |node: &Node, what: &str| {
+    let assert_unchanged = |node: &Node, what: &str| {
         assert_eq!(names(node), ["db", "job", "stopped"], "{what}");
         assert_eq!(state(node, "db"), running, "{what}");
         assert_eq!(state(node, "job"), ended, "{what}");
@@ -66,17 +66,17 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     for signal in [Signal::KILL, Signal::TERM] {
         node.stop_daemon(signal).unwrap();
         node.start_daemon().unwrap();
-        is_same(node, "the next daemon");
+        assert_unchanged(node, "the next daemon");
     }
     node.run(&format!("init --advertise-addr {}", node.address()));
-    is_same(node, "a new swarm");
+    assert_unchanged(node, "a new swarm");
     node.run("service create --name web busybox:1");
     assert_eq!(names(node).len(), 4);
     node.run("leave --force");
-    is_same(node, "without the swarm");
+    assert_unchanged(node, "without the swarm");
     node.run("image prune --all --force");
     node.run("volume prune --all --force");
-    is_same(node, "after a cleanup");
+    assert_unchanged(node, "after a cleanup");
 
     lab.node_mut(0).power_off();
     lab.node_mut(0).power_on().unwrap();
@@ -88,8 +88,8 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     });
     assert_eq!(state(node, "stopped")["Status"], "exited");
     assert_eq!(node.container_pids().unwrap().len(), 1);
-    let again = node.ctl_command(&["start", "-a", "job"]).output().unwrap();
-    assert_eq!((again.status.code(), &again.stdout[..]), (Some(3), &b"2\n"[..]));
+    let second_run = node.ctl_command(&["start", "-a", "job"]).output().unwrap();
+    assert_eq!((second_run.status.code(), &second_run.stdout[..]), (Some(3), &b"2\n"[..]));
     assert_eq!(node.run("logs job"), "1\n2\n");
     node.run("rm -f db job stopped");
     check_clean(node);
@@ -100,7 +100,7 @@ fn developer_works_for_a_day_without_a_swarm() {
     let Some(mut lab) = has_terminals().then(|| lab(HostOptions::default())).flatten() else {
         return;
     };
-    let work = |node: &Node, script: &str| {
+    let run_script = |node: &Node, script: &str| {
         let programs = node.ctl_command(&[]);
         let programs = Path::new(programs.get_program()).parent().unwrap();
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
@@ -109,11 +109,11 @@ fn developer_works_for_a_day_without_a_swarm() {
         shell.env("SWARM_HOST", format!("unix://{}", node.socket().display()));
         harness::run(&mut shell).unwrap();
     };
-    work(lab.node(0), developer_day::BEFORE_REBOOT);
+    run_script(lab.node(0), developer_day::BEFORE_REBOOT);
     lab.node_mut(0).power_off();
     lab.node_mut(0).power_on().unwrap();
     lab.node(0).start_daemon().unwrap();
-    work(lab.node(0), developer_day::AFTER_REBOOT);
+    run_script(lab.node(0), developer_day::AFTER_REBOOT);
     check_clean(lab.node(0));
 }
 
@@ -125,13 +125,14 @@ fn clients_that_compete_or_disappear_leave_a_working_container() {
     let node = lab.node(0);
     node.run("run -d --name db -p 8080:80 -v /own busybox:1");
     node.run("exec db /bin/busybox truncate -s 40M /large");
+    // A commit pauses the container. It must be unpaused although the client is killed meanwhile.
     let mut commit = node.ctl_command(&["commit", "db"]).spawn().unwrap();
     while state(node, "db")["Status"] != "paused" && commit.try_wait().unwrap().is_none() {}
     drop(commit.kill());
     commit.wait().unwrap();
     wait_until("the end of the commit", || Ok(state(node, "db")["Status"] == "running"));
 
-    // Each request ends, also if another one prevents it.
+    // Conflicting requests may fail, but none may hang.
     std::thread::scope(|scope| {
         for command in ["start db", "stop -t 0 db", "restart -t 0 db", "kill db"] {
             scope.spawn(move || {
@@ -163,15 +164,15 @@ fn check_clean(node: &Node) {
     }
 }
 
-/// The life of a container with a port and a volume without a name. Returns whether the daemon has
-/// survived it.
-fn live(node: &Node) -> bool {
+/// Creates, starts, stops and removes a container with a port and an anonymous volume. Returns
+/// whether all commands succeeded, which they do unless the daemon is killed.
+fn run_life_cycle(node: &Node) -> bool {
     let create = "create --name db -p 8080:80 -v /own busybox:1 /bin/busybox sleep 1000";
     let commands = [create, "start db", "stop -t 0 db", "start db", "rm -f -v db"];
     commands.iter().all(|command| node.try_run(command).is_ok())
 }
 
-/// Checks that the container of [`live`] exists once or not at all, that it works, and removes it.
+/// Checks that the container `db` exists once or not at all, that it works, and removes it.
 fn check_exists_once(node: &Node) {
     let list = ["ps", "--all", "--format", "{{.State}} {{.Ports}}"];
     let exists = wait_ok("a known state", || {
@@ -205,7 +206,8 @@ mod slow {
         let Some(mut lab) = lab(HostOptions::default()) else {
             return;
         };
-        // Only the next daemon finds the file.
+        // A daemon dies at the crash point whose number is in this variable. Its start script reads
+        // the number from the file and removes it, so the daemon after the crash runs normally.
         let file = lab.dir().join("last-step");
         let value = format!("$(cat {0} 2> /dev/null; rm -f {0})", file.display());
         let variables = [("SWARM_TEST_LAST_STEP", &*format!("\"{value}\""))];
@@ -216,7 +218,7 @@ mod slow {
             node.stop_daemon(Signal::KILL).unwrap();
             std::fs::write(&file, step.to_string()).unwrap();
             node.start_daemon().unwrap();
-            if live(node) {
+            if run_life_cycle(node) {
                 assert!(step > 12, "only a debug build of the daemon has steps");
                 break;
             }
@@ -229,7 +231,7 @@ mod slow {
     }
 }
 
-/// Also interrupts the steps themselves, such as the start of a shim.
+/// Unlike crash points, a kill after a delay also interrupts a step, such as the start of a shim.
 #[test]
 fn containers_exist_once_after_a_kill_at_any_time() {
     let Some(lab) = lab(HostOptions::default()) else {
@@ -239,7 +241,7 @@ fn containers_exist_once_after_a_kill_at_any_time() {
     let steps = (0..12).step_by(short_or_long(3, 1));
     for delay in steps.map(|step| Duration::from_millis(35 * step)) {
         std::thread::scope(|scope| {
-            scope.spawn(|| live(node));
+            scope.spawn(|| run_life_cycle(node));
             std::thread::sleep(delay);
             node.stop_daemon(Signal::KILL).unwrap();
         });

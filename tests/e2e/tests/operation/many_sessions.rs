@@ -15,10 +15,9 @@ use harness::{HostOptions, Node, leftovers, short_or_long, wait_ok};
 
 /// Sessions before the first measurement, after which caches are full.
 const FIRST_SESSIONS: usize = 40;
-/// Sessions at the same time.
-const PARALLEL: usize = 4;
-/// Additional resident memory, in KiB: the latest events and Raft entries use to 29 MiB after
-/// thousands of sessions.
+const PARALLEL_SESSIONS: usize = 4;
+/// Permitted growth of a program's resident memory, in KiB. The latest events and Raft entries use
+/// up to 29 MiB after thousands of sessions.
 const MEMORY_KIB_MAX: u64 = 32 << 10;
 
 #[test]
@@ -31,8 +30,8 @@ fn many_sessions_leave_nothing_behind() {
 
 /// Runs sessions through `manager` to a container on `node`.
 fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
-    let place = format!("--constraint=node.hostname=={}", node.name());
-    let create = ["service", "create", "--name=web", &place, "busybox:1"];
+    let constraint = format!("--constraint=node.hostname=={}", node.name());
+    let create = ["service", "create", "--name=web", &constraint, "busybox:1"];
     manager.ctl(&create).unwrap();
     let pid = node.container_pids().unwrap()[0];
     let listen = || Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 80))?);
@@ -42,37 +41,39 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
             std::thread::spawn(move || std::io::copy(&mut &client, &mut &client));
         }
     });
-    run(manager, FIRST_SESSIONS);
+    run_sessions(manager, FIRST_SESSIONS);
     let programs = [(manager, "swarmd"), (node, "swarmd"), (node, "swarm-shim")]
         .map(|(node, name)| (node, node.pids_of(name).unwrap()[0]));
     let memory = || programs.map(|(node, pid)| node.memory_kib(pid).unwrap());
-    let settled = |before: Option<&Traces>| {
+    let wait_settled = |before: Option<&Resources>| {
         wait_ok("the end of all sessions", || {
-            let one = traces(node, &programs);
-            let two = traces(node, &programs);
+            let first_count = count_resources(node, &programs);
+            let second_count = count_resources(node, &programs);
             // Less than before is fine: something else may have ended in the meantime.
             let is_clean = before.is_none_or(|before| {
                 let number_before = |name| before.get(name).copied().unwrap_or_default();
-                two.iter().all(|(name, number)| *number <= number_before(name))
+                second_count.iter().all(|(name, number)| *number <= number_before(name))
             });
-            ensure!(one == two && is_clean, "{one:?}, {two:?}, before {before:?}");
-            Ok(two)
+            ensure!(
+                first_count == second_count && is_clean,
+                "{first_count:?}, {second_count:?}, before {before:?}"
+            );
+            Ok(second_count)
         })
     };
-    let before = settled(None);
+    let before = wait_settled(None);
     let memory_before = memory();
-    run(manager, sessions);
-    settled(Some(&before));
+    run_sessions(manager, sessions);
+    wait_settled(Some(&before));
     for (after, before) in memory().into_iter().zip(memory_before) {
         assert!(after < before + MEMORY_KIB_MAX, "{before} KiB before, {after} KiB after");
     }
 }
 
-/// Runs this number of sessions.
-fn run(node: &Node, count: usize) {
+fn run_sessions(node: &Node, count: usize) {
     let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {
-        for _ in 0..PARALLEL {
+        for _ in 0..PARALLEL_SESSIONS {
             scope.spawn(|| {
                 loop {
                     match next.fetch_add(1, Ordering::Relaxed) {
@@ -85,6 +86,7 @@ fn run(node: &Node, count: usize) {
     });
 }
 
+/// Runs the kind of session that `number` selects. Most odd numbers kill their client midway.
 fn session(node: &Node, number: usize) {
     let words = |text: &'static str| text.split(' ').collect::<Vec<_>>();
     match number % 8 {
@@ -112,7 +114,7 @@ fn session(node: &Node, number: usize) {
             client.read_exact(&mut [0]).unwrap();
             kill_after(forwarding, b'\n');
         }
-        // The first output needs a second.
+        // `stats` needs a second for its first output, so it runs only rarely.
         _ if number % 40 == 7 => kill_after(start(node, &words("stats web")), b'\n'),
         _ => drop(node.ctl(&words("top web.1 aux")).unwrap()),
     }
@@ -134,37 +136,37 @@ fn kill_after(mut client: Child, last: u8) {
     client.wait().unwrap();
 }
 
-/// The numbers of everything that sessions could leave behind on a node.
-type Traces = BTreeMap<String, usize>;
+/// Counts of processes, mounts, descriptors, files and cgroups, which sessions could leak.
+type Resources = BTreeMap<String, usize>;
 
 /// `programs` are daemons and a shim, with their nodes and PIDs.
-fn traces(node: &Node, programs: &[(&Node, u32)]) -> Traces {
+fn count_resources(node: &Node, programs: &[(&Node, u32)]) -> Resources {
     let root_of = |node: &Node| PathBuf::from(format!("/proc/{}/root", node.pid().unwrap()));
     let root = root_of(node);
-    let mut traces = Traces::new();
+    let mut resources = Resources::new();
     for name in names(&root.join("proc")) {
         if name.parse::<u32>().is_ok()
             && let Ok(program) = std::fs::read_to_string(root.join("proc").join(name).join("comm"))
         {
             let name = format!("processes {}", program.trim_end());
-            *traces.entry(name).or_default() += 1;
+            *resources.entry(name).or_default() += 1;
         }
     }
     for (node, pid) in programs {
         let process = root_of(node).join("proc").join(pid.to_string());
         let pid = format!("{pid} on {}", node.name());
         let mounts = std::fs::read_to_string(process.join("mountinfo")).unwrap();
-        traces.insert(format!("mounts of {pid}"), mounts.lines().count());
+        resources.insert(format!("mounts of {pid}"), mounts.lines().count());
         let descriptors = names(&process.join("fd")).len();
-        traces.insert(format!("descriptors of {pid}"), descriptors);
+        resources.insert(format!("descriptors of {pid}"), descriptors);
     }
     for dir in [root.join("run/swarm"), node.state_dir().join("worker")] {
-        traces.insert(format!("files in {}", dir.display()), entries(&dir));
+        resources.insert(format!("files in {}", dir.display()), entries(&dir));
     }
     let cgroups = leftovers::cgroups(node.cgroup_parent());
     let cgroups = cgroups.iter().map(|dir| entries(dir)).sum();
-    traces.insert("cgroups".to_owned(), cgroups);
-    traces
+    resources.insert("cgroups".to_owned(), cgroups);
+    resources
 }
 
 fn names(dir: &Path) -> Vec<String> {

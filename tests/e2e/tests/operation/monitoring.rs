@@ -14,7 +14,8 @@ use serde_json::Value;
 
 const PORT: u16 = 9323;
 const ENDPOINT: [&str; 2] = ["--metrics-addr", "0.0.0.0:9323"];
-fn root() -> &'static Path {
+
+fn repository_root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
@@ -52,20 +53,21 @@ fn page(lab: &Lab, node: usize, path: &str) -> Result<(String, String)> {
     Ok((status.to_owned(), body.to_owned()))
 }
 
-/// Names in the first column of the reference page.
-fn documented() -> BTreeSet<String> {
-    let page = std::fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap();
+fn documented_metrics() -> BTreeSet<String> {
+    let page =
+        std::fs::read_to_string(repository_root().join("docs/reference/metrics.md")).unwrap();
     let names = page.lines().filter_map(|line| line.strip_prefix("| `"));
     names.map(|line| line.split('`').next().unwrap().to_owned()).collect()
 }
 
-fn samples(metrics: &str) -> BTreeSet<String> {
+/// The metrics that have samples. The `_bucket`, `_sum` and `_count` of a histogram count as one.
+fn metric_names(metrics: &str) -> BTreeSet<String> {
     let lines = metrics.lines().filter(|line| !line.starts_with('#'));
     let names = lines.map(|line| line.split(['{', ' ']).next().unwrap());
     let family = |name: &str| {
         let histogram = name
             .rsplit_once('_')
-            .map(|parts| parts.0)
+            .map(|(family, _suffix)| family)
             .filter(|family| metrics.contains(&format!("# TYPE {family} histogram")));
         histogram.unwrap_or(name).to_owned()
     };
@@ -82,11 +84,11 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
     start(&mut lab);
     use_route(&lab);
     lab.node(0).run("service update -d --env-add VERSION=2 --update-steps 5% web");
-    let documented = documented();
+    let documented = documented_metrics();
     let metrics = wait_ok("all metrics", || {
         let (_, metrics) = page(&lab, 0, "/metrics")?;
-        let found = samples(&metrics);
-        let missing: Vec<_> = documented.symmetric_difference(&found).collect();
+        let found = metric_names(&metrics);
+        let differences: Vec<_> = documented.symmetric_difference(&found).collect();
         let expected = [
             "swarm_cluster_nodes{state=\"ready\"} 2.0",
             "swarm_service_running_tasks{service=\"web\"} 2.0",
@@ -94,14 +96,17 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
             "swarm_dispatcher_sessions 2.0",
             "swarm_service_trial_share_ratio{service=\"web\"} 0.05",
         ];
-        let wrong = expected.iter().find(|line| !metrics.contains(**line));
-        ensure!(missing.is_empty() && wrong.is_none(), "{wrong:?} {missing:?}");
+        let missing_line = expected.iter().find(|line| !metrics.contains(**line));
+        ensure!(
+            differences.is_empty() && missing_line.is_none(),
+            "{missing_line:?} {differences:?}"
+        );
         Ok(metrics)
     });
     assert!(!metrics.contains("SWMTKN"), "{metrics}");
     let (_, worker) = page(&lab, 1, "/metrics").unwrap();
     assert!(worker.contains("swarm_container_memory_bytes{service=\"web\""));
-    assert!(!samples(&worker).iter().any(|name| name.starts_with("swarm_cluster_")));
+    assert!(!metric_names(&worker).iter().any(|name| name.starts_with("swarm_cluster_")));
 
     for node in [0, 1] {
         let ok = ("200".to_owned(), "ok\n".to_owned());
@@ -126,7 +131,7 @@ fn flood(lab: &Lab, count: usize) -> Vec<TcpStream> {
     lab.outside(|| {
         let connect = |_| {
             let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-            // The daemon closes the oldest connections.
+            // The write can fail: the daemon closes the oldest connections beyond its limit.
             let _ = stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
             Ok(stream)
         };
@@ -140,10 +145,10 @@ mod slow {
 
     #[test]
     fn alert_rules_fire_and_the_dashboard_has_data() {
-        let Some(programs) = unpack() else {
+        let Some(programs) = unpack_prometheus() else {
             return;
         };
-        let rules = root().join("deploy/prometheus");
+        let rules = repository_root().join("deploy/prometheus");
         let promtool = |args: &[&str]| {
             let mut promtool = Command::new(programs.join("promtool"));
             run(promtool.current_dir(&rules).args(args)).unwrap()
@@ -152,15 +157,15 @@ mod slow {
         promtool(&["test", "rules", "alerts_test.yml"]);
         let [alerts, tests] = ["alerts.yml", "alerts_test.yml"]
             .map(|name| std::fs::read_to_string(rules.join(name)).unwrap());
-        for alert in alerts.lines().filter_map(|line| line.split_once("- alert: ")) {
-            assert!(tests.contains(&format!("name: {}\n", alert.1)), "{}", alert.1);
+        for (_, alert) in alerts.lines().filter_map(|line| line.split_once("- alert: ")) {
+            assert!(tests.contains(&format!("name: {alert}\n")), "{alert}");
         }
 
         let Some(mut lab) = harness::lab_with(&ENDPOINT) else {
             return;
         };
         start(&mut lab);
-        // `curl` does not ask for OpenMetrics, and promtool only reads the text format.
+        // promtool cannot read OpenMetrics. curl does not request it, and gets the text format.
         let metrics = lab.dir().join("metrics");
         std::fs::write(&metrics, page(&lab, 0, "/metrics").unwrap().1).unwrap();
         let mut check = Command::new(programs.join("promtool"));
@@ -168,7 +173,7 @@ mod slow {
         run(check.stdin(std::fs::File::open(&metrics).unwrap())).unwrap();
         let _prometheus = start_prometheus(&lab, &programs);
 
-        for query in dashboard() {
+        for query in dashboard_queries() {
             wait_ok(&query, || {
                 let data = api(&lab, "query", &query)?;
                 let has_data = data["result"].as_array().is_some_and(|rows| !rows.is_empty());
@@ -209,6 +214,7 @@ mod slow {
             let label = format!("round={round}");
             node.ctl(&["node", "update", "--label-add", &label, "n2"]).unwrap();
             assert_eq!(page(&lab, 0, "/healthz").unwrap().0, "200");
+            // The endpoint keeps at most 256 of the 500 connections.
             assert!(files() < before + 300, "{} files", files());
             drop(clients);
         }
@@ -228,7 +234,7 @@ impl Drop for Prometheus {
 }
 
 /// Unpacks Debian's Prometheus. Returns the directory with its programs.
-fn unpack() -> Option<PathBuf> {
+fn unpack_prometheus() -> Option<PathBuf> {
     let tmpdir = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let packages = applications::download(tmpdir, |debian| debian.packages(&["prometheus"]))?;
     let is_program = |path: &&PathBuf| {
@@ -243,7 +249,7 @@ fn unpack() -> Option<PathBuf> {
 
 /// Starts Prometheus outside the cluster, with the alert rules and both daemons as targets.
 fn start_prometheus(lab: &Lab, programs: &Path) -> Prometheus {
-    let rules = root().join("deploy/prometheus");
+    let rules = repository_root().join("deploy/prometheus");
     let targets: Vec<String> =
         lab.nodes().iter().map(|node| format!("{}:{PORT}", node.address())).collect();
     let config = format!(
@@ -275,8 +281,8 @@ fn api(lab: &Lab, path: &str, query: &str) -> Result<Value> {
 }
 
 /// All queries of the dashboard, with the variables of Grafana replaced.
-fn dashboard() -> Vec<String> {
-    let text = std::fs::read(root().join("deploy/prometheus/dashboard.json")).unwrap();
+fn dashboard_queries() -> Vec<String> {
+    let text = std::fs::read(repository_root().join("deploy/prometheus/dashboard.json")).unwrap();
     let dashboard: Value = serde_json::from_slice(&text).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();
     let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();

@@ -12,7 +12,7 @@ fn lab(daemon_args: &[&str]) -> Option<Lab> {
     harness::lab_with_busybox(HostOptions::default(), daemon_args)
 }
 
-/// Creates a service that runs a shell script, and keeps running.
+/// Creates a service that runs a shell script, prints `done`, and keeps running.
 fn create(lab: &Lab, name: &str, flags: &str, script: &str) {
     let script = format!("{script}\nbusybox echo done; exec busybox sleep 1000");
     let mut words = vec!["service", "create", "--detach", "--name", name];
@@ -46,10 +46,12 @@ fn service_has_the_options_of_its_flags() {
                   $b cp $b /run/echo && /run/echo executed; $b grep -c 'Seccomp:.0' /proc/self/status; \
                   echo $DOCKER_RESOURCE_GPU";
     create(&lab, "first", flags, script);
+    // In order: the PID under an init, two sysctls, the OOM score, the terminal, one CPU, the
+    // device numbers of /dev/null, the executable tmpfs, one match for no seccomp, and the GPU.
     let expected = "2\n77\n0\n100\nterminal\n1\n1:3\nexecuted\n1\na\n";
     assert_eq!(output(&lab, "first"), expected);
 
-    // The scheduler and the node count the generic resources.
+    // The node has two GPUs, so the third service waits until the first one releases its GPU.
     let script = "echo $DOCKER_RESOURCE_GPU";
     create(&lab, "second", "--generic-resource gpu=1", script);
     assert_eq!(output(&lab, "second"), "b\n");
@@ -65,7 +67,7 @@ fn output_reaches_the_destination_of_its_log_driver() {
         return;
     };
     let node = lab.node(0);
-    // The options of the node are defaults for the same driver.
+    // The daemon's `labels=team` also applies, because the service uses the default log driver.
     let flags = "--container-label team=core --env LEVEL=debug --log-driver json-file \
                  --log-opt max-size=1m --log-opt env=LEVEL";
     create(&lab, "details", flags, "echo hello");
@@ -84,9 +86,10 @@ fn output_reaches_the_destination_of_its_log_driver() {
     let mut message = [0; 1000];
     let count = uninterrupted(|| server.recv(&mut message)).unwrap();
     let message = String::from_utf8_lossy(&message[..count]);
+    // 30 is the syslog priority of facility daemon with severity info.
     let is_expected = message.starts_with("<30>") && message.contains(" web[");
     assert!(is_expected && message.ends_with("]: hello"), "{message}");
-    // The node keeps a copy.
+    // `service logs` still works, because the node keeps a local copy.
     assert_eq!(output(&lab, "remote"), "hello\n");
 
     create(&lab, "silent", "--log-driver none", "echo hello");
@@ -176,17 +179,17 @@ fn daemon_reads_dockers_settings() {
         matches!(ignored[..], [one, two, _, _] if one.contains("bip") && two.contains("--cgroup-parent is given")),
         "{log}"
     );
-    let proposals = |node: &harness::Node, command| {
+    let count_suggestions = |node: &harness::Node, command| {
         let output = node.ctl_command(&[command]).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(!text.contains("live-restore"), "{text}");
         text.matches("(did you mean log-level?)").count()
     };
-    assert_eq!(proposals(node, "doctor"), 2, "one for each node");
+    assert_eq!(count_suggestions(node, "doctor"), 2, "one for each node");
     let worker = lab.node(1);
     worker.run("leave");
-    assert_eq!(proposals(worker, "doctor"), 1);
-    assert_eq!(proposals(worker, "info"), 1);
+    assert_eq!(count_suggestions(worker, "doctor"), 1);
+    assert_eq!(count_suggestions(worker, "info"), 1);
     let warnings = worker.run("info --format {{.Warnings}}");
     assert!(warnings.contains("did you mean log-level?"), "{warnings}");
 }

@@ -15,10 +15,11 @@ use rustix::fs::inotify;
 /// A single node in namespaces without a connection to any network.
 struct Host {
     dir: tempfile::TempDir,
-    /// The process that keeps the namespaces. It is PID 1, so all others end with it.
+    /// `unshare`, whose child `cat` is PID 1 in the namespaces. Closing its input ends them.
     holder: Child,
+    /// The PID on the host of the first process in the namespaces.
     init: String,
-    /// Additional arguments of `nsenter`.
+    /// Flags of `unshare` and `nsenter` for further namespaces, such as `--user`.
     namespaces: &'static [&'static str],
     daemon: Option<Child>,
 }
@@ -54,7 +55,7 @@ impl Host {
         self.dir.path().file_name().unwrap().to_str().unwrap()
     }
 
-    /// A command that runs a script after one that runs outside of the namespaces.
+    /// A command that runs the script `outside` on the host, and then `script` in the namespaces.
     fn command(&self, outside: &str, script: &str) -> Command {
         let mut command = Command::new("sh");
         command
@@ -76,7 +77,7 @@ impl Host {
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
-    fn start(&mut self, outside: &str) {
+    fn start_daemon(&mut self, outside: &str) {
         let script = format!(
             "ip link set lo up; mkdir run; mount -t tmpfs tmpfs run; echo {{}} >daemon.json
             exec swarmd --config-file daemon.json --state-dir $PWD/state --run-dir $PWD/run \
@@ -129,9 +130,9 @@ fn programs_load_no_name_service_of_the_host() {
         let configure = "for it in hosts services passwd group; do echo $it: probe files; done >nsswitch
             mount --bind nsswitch /etc/nsswitch.conf; mount --bind hosts /etc/hosts; echo a >password";
         assert_eq!(host.sh(configure), "");
-        host.start("");
-        has_read_hosts();
-        // The command would try for several seconds.
+        host.start_daemon("");
+        has_read_hosts(); // Discards the events of the daemon's start.
+        // The command runs in the background, because it retries for several seconds.
         host.sh(&format!("{command} >/dev/null 2>&1 &"));
         wait_until("the lookup", || Ok(has_read_hosts()));
         assert!(!has_loaded_module(), "{command}");
@@ -139,7 +140,8 @@ fn programs_load_no_name_service_of_the_host() {
         assert!(has_loaded_module(), "other programs use the module");
     }
 
-    // All lookups of glibc contain this path, so the other programs have none.
+    // A program that links any name lookup of glibc contains the path of nscd's socket. Programs
+    // that do not restrict their name services must not contain it.
     let Some(programs) = programs() else { return };
     let looks_up_names = |name: &str| {
         let program = programs.swarmd.with_file_name(name);
@@ -157,7 +159,7 @@ fn node_shows_the_version_of_its_program() {
     let Some(mut host) = Host::new(&[]) else {
         return;
     };
-    host.start("");
+    host.start_daemon("");
     let version = host.sh("swarmd --version").replace("swarmd ", "");
     assert_eq!(version.split('+').next(), Some(env!("CARGO_PKG_VERSION")));
     assert_eq!(host.sh("swarmctl version -f {{.Server.Version}}"), version);
@@ -185,7 +187,7 @@ fn unprivileged_node() -> Option<Host> {
             delegate += &format!("echo $$ >{path}/daemon/cgroup.procs\n");
         }
     }
-    host.start(&delegate);
+    host.start_daemon(&delegate);
     Some(host)
 }
 

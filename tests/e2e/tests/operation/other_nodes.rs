@@ -6,7 +6,7 @@
 use harness::image::{ImageRecipe, write_archive};
 use harness::{Lab, Node, Signal, wait_until};
 
-use super::exec::{remote, result, wait_event};
+use super::exec::{remote_client, run_command, wait_event};
 
 pub(super) fn check(lab: &Lab) {
     check_volumes(lab.node(1), lab.node(3));
@@ -69,8 +69,8 @@ fn check_remote_clients(lab: &Lab) {
     std::fs::write(context.join("Dockerfile"), "FROM shipped:1\nCOPY Dockerfile /\n").unwrap();
     let archive = archive.to_str().unwrap();
     let context = context.to_str().unwrap();
-    let operator = remote(lab, manager, "ci", "operator");
-    let reader = remote(lab, manager, "viewer", "reader");
+    let operator = remote_client(lab, manager, "ci", "operator");
+    let reader = remote_client(lab, manager, "viewer", "reader");
     for args in [
         &["image", "load", archive][..],
         &["image", "load", "--node", "n4", archive],
@@ -79,27 +79,28 @@ fn check_remote_clients(lab: &Lab) {
         &["system", "df", "--node", "n4"],
         &["commit", "web.1"],
     ] {
-        let (code, _, errors) = result(reader(args), "");
+        let (code, _, errors) = run_command(reader(args), "");
         assert!(code == 1 && errors.contains("may not call"), "{args:?}: {errors}");
-        let (code, _, errors) = result(operator(args), "");
+        let (code, _, errors) = run_command(operator(args), "");
         assert_eq!(code, 0, "{args:?}: {errors}");
     }
     let list = "images --all-nodes --format {{.Node}}={{.Tag}} shipped";
     assert_eq!(manager.run(list), "n2=2\nn2=1\nn4=1\n");
     wait_event(manager, "type=audit", &["request=Load", "user=client ci"]);
     manager.run("create --name private busybox:1");
-    let (code, _, errors) = result(operator(&["commit", "private"]), "");
+    let (code, _, errors) = run_command(operator(&["commit", "private"]), "");
     assert!(code == 1 && errors.contains("No such container"), "{errors}");
-    let (code, _, errors) = result(operator(&["volume", "rm", "twin"]), "");
+    let (code, _, errors) = run_command(operator(&["volume", "rm", "twin"]), "");
     assert!(code == 2 && errors.contains("use --node"), "{errors}");
 }
 
-/// Lists name a node that does not respond, and `doctor` the service that needs it.
+/// After the worker loses power, lists report it as missing, and `doctor` names the service that
+/// needs its volume.
 pub(super) fn check_lost_node(lab: &mut Lab) {
     lab.node(1).run(
         "service create --name lost --constraint node.hostname==n4 --volume data:/data busybox:1",
     );
-    // A new session starts with a description that contains the volume.
+    // After a restart, the worker reports its volumes at once, so the managers know of `data`.
     lab.node(3).stop_daemon(Signal::TERM).unwrap();
     lab.node(3).start_daemon().unwrap();
     lab.node(1).wait_output("volume ls --node n4", "data");

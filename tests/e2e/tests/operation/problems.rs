@@ -35,14 +35,14 @@ fn shell(lab: &Lab, node: &Node, script: &str) -> std::process::Output {
 }
 
 /// Runs the commands of a page, and returns their output.
-fn follow(lab: &Lab, page: &str) -> String {
+fn follow_page(lab: &Lab, page: &str) -> String {
     let mut transcript = String::new();
     for Step { machine, command } in steps(page) {
         let output = shell(lab, lab.node(machine), &command);
         let [out, err] =
             [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         transcript += &format!("machine-{}# {command}\n{out}{err}", machine + 1);
-        // It fails if it finds problems, also those of the machine on which the test runs.
+        // `doctor` fails if it finds problems, also those of the machine on which the test runs.
         let may_fail = command.starts_with("swarmctl doctor");
         assert!(output.status.success() || may_fail, "{transcript}");
     }
@@ -67,6 +67,7 @@ fn full_disk() {
     );
     let free = String::from_utf8(shell(&lab, node, &script).stdout).unwrap();
     let free: usize = free.trim().parse().unwrap();
+    // An image that leaves 8 MiB of the worker's disk free.
     let mut files = LayerFiles::default();
     files.add_file("data", 0o600, &vec![0; free - (8 << 20)]).unwrap();
     let archive = lab.dir().join("large.tar");
@@ -77,7 +78,7 @@ fn full_disk() {
         "service create -d --name web --restart-delay 1s --constraint node.role==worker web:1";
     lab.node(0).run(create);
     lab.node(0).wait_output("service ps --no-trunc web", "the node's disk is nearly full");
-    let transcript = follow(&lab, "troubleshooting.md#Full disk");
+    let transcript = follow_page(&lab, "troubleshooting.md#Full disk");
     assert!(transcript.contains("the node accepts no new tasks"), "{transcript}");
     lab.node(0).wait_output("service ls", "1/1");
 }
@@ -92,7 +93,7 @@ fn stuck_update() {
         .run("service create --name web --replicas 2 --update-monitor 1s --restart-delay 1s web:1");
     lab.node(0).run("service update -d --env-add PORT=none web");
     lab.node(0).wait_output("service inspect --pretty web", "paused");
-    let transcript = follow(&lab, "troubleshooting.md#Stuck update");
+    let transcript = follow_page(&lab, "troubleshooting.md#Stuck update");
     assert!(transcript.contains("Failed"), "{transcript}");
     lab.node(0).wait_output("service ls", "2/2");
     let spec = lab.node(0).run("service inspect --format {{.Spec}} web");
@@ -112,7 +113,7 @@ fn flapping_node() {
     lab.node(0).wait_output(nodes, "machine-2=Down");
     lab.node(1).plug().unwrap();
     lab.node(0).wait_output(nodes, "machine-2=Ready");
-    follow(&lab, "troubleshooting.md#Flapping node");
+    follow_page(&lab, "troubleshooting.md#Flapping node");
     lab.node(0).wait_output("node ls --format {{.Hostname}}={{.Availability}}", "machine-2=Active");
     lab.node(0).wait_output("service ls", "2/2");
     // A short interruption no longer replaces tasks.
@@ -133,7 +134,7 @@ fn address_conflict() {
         return;
     };
     start(&mut lab);
-    // The machine of an office behind a router.
+    // The hub plays a router, and a machine in an office network behind it.
     let router = lab.outside_addresses()[0].to_string();
     let server = lab.stay_outside(|| {
         run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
@@ -142,7 +143,7 @@ fn address_conflict() {
         Ok(TcpListener::bind(OFFICE)?)
     });
     let _server = server.join().unwrap().unwrap();
-    // Later, managers refuse this subnet.
+    // The network comes first: once the nodes have a route to its subnet, managers refuse it.
     lab.node(0).run("network create -d overlay --subnet 10.50.0.0/24 backend");
     for node in lab.nodes() {
         let route = ["route", "add", "10.50.0.0/24", "via", &router];
@@ -158,19 +159,19 @@ fn address_conflict() {
         probe.within(connect).is_ok()
     };
     assert!(!reaches_office());
-    let transcript = follow(&lab, "troubleshooting.md#Address conflict");
+    let transcript = follow_page(&lab, "troubleshooting.md#Address conflict");
     assert!(transcript.contains("10.50.0.0/24"), "{transcript}");
     assert!(reaches_office());
 }
 
-/// The nodes of a lab share their clock, and the programs are static, so it cannot differ here.
-/// `large_clock_differences_are_reported` tests the message.
+/// Only checks that the commands run and report no skew: the nodes share one clock, which cannot be
+/// faked for static programs. `large_clock_differences_are_reported` tests the message.
 #[test]
 fn clock_skew() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
     start(&mut lab);
-    let transcript = follow(&lab, "troubleshooting.md#Wrong clock");
+    let transcript = follow_page(&lab, "troubleshooting.md#Wrong clock");
     assert!(!transcript.contains("that of the leader"), "{transcript}");
 }

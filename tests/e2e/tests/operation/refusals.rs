@@ -5,20 +5,21 @@ use std::process::Output;
 use anyhow::ensure;
 use harness::{Lab, Node, Task, wait_ok, wait_until, words};
 
-/// Runs swarmctl, and expects this exit code and one of these words.
+/// Runs `swarmctl`, and expects this exit code (1: the request failed, 2: invalid usage) and this
+/// text in its errors, in any case.
 #[track_caller]
-fn refused(node: &Node, args: &[&str], code: i32, words: &str) {
+fn refused(node: &Node, args: &[&str], code: i32, expected: &str) {
     let Output { status, stderr, .. } = node.ctl_command(args).output().unwrap();
     let stderr = String::from_utf8_lossy(&stderr);
     assert_eq!(status.code(), Some(code), "{args:?}: {stderr}");
     assert!(
-        stderr.to_lowercase().contains(&words.to_lowercase()),
-        "{args:?} should mention {words:?}: {stderr}"
+        stderr.to_lowercase().contains(&expected.to_lowercase()),
+        "{args:?} should mention {expected:?}: {stderr}"
     );
     assert!(!stderr.contains("panicked"), "{stderr}");
 }
 
-fn one_manager(lab: &mut Lab) {
+fn form_one_manager(lab: &mut Lab) {
     lab.form_swarm(1, 0).unwrap();
     lab.load_examples().unwrap();
     lab.wait_nodes_ready(1);
@@ -29,7 +30,7 @@ fn membership() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    one_manager(&mut lab);
+    form_one_manager(&mut lab);
     let second = lab.add_node().unwrap();
     lab.node(second).start_daemon().unwrap();
     let manager = lab.node(0);
@@ -43,12 +44,12 @@ fn membership() {
     refused(other, &["node", "ls"], 1, "not a swarm manager");
     refused(other, &["leave"], 1, "not part of a swarm");
 
-    let join = |token: &str, words: &str| {
-        refused(other, &["join", "--token", token, &remote], 1, words);
+    let join = |token: &str, expected: &str| {
+        refused(other, &["join", "--token", token, &remote], 1, expected);
     };
     join("nonsense", "token");
     join(&token[..token.len() - 1], "token");
-    // Correct digest, wrong secret.
+    // A token ends with the root CA's digest (50 characters) and a secret (25), here a wrong one.
     let wrong_secret = format!("{}{}", &token[..token.len() - 25], "0".repeat(25));
     join(&wrong_secret, "token");
     // A token of another cluster: the digest does not match.
@@ -72,7 +73,7 @@ fn services() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    one_manager(&mut lab);
+    form_one_manager(&mut lab);
     let node = lab.node(0);
     node.run("service create -d --name taken --replicas 0 web:1");
     let table = [
@@ -162,7 +163,7 @@ fn networks() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    one_manager(&mut lab);
+    form_one_manager(&mut lab);
     let node = lab.node(0);
     for line in [
         "network create --subnet 10.70.0.0/24 taken",
@@ -197,13 +198,13 @@ fn missing_image_rejects_the_task() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    one_manager(&mut lab);
+    form_one_manager(&mut lab);
     let node = lab.node(0);
     node.run("service create --name found web:1");
     node.run(
         "service create -d --name ghost --no-resolve-image --restart-condition none nowhere:9",
     );
-    // Each of the three waits for several attempts to reach the registry.
+    // `ghost` and both commands each retry the registry for a while, so they run in parallel.
     std::thread::scope(|scope| {
         // A command that resolves the image fails before a task exists.
         for line in
@@ -226,7 +227,7 @@ fn images() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    one_manager(&mut lab);
+    form_one_manager(&mut lab);
     let node = lab.node(0);
     let good = std::fs::read(lab.dir().join("web-1.tar")).unwrap();
     let before = node.ctl(&["image", "ls", "-q", "--no-trunc"]).unwrap();
@@ -239,10 +240,10 @@ fn images() {
     load("empty.tar", b"", "");
     load("noise.tar", &[7; 4096], "");
     // Flip a byte in the layer, so that its digest does not match.
-    let mut lying = good.clone();
-    let middle = lying.len() / 2;
-    lying[middle] ^= 0xff;
-    load("lying.tar", &lying, "digest");
+    let mut corrupt = good.clone();
+    let middle = corrupt.len() / 2;
+    corrupt[middle] ^= 0xff;
+    load("lying.tar", &corrupt, "digest");
     refused(node, &["image", "load", "/no/such/file"], 1, "/no/such/file");
     refused(node, &["image", "inspect", "nowhere"], 1, "nowhere");
     let create = words("service create -d --name user web:1");

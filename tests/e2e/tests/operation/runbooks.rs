@@ -55,7 +55,7 @@ impl<'a> Runner<'a> {
         }
         let command = self.translate(step);
         if let Some(service) = command.strip_prefix("systemd-run --unit swarm-backup ") {
-            return self.run_service(node, service);
+            return self.run_backup_unit(node, service);
         }
         let output = shell(node, self.lab, &command);
         if let Some((_, rest)) = output.split_once("SWMTKN-1-") {
@@ -65,10 +65,12 @@ impl<'a> Runner<'a> {
         output
     }
 
-    /// Runs the service until it has written a file.
-    fn run_service(&self, node: &Node, command: &str) -> String {
-        let mut child =
-            prepare(node, self.lab, "sh").args(["-c", &format!("exec {command}")]).spawn().unwrap();
+    /// Stands in for the systemd unit of periodic backups: runs its command until the first backup.
+    fn run_backup_unit(&self, node: &Node, command: &str) -> String {
+        let mut child = command_for(node, self.lab, "sh")
+            .args(["-c", &format!("exec {command}")])
+            .spawn()
+            .unwrap();
         let written = wait_for("the first backup", || {
             let files = std::fs::read_dir(self.lab.dir().join("root"))?.flatten();
             let mut names = files.filter_map(|file| file.file_name().into_string().ok());
@@ -81,8 +83,8 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// A program that connects to the daemon of a node.
-fn prepare(node: &Node, lab: &Lab, program: &str) -> Command {
+/// A command that has `swarmctl` in its `PATH`, and the daemon of the node in `SWARM_HOST`.
+fn command_for(node: &Node, lab: &Lab, program: &str) -> Command {
     let programs = lab.programs().swarmctl.parent().unwrap().to_owned();
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new(program);
@@ -96,13 +98,13 @@ fn prepare(node: &Node, lab: &Lab, program: &str) -> Command {
 fn shell(node: &Node, lab: &Lab, command: &str) -> String {
     use std::io::Write as _;
     use std::process::Stdio;
-    let mut child = prepare(node, lab, "script")
+    let mut child = command_for(node, lab, "script")
         .args(["-qec", command, "/dev/null"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    // The pipe stays open, because its end would end the terminal.
+    // The input stays open until the command ends, because `script` passes on its end as Ctrl-D.
     let mut input = child.stdin.take().unwrap();
     input.write_all(b"y\n").unwrap();
     let mut output = String::new();
@@ -174,23 +176,23 @@ mod slow {
             Ok(copy.exists() && lab.node(1).ctl(&info)?.trim() == "true")
         });
         wait_nodes(lab.node(0), 5, 3);
-        execute(&lab, "troubleshooting.md#Damaged Raft log");
+        run_page(&lab, "troubleshooting.md#Damaged Raft log");
         lose_disk(&mut lab, 1);
         wait_down(lab.node(0));
-        execute(&lab, "troubleshooting.md#Lost disk");
+        run_page(&lab, "troubleshooting.md#Lost disk");
         wait_nodes(lab.node(0), 5, 3);
 
         // A certificate that expires while the node is off.
         lab.node(0).ctl(&["update", "--cert-expiry", "10s"]).unwrap();
         lab.node(0).ctl(&["swarm", "ca", "--rotate"]).unwrap();
         lab.node(1).stop_daemon(Signal::TERM).unwrap();
-        // This takes longer than the validity of the certificate.
+        // Detecting the stopped node takes longer than the 10 s for which its certificate is valid.
         wait_down(lab.node(0));
         lab.node(1).start_daemon().unwrap();
         lab.node(0).ctl(&["update", "--cert-expiry", "2160h"]).unwrap();
         wait_nodes(lab.node(0), 5, 3);
-        execute(&lab, "troubleshooting.md#Expired certificate");
-        execute(&lab, "troubleshooting.md#Lost disk");
+        run_page(&lab, "troubleshooting.md#Expired certificate");
+        run_page(&lab, "troubleshooting.md#Lost disk");
         // The node has left the Raft group and is a worker now.
         let promote = ["node", "promote", lab.node(1).name()];
         lab.node(0).ctl(&promote).unwrap();
@@ -199,12 +201,12 @@ mod slow {
         // Two lost managers, of which one is replaced.
         lab.node_mut(2).power_off();
         lose_disk(&mut lab, 1);
-        execute(&lab, "troubleshooting.md#Lost quorum");
-        execute(&lab, "troubleshooting.md#Lost disk");
+        run_page(&lab, "troubleshooting.md#Lost quorum");
+        run_page(&lab, "troubleshooting.md#Lost disk");
         wait_nodes(lab.node(0), 4, 3);
 
         // Backups, and two new machines without the swarm.
-        execute_backup(&mut lab);
+        run_backup_page(&mut lab);
     }
 }
 
@@ -253,7 +255,7 @@ fn application_returns_after_the_loss_of_all_machines() {
     assert_eq!(files, "image\nrow\n");
 }
 
-fn execute(lab: &Lab, page: &str) {
+fn run_page(lab: &Lab, page: &str) {
     let mut runner = Runner::new(lab);
     for step in steps(page) {
         println!("{page}: {step:?}");
@@ -263,7 +265,7 @@ fn execute(lab: &Lab, page: &str) {
 
 /// The page creates backups on the first machine, and restores them on the last two after all
 /// others were lost.
-fn execute_backup(lab: &mut Lab) {
+fn run_backup_page(lab: &mut Lab) {
     let page = "backup.md";
     let sections = ["Create backups", "Restore a swarm", "Copy the state directory"];
     let all = sections.iter().flat_map(|section| steps(&format!("{page}#{section}")));
@@ -284,8 +286,8 @@ fn execute_backup(lab: &mut Lab) {
         std::fs::remove_dir_all(lab.node(machine).dir().join("state")).unwrap();
         lab.node_mut(machine).power_on().unwrap();
         lab.node(machine).start_daemon().unwrap();
-        let is_its = |step: &&Step| step.machine == machine;
-        run(lab, restore.iter().filter(is_its).collect());
+        let is_for_machine = |step: &&Step| step.machine == machine;
+        run(lab, restore.iter().filter(is_for_machine).collect());
         wait_nodes(lab.node(machine), 1, 1);
     }
 }

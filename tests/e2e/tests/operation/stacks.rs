@@ -1,7 +1,8 @@
-//! Deployments of stacks that fail: what they say, what they change, and the way back.
+//! Deployments of stacks that fail: their messages, their changes, and their rollback.
 
 use harness::{HostOptions, Lab};
 
+/// Has two errors: another service publishes port 8080, and the external secret does not exist.
 const INVALID: &str = "\
 services:
   web:
@@ -34,7 +35,7 @@ services:
     deploy: {update_config: {monitor: 100ms}, rollback_config: {monitor: 100ms}}
 ";
 
-/// Runs `swarmctl stack` with a file. Returns whether it succeeded, and all output.
+/// Runs `swarmctl stack` with a file, and `step` in `$STEP`. Returns its success and all output.
 fn stack(lab: &Lab, file: &str, step: &str, words: &str) -> (bool, String) {
     std::fs::write(lab.dir().join("compose.yaml"), file).unwrap();
     let words: Vec<&str> = words.split(' ').collect();
@@ -64,7 +65,7 @@ fn check_rejection(lab: &Lab) {
     assert_eq!(objects(), before);
 }
 
-fn check_way_back(lab: &Lab) {
+fn check_rollback(lab: &Lab) {
     let succeeds = |step, words| {
         let (is_success, text) = stack(lab, MIGRATED, step, words);
         assert!(is_success, "{words}: {text}");
@@ -76,7 +77,7 @@ fn check_way_back(lab: &Lab) {
     let running = "ps --filter desired-state=running --format {{.CurrentState}} shop";
     assert!(succeeds("", running).starts_with("Running"));
 
-    // The service would wait for the job forever. The same files again are no success either.
+    // The job fails, so `web` can never start. Repeating it fails too, as does the step `test`.
     for _ in 0..2 {
         let (is_success, text) = stack(lab, MIGRATED, "false", "deploy --wait shop");
         assert!(!is_success, "{text}");
@@ -89,6 +90,7 @@ fn check_way_back(lab: &Lab) {
     succeeds("", "rollback --wait shop");
     let history = succeeds("", "history --format {{.Result}}:{{.Summary}} shop");
     let lines: Vec<&str> = history.lines().collect();
+    // In a summary, `+` marks a created service and `~` a changed one.
     assert!(lines[0].starts_with("succeeded:+shop_"), "{history}");
     assert!(lines[2].starts_with("failed:~shop_"), "{history}");
     assert!(lines[3].ends_with(":rollback to 1"), "{history}");
@@ -103,5 +105,5 @@ fn failed_deployments_name_the_cause_and_the_way_back() {
         return;
     };
     check_rejection(&lab);
-    check_way_back(&lab);
+    check_rollback(&lab);
 }

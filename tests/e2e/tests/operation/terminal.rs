@@ -17,6 +17,7 @@ pub(super) fn has_terminals() -> bool {
 /// A terminal with 33 rows and 44 columns.
 pub(super) struct Terminal {
     script: Child,
+    /// The path of the pseudo-terminal, such as `/dev/pts/3`.
     device: String,
 }
 
@@ -30,7 +31,7 @@ impl Terminal {
             .map(|word| word.to_string_lossy())
             .collect();
         let command = format!("stty rows 33 cols 44; tty; exec {}", words.join(" "));
-        // The end of `script` ends each read that waits for output.
+        // `timeout` ends `script`, so that a read of missing output fails instead of hanging.
         let script = Command::new("timeout")
             .arg(TIMEOUT.as_secs().to_string())
             .args(["script", "-qec", &command, "/dev/null"])
@@ -64,7 +65,7 @@ impl Terminal {
         let stty = ["-F", &self.device, "rows", rows, "cols", columns];
         harness::run(Command::new("stty").args(stty)).unwrap();
         wait_until("the new size", || {
-            // The echo of this line does not end like its output.
+            // The quotes keep `>!` out of the echo of the typed line, so only its output matches.
             self.press("echo \"<$(busybox stty size)>\"'!'\n");
             Ok(self.until(">!").ends_with(&format!("<{rows} {columns}>!")))
         });
@@ -72,7 +73,7 @@ impl Terminal {
 
     /// Waits for the end of `swarmctl`.
     pub(super) fn exit_code(mut self) -> Option<i32> {
-        // The end of the input would be another key.
+        // `wait` would close the input, which `script` passes on as Ctrl-D, so keep it open.
         let _input = self.script.stdin.take();
         self.script.wait().unwrap().code()
     }

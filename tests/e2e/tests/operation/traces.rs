@@ -19,13 +19,14 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-/// Values of an environment variable, a label and an argument.
+/// Values of an environment variable, a label and an argument, which no span may contain.
 const SECRETS: [&str; 3] = ["hunter2-variable", "hunter2-label", "hunter2-argument"];
 
 const COMMAND: &str = "swarmctl service create";
 const REQUEST: &str = "swarm.control.v1.Control/CreateService";
 
-/// Work that must be part of the trace: its node, the name of the span and that of its parent.
+/// The spans of the trace as (node, name, name of the parent). Node 0 is the leader, 1 the manager
+/// that receives the request, 2 the worker, and `None` the client. The root has no parent: "".
 const EXPECTED: [(Option<usize>, &str, &str); 12] = [
     (None, COMMAND, ""),
     (Some(1), REQUEST, COMMAND),
@@ -41,7 +42,7 @@ const EXPECTED: [(Option<usize>, &str, &str); 12] = [
     (Some(2), "start container", "dispatcher"),
 ];
 
-/// A collector that passes on everything that it receives.
+/// An OTLP collector that sends all spans that it receives to the test.
 struct Collector(SyncSender<ResourceSpans>);
 
 #[tonic::async_trait]
@@ -102,7 +103,7 @@ fn receive(collected: &Receiver<ResourceSpans>) -> Trace {
             assert!(!text.contains(secret), "{text}");
         }
         let resource = spans.resource.unwrap();
-        let host = { resource.attributes.iter() }.find(|attribute| attribute.key == "host.name");
+        let host = resource.attributes.iter().find(|attribute| attribute.key == "host.name");
         let host = match host.and_then(|host| host.value.clone()?.value) {
             Some(Value::StringValue(host)) => host,
             other => panic!("the host is {other:?}"),
@@ -126,7 +127,7 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    let address = SocketAddr::new(lab.outside_addresses()[0], 4317);
+    let address = SocketAddr::new(lab.outside_addresses()[0], 4317); // The port of OTLP.
     let listener = lab.outside(|| Ok(TcpListener::bind(address)?)).unwrap();
     let endpoint = format!("http://{address}");
     let environment = [
@@ -149,19 +150,19 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
              --network shop --constraint node.role==worker web:1 /bin/web {argument}"
         ))
     };
-    let traced = |mut command: std::process::Command| {
+    let run_traced = |mut command: std::process::Command| {
         command.env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint);
         lab.outside(|| run(&mut command))
     };
     run(&mut command("network create shop")).unwrap();
     // The collector accepts connections but does not respond yet, which must not delay anything.
     run(&mut create("untraced")).unwrap();
-    traced(command("service ls")).unwrap();
+    run_traced(command("service ls")).unwrap();
 
     let (sender, collected) = sync_channel(10_000);
     let (stop, stopped) = oneshot::channel();
     let collector = lab.stay_outside(move || Collector(sender).serve(listener, stopped));
-    traced(create("traced")).unwrap();
+    run_traced(create("traced")).unwrap();
     let trace = receive(&collected);
     for (node, name, parent) in EXPECTED {
         for span in trace.values().filter(|span| span.name == name) {

@@ -1,4 +1,4 @@
-//! Tasks that wait for a registry, a health check or another service stop no others of their node.
+//! Tasks that wait for a registry, a health check or another service block no other task of a node.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -9,11 +9,11 @@ use harness::image::{ImageRecipe, write_archive};
 use harness::registry::{LabRegistry, Settings};
 use harness::{Lab, Node, Signal, has_containers, wait_ok};
 
-/// Failures of health checks do not end a task.
-const CHECKED: &str = "--health-start-period 1h --health-start-interval 200ms";
+/// Flags with which a task whose health check fails stays in the state Starting for an hour.
+const LONG_START_PERIOD: &str = "--health-start-period 1h --health-start-interval 200ms";
 
-/// More waiting services than a node starts at the same time.
-fn waiting() -> Vec<String> {
+/// Names for more services than a node starts at the same time.
+fn waiting_services() -> Vec<String> {
     let cpus = std::thread::available_parallelism().unwrap().get();
     (0..cpus * 3).map(|number| format!("wait{number}")).collect()
 }
@@ -23,26 +23,26 @@ fn wait_states(node: &Node, services: &[String], states: &[&str]) {
     let ps = "service ps --no-trunc --filter desired-state=running --format {{.CurrentState}}:{{.Error}}";
     wait_ok(&format!("{states:?}"), || {
         let tasks = node.run(&format!("{ps} {}", services.join(" ")));
-        let is_there = |task: &str| states.iter().any(|state| task.starts_with(state));
-        let count = tasks.lines().filter(|task| is_there(task)).count();
+        let has_state = |task: &str| states.iter().any(|state| task.starts_with(state));
+        let count = tasks.lines().filter(|task| has_state(task)).count();
         ensure!(count == services.len(), tasks);
         Ok(())
     });
 }
 
 /// Starts a service, kills its container and removes it.
-fn check_others(node: &Node) {
+fn check_other_service_works(node: &Node) {
     node.run("service create -d --name web --restart-delay 0s web:1");
-    let running = |what: &str, before: Option<u32>| {
+    let wait_new_pid = |what: &str, previous_pid: Option<u32>| {
         wait_ok(what, || {
             let pids = node.pids_of("web")?;
-            let new = pids.iter().find(|pid| Some(**pid) != before);
+            let new = pids.iter().find(|pid| Some(**pid) != previous_pid);
             new.copied().with_context(|| node.run("service ps web"))
         })
     };
-    let first = running("a new service", None);
-    node.signal(first, Signal::KILL).unwrap();
-    running("the replacement of a killed container", Some(first));
+    let first_pid = wait_new_pid("a new service", None);
+    node.signal(first_pid, Signal::KILL).unwrap();
+    wait_new_pid("the replacement of a killed container", Some(first_pid));
     node.run("service rm web");
     wait_ok("the removal", || {
         let pids = node.pids_of("web")?;
@@ -52,7 +52,7 @@ fn check_others(node: &Node) {
 }
 
 /// Writes an image of a program with a health check.
-fn write(lab: &Lab, name: &str, program: &Path, check: &[&str]) -> PathBuf {
+fn write_image(lab: &Lab, name: &str, program: &Path, check: &[&str]) -> PathBuf {
     let archive = lab.dir().join(format!("{name}.tar"));
     let recipe = ImageRecipe {
         name: &format!("{name}:1"),
@@ -66,7 +66,7 @@ fn write(lab: &Lab, name: &str, program: &Path, check: &[&str]) -> PathBuf {
 }
 
 fn load(lab: &Lab, name: &str, check: &[&str]) {
-    let archive = write(lab, name, Path::new(PROGRAM), check);
+    let archive = write_image(lab, name, Path::new(PROGRAM), check);
     lab.node(0).run(&format!("image load -i {}", archive.display()));
 }
 
@@ -77,7 +77,7 @@ fn add_image(lab: &Lab, registry: &LabRegistry, number: usize) {
     random.read_exact(&mut content).unwrap();
     let program = lab.dir().join("program");
     std::fs::write(&program, content).unwrap();
-    let archive = write(lab, "slow", &program, &[]);
+    let archive = write_image(lab, "slow", &program, &[]);
     registry.add(&format!("slow/{number}:1"), &archive).unwrap();
 }
 
@@ -95,14 +95,15 @@ fn waiting_tasks_stop_no_others() {
     load(&lab, "failing", &[PROGRAM, "false"]);
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let node = lab.node(0);
-    let waiting = waiting();
+    let waiting = waiting_services();
     for number in 0..waiting.len() {
         add_image(&lab, &registry, number);
     }
-    // Only the layer is larger.
+    // `slow/*` stalls after 5000 bytes, which only layers exceed. `silent/*` never responds.
     registry.inner().add_fault("stall=5000 repo=slow/*");
     registry.inner().add_fault("hang repo=silent/*");
     let host = registry.host();
+    // The reason to wait, flags, the image with N for the service's number, and the task state.
     let kinds = [
         ("slow download", "", format!("{host}/slow/N:1"), "Preparing"),
         (
@@ -111,7 +112,7 @@ fn waiting_tasks_stop_no_others() {
             format!("{host}/silent/N:1"),
             "Preparing",
         ),
-        ("failing health check", CHECKED, "failing:1".to_owned(), "Starting"),
+        ("failing health check", LONG_START_PERIOD, "failing:1".to_owned(), "Starting"),
     ];
     for (kind, options, image, state) in kinds {
         println!("{kind}");
@@ -120,7 +121,7 @@ fn waiting_tasks_stop_no_others() {
             node.run(&format!("service create -d --name {service} {options} {image}"));
         }
         wait_states(node, &waiting, &[state]);
-        check_others(node);
+        check_other_service_works(node);
         wait_states(node, &waiting, &[state]);
         node.run(&format!("service rm {}", waiting.join(" ")));
     }
@@ -133,11 +134,11 @@ fn applications_start_before_their_database() {
     let url = "http://database:8080/";
     load(&lab, "application", &[PROGRAM, "wget", "-q", "-O", "-", url]);
     let node = lab.node(0);
-    let waiting = waiting();
+    let waiting = waiting_services();
     node.run("network create -d overlay back");
     for service in &waiting {
         let create = "service create -d --network back";
-        node.run(&format!("{create} --name {service} {CHECKED} application:1"));
+        node.run(&format!("{create} --name {service} {LONG_START_PERIOD} application:1"));
     }
     wait_states(node, &waiting, &["Starting"]);
     // The reason is visible while the containers run.

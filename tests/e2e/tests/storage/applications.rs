@@ -61,7 +61,7 @@ fn digests(archive: &Path) -> BTreeSet<String> {
     let mut list = Command::new("tar");
     let list = run(list.arg("--list").arg("--file").arg(archive)).unwrap();
     let blobs = list.lines().filter_map(|path| path.strip_prefix("blobs/sha256/"));
-    { blobs.filter(|digest| !digest.is_empty()) }.map(str::to_owned).collect()
+    blobs.filter(|digest| !digest.is_empty()).map(str::to_owned).collect()
 }
 
 #[test]
@@ -94,7 +94,8 @@ fn skopeo_and_swarm_exchange_identical_images() {
     lab.node(0).run(&format!("image save --output {path} web:1"));
     skopeo(&lab, &to_archive(&saved), &to_archive(&copied));
     assert_eq!(digests(&copied), digests(&ours));
-    // The other format in the archive has no manifest. The configuration lists the layers.
+    // The archive is also in Docker's legacy format, from which skopeo makes a new manifest. Only
+    // some digests stay equal, such as that of the configuration, which identifies the layers.
     let copied = lab.dir().join("copied");
     let to_dir = format!("dir:{}", copied.display());
     skopeo(&lab, &format!("docker-archive:{path}"), &to_dir);

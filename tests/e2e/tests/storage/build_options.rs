@@ -6,13 +6,14 @@ use anyhow::ensure;
 use harness::registry::{LabRegistry, Settings};
 use harness::{HostOptions, Lab, cases, wait_ok};
 
-/// `ctl` is `swarmctl`. `fails` replaces `!`, whose result `sh -e` ignores.
+/// Shell functions for all scripts. `ctl` is `swarmctl` on the manager. `fails COMMAND` replaces
+/// `! COMMAND`, whose result `sh -e` ignores.
 const FUNCTIONS: &str = r#"
 ctl() { "$CTL" -H "unix://$SOCKET" "$@"; }
 fails() { if "$@"; then echo "unexpected success: $*"; exit 1; fi; }
 "#;
 
-/// The user of a manager with one worker, in a directory with a context.
+/// Runs scripts in a directory with the build context `app`. `$WORKER` is the worker's name.
 struct User<'a> {
     lab: &'a Lab,
     directory: PathBuf,
@@ -32,6 +33,7 @@ impl User<'_> {
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
+    /// Runs a script that must succeed and print all `expected` texts.
     #[track_caller]
     fn run(&self, script: &str, expected: &[&str]) -> String {
         let (is_success, output) = self.try_run(script);
@@ -55,7 +57,8 @@ fn builds_use_other_nodes_caches_and_outputs() {
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let user = User { directory: lab.dir().join("user"), lab: &lab, registry: registry.host() };
     std::fs::create_dir_all(user.directory.join("app")).unwrap();
-    // Each run of the program has another result.
+    // `/id` is random, so it shows whether a build has used the cache. The first build leaves its
+    // image ID in `first`, and its files in `out`.
     let text = "FROM busybox AS first\nRUN cat /proc/sys/kernel/random/uuid >/id\n\
                 FROM busybox\nCOPY --from=first /id /\nCOPY f /\nCMD [\"sleep\", \"1000\"]\n";
     std::fs::write(user.directory.join("app/Dockerfile"), text).unwrap();

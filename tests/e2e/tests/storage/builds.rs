@@ -18,28 +18,30 @@ fn built_image_runs_on_every_node() {
             "FROM scratch\nCOPY web /\nENV PORT={WEB_PORT} VERSION={version}\nENTRYPOINT [\"/web\"]\n"
         );
         std::fs::write(context.join("Dockerfile"), text).unwrap();
-        let id = lab.dir().join("id");
+        let id_file = lab.dir().join("id");
         let name = format!("web:{version}");
         let path = context.to_string_lossy();
-        let build = ["build", "-t", &name, "--iidfile", &id.to_string_lossy(), &path];
+        let build = ["build", "-t", &name, "--iidfile", &id_file.to_string_lossy(), &path];
         lab.node(1).ctl(&build).unwrap();
-        std::fs::read_to_string(id).unwrap()
+        std::fs::read_to_string(id_file).unwrap()
     };
-    let first = build("1");
-    assert_eq!(build("1"), first, "a repeated build has the same image");
+    let first_id = build("1");
+    assert_eq!(build("1"), first_id, "a repeated build has the same image");
     let only_files = lab.dir().join("only-files");
     let output = lab.dir().join("output");
     std::fs::write(&only_files, "FROM scratch\nCOPY web /\n").unwrap();
     let arguments = [&only_files, &output, &context].map(|path| path.to_string_lossy());
-    let [only_files, to, path] = &arguments;
-    let export = ["build", "--file", only_files, "--output", to, path];
+    let [only_files, destination, path] = &arguments;
+    let export = ["build", "--file", only_files, "--output", destination, path];
     lab.node(1).ctl(&export).unwrap();
     let names: Vec<_> =
         std::fs::read_dir(&output).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names, ["web"], "an image without a command is exported");
+
+    // Only the worker has built the image, so the manager must get it from there.
     let create = ["service", "create", "--detach", "--network", "host", "--mode", "global"];
     lab.node(0).ctl(&[&create[..], &["--name", "web", "web:1"]].concat()).unwrap();
-    let answers = |version: &str| {
+    let wait_for_version = |version: &str| {
         wait_ok(&format!("version {version} on all nodes"), || {
             for node in [0, 1] {
                 let page = lab.fetch(lab.node(node).address(), WEB_PORT, "/");
@@ -51,9 +53,9 @@ fn built_image_runs_on_every_node() {
             Ok(())
         });
     };
-    answers("1");
-    assert_ne!(build("2"), first);
+    wait_for_version("1");
+    assert_ne!(build("2"), first_id);
     let update = ["service", "update", "--detach", "--image", "web:2", "web"];
     lab.node(0).ctl(&update).unwrap();
-    answers("2");
+    wait_for_version("2");
 }

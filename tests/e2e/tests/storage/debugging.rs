@@ -21,7 +21,7 @@ struct Application {
 }
 
 const HTTP: (&[u8], &str) = (b"GET /missing HTTP/1.0\r\n\r\n", "HTTP/1.");
-/// PostgreSQL's question whether the server supports GSSAPI encryption. Any answer is one letter.
+/// PostgreSQL's `GSSENCRequest`: length 8 and code 80877104. The server answers with one letter.
 const GSSAPI: &[u8] = &[0, 0, 0, 8, 4, 210, 22, 48];
 
 const APPLICATIONS: [Application; 4] = [
@@ -70,6 +70,7 @@ pub(super) fn debug_applications(lab: &Lab) {
         .zip(&tasks)
         .map(|(application, task)| Forward::open(follower, task, application.port))
         .collect();
+    // Two sessions to Redis, the first application, must survive the loss of the leader.
     let mut connection = TcpStream::connect(forwards[0].address).unwrap();
     exchange(&mut connection, APPLICATIONS[0].exchange).unwrap();
     let mut console = Console::open(follower, &["exec", "-i", "redis", "redis-cli"]);
@@ -79,8 +80,8 @@ pub(super) fn debug_applications(lab: &Lab) {
     assert_eq!(console.request("PING"), "PONG");
     exchange(&mut connection, APPLICATIONS[0].exchange).unwrap();
     for ((application, task), forward) in APPLICATIONS.iter().zip(&tasks).zip(&forwards) {
-        // New sessions need the permission of the new leader.
-        let expect = |args: &[&str], text: &str| {
+        // New sessions need the leader's permission, so they are repeated until one is elected.
+        let wait_output = |args: &[&str], text: &str| {
             let what = format!("{text:?} from {args:?}");
             wait_ok(&what, || {
                 let output = follower.ctl(args)?;
@@ -89,15 +90,15 @@ pub(super) fn debug_applications(lab: &Lab) {
             });
         };
         let (script, output) = application.script;
-        expect(&["exec", task, "sh", "-c", script], output);
-        expect(&["top", task], application.process);
+        wait_output(&["exec", task, "sh", "-c", script], output);
+        wait_output(&["top", task], application.process);
         let stats = ["stats", "--no-stream", "--format", "{{.Name}}", task];
-        expect(&stats, application.service);
+        wait_output(&stats, application.service);
         let [sent, received] = ["sent", "received"].map(|name| lab.dir().join(name));
         std::fs::write(&sent, task).unwrap();
         let copy = format!("{task}:/copied");
-        expect(&["cp", sent.to_str().unwrap(), &copy], "");
-        expect(&["cp", &copy, received.to_str().unwrap()], "");
+        wait_output(&["cp", sent.to_str().unwrap(), &copy], "");
+        wait_output(&["cp", &copy, received.to_str().unwrap()], "");
         assert_eq!(std::fs::read_to_string(received).unwrap(), *task);
         wait_ok("a forwarded response", || {
             let mut connection = TcpStream::connect(forward.address)?;
@@ -112,7 +113,7 @@ pub(super) fn debug_applications(lab: &Lab) {
     wait_ok("a command on every node", || follower.ctl(&nginx));
 }
 
-/// The ID of a running task of a service.
+/// The ID of a running task of a service on a worker. The first three nodes are managers.
 fn task_on_a_worker(lab: &Lab, service: &str) -> String {
     let is_worker = |name: &str| lab.nodes()[3..].iter().any(|node| node.name() == name);
     wait_ok("a running task", || {
@@ -150,7 +151,7 @@ impl Forward {
 
 impl Drop for Forward {
     fn drop(&mut self) {
-        // It can have ended with its daemon.
+        // The command may already have ended with its daemon.
         let _ = self.console.child.kill();
         let _ = self.console.child.wait();
     }

@@ -19,7 +19,7 @@ enum FrontEnd {
 impl FrontEnd {
     const ALL: [Self; 2] = [Self::Swarmctl, Self::DockerApi];
 
-    /// Runs either the command or the call. Returns whether it has succeeded.
+    /// Runs `swarmctl COMMAND`, or sends the equivalent HTTP `call`. Returns whether it succeeded.
     fn attempt(self, node: &Node, command: &str, call: &str) -> bool {
         match self {
             Self::Swarmctl => node.try_run(command).is_ok(),
@@ -39,7 +39,8 @@ fn ctl(node: &Node, command: &str) -> String {
     node.run(command).trim().to_owned()
 }
 
-/// The lines of a list in order. Generated names are `*`, and those of tasks end before the slot.
+/// The sorted names that a command lists, separated by spaces. An anonymous volume, whose name has
+/// 64 digits, becomes `*`, and a task such as `web.1.ID` becomes `web`.
 fn list(node: &Node, command: &str) -> String {
     let text = ctl(node, command);
     let mut names: Vec<&str> = text
@@ -53,11 +54,11 @@ fn list(node: &Node, command: &str) -> String {
     names.join(" ")
 }
 
-/// Builds an image with a file of its own, and with the label `NAME=1`.
-fn build(node: &Node, name: &str, content: &str) {
+/// Builds the image `name` with the label `NAME=1`, and a copy of its Dockerfile at `/FILE`.
+fn build(node: &Node, name: &str, file: &str) {
     let context = node.dir().join("context");
     std::fs::create_dir_all(&context).unwrap();
-    let text = format!("FROM busybox:1\nLABEL {name}=1\nCOPY Dockerfile /{content}\n");
+    let text = format!("FROM busybox:1\nLABEL {name}=1\nCOPY Dockerfile /{file}\n");
     std::fs::write(context.join("Dockerfile"), text).unwrap();
     ctl(node, &format!("build -q -t {name} {}", context.display()));
 }
@@ -83,6 +84,7 @@ fn deletions_keep_everything_else() {
     );
     ctl(node, "exec web.1 /bin/busybox cp /first /data/rows");
 
+    // Each case continues with the objects that the previous ones have left.
     container_removal_keeps_named_and_shared_volumes(node);
     link_removal_keeps_both_containers(node);
     container_prune_keeps_what_runs_or_is_protected(node);
@@ -100,15 +102,15 @@ fn container_removal_keeps_named_and_shared_volumes(node: &Node) {
     ctl(node, &format!("run --rm --network none {mounts} {BUSYBOX} true"));
     wait_until("the removal", || Ok(list(node, CONTAINERS) == "web"));
     assert_eq!(list(node, VOLUMES), "data named");
-    for front in FrontEnd::ALL {
+    for front_end in FrontEnd::ALL {
         ctl(node, &format!("{CREATE} --name one {mounts} busybox:1"));
         ctl(node, &format!("{CREATE} --name two --volumes-from one busybox:1"));
-        front.run(node, "rm -v one", "DELETE /containers/one?v=1");
-        front.run(node, "rm two", "DELETE /containers/two");
-        assert_eq!(list(node, VOLUMES), "* data named", "{front:?}");
-        front.run(node, "volume prune -f", "POST /volumes/prune");
+        front_end.run(node, "rm -v one", "DELETE /containers/one?v=1");
+        front_end.run(node, "rm two", "DELETE /containers/two");
+        assert_eq!(list(node, VOLUMES), "* data named", "{front_end:?}");
+        front_end.run(node, "volume prune -f", "POST /volumes/prune");
         let call = "DELETE /containers/web.1?force=1";
-        assert!(!front.attempt(node, "rm -f web.1", call), "{front:?}");
+        assert!(!front_end.attempt(node, "rm -f web.1", call), "{front_end:?}");
     }
     assert_eq!(list(node, VOLUMES), "data named");
 }
@@ -124,14 +126,14 @@ fn link_removal_keeps_both_containers(node: &Node) {
 fn container_prune_keeps_what_runs_or_is_protected(node: &Node) {
     ctl(node, "run -d --network none --name runs -v named:/named busybox:1");
     ctl(node, &format!("{CREATE} --name protected keep"));
-    for front in FrontEnd::ALL {
+    for front_end in FrontEnd::ALL {
         ctl(node, &format!("{CREATE} --name idle -v /anonymous busybox:1"));
         let call = r#"POST /containers/prune?filters={"until":["1h"]}"#;
-        front.run(node, "container prune -f --filter until=1h", call);
+        front_end.run(node, "container prune -f --filter until=1h", call);
         assert_eq!(list(node, CONTAINERS), "idle protected runs web");
         let call = r#"POST /containers/prune?filters={"label!":["keep"]}"#;
-        front.run(node, "container prune -f --filter label!=keep", call);
-        assert_eq!(list(node, CONTAINERS), "protected runs web", "{front:?}");
+        front_end.run(node, "container prune -f --filter label!=keep", call);
+        assert_eq!(list(node, CONTAINERS), "protected runs web", "{front_end:?}");
     }
     assert_eq!(list(node, VOLUMES), "* * data named");
 
@@ -153,38 +155,39 @@ fn volume_prune_keeps_named_used_and_external_volumes(node: &Node) {
     let directory = node.dir().join("context");
     ctl(node, &format!("volume create {bind}{} bind", directory.display()));
     ctl(node, "volume create --label keep protected");
-    for front in FrontEnd::ALL {
+    for front_end in FrontEnd::ALL {
         ctl(node, "volume create idle");
-        front.run(node, "volume prune -f", "POST /volumes/prune");
+        front_end.run(node, "volume prune -f", "POST /volumes/prune");
         assert_eq!(list(node, VOLUMES), "bind data idle named protected");
+        // Before API version 1.42, a prune also removes named volumes.
         let call = r#"POST /v1.41/volumes/prune?filters={"label!":["keep"]}"#;
-        front.run(node, "volume prune -af --filter label!=keep", call);
-        assert_eq!(list(node, VOLUMES), "bind data named protected", "{front:?}");
-        assert!(!front.attempt(node, "volume rm -f data", "DELETE /volumes/data?force=1"));
+        front_end.run(node, "volume prune -af --filter label!=keep", call);
+        assert_eq!(list(node, VOLUMES), "bind data named protected", "{front_end:?}");
+        assert!(!front_end.attempt(node, "volume rm -f data", "DELETE /volumes/data?force=1"));
     }
     ctl(node, "volume rm bind");
     assert!(directory.join("Dockerfile").exists());
 }
 
 fn cache_prune_keeps_images(node: &Node) {
-    for front in FrontEnd::ALL {
-        front.run(node, "builder prune -f", "POST /build/prune");
+    for front_end in FrontEnd::ALL {
+        front_end.run(node, "builder prune -f", "POST /build/prune");
     }
     let file = ctl(node, "run --rm --network none keep /bin/busybox cat /file");
     assert!(file.contains("LABEL keep"), "{file}");
 }
 
 fn image_prune_keeps_what_is_named_protected_or_used(node: &Node) {
-    for front in FrontEnd::ALL {
+    for front_end in FrontEnd::ALL {
         // The image of the running task loses its name.
         build(node, "app", "second");
-        front.run(node, "image prune -f", "POST /images/prune");
+        front_end.run(node, "image prune -f", "POST /images/prune");
         let call = r#"POST /images/prune?filters={"dangling":["true","false"]}"#;
-        assert!(!front.attempt(node, "image prune -af --filter dangling=true", call));
+        assert!(!front_end.attempt(node, "image prune -af --filter dangling=true", call));
         assert_eq!(list(node, IMAGES), "<none> app busybox keep");
         let call = r#"POST /images/prune?filters={"dangling":["false"],"label!":["keep"]}"#;
-        front.run(node, "image prune -af --filter label!=keep", call);
-        assert_eq!(list(node, IMAGES), "<none> busybox keep", "{front:?}");
+        front_end.run(node, "image prune -af --filter label!=keep", call);
+        assert_eq!(list(node, IMAGES), "<none> busybox keep", "{front_end:?}");
     }
 }
 
@@ -209,9 +212,9 @@ fn service_removal_keeps_what_the_service_used(node: &Node) {
     ctl(node, "service create -d --replicas 0 --no-resolve-image --name web2 app");
     ctl(node, "service rm web");
     wait_until("the removal", || Ok(list(node, CONTAINERS) == "runs"));
-    // The name is now the start of another one.
-    for front in FrontEnd::ALL {
-        assert!(!front.attempt(node, "service rm web", "DELETE /services/web"));
+    // `web` is now only a prefix of `web2`, which a second removal must not select.
+    for front_end in FrontEnd::ALL {
+        assert!(!front_end.attempt(node, "service rm web", "DELETE /services/web"));
     }
     assert_eq!(list(node, "service ls --format {{.Name}}"), "web2");
     assert_eq!(list(node, IMAGES), "<none> busybox");

@@ -31,19 +31,19 @@ fn edits_builds_and_updates_lose_no_request() {
     std::fs::create_dir(&context).unwrap();
     std::fs::write(context.join("Dockerfile"), DOCKERFILE).unwrap();
     std::fs::copy(&lab.programs().web, context.join("web")).unwrap();
-    // The tag stays the same, and mostly the size of the file too.
+    // Only the content of `version` reveals an edit: the tag and, mostly, the file size stay equal.
     let edit_and_build = |version: u32| {
         std::fs::write(context.join("version"), format!("{version}\n")).unwrap();
         manager.run(&format!("build -t shop:dev {}", context.display()));
     };
     let addresses = lab.nodes().iter().map(Node::address);
-    let at: Vec<_> = addresses.map(|address| SocketAddr::new(address, WEB_PORT)).collect();
-    let serves = |version: u32| {
+    let endpoints: Vec<_> = addresses.map(|address| SocketAddr::new(address, WEB_PORT)).collect();
+    let wait_for_version = |version: u32| {
         wait_ok(&format!("version {version}"), || {
             let mut answers = Vec::new();
-            // Each node forwards to the tasks in turn.
-            for at in at.iter().chain(&at) {
-                answers.push(lab.outside(|| whoami(*at))?.version);
+            // Each node forwards to the two tasks in turn, so two requests per node reach both.
+            for address in endpoints.iter().chain(&endpoints) {
+                answers.push(lab.outside(|| whoami(*address))?.version);
             }
             let is_new = answers.iter().all(|answer| *answer == version.to_string());
             ensure!(is_new, "{answers:?}");
@@ -54,14 +54,14 @@ fn edits_builds_and_updates_lose_no_request() {
     let create = "service create --name shop --replicas 2 --publish 8080:8080 --update-order \
                   start-first --update-parallelism 0 --update-monitor 1ms shop:dev";
     manager.run(create);
-    serves(0);
+    wait_for_version(0);
 
-    let load = Load::start(&lab, &at);
+    let load = Load::start(&lab, &endpoints);
     for version in 1..=short_or_long(3, 20) {
         let before = load.responses();
         edit_and_build(version);
         manager.run("service update -d --image shop:dev shop");
-        serves(version);
+        wait_for_version(version);
         wait_until("more responses", || Ok(load.responses() > before));
     }
     let outcome = load.stop().unwrap();

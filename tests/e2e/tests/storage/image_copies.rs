@@ -34,7 +34,7 @@ fn has_image(node: &Node, id: &str) -> bool {
     node.try_run(&format!("image inspect {id}")).is_ok()
 }
 
-/// Waits until this number of running nodes have an image.
+/// Waits until at least `count` running nodes have an image.
 fn wait_copies(lab: &Lab, id: &str, count: usize) {
     wait_ok(&format!("{count} copies of {id}"), || {
         let holders: Vec<&str> = lab
@@ -66,27 +66,27 @@ fn built_service_runs_again_after_its_node_loses_power() {
         return;
     };
     lab.form_swarm(1, 3).unwrap();
-    let first = build(&lab, 3, "1");
+    let first_id = build(&lab, 3, "1");
     let constraint = format!("node.hostname=={}", lab.node(3).name());
     create(lab.node(0), &format!("--constraint {constraint}"));
     let mut others = lab.nodes()[..3].iter();
-    assert!(others.any(|node| has_image(node, &first)), "the command waits for the second copy");
-    wait_copies(&lab, &first, 3);
-    assert!(has_image(lab.node(0), &first), "managers come first");
+    assert!(others.any(|node| has_image(node, &first_id)), "the command waits for the second copy");
+    wait_copies(&lab, &first_id, 3);
+    assert!(has_image(lab.node(0), &first_id), "managers come first");
     lab.node(0).run("image prune --all --force");
-    assert!(has_image(lab.node(0), &first), "prune keeps the copy");
+    assert!(has_image(lab.node(0), &first_id), "prune keeps the copy");
 
-    // The copy on the manager has no tag, so the name means the new image.
-    let second = build(&lab, 3, "2");
+    // Copies have no tag, so the name resolves to the new build, not to the manager's old copy.
+    let second_id = build(&lab, 3, "2");
     wait_until("the new image to be reported and copied", || {
         lab.node(0).try_run("service update --image localhost/web:1 web")?;
-        Ok(has_image(lab.node(0), &second))
+        Ok(has_image(lab.node(0), &second_id))
     });
     wait_version(&lab, "2");
     lab.node(0).run(&format!("service update --detach --constraint-rm {constraint} web"));
     lab.node_mut(3).power_off();
     wait_version(&lab, "2");
-    for id in [&first, &second] {
+    for id in [&first_id, &second_id] {
         wait_copies(&lab, id, 3);
     }
 }

@@ -7,7 +7,7 @@ use harness::image::{WEB_PORT, write_example_image};
 use harness::registry::{Auth, Endpoint, LabRegistry, Request, Settings};
 use harness::{Lab, wait_ok};
 
-fn example(lab: &Lab, version: &str) -> PathBuf {
+fn example_archive(lab: &Lab, version: &str) -> PathBuf {
     let archive = lab.dir().join(format!("web-{version}.tar"));
     write_example_image(&lab.programs().web, version, &archive).unwrap();
     archive
@@ -18,8 +18,7 @@ fn create(lab: &Lab, options: &str, image: &str) -> String {
     lab.node(0).run(&create).trim().to_owned()
 }
 
-/// Number of blobs that the registry has sent.
-fn downloads(registry: &LabRegistry) -> usize {
+fn blob_downloads(registry: &LabRegistry) -> usize {
     let requests = registry.inner().requests().into_iter();
     let is_download =
         |request: &Request| request.endpoint == Endpoint::Blob && request.method == "GET";
@@ -33,17 +32,17 @@ fn image_is_downloaded_once_per_cluster() {
     };
     lab.form_swarm(1, 2).unwrap();
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
-    let image = registry.add("team/web:1", &example(&lab, "1")).unwrap();
+    let image = registry.add("team/web:1", &example_archive(&lab, "1")).unwrap();
     create(&lab, "--name web --mode global", &image);
     lab.wait_running("web", 3);
     // The manager reads the configuration. One node downloads the configuration and the layer.
-    assert_eq!(downloads(&registry), 3);
+    assert_eq!(blob_downloads(&registry), 3);
     let pinned =
         ["service", "inspect", "web", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}"];
     let pinned = lab.node(0).ctl(&pinned).unwrap();
     assert!(pinned.starts_with(&format!("{image}@sha256:")), "{pinned}");
 
-    drop(registry);
+    drop(registry); // A new node must now get the image from the other nodes.
     let new = lab.add_node().unwrap();
     lab.node(new).start_daemon().unwrap();
     lab.join(new, "worker").unwrap();
@@ -60,7 +59,7 @@ fn image_of_one_node_runs_on_every_node() {
         return;
     };
     lab.form_swarm(1, 2).unwrap();
-    let archive = example(&lab, "1");
+    let archive = example_archive(&lab, "1");
     let load = ["image", "load", &archive.to_string_lossy()];
     lab.node(2).ctl(&load).unwrap();
     create(&lab, "--name web --mode global", "web:1");
@@ -111,8 +110,8 @@ fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
     lab.form_swarm(1, 1).unwrap();
     let settings = Settings { auth: Auth::Bearer, ..Settings::default() };
     let registry = LabRegistry::start(&lab, settings).unwrap();
-    let image = registry.add("team/web:1", &example(&lab, "1")).unwrap();
-    let other = registry.add("team/web:2", &example(&lab, "2")).unwrap();
+    let image = registry.add("team/web:1", &example_archive(&lab, "1")).unwrap();
+    let image_2 = registry.add("team/web:2", &example_archive(&lab, "2")).unwrap();
     let denied = lab.node(0).ctl(&["service", "create", &image]).unwrap_err();
     assert!(format!("{denied:#}").contains("denied"), "{denied:#}");
 
@@ -130,12 +129,13 @@ fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
     lab.wait_running("web", 2);
     lab.node(0).ctl(&["registry", "logout", &registry.host()]).unwrap();
 
+    // The cluster has no credentials now, so the update must carry those of the user.
     let docker = lab.dir().join("docker");
     std::fs::create_dir(&docker).unwrap();
     // The base64 encoding of `alice:secret`.
     let config = format!(r#"{{"auths":{{"{}":{{"auth":"YWxpY2U6c2VjcmV0"}}}}}}"#, registry.host());
     std::fs::write(docker.join("config.json"), config).unwrap();
-    let words = ["service", "update", "-d", "--with-registry-auth", "--image", &other, "web"];
+    let words = ["service", "update", "-d", "--with-registry-auth", "--image", &image_2, "web"];
     let update = lab.node(0).ctl_command(&words).env("DOCKER_CONFIG", &docker).output().unwrap();
     assert!(update.status.success(), "{update:?}");
     for node in lab.nodes() {

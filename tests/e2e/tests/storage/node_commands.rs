@@ -1,4 +1,5 @@
-//! Commands reach the task that moved to another node, and those for nodes keep its data.
+//! `exec` follows a task to another node, and draining or removing that node does not make the task
+//! start elsewhere without its volume.
 
 use anyhow::ensure;
 use harness::{HostOptions, Node, wait_ok};
@@ -10,7 +11,7 @@ fn run(node: &Node, command: &str) -> (bool, String) {
 }
 
 /// Repeats a command until it succeeds with this text.
-fn until(node: &Node, command: &str, expected: &str) -> String {
+fn wait_output(node: &Node, command: &str, expected: &str) -> String {
     wait_ok(command, || {
         let (is_success, text) = run(node, command);
         ensure!(is_success && text.contains(expected), text);
@@ -38,17 +39,17 @@ fn commands_follow_tasks_and_keep_their_data() {
                   --constraint node.role==manager busybox:1";
     succeeds(manager, create, "");
     let exec = "exec db.1 /bin/busybox env";
-    let on = |node: &Node| format!("NODE={}", node.name());
-    until(manager, exec, &on(manager));
+    let node_variable = |node: &Node| format!("NODE={}", node.name());
+    wait_output(manager, exec, &node_variable(manager));
 
-    // The manager still has the container of the previous task.
+    // `exec` must select the new task on the worker, although the manager has the old container.
     let update = "service update -d --constraint-rm node.role==manager --constraint-add node.role==worker \
                   --mount-add source=data,target=/data db";
     succeeds(manager, update, "");
-    until(manager, exec, &on(worker));
-    succeeds(worker, exec, &on(worker));
+    wait_output(manager, exec, &node_variable(worker));
+    succeeds(worker, exec, &node_variable(worker));
     let tasks = "service ps --no-trunc --format {{.Node}}:{{.CurrentState}}:{{.Error}} db";
-    until(manager, tasks, &format!("{name}:Running"));
+    wait_output(manager, tasks, &format!("{name}:Running"));
     succeeds(manager, "service update -d --constraint-rm node.role==worker db", "");
 
     let warning = format!("service db will stay down: waiting for volume data on node {name}");
@@ -60,11 +61,12 @@ fn commands_follow_tasks_and_keep_their_data() {
     assert!(!is_success && text.contains("on a manager"), "{text}");
 
     succeeds(worker, "leave", "");
-    until(manager, &format!("node rm {name}"), "keep waiting for volume data");
-    let status = until(manager, tasks, "which was removed");
+    wait_output(manager, &format!("node rm {name}"), "keep waiting for volume data");
+    let status = wait_output(manager, tasks, "which was removed");
+    // The task's error suggests, in backticks, the command that abandons the lost volume.
     let command = status.split('`').nth(1).unwrap();
     succeeds(manager, command.strip_prefix("swarmctl ").unwrap(), "data");
     let audit = "events --since 1h --until 0s --filter type=audit";
-    until(manager, audit, &format!("abandoned={name}:data"));
-    until(manager, exec, &on(manager));
+    wait_output(manager, audit, &format!("abandoned={name}:data"));
+    wait_output(manager, exec, &node_variable(manager));
 }

@@ -51,9 +51,9 @@ impl Publisher {
     /// Adds a plugin in whose configuration some fields are replaced, and returns its name.
     fn push(&self, repository: &str, fields: &Value) -> String {
         let mut config = json!({
-            "description": "rclone\u{1b}[2J",
+            "description": "rclone\u{1b}[2J", // An escape sequence, which lists must not print.
             "interface": {"socket": "rclone.sock", "types": ["docker.volumedriver/1.0"]},
-            // Version 1.60 never opens its socket if its saved state has a mounted volume.
+            // Without `--forget-state`, rclone 1.60 never opens its socket if a volume was mounted.
             "entrypoint": ["rclone", "serve", "docker", "--base-dir=/mnt", "--forget-state"],
             "args": {"name": "args", "value": [], "settable": ["value"]},
             "env": [{"name": "TOKEN", "value": "", "settable": ["value"]}],
@@ -87,7 +87,7 @@ impl Publisher {
         format!("{}/{repository}", self.registry.host())
     }
 
-    /// Waits until the file `log` has arrived behind the plugin, with this number of lines.
+    /// Waits until the plugin has written this number of lines to `log` in the remote directory.
     fn wait_for_lines(&self, count: usize) {
         wait_until("the lines of the file", || {
             let text = std::fs::read_to_string(self.remote.join("log")).unwrap_or_default();
@@ -140,18 +140,19 @@ fn managed_plugin_serves_volumes_across_restarts() {
     node.refuses("plugin set rclone TOKEN=1", "disable it first");
     node.refuses("plugin rm rclone", "disable it first");
 
+    // The plugin keeps running while the daemon restarts, and is restarted after its own crash.
     let read = "exec web /bin/busybox cat /data/log";
-    let before = node.pids_of("rclone").unwrap();
+    let plugin_pids = node.pids_of("rclone").unwrap();
     node.stop_daemon(Signal::KILL).unwrap();
     node.start_daemon().unwrap();
     node.run("run --rm -v media:/data busybox:1 /bin/busybox test -s /data/log");
     assert_eq!(node.run(read), "started\n");
-    assert_eq!(node.pids_of("rclone").unwrap(), before);
+    assert_eq!(node.pids_of("rclone").unwrap(), plugin_pids);
 
-    node.signal(before[0], Signal::KILL).unwrap();
+    node.signal(plugin_pids[0], Signal::KILL).unwrap();
     wait_until("a new process of the plugin", || {
         let pids = node.pids_of("rclone")?;
-        Ok(!pids.is_empty() && pids != before)
+        Ok(!pids.is_empty() && pids != plugin_pids)
     });
     node.run("restart web");
     publisher.wait_for_lines(2);
@@ -159,7 +160,7 @@ fn managed_plugin_serves_volumes_across_restarts() {
     lab.node_mut(0).power_off();
     lab.node_mut(0).power_on().unwrap();
     let node = lab.node(0);
-    // From now on as with systemd.
+    // The rest of the test runs with shared mount propagation, which systemd sets up at boot.
     harness::run(node.command("mount").unwrap().args(["--make-rshared", "/"])).unwrap();
     node.start_daemon().unwrap();
     publisher.wait_for_lines(3);
@@ -181,9 +182,9 @@ fn managed_plugin_serves_volumes_across_restarts() {
 
 fn refusals_install_nothing(node: &Node, publisher: &Publisher) {
     let name = publisher.name("team/rclone");
-    let asked = node.refuses(&format!("plugin install {name}"), "--grant-all-permissions");
+    let refusal = node.refuses(&format!("plugin install {name}"), "--grant-all-permissions");
     for privilege in ["network: [host]", "device: [/dev/fuse]", "[CAP_SYS_ADMIN]"] {
-        assert!(asked.errors.contains(privilege), "{asked:?}");
+        assert!(refusal.errors.contains(privilege), "{refusal:?}");
     }
     let interface = json!({"socket": "a.sock", "types": ["docker.logdriver/1.0"]});
     let logs = publisher.push("logs", &json!({"interface": interface}));

@@ -35,7 +35,12 @@ fn add_image(lab: &Lab, registry: &LabRegistry, bytes: usize) -> (String, String
 }
 
 /// Waits until another node than `previous` downloads a layer from the registry. Returns its index.
-fn downloading(lab: &Lab, registry: &LabRegistry, layer: &str, previous: Option<usize>) -> usize {
+fn wait_downloader(
+    lab: &Lab,
+    registry: &LabRegistry,
+    layer: &str,
+    previous: Option<usize>,
+) -> usize {
     wait_ok("a download from the registry", || {
         let requests = registry.inner().requests().into_iter();
         let mut downloads = requests
@@ -54,7 +59,8 @@ fn create(node: &Node, options: &str, image: &str) {
     node.run(&line);
 }
 
-/// Waits until a node has these numbers of layers and documents, and no other files of images.
+/// Waits until the image store of a node has no temporary files, and these numbers of layers and
+/// documents. Each image has two documents: its manifest and its configuration.
 pub(super) fn wait_files(node: &Node, layers: usize, documents: usize) {
     let images = node.state_dir().join("images");
     let count = |dir: &Path| std::fs::read_dir(dir).map(Iterator::count);
@@ -100,7 +106,7 @@ mod slow {
         let filler = fill(node, FREE_BYTES);
         create(node, "--name large", &image);
         node.wait_task_error("large", "no space left for images");
-        // Between two attempts, nothing is left.
+        // A failed attempt removes its files, so the space is free again until the next attempt.
         wait_until("free space", || {
             let images = node.state_dir().join("images");
             let is_empty =
@@ -121,14 +127,15 @@ mod slow {
         lab.form_swarm(3, 0).unwrap();
         let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
         let (image, layer) = add_image(&lab, &registry, 8 << 20);
+        // The registry sends the large layer at 1 MB/s, so that its download can be interrupted.
         let slow = format!("slow=1000000 on=blob ref={layer}");
         registry.inner().add_fault(&slow);
         create(lab.node(0), "--name large --mode global", &image);
 
-        let killed = downloading(&lab, &registry, &layer, None);
+        let killed = wait_downloader(&lab, &registry, &layer, None);
         lab.node(killed).stop_daemon(Signal::KILL).unwrap();
-        // The others continue with another node, which then disappears from the network.
-        let lost = downloading(&lab, &registry, &layer, Some(killed));
+        // A second node takes over the download, and is then disconnected from the network.
+        let lost = wait_downloader(&lab, &registry, &layer, Some(killed));
         lab.node(killed).start_daemon().unwrap();
         lab.node(lost).unplug().unwrap();
         registry.inner().clear_faults();
@@ -146,7 +153,7 @@ mod slow {
 
 #[test]
 fn full_disk_costs_no_image_of_a_rollback() {
-    /// Below the threshold for new tasks, which is 5 %.
+    /// Less than the 5 % of the disk that a node needs free to accept new tasks.
     const FREE_BYTES: u64 = 8 << 20;
     let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
     let Some(mut lab) = harness::lab_on(host, &[]) else {
@@ -160,7 +167,7 @@ fn full_disk_costs_no_image_of_a_rollback() {
     create(node, "--name large", "web:1");
     node.wait_running("large", 1);
     node.ctl(&["service", "update", "--image", "web:2", "large"]).unwrap();
-    // No container has used the images for two hours.
+    // Backdate all images by two hours, so that none is protected as recently used.
     let documents = node.state_dir().join("images/blobs");
     for document in documents.read_dir().unwrap() {
         let document = std::fs::File::open(document.unwrap().path()).unwrap();
@@ -169,6 +176,7 @@ fn full_disk_costs_no_image_of_a_rollback() {
     }
     let filler = fill(node, FREE_BYTES);
     create(node, "--name other", "web:2");
+    // The node removes the unused `web:3` to make room, but keeps `web:1` for the rollback.
     wait_ok("one image less", || {
         let images = node.ctl(&["image", "ls", "--format", "{{.Repository}}:{{.Tag}}"])?;
         let mut images: Vec<&str> = images.lines().collect();

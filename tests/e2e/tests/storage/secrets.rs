@@ -19,26 +19,26 @@ fn marker(name: &str) -> String {
 }
 
 /// Runs `swarmctl` with data on standard input, because a file would be a copy of the secret.
-fn ctl_with(lab: &Lab, args: &[&str], input: &str) -> Result<()> {
+fn ctl_with_input(lab: &Lab, args: &[&str], input: &str) -> Result<()> {
     let finished = Finished::run(&mut lab.node(0).ctl_command(args), input);
     ensure!(finished.code == 0, "{args:?}: {}", finished.errors);
     Ok(())
 }
 
-/// Processes of the lab with this program name.
-fn named(lab: &Lab, name: &str) -> Vec<u32> {
+/// The PIDs of the lab's processes with this program name.
+fn pids_named(lab: &Lab, name: &str) -> Vec<u32> {
     let machines = lab.pids();
     let all = fs::read_dir("/proc").unwrap().flatten();
     all.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
         .filter(|pid| {
             fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|comm| comm.trim() == name)
         })
-        .filter(|pid| is_below(*pid, &machines))
+        .filter(|pid| is_descendant(*pid, &machines))
         .collect()
 }
 
-/// Whether a process is a descendant of `ancestors`.
-fn is_below(mut pid: u32, ancestors: &[u32]) -> bool {
+/// Whether a process is one of `ancestors`, or descends from one.
+fn is_descendant(mut pid: u32, ancestors: &[u32]) -> bool {
     while pid > 1 {
         if ancestors.contains(&pid) {
             return true;
@@ -50,15 +50,15 @@ fn is_below(mut pid: u32, ancestors: &[u32]) -> bool {
     false
 }
 
-/// Reads a file in the only container.
-fn seen(lab: &Lab, path: &str) -> Result<PathBuf> {
-    let pids = named(lab, "web");
+/// The path at which the host reaches a file of the only container.
+fn container_path(lab: &Lab, path: &str) -> Result<PathBuf> {
+    let pids = pids_named(lab, "web");
     ensure!(pids.len() == 1, "containers: {pids:?}");
     Ok(PathBuf::from(format!("/proc/{}/root{path}", pids[0])))
 }
 
-/// `skip_until` is optimized even in a debug build, and the memory of the daemons is large.
-fn holds(mut haystack: &[u8], needle: &[u8]) -> bool {
+/// Searches with `skip_until`, which is fast even in a debug build: the daemons' memory is large.
+fn has_bytes(mut haystack: &[u8], needle: &[u8]) -> bool {
     while haystack.skip_until(needle[0]).unwrap() > 0 {
         if haystack.starts_with(&needle[1..]) {
             return true;
@@ -75,7 +75,8 @@ fn memory_holds(pid: u32, needle: &[u8]) -> Result<bool> {
         let mut words = line.split_whitespace();
         let range = words.next().unwrap_or("");
         let rights = words.next().unwrap_or("");
-        if !rights.starts_with('r') || line.ends_with("[vvar]") || line.ends_with("[vsyscall]") {
+        let is_kernel_page = line.ends_with("[vvar]") || line.ends_with("[vsyscall]");
+        if !rights.starts_with('r') || is_kernel_page {
             continue;
         }
         let (from, to) = range.split_once('-').context("a range")?;
@@ -91,14 +92,14 @@ fn memory_holds(pid: u32, needle: &[u8]) -> Result<bool> {
                 Ok(count) => length += count,
             }
         }
-        if holds(&region[..length], needle) {
+        if has_bytes(&region[..length], needle) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// All files below a directory that contain the text.
+/// Appends all files below a directory that contain the text to `found`.
 fn files_holding(dir: &Path, needle: &[u8], found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
@@ -107,7 +108,7 @@ fn files_holding(dir: &Path, needle: &[u8], found: &mut Vec<PathBuf>) {
         };
         if kind.is_dir() {
             files_holding(&path, needle, found);
-        } else if kind.is_file() && fs::read(&path).is_ok_and(|bytes| holds(&bytes, needle)) {
+        } else if kind.is_file() && fs::read(&path).is_ok_and(|bytes| has_bytes(&bytes, needle)) {
             found.push(path);
         }
     }
@@ -119,7 +120,7 @@ fn copies(lab: &Lab, text: &str) -> Vec<String> {
     files_holding(lab.dir(), text.as_bytes(), &mut found);
     let mut copies: Vec<String> = found.iter().map(|path| path.display().to_string()).collect();
     for program in ["swarmd", "swarm-shim"] {
-        for pid in named(lab, program) {
+        for pid in pids_named(lab, program) {
             if memory_holds(pid, text.as_bytes()).unwrap_or(false) {
                 copies.push(format!("memory of {program} {pid}"));
             }
@@ -135,14 +136,14 @@ fn secrets_are_only_on_nodes_that_use_them() {
     };
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     lab.load_examples().unwrap();
-    let first = marker("first");
-    let second = marker("second");
-    assert!(memory_holds(std::process::id(), first.as_bytes()).unwrap(), "the search works");
+    let first_secret = marker("first");
+    let second_secret = marker("second");
+    assert!(memory_holds(std::process::id(), first_secret.as_bytes()).unwrap(), "the search works");
 
-    ctl_with(&lab, &["secret", "create", "db", "-"], &first).unwrap();
+    ctl_with_input(&lab, &["secret", "create", "db", "-"], &first_secret).unwrap();
     let template = "user={{.Service.Name}} password={{secret \"db\"}}\n";
     let create = ["config", "create", "--template-driver", "golang", "app.conf", "-"];
-    ctl_with(&lab, &create, template).unwrap();
+    ctl_with_input(&lab, &create, template).unwrap();
     let create = "service create -d --name one --secret db \
                   --secret source=db,target=/etc/app/pw,uid=33,gid=34,mode=0400 \
                   --config source=app.conf,target=/etc/app/app.conf --update-monitor 1s \
@@ -151,15 +152,15 @@ fn secrets_are_only_on_nodes_that_use_them() {
     lab.wait_running("one", 1);
     let lab = &lab;
 
-    let read = |path: &str| fs::read_to_string(seen(lab, path).unwrap()).unwrap();
-    assert_eq!(read("/run/secrets/db"), first);
-    assert_eq!(read("/etc/app/pw"), first);
-    assert_eq!(read("/etc/app/app.conf"), format!("user=one password={first}\n"));
-    let file = fs::metadata(seen(lab, "/etc/app/pw").unwrap()).unwrap();
+    let read = |path: &str| fs::read_to_string(container_path(lab, path).unwrap()).unwrap();
+    assert_eq!(read("/run/secrets/db"), first_secret);
+    assert_eq!(read("/etc/app/pw"), first_secret);
+    assert_eq!(read("/etc/app/app.conf"), format!("user=one password={first_secret}\n"));
+    let file = fs::metadata(container_path(lab, "/etc/app/pw").unwrap()).unwrap();
     assert_eq!((file.mode() & 0o7777, file.uid(), file.gid()), (0o400, 33, 34));
-    let file = fs::metadata(seen(lab, "/run/secrets/db").unwrap()).unwrap();
+    let file = fs::metadata(container_path(lab, "/run/secrets/db").unwrap()).unwrap();
     assert_eq!((file.mode() & 0o7777, file.uid(), file.gid()), (0o444, 0, 0));
-    let pid = named(lab, "web")[0];
+    let pid = pids_named(lab, "web")[0];
     let mounts = fs::read_to_string(format!("/proc/{pid}/mountinfo")).unwrap();
     for target in ["/run/secrets", "/etc/app/pw", "/etc/app/app.conf"] {
         let mount = mounts
@@ -169,18 +170,18 @@ fn secrets_are_only_on_nodes_that_use_them() {
         assert!(mount.contains(" ro,nosuid,nodev,noexec"), "{mount}");
         assert!(mount.contains(" - tmpfs ") || mount.contains(" - ramfs "), "{mount}");
     }
-    assert_eq!(copies(lab, &first), Vec::<String>::new(), "while it runs");
+    assert_eq!(copies(lab, &first_secret), Vec::<String>::new(), "while it runs");
 
     // New content restarts the service, unless the user postpones it. A rollback restores the
     // previous version.
-    let pid = named(lab, "web");
+    let pid = pids_named(lab, "web");
     let store = ["secret", "update", "--no-restart", "db", "-"];
-    ctl_with(lab, &store, &second).unwrap();
-    assert_eq!((read("/run/secrets/db"), named(lab, "web")), (first.clone(), pid));
-    ctl_with(lab, &["secret", "update", "--service", "one", "db"], "").unwrap();
-    assert_eq!(read("/run/secrets/db"), second);
+    ctl_with_input(lab, &store, &second_secret).unwrap();
+    assert_eq!((read("/run/secrets/db"), pids_named(lab, "web")), (first_secret.clone(), pid));
+    ctl_with_input(lab, &["secret", "update", "--service", "one", "db"], "").unwrap();
+    assert_eq!(read("/run/secrets/db"), second_secret);
     lab.node(0).ctl(&["service", "rollback", "one"]).unwrap();
-    assert_eq!(read("/run/secrets/db"), first);
+    assert_eq!(read("/run/secrets/db"), first_secret);
 
     // A replaced daemon finds the container and its files.
     for index in 0..MANAGERS + WORKERS {
@@ -188,17 +189,17 @@ fn secrets_are_only_on_nodes_that_use_them() {
         lab.node(index).start_daemon().unwrap();
         lab.wait_nodes_ready(MANAGERS + WORKERS);
     }
-    assert_eq!(read("/run/secrets/db"), first);
+    assert_eq!(read("/run/secrets/db"), first_secret);
 
     let refused = lab.node(0).ctl(&["secret", "rm", "db"]).unwrap_err().to_string();
     assert!(refused.contains("in use by the following service: one"), "{refused}");
     lab.node(0).ctl(&["service", "rm", "one"]).unwrap();
     wait_ok("the container to be gone", || {
-        let left = named(lab, "web");
+        let left = pids_named(lab, "web");
         ensure!(left.is_empty(), "{left:?}");
         Ok(())
     });
-    for text in [&first, &second] {
+    for text in [&first_secret, &second_secret] {
         assert_eq!(copies(lab, text), Vec::<String>::new(), "after it ended");
     }
     lab.node(0).ctl(&["secret", "rm", "db"]).unwrap();

@@ -11,7 +11,7 @@ use harness::image::write_example_image;
 use harness::registry::{Auth, LabRegistry, Settings};
 use harness::{Lab, Signal, run, wait_ok};
 
-/// Two pairs of keys, `cosign` and `openssl`, with the password `secret`.
+/// The directory with the key pairs `cosign` and `openssl`, whose password is `secret`.
 pub(super) const KEYS: &str = "../../base/image/signature/src/tests";
 
 /// A command that finds the keys, their password and the credentials of the user.
@@ -51,7 +51,7 @@ fn create(lab: &Lab, name: &str, arguments: &str) {
     ctl(lab, 0, &create).unwrap();
 }
 
-/// Waits until `service ps` shows a text, and returns all of it.
+/// Waits until `service ps` shows a text, and returns its whole output.
 fn wait_tasks(lab: &Lab, service: &str, text: &str) -> String {
     let ps =
         format!("service ps --no-trunc --format {{{{.CurrentState}}}}:{{{{.Error}}}} {service}");
@@ -68,7 +68,7 @@ fn expect_refusal(lab: &Lab, service: &str, reason: &str) {
     assert!(tasks.contains("Rejected") && !tasks.contains("Running"), "{tasks}");
 }
 
-/// The user has the password `secret` of `alice` for it.
+/// Starts a registry that requires a login, and stores `alice:secret` in Docker's `config.json`.
 fn private_registry(lab: &Lab) -> LabRegistry {
     let settings = Settings { auth: Auth::Bearer, ..Settings::default() };
     let registry = LabRegistry::start(lab, settings).unwrap();
@@ -96,29 +96,29 @@ fn nodes_run_only_signed_images() {
     let line = line.strip_prefix("Trusted key ").unwrap();
     let (id, scope) = line.split_once(" for ").unwrap();
     assert_eq!(scope, format!("images of {host}/team"));
-    ctl(&lab, 0, "update --task-history-limit 4").unwrap();
+    ctl(&lab, 0, "update --task-history-limit 4").unwrap(); // Must keep the other settings.
     assert!(ctl(&lab, 0, "info").unwrap().contains(line));
     wrong_requests_are_refused(&lab);
 
     signatures_come_from_registries(&lab, &registry, id);
     signatures_come_from_other_nodes(&lab, &host);
 
-    // Other repositories need no signature, but mounted images do.
-    let free = format!("{host}/teams/web:3");
+    // `teams` is outside the key's scope `team`, and needs no signature. A mount from `team` does.
+    let out_of_scope = format!("{host}/teams/web:3");
     let unsigned = format!("{host}/team/web:4");
-    load(&lab, "3", &free);
-    create(&lab, "free", &free);
+    load(&lab, "3", &out_of_scope);
+    create(&lab, "free", &out_of_scope);
     wait_tasks(&lab, "free", "Running");
     load(&lab, "4", &unsigned);
     ctl(&lab, 0, &format!("image push {unsigned}")).unwrap();
     ctl(&lab, 1, &format!("image pull {unsigned}")).unwrap();
-    let mount = format!("--mount type=image,source={unsigned},target=/data {free}");
+    let mount = format!("--mount type=image,source={unsigned},target=/data {out_of_scope}");
     create(&lab, "mounting", &mount);
     expect_refusal(&lab, "mounting", &format!("image is not signed: {unsigned}"));
     ctl(&lab, 0, &format!("update --trusted-key-rm {id}")).unwrap();
     wait_tasks(&lab, "mounting", "Running");
 
-    // A key without a scope applies to an ID too. Tasks that run are not stopped.
+    // A key without a scope also applies to images selected by ID. Running tasks are not stopped.
     ctl(&lab, 0, "update --trusted-key cosign.pub").unwrap();
     let image = ctl(&lab, 1, &format!("image inspect --format {{{{.Id}}}} {unsigned}")).unwrap();
     create(&lab, "nameless", &format!("--no-resolve-image {image}"));
@@ -190,7 +190,7 @@ fn keys_can_apply_to_local_containers_and_builds() {
     lab.form_swarm(1, 1).unwrap();
     let registry = private_registry(&lab);
     let host = registry.host();
-    let [unsigned, run, base] = ["1", "2", "3"].map(|version| {
+    let [unsigned, signed, base] = ["1", "2", "3"].map(|version| {
         let image = format!("{host}/team/web:{version}");
         load(&lab, version, &image);
         let sign = if version == "1" { "" } else { "--sign-by cosign.key" };
@@ -213,26 +213,26 @@ fn keys_can_apply_to_local_containers_and_builds() {
     create(&unsigned).unwrap();
 
     ctl(&lab, 0, "update --verify-local-images").unwrap();
-    ctl(&lab, 0, "update --task-history-limit 4").unwrap();
+    ctl(&lab, 0, "update --task-history-limit 4").unwrap(); // Must keep the other settings.
     assert!(ctl(&lab, 0, "info").unwrap().contains("Verify Local Images: true"));
     wait_ok("the setting", || expect_refusal(create(&unsigned)));
-    create(&run).unwrap();
+    create(&signed).unwrap();
     build(format!("FROM {base}")).unwrap();
     for result in [
-        create(&format!("--mount type=image,source={unsigned},target=/data {run}")),
+        create(&format!("--mount type=image,source={unsigned},target=/data {signed}")),
         build(format!("FROM {unsigned}")),
         build(format!("FROM {base}\nCOPY --from={unsigned} / /copy")),
     ] {
         expect_refusal(result).unwrap();
     }
 
-    // The node needs no manager for it, and forgets it with the swarm.
+    // The worker enforces the keys even without a manager, and forgets them when it leaves.
     for node in lab.nodes() {
         node.stop_daemon(Signal::TERM).unwrap();
     }
     lab.node(1).start_daemon().unwrap();
     expect_refusal(create(&unsigned)).unwrap();
-    create(&run).unwrap();
+    create(&signed).unwrap();
     ctl(&lab, 1, "leave").unwrap();
     create(&unsigned).unwrap();
 }

@@ -53,12 +53,13 @@ impl Stored {
         Ok(Self { lab, dir })
     }
 
-    /// Adds a node at `10.97.0.NUMBER`, with the state of this name if there is one.
+    /// Starts a node at `10.97.0.NUMBER`, and returns its index. `state` names its directory in the
+    /// archive, and is empty for a new node.
     fn add(&mut self, number: u8, state: &str) -> Result<usize> {
         let index = self.lab.add_node()?;
         let node = self.lab.node(index);
         let address = format!("10.97.0.{number}/24");
-        // The networks in the archives use the addresses of the lab.
+        // The lab's usual addresses must go, because they overlap with networks in the archives.
         run(node.command("ip")?.args(["-4", "address", "flush", "dev", "eth0"]))?;
         run(node.command("ip")?.args(["address", "add", &address, "dev", "eth0"]))?;
         let resolver = "[ ! -e /etc/resolv.conf ] || echo nameserver 10.97.0.254 >/etc/resolv.conf";
@@ -85,8 +86,8 @@ impl Stored {
         self.lab.node(node).try_run(line)
     }
 
-    /// Compares stored objects with the output of `KIND inspect`. Archives contain only what their
-    /// version had.
+    /// Compares the objects in `file` with the output of `KIND inspect`. Succeeds if the archive
+    /// lacks the file, because its version did not have such objects.
     fn compare(&self, node: usize, kind: &str, file: &str) -> Result<()> {
         self.compare_without(node, kind, file, &[])
     }
@@ -110,7 +111,8 @@ impl Stored {
         Ok(())
     }
 
-    /// Waits until the port at `10.97.0.NUMBER` responds with these files.
+    /// Waits until `10.97.0.NUMBER:PORT` responds with `expected`. The test program responds with
+    /// the concatenated files of its image, volume, secret and config.
     fn wait_for_response(&self, number: u8, port: u16, expected: &str) {
         let address = IpAddr::from([10, 97, 0, number]);
         let fetch = || self.lab.fetch(address, port, "/");
@@ -162,7 +164,6 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
     }
     let clients = stored.ctl(manager, "client ls --format {{.Name}}:{{.Role}}");
     assert!(clients.unwrap().starts_with("client1:operator\n"));
-    // The program responds with files of its image and volume, the secret and the config.
     let has_volumes = stored.expected("volume1.json").exists();
     for number in [1, 2] {
         let volume = if has_volumes { format!("volume {number}\n") } else { String::new() };
@@ -223,7 +224,7 @@ fn locked_manager_continues(stored: &mut Stored) {
         wait_for_text("the certificate", &routes, || {
             stored.ctl(locked, "route ls --format {{.Route}}={{.Expires}}")
         });
-        // The proxy only redirects if it can use the key.
+        // The proxy only redirects to HTTPS (308) if it can use the key of the stored certificate.
         let request = || {
             harness::site::Site::http("shop.example.com").request(
                 [10, 97, 0, 4].into(),
@@ -237,14 +238,15 @@ fn locked_manager_continues(stored: &mut Stored) {
 
 #[test]
 fn stored_state_of_earlier_versions_opens() {
-    // The crates that own the files open all archives in their own tests.
+    // The short run opens only the archives of these two commits: feature level 4 and the last
+    // release. The crates that own the files open all archives in their own tests.
     let all = stored::archives();
-    let is_released = |archive: &&PathBuf| {
+    let is_in_short_run = |archive: &&PathBuf| {
         let name = archive.to_string_lossy();
         name.contains("8942fe59") || name.contains("fff48a43")
     };
-    let released = all.iter().filter(is_released).cloned().collect();
-    for archive in short_or_long(released, all) {
+    let short_run = all.iter().filter(is_in_short_run).cloned().collect();
+    for archive in short_or_long(short_run, all) {
         let Some(lab) = harness::lab() else {
             return;
         };

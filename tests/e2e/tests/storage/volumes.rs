@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use harness::image::ImageRecipe;
 use harness::{Lab, Signal, has_containers, wait_ok, words};
 
-/// The node that runs the task of a service.
+/// Waits until the task of a service runs, and returns the index of its node.
 fn node_of(lab: &Lab, service: &str) -> usize {
     let list = "service ps --filter desired-state=running --format {{.Node}}:{{.CurrentState}}";
     wait_ok("a running task", || {
@@ -25,7 +25,7 @@ fn wait_for_volume(lab: &Lab, service: &str, home: usize) {
     lab.node(0).wait_task_error(service, &expected);
 }
 
-/// Waits until the volume has a line from this number of tasks.
+/// Waits until at least `count` tasks have started with the volume. Each appends a line to its log.
 fn wait_for_starts(lab: &Lab, count: usize) {
     wait_ok("the lines of all tasks", || {
         let log = lab.node(0).try_run("exec db.1 /bin/busybox cat /data/log")?;
@@ -82,11 +82,12 @@ fn task_returns_to_its_volume() {
     let archive = lab.dir().join("db.tar").display().to_string();
     lab.node(home).run(&format!("volume export db --output {archive}"));
     lose_disk(&mut lab, home);
-    let other = 3 - home;
+    let other = if home == 1 { 2 } else { 1 }; // The workers are nodes 1 and 2.
     lab.node(other).run(&format!("volume import db {archive}"));
     wait_for_starts(&lab, 4);
     assert_eq!(node_of(&lab, "db"), other, "after a restore");
     lose_disk(&mut lab, other);
+    // Once the lost volume is abandoned, the task starts with an empty one.
     lab.node(0).run(&format!("node abandon {} db", lab.node(other).name()));
     wait_for_starts(&lab, 1);
 

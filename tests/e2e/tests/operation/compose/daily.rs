@@ -1,7 +1,9 @@
-//! The commands that look at an application, and that stop, start and remove parts of it.
+//! The compose commands that look at an application, and that stop, start and remove parts of it.
+//! `succeeds` and `fails` run `swarmctl compose`; `ctl` runs `swarmctl` and sorts its output.
 
 use super::changes::User;
 
+/// `*box` is a container that runs until it is stopped. The build context `./gone` does not exist.
 const SERVICES: &str = "
   db: {<<: *box, network_mode: none, volumes: ['data:/data'], env_file: db.env, build: .}
   web: {<<: *box, depends_on: [db], ports: ['127.0.0.1:8081:80'], volumes: ['data:/data'], build: ./gone}
@@ -13,7 +15,7 @@ pub(super) fn check(user: &User) {
     flags_of_up_select_containers(user);
     files_are_copied_and_mounted(user);
     one_off_containers_are_only_listed_with_all(user);
-    // The other commands do not need it.
+    // Commands that create no container must work without the `env_file`.
     std::fs::remove_file(user.directory.join("db.env")).unwrap();
     lists_describe_the_application(user);
     services_stop_and_start(user);
@@ -23,7 +25,7 @@ pub(super) fn check(user: &User) {
     network_of_the_user_is_used_and_kept(user);
 }
 
-fn running(user: &User) -> String {
+fn running_names(user: &User) -> String {
     user.ctl("ps --format {{.Names}}")
 }
 
@@ -31,9 +33,9 @@ fn flags_of_up_select_containers(user: &User) {
     assert!(user.fails("up -d --build --no-deps web").contains("gone"));
     let text = user.succeeds("up --wait --no-deps web");
     assert!(text.contains("without a build"), "{text}");
-    assert_eq!(running(user), "app-web-1");
+    assert_eq!(running_names(user), "app-web-1");
     user.succeeds("up --wait --scale db=2");
-    assert_eq!(running(user), "app-db-1 app-db-2 app-web-1");
+    assert_eq!(running_names(user), "app-db-1 app-db-2 app-web-1");
     let before = user.states();
     std::fs::write(user.directory.join("db.env"), "A=2").unwrap();
     user.succeeds("up -d --scale db=2 --no-recreate");
@@ -52,7 +54,7 @@ fn files_are_copied_and_mounted(user: &User) {
 
 fn one_off_containers_are_only_listed_with_all(user: &User) {
     user.succeeds("run --detach --no-deps --name once db");
-    assert!(running(user).contains("once"));
+    assert!(running_names(user).contains("once"));
     assert!(!user.succeeds("ps --format {{.Names}}").contains("once"));
     assert!(user.succeeds("ps -a --format {{.Names}}").contains("once"));
     user.ctl("rm --force once");
@@ -70,16 +72,16 @@ fn lists_describe_the_application(user: &User) {
 
 fn services_stop_and_start(user: &User) {
     user.succeeds("stop db");
-    assert_eq!(running(user), "app-web-1");
+    assert_eq!(running_names(user), "app-web-1");
     user.succeeds("-p app stop");
-    assert_eq!(running(user), "");
+    assert_eq!(running_names(user), "");
     user.succeeds("start web");
-    assert_eq!(running(user), "app-db-1 app-db-2 app-web-1");
+    assert_eq!(running_names(user), "app-db-1 app-db-2 app-web-1");
 }
 
 fn partial_deletions_keep_other_services(user: &User) {
     user.succeeds("rm --force --volumes");
-    assert_eq!(running(user), "app-db-1 app-db-2 app-web-1");
+    assert_eq!(running_names(user), "app-db-1 app-db-2 app-web-1");
     assert!(user.succeeds("down --volumes web").contains("Volume app_data remains"));
     assert_eq!(user.names(), "app-db-1 app-db-2");
     user.succeeds("rm --force --stop --volumes db");
@@ -97,7 +99,7 @@ fn up_ends_with_the_code_of_a_service(user: &User) {
     ));
     let mut up = super::command(user.node, user.directory, "up --exit-code-from test");
     assert_eq!(up.output().unwrap().status.code(), Some(3));
-    assert_eq!(running(user), "");
+    assert_eq!(running_names(user), "");
     user.clear();
 }
 

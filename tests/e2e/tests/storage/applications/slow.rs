@@ -14,7 +14,7 @@ use super::{download, skopeo, start_registry, wait_page};
 use crate::storage::debugging::debug_applications;
 
 const APPLICATIONS: [&str; 4] = ["redis", "postgres", "visits", "nginx"];
-/// Number of their tasks on one node.
+/// The tasks of all applications once they are constrained to one node: `visits` has two replicas.
 const TASKS: usize = 5;
 
 /// Creates the services of the applications, with a network, a password and published ports.
@@ -103,15 +103,15 @@ fn applications_of_private_registry_move_to_new_node() {
     use_applications(&lab, lab.node(4));
     debug_applications(&lab);
 
-    registry.stop(&mut lab);
-    let new = lab.add_node().unwrap();
-    lab.node(new).start_daemon().unwrap();
-    lab.join(new, "worker").unwrap();
+    registry.stop(&mut lab); // A new node must now get the images from the other nodes.
+    let new_node = lab.add_node().unwrap();
+    lab.node(new_node).start_daemon().unwrap();
+    lab.join(new_node, "worker").unwrap();
     for name in APPLICATIONS {
-        let constraint = format!("node.hostname=={}", lab.node(new).name());
+        let constraint = format!("node.hostname=={}", lab.node(new_node).name());
         let update = "service update --detach --constraint-add";
         lab.node(0).run(&format!("{update} {constraint} {name}"));
     }
-    wait_moved(&lab, lab.node(new));
-    use_applications(&lab, lab.node(new));
+    wait_moved(&lab, lab.node(new_node));
+    use_applications(&lab, lab.node(new_node));
 }

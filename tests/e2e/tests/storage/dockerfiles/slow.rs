@@ -22,7 +22,7 @@ struct Swarm {
 }
 
 impl Swarm {
-    /// `None` if the test is skipped.
+    /// `runtime` and `tools` are names of Debian packages. Returns `None` if the test is skipped.
     fn new(language: &'static str, runtime: &[&str], tools: &[&str]) -> Option<Self> {
         let mut lab = harness::lab()?;
         let packages = applications::download(Path::new(env!("CARGO_TARGET_TMPDIR")), |debian| {
@@ -65,8 +65,8 @@ impl Swarm {
         metadata["containerimage.digest"].as_str().unwrap().to_owned()
     }
 
-    /// Runs the image on both nodes.
-    fn answers(&self) {
+    /// Runs the image on both nodes, and checks its response.
+    fn assert_serves(&self) {
         let lab = &self.lab;
         let language = self.language;
         let create = "service create --detach --name shop --mode global --network host";
@@ -80,9 +80,9 @@ impl Swarm {
         }
     }
 
-    fn is_reproducible_and_answers(&self) {
+    fn assert_reproducible_and_serves(&self) {
         assert_eq!(self.build(0, ""), self.build(1, ""));
-        self.answers();
+        self.assert_serves();
     }
 }
 
@@ -91,7 +91,7 @@ fn layer(packages: &[PathBuf]) -> Result<Layer> {
     for package in packages {
         files.add_package(package)?;
     }
-    // The package of gcc creates a link during its installation.
+    // Packages are only unpacked, so the link `cc` that gcc's install script creates is missing.
     files.add_file("usr/bin/cc", 0o755, b"#!/bin/sh\nexec gcc \"$@\"\n")?;
     files.finish()
 }
@@ -99,35 +99,35 @@ fn layer(packages: &[PathBuf]) -> Result<Layer> {
 #[test]
 fn c_with_make() {
     if let Some(swarm) = Swarm::new("c", &[], &["gcc", "libc6-dev", "make"]) {
-        swarm.is_reproducible_and_answers();
+        swarm.assert_reproducible_and_serves();
     }
 }
 
 #[test]
 fn go_with_vendored_modules() {
     if let Some(swarm) = Swarm::new("go", &[], &["golang-go"]) {
-        swarm.is_reproducible_and_answers();
+        swarm.assert_reproducible_and_serves();
     }
 }
 
 #[test]
 fn java_with_a_jar() {
     if let Some(swarm) = Swarm::new("java", &["default-jre-headless"], &["default-jdk-headless"]) {
-        swarm.is_reproducible_and_answers();
+        swarm.assert_reproducible_and_serves();
     }
 }
 
 #[test]
 fn node_with_npm() {
     if let Some(swarm) = Swarm::new("node", &["nodejs"], &["npm"]) {
-        swarm.is_reproducible_and_answers();
+        swarm.assert_reproducible_and_serves();
     }
 }
 
 #[test]
 fn rust_with_vendored_crates() {
     if let Some(swarm) = Swarm::new("rust", &[], &["cargo"]) {
-        swarm.is_reproducible_and_answers();
+        swarm.assert_reproducible_and_serves();
     }
 }
 
@@ -153,5 +153,5 @@ fn python_with_a_package_from_a_server() {
     });
     swarm.build(0, &format!("--build-arg GREETING={url}"));
     server.join().unwrap().unwrap();
-    swarm.answers();
+    swarm.assert_serves();
 }

@@ -14,19 +14,19 @@ use crate::storage::pulls::{fill, wait_files};
 /// The size of a layer that does not fit into the buffers of a connection.
 const LARGE_BYTES: usize = 48 << 20;
 
-/// Restores a backup on a new machine, after all others are lost.
+/// Powers off all nodes, restores a backup on a new one, and returns its index.
 fn restore(lab: &mut Lab, arguments: &str) -> usize {
     for index in 0..lab.nodes().len() {
         if lab.node(index).is_on() {
             lab.node_mut(index).power_off();
         }
     }
-    let new = lab.add_node().unwrap();
-    let node = lab.node(new);
+    let new_node = lab.add_node().unwrap();
+    let node = lab.node(new_node);
     node.start_daemon().unwrap();
     let address = node.address();
     node.run(&format!("restore --advertise-addr {address} {arguments}"));
-    new
+    new_node
 }
 
 #[test]
@@ -45,17 +45,18 @@ fn backup_restores_built_images_and_lost_ones_are_named() {
     let verified = lab.node(0).run(&format!("backup verify {arguments}"));
     assert!(verified.contains(" 1 image, "), "{verified}");
 
-    let new = restore(&mut lab, &format!("--no-images {arguments}"));
-    let error = lab.node(new).wait_output(
+    let new_node = restore(&mut lab, &format!("--no-images {arguments}"));
+    let error = lab.node(new_node).wait_output(
         "service ps --no-trunc --format {{.Error}} web",
         "no node can provide image localhost/web:1",
     );
     assert!(error.contains(lab.node(1).name()), "{error}");
 
+    // A backup of a swarm that has lost an image is incomplete, which both commands report.
     let incomplete = format!("{arguments}.incomplete");
     for command in ["backup --images", "backup verify"] {
         let line = format!("{command} {incomplete}");
-        lab.node(new).refuses(&line, "lacks image localhost/web:1");
+        lab.node(new_node).refuses(&line, "lacks image localhost/web:1");
     }
 
     restore(&mut lab, &arguments);
@@ -77,8 +78,7 @@ fn load_large(lab: &Lab, node: &Node, name: &str) -> String {
     id.trim().to_owned()
 }
 
-/// Counts the entries of a directory of the image store.
-fn entries(node: &Node, dir: &str) -> usize {
+fn image_store_entries(node: &Node, dir: &str) -> usize {
     let dir = node.state_dir().join("images").join(dir);
     dir.read_dir().map_or(0, Iterator::count)
 }
@@ -105,7 +105,7 @@ fn copy_continues_after_a_kill_of_each_party() {
     };
     lab.form_swarm(3, 1).unwrap();
     let source = lab.node(3);
-    for (earlier, party) in ["source", "target", "leader"].into_iter().enumerate() {
+    for (earlier_images, party) in ["source", "target", "leader"].into_iter().enumerate() {
         let name = format!("localhost/large:{party}");
         let id = load_large(&lab, source, &name);
         let leader = lab.leader();
@@ -114,7 +114,7 @@ fn copy_continues_after_a_kill_of_each_party() {
         leader.run(&format!("service create --detach --name {party} --replicas 0 {name}"));
         wait_until("the start of the copy", || Ok(is_receiving(target)));
         signal(target, Signal::STOP);
-        assert_eq!(entries(target, "layers"), earlier, "the copy has ended");
+        assert_eq!(image_store_entries(target, "layers"), earlier_images, "the copy has ended");
 
         let killed = match party {
             "source" => source,
@@ -129,7 +129,8 @@ fn copy_continues_after_a_kill_of_each_party() {
         killed.start_daemon().unwrap();
         wait_copies(&lab, &id, 4);
         for node in lab.nodes() {
-            wait_files(node, earlier + 1, 2 * (earlier + 1));
+            // Each image has one layer, and two blobs: its manifest and its configuration.
+            wait_files(node, earlier_images + 1, 2 * (earlier_images + 1));
         }
     }
 }
@@ -152,7 +153,7 @@ fn full_disk_fails_the_commands_that_need_a_copy() {
 
     std::fs::remove_file(filler).unwrap();
     wait_copies(&lab, &id, 2);
-    wait_files(manager, 1, 2);
+    wait_files(manager, 1, 2); // One layer; a manifest and a configuration.
 }
 
 #[test]
@@ -163,7 +164,7 @@ fn signatures_and_images_without_a_name_survive_their_node() {
     lab.form_swarm(1, 1).unwrap();
     let unnamed = build(&lab, 1, "1");
     let signed = build(&lab, 1, "2");
-    let keys = lab.dir().display().to_string();
+    let key_dir = lab.dir().display().to_string();
     for name in ["cosign.key", "cosign.pub"] {
         let from = Path::new(env!("CARGO_MANIFEST_DIR")).join(crate::storage::signatures::KEYS);
         std::fs::copy(from.join(name), lab.dir().join(name)).unwrap();
@@ -175,18 +176,18 @@ fn signatures_and_images_without_a_name_survive_their_node() {
     manager.run(&format!("service create --name new {options} {signed}"));
     assert!(has_image(manager, &unnamed) && has_image(manager, &signed));
 
-    // The signature follows a copy that has already arrived.
-    let key = format!("{keys}/cosign.key");
+    // A signature also reaches the manager if it is made after the image was copied there.
+    let key = format!("{key_dir}/cosign.key");
     let mut sign = worker.ctl_command(&["image", "sign", "--key", &key, "localhost/web:1"]);
     harness::run(sign.env("COSIGN_PASSWORD", "secret")).unwrap();
     let image =
         manager.run("service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Image}} new");
-    let verify = format!("image verify --key {keys}/cosign.pub {}", image.trim());
+    let verify = format!("image verify --key {key_dir}/cosign.pub {}", image.trim());
     wait_ok("the signature", || manager.try_run(&verify));
 
     lab.node_mut(1).power_off();
     let manager = lab.node(0);
-    manager.run(&format!("update --trusted-key localhost/web={keys}/cosign.pub"));
+    manager.run(&format!("update --trusted-key localhost/web={key_dir}/cosign.pub"));
     manager.run("service scale --detach old=1");
     wait_version(&lab, "1");
     manager.run("service rm old");

@@ -30,8 +30,8 @@ fn docker_manages_plugins_and_readers_only_see_them() {
     assert!(!has_leftovers(node));
 
     let install = format!("echo y | docker plugin install {name} TOKEN=hunter2");
-    let asked = docker.sh(&install).unwrap();
-    assert!(asked.contains("capabilities: [CAP_SYS_ADMIN]"), "{asked}");
+    let prompt = docker.sh(&install).unwrap();
+    assert!(prompt.contains("capabilities: [CAP_SYS_ADMIN]"), "{prompt}");
     refuses(&install, "already exists");
     let list = docker.sh("docker plugin ls -f enabled=true -f capability=volumedriver").unwrap();
     assert!(list.contains(&name) && !list.contains('\x1b'), "{list}");
@@ -64,7 +64,7 @@ fn docker_manages_plugins_and_readers_only_see_them() {
     assert!(audit.contains("POST /plugins/pull") && !audit.contains("hunter2"));
 }
 
-/// The start of a command of a remote client with this role.
+/// Creates a remote client with this role. Returns `docker` with the variables that select it.
 fn client(node: &Node, docker: &Docker, role: &str) -> String {
     let dir = docker.dir().join(role).display().to_string();
     node.run(&format!("client create {role} --role {role} --docker-certs {dir}"));
@@ -120,31 +120,31 @@ fn failures_of_a_plugin_are_reported_until_it_recovers() {
     let node = lab.node(0);
     let install = "plugin install --grant-all-permissions --disable --alias nas";
     let name = publisher.name("team/rclone");
-    // After the configuration, twice, and the first layer.
+    // The second layer fails: two requests for the configuration and one for the first layer pass.
     publisher.registry.inner().add_fault("status=404 on=blob skip=3");
     node.refuses(&format!("{install} {name}"), "not found");
     assert!(!has_leftovers(node));
     publisher.registry.inner().clear_faults();
 
     node.run(&format!("{install} {name} args=--socket-addr=/other.sock"));
-    let silent = "did not open its socket rclone.sock within 1 s";
-    node.refuses("plugin enable --timeout 1 nas", silent);
+    let timeout_error = "did not open its socket rclone.sock within 1 s";
+    node.refuses("plugin enable --timeout 1 nas", timeout_error);
     assert!(node.pids_of("rclone").unwrap().is_empty());
     node.run("plugin set nas args=");
     node.run("plugin enable nas");
 
     let remote = &publisher.remote;
-    let away = lab.dir().join("away");
-    std::fs::rename(remote, &away).unwrap();
+    let moved_remote = lab.dir().join("away");
+    std::fs::rename(remote, &moved_remote).unwrap();
     node.signal(node.pids_of("rclone").unwrap()[0], Signal::KILL).unwrap();
     let error = || node.run("plugin ls --no-trunc --format {{.Error}}");
     wait_until("the missing path", || Ok(error().contains(remote.to_str().unwrap())));
-    std::fs::rename(away, remote).unwrap();
-    // It waits for the next start.
+    std::fs::rename(moved_remote, remote).unwrap();
+    // The command waits until the plugin has been restarted, which clears the error.
     node.run("volume create -d nas -o remote=/remote media");
     assert_eq!(error(), "\n");
 
-    // An upgrade keeps the volume, which the new plugin does not know.
+    // A volume still works after a reinstallation, although the new plugin has no record of it.
     node.run("plugin rm --force nas");
     node.run(&format!("{install} {name}"));
     node.run("plugin enable nas");
@@ -169,8 +169,8 @@ fn only_the_answer_yes_grants_privileges() {
     let install = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     for (answer, code, list) in [("\n", 1, ""), ("y\n", 0, "true\n")] {
         let mut terminal = Command::new("script");
-        let asked = Finished::run(terminal.args(["-qec", &install, "/dev/null"]), answer);
-        assert!(asked.code == code && asked.output.contains("[y/N]"), "{asked:?}");
+        let prompt = Finished::run(terminal.args(["-qec", &install, "/dev/null"]), answer);
+        assert!(prompt.code == code && prompt.output.contains("[y/N]"), "{prompt:?}");
         assert_eq!(node.run("plugin ls --format {{.Enabled}}"), list);
     }
 }

@@ -29,7 +29,7 @@ fn cosign(lab: &Lab, program: &Path, line: &str) -> Result<String> {
     let mut cosign = Command::new(program);
     cosign.args(line.split_whitespace()).current_dir(lab.dir());
     cosign.env_clear().env("HOME", lab.dir()).env("COSIGN_PASSWORD", "secret");
-    // Instead of the public service for the roots of trust.
+    // Keeps cosign from fetching its roots of trust from Sigstore's public TUF repository.
     cosign.env("TUF_MIRROR", format!("file://{}", lab.dir().display()));
     lab.outside(|| run(&mut cosign))
 }
@@ -64,12 +64,14 @@ fn cosign_and_swarm_verify_each_other() {
 
     let options = "--yes --key cosign.key --tlog-upload=false --allow-http-registry";
     let offline = format!("{options} --use-signing-config=false");
+    // The signature of `swarmctl` stays valid when cosign adds one with another key.
     let other = "generate-key-pair --output-key-prefix other";
     cosign(&lab, &cosign_3, other).unwrap();
     let sign = format!("sign {offline} {image}").replace("cosign.key", "other.key");
     cosign(&lab, &cosign_3, &sign).unwrap();
     cosign(&lab, &cosign_3, &format!("{verify} {image}")).unwrap();
 
+    // An attestation by the trusted key does not count as a signature.
     let image = push("attested", "");
     std::fs::write(lab.dir().join("scan.json"), "{}").unwrap();
     let attest =
@@ -77,6 +79,7 @@ fn cosign_and_swarm_verify_each_other() {
     cosign(&lab, &cosign_3, &attest).unwrap();
     fails(&lab, &format!("image verify {image}"), "is not signed");
 
+    // Cosign 2 stores a signature under a tag, and cosign 3 as a bundle that refers to the image.
     for (name, program, options) in [
         ("tag", &cosign_2, options),
         ("bundle", &cosign_3, &offline),

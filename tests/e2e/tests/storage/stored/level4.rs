@@ -7,17 +7,17 @@ use serde_json::Value;
 
 use super::Stored;
 
-/// A node keeps the steps of builds for 60 days after their last use.
+/// The cache of older archives is not checked: a node removes steps that were unused for 60 days.
 const BUILD_CACHE_AGE_MAX: Duration = Duration::from_hours(55 * 24);
 
-/// The restart policies decide which containers run after the power failure.
+/// To the worker, the archive looks like a reboot, so restart policies decide which containers run.
 pub(super) fn local_containers_continue(stored: &Stored, worker: usize) {
     let ctl = |line: &str| stored.ctl(worker, line).unwrap();
     let names = "always unless-stopped stopped no-policy created project-app-1";
     let states = format!("container inspect --format {{{{.State.Status}}}} {names}");
     let expected = "running\nrunning\nexited\nexited\ncreated\nrunning\n";
     super::wait_for_text("the states", expected, || stored.ctl(worker, &states));
-    let of_a_run = [
+    let volatile_fields = [
         "State",
         "RestartCount",
         "NetworkSettings",
@@ -30,7 +30,7 @@ pub(super) fn local_containers_continue(stored: &Stored, worker: usize) {
         "Containers",
     ];
     for (kind, file) in [("container", "containers.json"), ("network", "bridges.json")] {
-        stored.compare_without(worker, kind, file, &of_a_run).unwrap();
+        stored.compare_without(worker, kind, file, &volatile_fields).unwrap();
     }
     let address = "inspect --format {{.NetworkSettings.Networks.bridge1.IPAddress}} always";
     assert_eq!(ctl(address), "10.80.0.7\n");
@@ -39,11 +39,11 @@ pub(super) fn local_containers_continue(stored: &Stored, worker: usize) {
     ctl("start stopped");
     stored.wait_for_response(2, 8085, "image-file\nown file");
 
-    let id = "inspect --format {{.Id}} project-app-1";
-    let before = ctl(id);
+    let inspect_id = "inspect --format {{.Id}} project-app-1";
+    let before = ctl(inspect_id);
     let file = stored.dir.join("project/compose.yaml");
     ctl(&format!("compose -f {} up -d", file.display()));
-    assert_eq!(ctl(id), before, "compose has replaced its container");
+    assert_eq!(ctl(inspect_id), before, "compose has replaced its container");
     stored.wait_for_response(2, 8086, "image-file\n");
 }
 
@@ -59,7 +59,7 @@ pub(super) fn stack_and_job_continue(stored: &Stored, manager: usize) {
     tasks.sort_unstable();
     assert_eq!(tasks.join("\n"), stored.expected_text("job-tasks").trim());
     stored.wait_for_response(1, 8083, "built-fileconfig second");
-    // The second deployment has removed the config of the first one.
+    // The rollback must restore the first config, which the second deployment has removed.
     ctl("stack rollback -q shop");
     stored.wait_for_response(1, 8083, "built-fileconfig first");
 }

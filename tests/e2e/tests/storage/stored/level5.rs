@@ -12,8 +12,8 @@ pub(super) fn histories_remain(stored: &Stored, manager: usize) {
         };
         let old = stored.expected_text(&format!("{kind}-history.jsonl"));
         let list = format!("{kind} history --format json {name}");
-        // The result of the present deployment is not stored. It follows from tasks, which have
-        // just restarted.
+        // The result of the current deployment is not stored, but derived from its tasks, which
+        // have just restarted. So wait until the list of lost fields is empty.
         super::wait_for_text(&list, "", || {
             let new = stored.ctl(manager, &list)?;
             let lost = stored::lost_fields(&parse(&old), &parse(&new), &["CreatedSince"]);
@@ -22,7 +22,7 @@ pub(super) fn histories_remain(stored: &Stored, manager: usize) {
     }
 }
 
-/// The old copy on the manager attracts no task.
+/// A new task uses the moved volume, not the old copy `moved.moved-*` that the manager still has.
 pub(super) fn moved_volume_is_used(stored: &Stored, manager: usize) {
     let ctl = |line: &str| stored.ctl(manager, line).unwrap();
     let volumes = ctl("volume ls -q");

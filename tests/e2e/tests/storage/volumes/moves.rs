@@ -31,9 +31,13 @@ impl<'a> Writer<'a> {
         lab.node(0).ctl(&[words(create), vec![SCRIPT]].concat()).unwrap();
         let writer = Self { lab };
         for volume in VOLUMES {
-            wait_for_holder(lab, volume, writer.nodes().0);
+            wait_for_holder(lab, volume, writer.task_node());
         }
         writer
+    }
+
+    fn task_node(&self) -> &'a Node {
+        self.lab.node(node_of(self.lab, "writer"))
     }
 
     /// The node of the task, and the other worker.
@@ -64,7 +68,7 @@ impl<'a> Writer<'a> {
             assert!(!file(source, volume, "log").exists(), "{volume}");
             wait_ok("the removal of the old copy", || source.try_run(&format!("volume rm {old}")));
         }
-        assert_eq!(self.nodes().0.name(), target.name());
+        assert_eq!(self.task_node().name(), target.name());
     }
 }
 
@@ -101,7 +105,7 @@ fn assert_state(node: &Node, expected: &str) {
     assert_eq!(described.trim(), expected);
 }
 
-/// An export of `rows`, and its first bytes.
+/// Starts an export of `rows`, and reads only its first bytes. Returns the client and these bytes.
 fn stalled_export(node: &Node) -> (std::process::Child, Vec<u8>) {
     let mut command = node.ctl_command(&words("volume export rows --output -"));
     let mut client = command.stdout(std::process::Stdio::piped()).spawn().unwrap();
@@ -110,8 +114,8 @@ fn stalled_export(node: &Node) -> (std::process::Child, Vec<u8>) {
     (client, start)
 }
 
-/// Has the effect of a disk without room for the copy of a volume. Returns the file that must be
-/// removed.
+/// Puts a file in place of the directory in which an export copies a volume, so that, as on a full
+/// disk, the task stays paused for the whole export. Removing the returned file undoes this.
 fn prevent_copies(node: &Node) -> PathBuf {
     let path = node.state_dir().join("volumes/.imports");
     drop(std::fs::remove_dir(&path));
@@ -121,11 +125,12 @@ fn prevent_copies(node: &Node) -> PathBuf {
 
 /// Neither a client that reads nothing nor a daemon that hangs keeps the task paused.
 pub(super) fn pause_ends_by_itself(writer: &Writer<'_>) {
-    let (node, _) = writer.nodes();
+    let node = writer.task_node();
     std::fs::write(file(node, "rows", "ballast"), vec![1_u8; 32 << 20]).unwrap();
     prevent_copies(node);
     let daemon = node.pids_of("swarmd").unwrap()[0];
     for signal in [Signal::CONT, Signal::STOP] {
+        // CONT has no effect, so only the client stalls. STOP also makes the daemon hang.
         let (client, _) = stalled_export(node);
         let report = writer.lab.node(0).finish("doctor", "").text();
         assert!(report.contains("paused for its export"), "{report}");
@@ -138,7 +143,7 @@ pub(super) fn pause_ends_by_itself(writer: &Writer<'_>) {
 }
 
 pub(super) fn export_has_the_files_of_one_moment(writer: &Writer<'_>) {
-    let (node, _) = writer.nodes();
+    let node = writer.task_node();
     let count = "while :; do i=$((i + 1)); echo $i >>/d/first; echo $i >>/d/last; done";
     let run = words("run -d --name counter -v counts:/d busybox:1 /bin/busybox sh -c");
     node.ctl(&[run, vec![count]].concat()).unwrap();
@@ -155,6 +160,7 @@ pub(super) fn export_has_the_files_of_one_moment(writer: &Writer<'_>) {
         node.run(&format!("volume export counts --output {}", archive.display()));
         let first = lines("*first");
         let last = lines("*last");
+        // The counter writes `first` before `last`, so at any moment it leads by at most one line.
         assert!((last..=last + 1).contains(&first), "{first} and {last}");
         obstacle.into_iter().try_for_each(std::fs::remove_file).unwrap();
     }
@@ -163,9 +169,9 @@ pub(super) fn export_has_the_files_of_one_moment(writer: &Writer<'_>) {
 }
 
 pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writer<'_>) {
-    let (node, _) = writer.nodes();
+    let node = writer.task_node();
     let manager = writer.lab.node(0);
-    // The export reads this before the log, and waits because it fits into no buffer.
+    // The export sends this file before the log, and stalls there because it exceeds all buffers.
     let ballast = file(node, "rows", "ballast");
     std::fs::write(&ballast, vec![1_u8; 32 << 20]).unwrap();
     let (mut client, _) = stalled_export(node);

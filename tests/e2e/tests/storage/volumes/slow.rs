@@ -8,7 +8,7 @@ use harness::{Lab, Signal, wait_ok};
 
 use super::{node_of, wait_for_volume};
 
-/// Records a visit in both databases, and returns the numbers of visits that they have.
+/// Records a visit in both databases, and returns the totals of PostgreSQL and of Redis.
 fn visit(lab: &Lab) -> (u64, u64) {
     wait_ok("a recorded visit", || {
         let page = lab.fetch(lab.node(0).address(), 8080, "/visits")?;
@@ -60,9 +60,15 @@ fn databases_return_to_their_data() {
     create_services(&lab);
     let mut visits = visit(&lab);
     let homes = ["postgres", "redis"].map(|service| node_of(&lab, service));
-    let mut check = |lab: &Lab, event: &str| {
+    let [postgres_home, _] = homes;
+    let mut check_data = |lab: &Lab, event: &str| {
         let now = visit(lab);
-        assert!(now.0 > visits.0 && now.1 > visits.1, "{event}: {now:?} after {visits:?}");
+        let (rows, counter) = now;
+        let (rows_before, counter_before) = visits;
+        assert!(
+            rows > rows_before && counter > counter_before,
+            "{event}: {now:?} after {visits:?}"
+        );
         visits = now;
         let nodes = ["postgres", "redis"].map(|service| node_of(lab, service));
         assert_eq!(nodes, homes, "{event}");
@@ -70,28 +76,28 @@ fn databases_return_to_their_data() {
 
     for (service, program) in [("postgres", "postgres"), ("redis", "redis-server")] {
         let node = lab.node(node_of(&lab, service));
-        let first = node.pids_of(program).unwrap().into_iter().min().unwrap();
-        node.signal(first, Signal::KILL).unwrap();
+        let main_pid = node.pids_of(program).unwrap().into_iter().min().unwrap();
+        node.signal(main_pid, Signal::KILL).unwrap();
         wait_ok("the replacement", || {
             let now = node.pids_of(program)?.into_iter().min();
-            ensure!(now.is_some_and(|pid| pid != first), "{now:?}");
+            ensure!(now.is_some_and(|pid| pid != main_pid), "{now:?}");
             Ok(())
         });
-        check(&lab, &format!("after kill -9 of {service}"));
+        check_data(&lab, &format!("after kill -9 of {service}"));
     }
 
-    lab.node(homes[0]).stop_daemon(Signal::KILL).unwrap();
-    lab.node(homes[0]).start_daemon().unwrap();
-    check(&lab, "after a restart of the daemon");
-    let refused = lab.node(homes[0]).ctl(&["volume", "rm", "db"]).unwrap_err();
+    lab.node(postgres_home).stop_daemon(Signal::KILL).unwrap();
+    lab.node(postgres_home).start_daemon().unwrap();
+    check_data(&lab, "after a restart of the daemon");
+    let refused = lab.node(postgres_home).ctl(&["volume", "rm", "db"]).unwrap_err();
     let expected = "volume db is in use by task postgres.1";
     assert!(refused.to_string().contains(expected), "{refused:#}");
 
-    lab.node_mut(homes[0]).power_off();
-    wait_for_volume(&lab, "postgres", homes[0]);
-    lab.node_mut(homes[0]).power_on().unwrap();
-    lab.node(homes[0]).start_daemon().unwrap();
-    check(&lab, "after a power loss");
+    lab.node_mut(postgres_home).power_off();
+    wait_for_volume(&lab, "postgres", postgres_home);
+    lab.node_mut(postgres_home).power_on().unwrap();
+    lab.node(postgres_home).start_daemon().unwrap();
+    check_data(&lab, "after a power loss");
 }
 
 #[test]

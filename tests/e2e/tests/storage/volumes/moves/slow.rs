@@ -30,8 +30,8 @@ fn wait_for_file(path: &Path) {
     wait_until(&path.display().to_string(), || Ok(path.exists()));
 }
 
-/// Starts a move, and returns its client when the task has its stop signal. It runs until `hold` is
-/// removed.
+/// Starts a move, and returns its client once the task has received its stop signal. The task, and
+/// with it the move, then waits for [`release`].
 fn held_move(lab: &Lab, source: &Node, target: &Node) -> Child {
     let stopping = hold(source);
     let client = spawn(lab.node(0), &format!("volume move rows --to {}", target.name()));
@@ -42,7 +42,7 @@ fn held_move(lab: &Lab, source: &Node, target: &Node) -> Child {
 /// Keeps the task from ending. Returns the file that it creates after its stop signal.
 fn hold(source: &Node) -> PathBuf {
     let stopping = file(source, "rows", "stopping");
-    // It is from the previous move, if there was one.
+    // A previous move may have left the file.
     drop(std::fs::remove_file(&stopping));
     std::fs::write(file(source, "rows", "hold"), "").unwrap();
     stopping
@@ -52,8 +52,8 @@ fn release(source: &Node) {
     std::fs::remove_file(file(source, "rows", "hold")).unwrap();
 }
 
-/// The errors of a client that must fail.
-fn failure(client: Child) -> String {
+/// Waits for a client that must fail, and returns its errors.
+fn wait_failure(client: Child) -> String {
     let output = client.wait_with_output().unwrap();
     assert!(!output.status.success());
     String::from_utf8(output.stderr).unwrap()
@@ -98,7 +98,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
         return;
     };
     let writer = Writer::create(&lab);
-    std::fs::write(file(writer.nodes().0, "rows", "ballast"), vec![1_u8; 64 << 20]).unwrap();
+    std::fs::write(file(writer.task_node(), "rows", "ballast"), vec![1_u8; 64 << 20]).unwrap();
     for phase in ["copying", "stopping", "switching"] {
         for party in ["source", "target", "leader", "client"] {
             println!("killing the {party} while {phase}");
@@ -126,7 +126,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
                 release(source);
             }
             client.wait().unwrap();
-            // The move has succeeded, continues or was canceled.
+            // The kill may have canceled the move, so repeat it until the volume has moved.
             wait_ok("the end of the move", || {
                 let finished = lab.node(0).finish(&line, "");
                 let has_moved =
@@ -155,12 +155,12 @@ fn full_target_leaves_the_task_on_the_source() {
     assert!(!file(source, "rows", "stopping").exists());
     std::fs::remove_file(filler).unwrap();
 
-    // The disk fills between two passes.
+    // The disk fills after the first copy, before the changes since then are sent.
     let client = held_move(&lab, source, target);
     let filler = fill(target, 0);
     std::fs::write(file(source, "rows", "more"), vec![2_u8; 64 << 20]).unwrap();
     release(source);
-    let errors = failure(client);
+    let errors = wait_failure(client);
     assert!(errors.contains("No space left"), "{errors}");
     assert_stayed(source, target);
 
@@ -179,7 +179,7 @@ fn canceled_move_leaves_the_task_on_the_source() {
     let client = held_move(&lab, source, target);
     lab.node(0).run("volume move wal --cancel");
     release(source);
-    let errors = failure(client);
+    let errors = wait_failure(client);
     assert!(errors.contains("a user has canceled"), "{errors}");
     assert_stayed(source, target);
     lab.node(0).refuses("volume move wal --cancel", "is not moving");
@@ -191,7 +191,7 @@ fn only_one_of_two_moves_of_a_task_begins() {
         return;
     };
     let writer = Writer::create(&lab);
-    let source = writer.nodes().0;
+    let source = writer.task_node();
     source.run("volume create other");
     std::fs::write(file(source, "other", "text"), "kept").unwrap();
     wait_for_holder(&lab, "other", source);
@@ -207,7 +207,7 @@ fn only_one_of_two_moves_of_a_task_begins() {
         let has_ended = |client: &mut Child| client.try_wait().unwrap().is_some();
         clients.iter_mut().position(has_ended).context("all clients still run")
     });
-    let errors = failure(clients.remove(refused));
+    let errors = wait_failure(clients.remove(refused));
     assert!(errors.contains("has not ended"), "{errors}");
 
     // A volume of no task moves between the same nodes in the meantime.
@@ -239,7 +239,7 @@ fn node_that_returns_after_an_import_gives_up_its_copy() {
         target.run(&format!("volume import {volume} {}", path(volume)));
         restart(lab.node(lab.leader()));
     }
-    wait_until("the task on the import", || Ok(writer.nodes().0.name() == target.name()));
+    wait_until("the task on the import", || Ok(writer.task_node().name() == target.name()));
 
     source.plug().unwrap();
     wait_ok("the other names of the old copies", || {
@@ -250,7 +250,7 @@ fn node_that_returns_after_an_import_gives_up_its_copy() {
     });
     assert!(source.container_pids().unwrap().is_empty());
     manager.run("service rm writer");
-    assert_eq!(Writer::create(&lab).nodes().0.name(), target.name());
+    assert_eq!(Writer::create(&lab).task_node().name(), target.name());
 }
 
 #[test]
@@ -258,14 +258,14 @@ fn interrupted_export_and_import_leave_nothing() {
     let Some(lab) = swarm(HostOptions::default(), 1, 2) else {
         return;
     };
-    let node = Writer::create(&lab).nodes().0;
+    let node = Writer::create(&lab).task_node();
     std::fs::write(file(node, "rows", "ballast"), vec![1_u8; 64 << 20]).unwrap();
     let path = lab.dir().join("rows.tar");
     node.run(&format!("volume export rows --output {}", path.display()));
     let archive = std::fs::read(path).unwrap();
-    for is_daemon in [false, true] {
+    for kills_daemon in [false, true] {
         let kill = |mut client: Child| {
-            if is_daemon {
+            if kills_daemon {
                 restart(node);
             }
             client.kill().unwrap();
@@ -301,16 +301,17 @@ fn killed_import_leaves_the_old_files_or_the_new_ones() {
     node.run(&format!("volume export new --output {}", path.display()));
     let archive = std::fs::read(path).unwrap();
     for step in ["extracting", "waiting for the end", "committing"] {
-        for is_daemon in [false, true] {
-            let name = format!("{}-{is_daemon}", &step[..4]);
+        for kills_daemon in [false, true] {
+            let name = format!("{}-{kills_daemon}", &step[..4]);
             node.run(&format!("volume create {name}"));
             std::fs::write(file(node, &name, "old"), "").unwrap();
             let mut client = spawn(node, &format!("volume import --replace {name} -"));
             let length = archive.len() / if step == "extracting" { 2 } else { 1 };
             let mut input = client.stdin.take().unwrap();
             input.write_all(&archive[..length]).unwrap();
+            // Closing the input lets the import commit. In the other steps, it stays open.
             let input = (step != "committing").then_some(input);
-            if is_daemon {
+            if kills_daemon {
                 restart(node);
             }
             client.kill().unwrap();

@@ -1,5 +1,5 @@
-//! A real database leaves its node under load, and a built service survives the loss of another
-//! one.
+//! PostgreSQL moves with its volume off a drained node under load. Then a service whose image is in
+//! no registry survives the loss of its node.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,7 +32,7 @@ volumes:
   data:
 ";
 
-/// Runs a client of PostgreSQL, and returns its output also if it fails.
+/// Runs a client program of PostgreSQL. Returns whether it succeeded, and all its output.
 fn postgres(lab: &Lab, line: &str) -> (bool, String) {
     let script = format!("/usr/lib/postgresql/*/bin/{line} 2>&1");
     let mut command = lab.node(0).ctl_command(&["exec", "shop_client.1", "sh", "-c", &script]);
@@ -48,10 +48,10 @@ fn query(lab: &Lab, line: &str) -> String {
     })
 }
 
-/// Returns the number of transactions that the server has confirmed in a short run, also an aborted
-/// one.
+/// Runs pgbench for two seconds. Returns the number of transactions that the server has confirmed,
+/// even if the run is aborted.
 fn pgbench(lab: &Lab) -> u64 {
-    let output = postgres(lab, "pgbench --no-vacuum --client 2 --time 2").1;
+    let (_, output) = postgres(lab, "pgbench --no-vacuum --client 2 --time 2");
     let count = output
         .lines()
         .find_map(|line| line.strip_prefix("number of transactions actually processed: "));
@@ -72,7 +72,7 @@ fn deploy(lab: &Lab) {
     query(lab, "pgbench --initialize");
 }
 
-/// Ends the load, also after a failure.
+/// Sets the flag that ends the load when it is dropped, so that a panic does not hang the scope.
 struct Stop<'a>(&'a AtomicBool);
 
 impl Drop for Stop<'_> {
@@ -96,7 +96,7 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
         lab.node(0).run(&format!("image load {}", archive.display()));
     }
     deploy(&lab);
-    let old = lab.node(node_of(&lab, "shop_db"));
+    let drained = lab.node(node_of(&lab, "shop_db"));
     let is_stopped = AtomicBool::new(false);
     let committed = AtomicU64::new(0);
     let wait_for_commits = || {
@@ -112,15 +112,18 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
             }
         });
         wait_for_commits();
-        lab.node(0)
-            .run(&format!("node update --availability drain --move-volumes --wait {}", old.name()));
-        old.run("leave");
-        wait_ok("the removal", || lab.node(0).try_run(&format!("node rm {}", old.name())));
+        lab.node(0).run(&format!(
+            "node update --availability drain --move-volumes --wait {}",
+            drained.name()
+        ));
+        drained.run("leave");
+        wait_ok("the removal", || lab.node(0).try_run(&format!("node rm {}", drained.name())));
         wait_for_commits();
     });
     let count = query(&lab, "psql --tuples-only --command 'select count(*) from pgbench_history'");
-    let (rows, committed): (u64, u64) = (count.trim().parse().unwrap(), committed.into_inner());
-    assert!(rows >= committed, "{rows} rows after {committed} transactions");
+    let rows: u64 = count.trim().parse().unwrap();
+    let transactions = committed.into_inner();
+    assert!(rows >= transactions, "{rows} rows after {transactions} transactions");
     built_service_survives_its_node(&mut lab);
 }
 

@@ -1,6 +1,6 @@
 //! End-to-end tests: real daemons in network namespaces.
 //!
-//! They are one program, because each further one would be linked separately.
+//! All tests form one program, because every additional test program costs linking time.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cluster;

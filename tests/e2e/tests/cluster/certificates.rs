@@ -12,8 +12,8 @@ use harness::{Lab, Node, number_from_env, short_or_long, wait_ok, words};
 const NODES: usize = MANAGERS + WORKERS;
 
 /// Validity of certificates in the renewal test in seconds; override with `SWARM_TEST_CERT_LIFE`.
-const LIFE_DEFAULT_S: u64 = 4;
-/// Interval between writes of the client.
+const VALIDITY_DEFAULT_S: u64 = 4;
+/// Pause between writes: they overlap with every renewal, but do not use all CPU time.
 const WRITE_PAUSE: Duration = Duration::from_millis(20);
 
 /// The root certificates on a node's disk.
@@ -29,13 +29,13 @@ fn roots(node: &Node) -> Result<Vec<String>> {
     Ok(roots)
 }
 
-/// PIDs of a service's init processes by node. They only change after a restart.
+/// PIDs of the containers on the first `count` nodes. They change only if a container restarts.
 fn pids(lab: &Lab, count: usize) -> Vec<(String, Vec<u32>)> {
     let nodes = lab.nodes()[..count].iter();
     nodes.map(|node| (node.name().to_owned(), node.container_pids().unwrap())).collect()
 }
 
-fn secret(node: &Node, verb: &str, text: &str) {
+fn write_secret(node: &Node, verb: &str, text: &str) {
     let finished = node.finish(&format!("secret {verb} pass -"), text);
     assert_eq!(finished.code, 0, "secret {verb}: {finished:?}");
 }
@@ -52,15 +52,15 @@ mod slow {
         lab.form_swarm(MANAGERS, WORKERS).unwrap();
         lab.wait_nodes_ready(NODES);
         lab.load_examples().unwrap();
-        let first = roots(lab.node(0)).unwrap();
-        assert_eq!(first.len(), 1);
+        let initial_roots = roots(lab.node(0)).unwrap();
+        assert_eq!(initial_roots.len(), 1);
 
         // These tasks must not restart. They run on all nodes except the one that goes down.
         let keep = "service create -d --name keep --replicas 4 --replicas-max-per-node 1 \
                 --constraint node.hostname!=n5 web:1";
         lab.node(0).run(keep);
         lab.wait_running("keep", 4);
-        let before = pids(&lab, 4);
+        let pids_before = pids(&lab, 4);
         let grace = words("update --disconnect-grace 1500ms");
         lab.node(0).ctl(&grace).unwrap();
         lab.node_mut(4).power_off();
@@ -70,7 +70,7 @@ mod slow {
             ensure!(states.lines().any(|line| line == "n5 Down"), "{states}");
             Ok(())
         });
-        secret(lab.node(0), "create", "one");
+        write_secret(lab.node(0), "create", "one");
         let roll = "service create -d --name roll --replicas 2 --secret pass --update-monitor 200ms \
                 --constraint node.hostname!=n5 web:1";
         lab.node(0).run(roll);
@@ -84,7 +84,7 @@ mod slow {
             lab.node(0)
                 .ctl(&["service", "update", "-d", "--image", &format!("web:{}", 3 - round), "roll"])
                 .unwrap();
-            secret(lab.node(0), "update", &format!("version {round}"));
+            write_secret(lab.node(0), "update", &format!("version {round}"));
             let root = lab.node(0).ctl(&["swarm", "ca", "--skip-unreachable", "-q"]).unwrap();
             wait_ok("one root CA on all ready nodes", || {
                 for index in 0..4 {
@@ -94,16 +94,16 @@ mod slow {
                 Ok(())
             });
         }
-        let last = roots(lab.node(0)).unwrap();
-        assert_ne!(last, first);
+        let final_roots = roots(lab.node(0)).unwrap();
+        assert_ne!(final_roots, initial_roots);
 
-        // The node only trusts a root that was replaced twice.
+        // Node n5 returns after both rotations, and still trusts only the initial root.
         lab.node_mut(4).power_on().unwrap();
         lab.node(4).start_daemon().unwrap();
         lab.wait_nodes_ready(NODES);
         wait_ok("the offline node to have the current root CA", || {
             let roots = roots(lab.node(4))?;
-            ensure!(roots == last, "it has {} roots", roots.len());
+            ensure!(roots == final_roots, "it has {} roots", roots.len());
             Ok(())
         });
         lab.wait_running("roll", 2);
@@ -111,7 +111,7 @@ mod slow {
             .into_iter()
             .map(|(name, pids)| (name, pids.into_iter().collect()))
             .collect();
-        for (name, pids) in before {
+        for (name, pids) in pids_before {
             assert!(
                 pids.iter().all(|pid| kept[&name].contains(pid)),
                 "{name}: {pids:?} of {kept:?}"
@@ -119,7 +119,7 @@ mod slow {
         }
         let history = ["service", "ps", "keep", "--format", "{{.Name}}"];
         assert_eq!(lab.node(0).ctl(&history).unwrap().lines().count(), 4, "no task was replaced");
-        // Joining works with the new token. The old token contains the digest of a removed root.
+        // The new join token, which contains the digest of the new root, works.
         let token = lab.node(0).ctl(&["join-token", "-q", "worker"]).unwrap();
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
@@ -131,7 +131,7 @@ mod slow {
 
 #[test]
 fn certificate_renewal_interrupts_no_write() {
-    let life_s = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(LIFE_DEFAULT_S);
+    let validity_s = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(VALIDITY_DEFAULT_S);
     let renewals = number_from_env("SWARM_TEST_RENEWALS").unwrap_or(short_or_long(2, 5));
     let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else {
         return;
@@ -139,8 +139,8 @@ fn certificate_renewal_interrupts_no_write() {
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     lab.wait_nodes_ready(NODES);
     // A root rotation renews all certificates, with the new short validity.
-    let life = format!("{life_s}s");
-    lab.node(0).ctl(&["swarm", "ca", "--rotate", "-q", "--cert-expiry", &life]).unwrap();
+    let validity = format!("{validity_s}s");
+    lab.node(0).ctl(&["swarm", "ca", "--rotate", "-q", "--cert-expiry", &validity]).unwrap();
     lab.node(0).run("service create -d --name web --replicas 0 --no-resolve-image web:1");
 
     let lab = &lab;
@@ -149,21 +149,21 @@ fn certificate_renewal_interrupts_no_write() {
         let writer = scope.spawn(|| write_until(lab, &stop));
         let mut seen: Vec<BTreeSet<String>> = vec![BTreeSet::new(); NODES];
         let deadline =
-            std::time::Instant::now() + Duration::from_secs(life_s * (renewals + 5) + 60);
+            std::time::Instant::now() + Duration::from_secs(validity_s * (renewals + 5) + 60);
         let mut reported = 0;
-        // The first certificate of each node is not a renewal.
-        while seen.iter().any(|of_node| (of_node.len() as u64) < renewals + 1) {
+        // `seen` has the distinct certificates of each node. The first one is not a renewal.
+        while seen.iter().any(|certificates| (certificates.len() as u64) < renewals + 1) {
             if stop.load(Ordering::Relaxed) || std::time::Instant::now() > deadline {
                 break;
             }
-            for (node, of_node) in lab.nodes().iter().zip(&mut seen) {
+            for (node, pems) in lab.nodes().iter().zip(&mut seen) {
                 let path = node.dir().join("state/certificates/swarm-node.crt");
-                // The file may be replaced at this moment.
-                of_node.extend(fs::read_to_string(path).ok().filter(|pem| pem.contains("END")));
+                // The daemon may be replacing the file, so only a complete certificate counts.
+                pems.extend(fs::read_to_string(path).ok().filter(|pem| pem.contains("END")));
             }
-            let least = seen.iter().map(BTreeSet::len).min().unwrap_or(0);
-            if least > reported {
-                reported = least;
+            let fewest_seen = seen.iter().map(BTreeSet::len).min().unwrap_or(0);
+            if fewest_seen > reported {
+                reported = fewest_seen;
                 println!("renewals per node: {}", reported.saturating_sub(1));
             }
             std::thread::sleep(Duration::from_millis(20));
@@ -171,8 +171,8 @@ fn certificate_renewal_interrupts_no_write() {
         stop.store(true, Ordering::Relaxed);
         (writer.join().unwrap(), seen)
     });
-    let counts: Vec<_> = seen.iter().map(|of_node| of_node.len() - 1).collect();
-    println!("validity {life_s} s: {writes} writes, renewals per node {counts:?}");
+    let counts: Vec<_> = seen.iter().map(|certificates| certificates.len() - 1).collect();
+    println!("validity {validity_s} s: {writes} writes, renewals per node {counts:?}");
     assert!(counts.iter().all(|count| *count as u64 >= renewals), "{counts:?}");
     lab.wait_nodes_ready(NODES);
 }
@@ -189,7 +189,6 @@ fn write_until(lab: &Lab, stop: &AtomicBool) -> usize {
             panic!("write {writes}: {error:#}");
         }
         writes += 1;
-        // Frequent enough to overlap with every renewal, without using all CPU time.
         std::thread::sleep(WRITE_PAUSE);
     }
     writes

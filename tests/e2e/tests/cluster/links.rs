@@ -7,8 +7,10 @@ mod slow {
 
     const MANAGERS: usize = 3;
     const WRITES: usize = 15;
+    const ROUND_TRIP: Duration = Duration::from_millis(500);
+    const LOST_PERCENT: u64 = 5;
 
-    fn factor(node: &Node) -> anyhow::Result<u32> {
+    fn raft_timeout_factor(node: &Node) -> anyhow::Result<u32> {
         let factor = node.ctl(&["info", "--format", "{{.Swarm.RaftTimeoutFactor}}"])?;
         Ok(factor.trim().parse()?)
     }
@@ -24,16 +26,16 @@ mod slow {
             return;
         };
         lab.form_swarm(MANAGERS, 0).unwrap();
-        let _relay = lab.relay(Duration::from_millis(500), 5).unwrap();
-        // The change itself can cause an election.
+        let _relay = lab.relay(ROUND_TRIP, LOST_PERCENT).unwrap();
+        // The sudden delay can cause elections, so they count only after the timeouts have grown.
         for node in lab.nodes() {
             let is_adapted = || {
                 node.ctl(&["node", "update", "--label-add", "link=slow", "self"])?;
-                Ok(factor(node)? >= 8)
+                Ok(raft_timeout_factor(node)? >= 8)
             };
             wait_until("longer timeouts", is_adapted);
         }
-        let before = elections(&lab);
+        let elections_before = elections(&lab);
         for number in 0..WRITES {
             let [writer, reader] = [0, 1].map(|step| lab.node((number + step) % MANAGERS));
             let name = format!("net{number}");
@@ -41,7 +43,7 @@ mod slow {
             writer.ctl(&create).unwrap();
             reader.ctl(&["network", "inspect", &name]).unwrap();
         }
-        assert_eq!(elections(&lab), before);
+        assert_eq!(elections(&lab), elections_before);
         let list = |format| lab.node(0).ctl(&["node", "ls", "--format", format]);
         let managers = list("{{.ManagerStatus}}").unwrap();
         let mut managers: Vec<_> = managers.lines().collect();

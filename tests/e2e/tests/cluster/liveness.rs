@@ -38,8 +38,7 @@ fn start(lab: &mut Lab) -> Vec<Probe> {
     probes
 }
 
-/// Waits until the last gossip message in the node's log shows these numbers of alive and dead
-/// peers.
+/// Waits until the node's last gossip log line shows `up` alive and `lost` dead peers.
 fn wait_for_gossip(node: &Node, up: usize, lost: usize) {
     let wanted = format!("up={up} lost={lost}");
     wait_ok(&wanted, || {
@@ -54,7 +53,7 @@ fn wait_for_gossip(node: &Node, up: usize, lost: usize) {
 fn gossip_log(node: &Node) -> Vec<String> {
     let log = std::fs::read_to_string(node.dir().join("swarmd.log")).unwrap();
     let lines = log.lines().filter(|line| line.contains("gossip membership changed"));
-    // Remove colors.
+    // Remove the ANSI escape sequences for italic, reset and dim.
     lines
         .map(|line| line.replace("\u{1b}[3m", "").replace("\u{1b}[0m", ""))
         .map(|line| line.replace("\u{1b}[2m", ""))
@@ -69,16 +68,16 @@ fn vip(probe: &Probe) -> SocketAddr {
 }
 
 /// Opens connections and returns which tasks responded. Fails if one is not answered.
-fn responses(from: &Probe, vip: SocketAddr) -> Result<BTreeSet<String>> {
+fn responding_hosts(from: &Probe, vip: SocketAddr) -> Result<BTreeSet<String>> {
     (0..ROUNDS).map(|_| Ok(from.whoami(vip)?["host"].clone())).collect()
 }
 
 /// Waits until exactly these tasks respond. Returns the waiting time.
-fn wait_answers(from: &Probe, vip: SocketAddr, by: &[&Probe]) -> Duration {
-    let wanted: BTreeSet<String> = by.iter().map(|probe| probe.hostname()).collect();
+fn wait_answers(from: &Probe, vip: SocketAddr, tasks: &[&Probe]) -> Duration {
+    let wanted: BTreeSet<String> = tasks.iter().map(|probe| probe.hostname()).collect();
     let start = Instant::now();
     wait_ok("responses of the expected tasks", || {
-        let hosts = responses(from, vip)?;
+        let hosts = responding_hosts(from, vip)?;
         ensure!(hosts == wanted, "expected {wanted:?}, got {hosts:?}");
         Ok(())
     });
@@ -86,17 +85,17 @@ fn wait_answers(from: &Probe, vip: SocketAddr, by: &[&Probe]) -> Duration {
 }
 
 /// State and message of a node.
-fn status(lab: &Lab, name: &str) -> String {
+fn node_status(lab: &Lab, name: &str) -> String {
     let format = "{{.Status.State}} {{.Status.Message}}";
     let inspect = ["node", "inspect", "--format", format, name];
     lab.node(0).ctl(&inspect).unwrap().trim().to_lowercase()
 }
 
-fn ids(probes: &[Probe]) -> BTreeSet<String> {
+fn task_ids(probes: &[Probe]) -> BTreeSet<String> {
     probes.iter().map(|probe| probe.task.clone()).collect()
 }
 
-fn on(probes: &[Probe], node: usize) -> &Probe {
+fn task_on(probes: &[Probe], node: usize) -> &Probe {
     probes.iter().find(|probe| probe.node == node).unwrap()
 }
 
@@ -106,53 +105,54 @@ fn unresponsive_node_gets_no_connections_until_it_returns() {
         return;
     };
     let probes = start(&mut lab);
-    let client = on(&probes, 1);
+    let client = task_on(&probes, 1);
     let web = vip(client);
     let all: Vec<&Probe> = probes.iter().collect();
     wait_answers(client, web, &all);
 
     // Disconnect the last node without notice.
     lab.node(0).ctl(&["update", "--replace-after", "10s"]).unwrap();
-    let lost = lab.node(NODES - 1);
-    let cut = Instant::now();
-    lost.unplug().unwrap();
-    let others: Vec<&Probe> = probes.iter().filter(|probe| probe.node != NODES - 1).collect();
-    let took = wait_answers(client, web, &others);
+    let lost_node = lab.node(NODES - 1);
+    let unplugged_at = Instant::now();
+    lost_node.unplug().unwrap();
+    let reachable: Vec<&Probe> = probes.iter().filter(|probe| probe.node != NODES - 1).collect();
+    let took = wait_answers(client, web, &reachable);
     println!("no connections to the unresponsive node after {took:?}");
 
     // A link failure within the grace period causes no replacement.
-    std::thread::sleep(LINK_FAILURE.saturating_sub(cut.elapsed()));
-    lost.plug().unwrap();
+    std::thread::sleep(LINK_FAILURE.saturating_sub(unplugged_at.elapsed()));
+    lost_node.plug().unwrap();
     wait_answers(client, web, &all);
-    let same = Probe::of_service(&lab, 0, "web", NODES).unwrap();
-    assert_eq!(ids(&same), ids(&probes), "tasks were replaced");
+    let after_outage = Probe::of_service(&lab, 0, "web", NODES).unwrap();
+    assert_eq!(task_ids(&after_outage), task_ids(&probes), "tasks were replaced");
 
+    // With a short grace period, the reports of peers mark the node as down.
     let grace = ["update", "--disconnect-grace", "2s"];
     lab.node(0).ctl(&grace).unwrap();
-    lost.unplug().unwrap();
+    lost_node.unplug().unwrap();
     wait_ok("the managers to mark the node as down", || {
-        let status = status(&lab, lost.name());
+        let status = node_status(&lab, lost_node.name());
         ensure!(status.starts_with("down"), status);
         Ok(())
     });
-    let reason = status(&lab, lost.name());
+    let reason = node_status(&lab, lost_node.name());
     assert!(reason.contains("peers"), "reported before the heartbeats expired: {reason}");
 
-    lost.plug().unwrap();
-    let back = Probe::of_service(&lab, 0, "web", NODES).unwrap();
-    let all: Vec<&Probe> = back.iter().collect();
-    wait_answers(on(&back, 1), web, &all);
+    lost_node.plug().unwrap();
+    let recovered = Probe::of_service(&lab, 0, "web", NODES).unwrap();
+    let all: Vec<&Probe> = recovered.iter().collect();
+    wait_answers(task_on(&recovered, 1), web, &all);
     wait_for_gossip(lab.node(1), NODES - 1, 0);
 
     // Power off: the tasks of the node are gone.
     lab.node_mut(NODES - 1).power_off();
-    let others: Vec<&Probe> = back.iter().filter(|probe| probe.node != NODES - 1).collect();
-    wait_answers(on(&back, 1), web, &others);
+    let reachable: Vec<&Probe> = recovered.iter().filter(|probe| probe.node != NODES - 1).collect();
+    wait_answers(task_on(&recovered, 1), web, &reachable);
     lab.node_mut(NODES - 1).power_on().unwrap();
     lab.node(NODES - 1).start_daemon().unwrap();
-    let back = Probe::of_service(&lab, 0, "web", NODES).unwrap();
-    let all: Vec<&Probe> = back.iter().collect();
-    wait_answers(on(&back, 1), web, &all);
+    let recovered = Probe::of_service(&lab, 0, "web", NODES).unwrap();
+    let all: Vec<&Probe> = recovered.iter().collect();
+    wait_answers(task_on(&recovered, 1), web, &all);
 }
 
 /// Commands of `nft` that drop the incoming gossip of a node, and accept it again.
@@ -177,42 +177,42 @@ fn node_without_gossip_keeps_its_tasks() {
         return;
     };
     let probes = start(&mut lab);
-    let only = "service create -d --name only --network net --constraint node.hostname==n4 web:1";
-    lab.node(0).run(only);
+    let create = "service create -d --name only --network net --constraint node.hostname==n4 web:1";
+    lab.node(0).run(create);
     Probe::of_service(&lab, 0, "only", 1).unwrap();
-    let client = on(&probes, 1);
-    let far = on(&probes, NODES - 1);
+    let client = task_on(&probes, 1);
+    let remote_task = task_on(&probes, NODES - 1);
     let web = vip(client);
     let all = probes.iter().collect::<Vec<_>>();
 
     // Gossip continues while the daemon is replaced.
-    let last = lab.node(NODES - 1);
+    let last_node = lab.node(NODES - 1);
     for signal in [Signal::KILL, Signal::TERM] {
-        last.stop_daemon(signal).unwrap();
-        last.start_daemon().unwrap();
-        wait_for_gossip(last, NODES - 1, 0);
-        wait_answers(far, web, &all);
-        let missed: Vec<String> =
+        last_node.stop_daemon(signal).unwrap();
+        last_node.start_daemon().unwrap();
+        wait_for_gossip(last_node, NODES - 1, 0);
+        wait_answers(remote_task, web, &all);
+        let reported_losses: Vec<String> =
             gossip_log(lab.node(1)).into_iter().filter(|line| !line.contains("lost=0")).collect();
-        assert!(missed.is_empty(), "after {signal:?}: {missed:?}");
+        assert!(reported_losses.is_empty(), "after {signal:?}: {reported_losses:?}");
     }
 
     nft(lab.node(NODES - 1), DROP_GOSSIP);
     wait_for_gossip(lab.node(1), NODES - 2, 1);
     wait_for_gossip(lab.node(NODES - 1), 0, NODES - 1);
-    let others: Vec<&Probe> = probes.iter().filter(|probe| probe.node != NODES - 1).collect();
-    wait_answers(client, web, &others);
-    // It uses its local task, and remote ones for services without a local task.
-    wait_answers(far, web, &[far]);
-    // The service has no other task, so this one stays in load balancing.
-    let only = client.addresses_of("only").unwrap();
-    responses(client, SocketAddr::new(only[0], WEB_PORT)).unwrap();
-    assert!(status(&lab, "n4").starts_with("ready"), "it responds to managers");
+    let reachable: Vec<&Probe> = probes.iter().filter(|probe| probe.node != NODES - 1).collect();
+    wait_answers(client, web, &reachable);
+    // The node without gossip considers all peers dead, so it uses only its local task of `web`.
+    wait_answers(remote_task, web, &[remote_task]);
+    // The only task of a service stays in load balancing, although its node is considered dead.
+    let only_vips = client.addresses_of("only").unwrap();
+    responding_hosts(client, SocketAddr::new(only_vips[0], WEB_PORT)).unwrap();
+    assert!(node_status(&lab, "n4").starts_with("ready"), "it responds to managers");
 
     nft(lab.node(NODES - 1), ACCEPT_GOSSIP);
     let took = wait_answers(client, web, &all);
     println!("all nodes alive {took:?} after gossip was restored");
-    wait_answers(far, web, &all);
+    wait_answers(remote_task, web, &all);
     let tasks = Probe::of_service(&lab, 0, "web", NODES).unwrap();
-    assert_eq!(ids(&tasks), ids(&probes), "a task was replaced");
+    assert_eq!(task_ids(&tasks), task_ids(&probes), "a task was replaced");
 }

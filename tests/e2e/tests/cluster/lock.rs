@@ -7,6 +7,7 @@ use std::process::Stdio;
 use harness::image::ImageRecipe;
 use harness::{Lab, Node, Signal, lab, wait_ok, wait_until};
 
+/// Runs `swarm unlock`. Returns whether it succeeded, and all that it printed.
 fn unlock(node: &Node, key: &str) -> (bool, String) {
     let mut child = node
         .ctl_command(&["swarm", "unlock"])
@@ -34,30 +35,30 @@ fn key_file(node: &Node) -> String {
 }
 
 /// Collects all files below a directory, except images, container layers and logs.
-fn files(dir: &Path, found: &mut Vec<std::path::PathBuf>) {
+fn collect_files(dir: &Path, found: &mut Vec<std::path::PathBuf>) {
     for entry in std::fs::read_dir(dir).unwrap().flatten() {
         let path = entry.path();
         let name = entry.file_name().into_string().unwrap();
-        let is_operators = ["images", "upper", "work", "rootfs", "etc", "log"]
+        let is_user_data = ["images", "upper", "work", "rootfs", "etc", "log"]
             .contains(&name.as_str())
             && !path.ends_with("raft/log");
         let kind = entry.file_type().unwrap();
-        // The target of the link `etc` of a container.
-        let is_etc = dir.ends_with("containers") && name.len() == 64;
-        if kind.is_dir() && !is_operators && !is_etc {
-            files(&path, found);
+        // The link `etc` of a container points to a directory with a name of 64 characters.
+        let is_etc_target = dir.ends_with("containers") && name.len() == 64;
+        if kind.is_dir() && !is_user_data && !is_etc_target {
+            collect_files(&path, found);
         } else if kind.is_file() {
             found.push(path);
         }
     }
 }
 
-fn is_sealed_or_known(path: &Path) -> bool {
+fn may_be_plaintext(path: &Path) -> bool {
     let name = path.file_name().unwrap().to_string_lossy();
-    // Readable files. Certificates are public, and a node needs the addresses of managers before it
-    // has a key. States and exit records contain numbers of processes, and lock files are empty.
-    // The key file is PEM; that of a manager is checked separately, that of a worker is not covered
-    // by autolock.
+    // Certificates are public, and a node needs the addresses of managers before it has a key.
+    // States and exit records contain only numbers of processes; `made` and `lock` are empty
+    // markers. The key file is PEM: the test checks it separately on managers, and autolock
+    // excludes workers.
     [
         "swarm-root-ca.crt",
         "swarm-node.crt",
@@ -87,26 +88,26 @@ fn entropy(bytes: &[u8]) -> f64 {
         .sum()
 }
 
-fn scan(lab: &Lab, secrets: &[String]) {
+fn assert_nothing_readable_on_disks(lab: &Lab, secrets: &[String]) {
     for node in lab.nodes() {
         let mut found = vec![];
-        files(&node.dir().join("state"), &mut found);
+        collect_files(&node.dir().join("state"), &mut found);
         assert!(found.len() >= 4, "{found:?}");
         for path in found {
             let bytes = std::fs::read(&path).unwrap();
             for secret in secrets {
-                let is_there =
+                let is_leaked =
                     bytes.windows(secret.len()).any(|window| window == secret.as_bytes());
-                assert!(!is_there, "{} holds {secret:?}", path.display());
+                assert!(!is_leaked, "{} holds {secret:?}", path.display());
             }
-            if is_sealed_or_known(&path) {
+            if may_be_plaintext(&path) {
                 continue;
             }
-            // All parts except padding must look random.
+            // Encrypted data looks random: no block may be mostly printable and low in entropy.
             for piece in bytes.chunks(1024).filter(|piece| piece.len() == 1024) {
-                let text =
+                let printable =
                     piece.iter().filter(|byte| byte.is_ascii_graphic() || **byte == b' ').count();
-                let is_text = text > 900 && entropy(piece) < 6.2;
+                let is_text = printable > 900 && entropy(piece) < 6.2;
                 assert!(!is_text, "{} holds text", path.display());
             }
         }
@@ -153,14 +154,14 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     let Some(mut lab) = lab() else { return };
     lab.form_swarm(3, 1).unwrap();
     run_service(&lab);
-    let first = lab.node(0);
-    let none = first.ctl(&["swarm", "unlock-key"]).unwrap_err().to_string();
-    assert!(none.contains("no unlock key is set"), "{none}");
-    let open = unlock(first, "SWMKEY-1-x");
-    assert!(!open.0 && open.1.contains("not locked"), "{open:?}");
+    let manager = lab.node(0);
+    let error = manager.ctl(&["swarm", "unlock-key"]).unwrap_err().to_string();
+    assert!(error.contains("no unlock key is set"), "{error}");
+    let (is_unlocked, text) = unlock(manager, "SWMKEY-1-x");
+    assert!(!is_unlocked && text.contains("not locked"), "{text}");
 
-    let shown = first.ctl(&["swarm", "update", "--autolock=true"]).unwrap();
-    let key = unlock_key(first);
+    let shown = manager.ctl(&["swarm", "update", "--autolock=true"]).unwrap();
+    let key = unlock_key(manager);
     assert!(key.starts_with("SWMKEY-1-") && shown.contains(&key), "{shown}");
     let is_locked = |node: &Node| key_file(node).contains("ENCRYPTED PRIVATE KEY");
     for index in 0..3 {
@@ -176,45 +177,44 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     assert!(!is_locked(lab.node(3)), "a worker is not locked");
 
     // After a restart the manager is locked and rejects requests. The others continue.
-    let second = lab.node(1);
-    let running = second.pids_of("web").unwrap();
-    second.stop_daemon(Signal::TERM).unwrap();
-    second.start_daemon().unwrap();
-    assert_eq!(second.pids_of("web").unwrap(), running, "containers keep running");
-    let info = second.ctl(&["info"]).unwrap();
+    let restarted = lab.node(1);
+    let running = restarted.pids_of("web").unwrap();
+    restarted.stop_daemon(Signal::TERM).unwrap();
+    restarted.start_daemon().unwrap();
+    assert_eq!(restarted.pids_of("web").unwrap(), running, "containers keep running");
+    let info = restarted.ctl(&["info"]).unwrap();
     assert!(info.contains("Swarm: locked"), "{info}");
     for locked in [&["node", "ls"][..], &["service", "ls"], &["swarm", "unlock-key"]] {
-        let refused = second.ctl(locked).unwrap_err().to_string();
+        let refused = restarted.ctl(locked).unwrap_err().to_string();
         assert!(refused.contains("swarm unlock"), "{locked:?}: {refused}");
     }
-    // Rotate the unlock key while this manager is locked. It needs the key that it was locked with,
-    // and then uses the new one.
-    first.ctl(&["swarm", "unlock-key", "--rotate"]).unwrap();
-    let rotated = unlock_key(first);
+    // After a rotation, a locked manager needs the previous key (version 1) one last time.
+    manager.ctl(&["swarm", "unlock-key", "--rotate"]).unwrap();
+    let rotated = unlock_key(manager);
     assert_ne!(rotated, key);
-    let (done, text) = unlock(second, &rotated);
-    assert!(!done && text.contains("invalid key"), "{text}");
+    let (is_unlocked, text) = unlock(restarted, &rotated);
+    assert!(!is_unlocked && text.contains("invalid key"), "{text}");
     assert!(text.contains("version 1"), "{text}");
-    let (done, text) = unlock(second, "SWMKEY-1-nonsense");
-    assert!(!done && text.contains("invalid key"), "{text}");
-    let (done, text) = unlock(second, &key);
-    assert!(done, "{text}");
-    wait_ok("the unlocked manager responds", || second.ctl(&["node", "ls"]));
+    let (is_unlocked, text) = unlock(restarted, "SWMKEY-1-nonsense");
+    assert!(!is_unlocked && text.contains("invalid key"), "{text}");
+    let (is_unlocked, text) = unlock(restarted, &key);
+    assert!(is_unlocked, "{text}");
+    wait_ok("the unlocked manager responds", || restarted.ctl(&["node", "ls"]));
     for index in 0..3 {
         wait_until("the rotated key is used", || {
             Ok(key_file(lab.node(index)).contains("kek-version: 2"))
         });
     }
-    second.stop_daemon(Signal::KILL).unwrap();
-    second.start_daemon().unwrap();
-    let (done, text) = unlock(second, &key);
-    assert!(!done, "the previous key still works: {text}");
-    let (done, text) = unlock(second, &rotated);
-    assert!(done, "{text}");
-    wait_ok("the unlocked manager responds", || second.ctl(&["node", "ls"]));
+    restarted.stop_daemon(Signal::KILL).unwrap();
+    restarted.start_daemon().unwrap();
+    let (is_unlocked, text) = unlock(restarted, &key);
+    assert!(!is_unlocked, "the previous key still works: {text}");
+    let (is_unlocked, text) = unlock(restarted, &rotated);
+    assert!(is_unlocked, "{text}");
+    wait_ok("the unlocked manager responds", || restarted.ctl(&["node", "ls"]));
 
     let tokens = ["worker", "manager"].map(|role| {
-        let token = first.ctl(&["join-token", "-q", role]).unwrap();
+        let token = manager.ctl(&["join-token", "-q", role]).unwrap();
         token.trim().to_owned()
     });
     // The daemon of a worker finds its tasks, although its disk contains no data about them.
@@ -223,7 +223,7 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     worker.stop_daemon(Signal::KILL).unwrap();
     worker.start_daemon().unwrap();
     wait_until("the worker is ready again", || {
-        let nodes = first.ctl(&["node", "ls"]).unwrap_or_default();
+        let nodes = manager.ctl(&["node", "ls"]).unwrap_or_default();
         Ok(nodes.matches("Ready").count() == 4)
     });
     assert_eq!(worker.pids_of("web").unwrap(), before, "the task was replaced");
@@ -232,7 +232,7 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     secrets.extend(["plainname", "plainvalue", "plainlabel", "plainpart"].map(str::to_owned));
     secrets.extend(tokens);
     secrets.extend(lab.nodes().iter().map(|node| format!("\"{}\"", node.name())));
-    scan(&lab, &secrets);
+    assert_nothing_readable_on_disks(&lab, &secrets);
     for node in lab.nodes() {
         let log = node.log_tail(usize::MAX);
         assert!(log.len() > 100);
@@ -243,11 +243,11 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     }
 
     // Without autolock, a manager restarts without intervention.
-    first.ctl(&["swarm", "update", "--autolock=false"]).unwrap();
-    wait_until("the key file is no longer locked", || Ok(!is_locked(second)));
-    second.stop_daemon(Signal::TERM).unwrap();
-    second.start_daemon().unwrap();
-    wait_ok("the manager responds", || second.ctl(&["node", "ls"]));
+    manager.ctl(&["swarm", "update", "--autolock=false"]).unwrap();
+    wait_until("the key file is no longer locked", || Ok(!is_locked(restarted)));
+    restarted.stop_daemon(Signal::TERM).unwrap();
+    restarted.start_daemon().unwrap();
+    wait_ok("the manager responds", || restarted.ctl(&["node", "ls"]));
 }
 
 #[test]
@@ -265,6 +265,7 @@ fn daemon_drops_unneeded_privileges() {
     };
     let permitted = u64::from_str_radix(&field("CapPrm:"), 16).unwrap();
     let bounding = u64::from_str_radix(&field("CapBnd:"), 16).unwrap();
+    // The bits of CAP_SYS_MODULE, CAP_SYS_BOOT and CAP_SYS_ADMIN, from linux/capability.h.
     let sys_module = 1 << 16;
     let sys_boot = 1 << 22;
     let sys_admin = 1 << 21;

@@ -1,7 +1,7 @@
 //! Random membership commands and failures with five daemons. Afterward, the Raft members are
 //! exactly the declared managers, and every manager accepts changes.
 //!
-//! `SWARM_TEST_ROUNDS` is the number of commands, `SWARM_TEST_SEED` (1) selects them.
+//! `SWARM_TEST_ROUNDS` is the number of commands. `SWARM_TEST_SEED` (default 1) selects them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
@@ -59,9 +59,9 @@ mod slow {
 }
 
 /// A node object, from `node inspect`.
-struct Object(Value);
+struct NodeObject(Value);
 
-impl Object {
+impl NodeObject {
     fn id(&self) -> &str {
         self.0["ID"].as_str().unwrap()
     }
@@ -83,8 +83,8 @@ impl Object {
         self.0["ManagerStatus"]["Leader"] == true
     }
 
-    /// The address of its Raft member.
-    fn member(&self) -> Option<&str> {
+    /// `None` if the node is not a member of the Raft group.
+    fn raft_address(&self) -> Option<&str> {
         self.0["ManagerStatus"]["Addr"].as_str()
     }
 
@@ -117,6 +117,7 @@ impl Info {
     }
 }
 
+/// Runs the random commands, and tracks the state of the machines.
 struct Sequence<'a> {
     lab: &'a mut Lab,
     random: Random,
@@ -142,10 +143,10 @@ impl Sequence<'_> {
         let Some(id) = self.id(machine) else {
             return self.join(machine);
         };
-        let manager = self.manager();
+        let manager = self.random_manager();
         match event {
-            0..=2 => self.command(manager, &format!("node promote {id}")),
-            3 | 4 => self.command(manager, &format!("node demote {id}")),
+            0..=2 => self.run_command(manager, &format!("node promote {id}")),
+            3 | 4 => self.run_command(manager, &format!("node demote {id}")),
             5 if self.is_running[machine] => self.leave(machine),
             _ => self.remove(manager, &id),
         }
@@ -185,11 +186,11 @@ impl Sequence<'_> {
         if !self.is_running[machine] {
             self.start(machine);
         }
-        let manager = self.manager();
+        let manager = self.random_manager();
         let manager = self.lab.node(manager).address();
         let token = self.lab.dir().join(ROLES[self.random.below(2)]);
         let join = format!("join --token-file {} {manager}", token.display());
-        drop(self.command(machine, &join));
+        drop(self.run_command(machine, &join));
         self.id(machine);
     }
 
@@ -197,10 +198,10 @@ impl Sequence<'_> {
         // Without --force, only workers leave.
         let force = if self.is_expendable(machine) { "--force" } else { "" };
         self.ids[machine] = None;
-        self.command(machine, &format!("leave {force}"))
+        self.run_command(machine, &format!("leave {force}"))
     }
 
-    /// Removes a node that is down, or else this one.
+    /// Removes a random node that is down. If none is, removes the node `id` by force.
     fn remove(&mut self, manager: usize, id: &str) -> Result<String, String> {
         let list = ["node", "ls", "--format", "{{.Status}} {{.ID}}"];
         let list = self.lab.node(manager).ctl(&list).unwrap_or_default();
@@ -209,11 +210,11 @@ impl Sequence<'_> {
             0 => format!("node rm --force {id}"),
             count => format!("node rm {}", down[self.random.below(count)]),
         };
-        self.command(manager, &remove)
+        self.run_command(manager, &remove)
     }
 
     /// Runs a command, which may be rejected but must end.
-    fn command(&mut self, machine: usize, text: &str) -> Result<String, String> {
+    fn run_command(&mut self, machine: usize, text: &str) -> Result<String, String> {
         let start = Instant::now();
         let mut command = self.lab.node(machine).ctl_command(&words(text));
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -244,7 +245,8 @@ impl Sequence<'_> {
         Ok(Info(info))
     }
 
-    /// The node ID of a machine. `None` if it is in no swarm, which must have a reason.
+    /// Records and returns the node ID of a machine; `None` if it is in no swarm. Panics if the
+    /// machine has left without a `leave` command or the removal of its node.
     fn id(&mut self, machine: usize) -> Option<String> {
         if !self.is_running[machine] {
             return self.ids[machine].clone();
@@ -255,7 +257,7 @@ impl Sequence<'_> {
             return self.ids[machine].clone();
         }
         if let Some(id) = self.ids[machine].take() {
-            let (_, objects) = self.leader();
+            let (_, objects) = self.wait_for_leader();
             let is_declared = objects.iter().any(|object| object.id() == id);
             assert!(!is_declared, "n{} has left, but no one asked it to", machine + 1);
         }
@@ -270,7 +272,8 @@ impl Sequence<'_> {
         (0..MACHINES).filter(is_manager).collect()
     }
 
-    fn manager(&mut self) -> usize {
+    fn random_manager(&mut self) -> usize {
+        // 60 is a multiple of 1 to 5, so the choice is uniform for any number of managers.
         let number = self.random.below(60);
         wait_ok("a manager", || {
             let managers = self.managers();
@@ -279,9 +282,8 @@ impl Sequence<'_> {
         })
     }
 
-    /// Waits until the running managers have a leader that accepts changes. Returns the managers
-    /// and all node objects.
-    fn leader(&self) -> (Vec<usize>, Vec<Object>) {
+    /// Waits for a leader that accepts changes. Returns the running managers and all node objects.
+    fn wait_for_leader(&self) -> (Vec<usize>, Vec<NodeObject>) {
         wait_ok("a leader that accepts changes", || {
             let managers = self.managers();
             for manager in &managers {
@@ -300,28 +302,27 @@ impl Sequence<'_> {
         })
     }
 
-    fn objects(&self, manager: usize) -> Result<Vec<Object>> {
+    fn objects(&self, manager: usize) -> Result<Vec<NodeObject>> {
         let node = self.lab.node(manager);
         let list = node.ctl(&["node", "ls", "-q"])?;
         let inspect = [&["node", "inspect"][..], &words(&list)].concat();
         let objects = node.ctl_json(&inspect)?;
         let objects = objects.as_array().context("it prints a list")?;
-        Ok(objects.iter().cloned().map(Object).collect())
+        Ok(objects.iter().cloned().map(NodeObject).collect())
     }
 
-    /// Whether the managers keep their quorum without this machine, also while they add or remove
-    /// members.
+    /// Whether the managers keep their quorum without this machine, even during membership changes.
     fn is_expendable(&self, machine: usize) -> bool {
-        let (managers, objects) = self.leader();
-        let others: BTreeSet<String> = managers
+        let (managers, objects) = self.wait_for_leader();
+        let other_manager_ids: BTreeSet<String> = managers
             .iter()
             .filter(|other| **other != machine)
             .filter_map(|other| Some(self.info(*other).ok()?.node_id().to_owned()))
             .collect();
         let members =
-            objects.iter().filter(|object| object.is_manager() || object.member().is_some());
-        let (alive, dead): (Vec<&Object>, _) =
-            members.partition(|object| others.contains(object.id()));
+            objects.iter().filter(|object| object.is_manager() || object.raft_address().is_some());
+        let (alive, dead): (Vec<&NodeObject>, _) =
+            members.partition(|object| other_manager_ids.contains(object.id()));
         let remaining = alive.iter().filter(|object| object.is_manager() && object.is_reachable());
         remaining.count() > dead.len()
     }
@@ -335,7 +336,7 @@ impl Sequence<'_> {
             }
         }
         wait_ok("the declared members", || {
-            let (managers, objects) = self.leader();
+            let (managers, objects) = self.wait_for_leader();
             for machine in 0..MACHINES {
                 if self.id(machine).is_none() {
                     self.join(machine);
@@ -343,18 +344,20 @@ impl Sequence<'_> {
                     drop(self.leave(machine));
                 }
             }
-            let is_used = |object: &Object| self.ids.iter().flatten().any(|id| id == object.id());
-            let is_old = |object: &&Object| {
+            let is_used =
+                |object: &NodeObject| self.ids.iter().flatten().any(|id| id == object.id());
+            // Managers list a Raft member without a node object as `raft-member-ID`.
+            let is_obsolete = |object: &&NodeObject| {
                 !is_used(object) && !object.hostname().starts_with("raft-member")
             };
-            let old: Vec<String> =
-                objects.iter().filter(is_old).map(|object| object.id().into()).collect();
-            for id in old {
-                drop(self.command(managers[0], &format!("node demote {id}")));
-                drop(self.command(managers[0], &format!("node rm --force {id}")));
+            let obsolete_ids: Vec<String> =
+                objects.iter().filter(is_obsolete).map(|object| object.id().into()).collect();
+            for id in obsolete_ids {
+                drop(self.run_command(managers[0], &format!("node demote {id}")));
+                drop(self.run_command(managers[0], &format!("node rm --force {id}")));
             }
             for manager in managers {
-                self.check(manager)?;
+                self.check_members(manager)?;
             }
             Ok(())
         });
@@ -362,28 +365,28 @@ impl Sequence<'_> {
 
     /// Whether all managers that a machine knows were replaced while it was off. It cannot find the
     /// new ones, so it must leave and join again.
-    fn is_lost(&self, machine: usize, managers: &[usize], objects: &[Object]) -> bool {
-        let known = self.info(machine).unwrap();
-        // One that was removed meanwhile still counts itself as a manager.
-        let exists = objects.iter().any(|object| object.id() == known.node_id());
+    fn is_lost(&self, machine: usize, managers: &[usize], objects: &[NodeObject]) -> bool {
+        let info = self.info(machine).unwrap();
+        // A manager that was removed while it was off still lists itself, which does not count.
+        let exists = objects.iter().any(|object| object.id() == info.node_id());
         let mut managers = managers
             .iter()
             .filter(|other| exists || **other != machine)
             .map(|other| self.lab.node(*other).address());
-        !managers.any(|address| known.managers().contains(&*format!("{address}:2377")))
+        !managers.any(|address| info.managers().contains(&*format!("{address}:2377")))
     }
 
-    fn check(&self, manager: usize) -> Result<()> {
+    fn check_members(&self, manager: usize) -> Result<()> {
         let objects = self.objects(manager)?;
-        let names: Vec<&str> = objects.iter().map(Object::hostname).collect();
+        let names: Vec<&str> = objects.iter().map(NodeObject::hostname).collect();
         ensure!(names.len() == MACHINES, "the nodes are {names:?}");
         for object in &objects {
-            let is_member = object.member().is_some() && object.is_reachable();
+            let is_member = object.raft_address().is_some() && object.is_reachable();
             let is_settled = object.is_ready() && is_member == object.is_manager();
             ensure!(is_settled, "{}", object.0);
         }
         let info = self.info(manager)?;
-        let members: BTreeSet<&str> = objects.iter().filter_map(Object::member).collect();
+        let members: BTreeSet<&str> = objects.iter().filter_map(NodeObject::raft_address).collect();
         ensure!(info.managers() == members, "{members:?}, but {}", info.0);
         Ok(())
     }
@@ -394,7 +397,7 @@ impl Sequence<'_> {
         let managers = self.managers();
         for manager in &managers {
             let create = format!("service create -d --mode global --name web{manager} web:1");
-            self.command(*manager, &create).unwrap();
+            self.run_command(*manager, &create).unwrap();
         }
         let running = vec![format!("{MACHINES}/{MACHINES}"); managers.len()];
         let list = ["service", "ls", "--format", "{{.Replicas}}"];

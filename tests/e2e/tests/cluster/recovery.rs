@@ -1,7 +1,7 @@
 //! Disaster recovery: two of three managers are lost at random moments while services are created,
 //! and one manager continues. Then the swarm moves to a new machine with a backup.
 //!
-//! `SWARM_TEST_ROUNDS` is the number of losses, `SWARM_TEST_SEED` (1) selects their moments.
+//! `SWARM_TEST_ROUNDS` is the number of losses. `SWARM_TEST_SEED` (default 1) selects their times.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -31,11 +31,11 @@ fn run_web(lab: &Lab, node: usize) {
     lab.node(node).run("service create --name web --mode global --restart-delay 0s web:1");
 }
 
-/// Waits until these nodes are ready, with the manager status of each.
-fn wait_nodes(lab: &Lab, asked: usize, expected: &[(usize, bool)]) {
+/// Waits until `manager` lists the expected nodes, each an `(index, is_manager)`, as ready.
+fn wait_nodes(lab: &Lab, manager: usize, expected: &[(usize, bool)]) {
     let list = "node ls --format {{.Status}}:{{.Hostname}}:{{.ManagerStatus}}";
     wait_ok("the nodes to be ready", || {
-        let nodes = lab.node(asked).ctl(&words(list))?;
+        let nodes = lab.node(manager).ctl(&words(list))?;
         let is_ready = |(node, is_manager): &(usize, bool)| {
             let start = format!("Ready:{}:", lab.node(*node).name());
             let status = nodes.lines().find_map(|line| line.strip_prefix(&*start));
@@ -52,7 +52,7 @@ fn wait_nodes(lab: &Lab, asked: usize, expected: &[(usize, bool)]) {
     });
 }
 
-/// Waits until all managers have joined the Raft group, and it has no other members.
+/// Waits until no manager lists `raft-member-ID`, which is a Raft member without a node object.
 fn wait_joined(lab: &Lab) {
     for manager in &lab.nodes()[..MANAGERS] {
         wait_ok("the managers to join the Raft group", || {
@@ -63,9 +63,8 @@ fn wait_joined(lab: &Lab) {
     }
 }
 
-/// Creates services without tasks until `is_over`. Returns the names of those that the manager has
-/// acknowledged.
-fn write(node: &Node, prefix: &str, is_over: &AtomicBool) -> Vec<String> {
+/// Creates services without tasks until `is_over`. Returns the names of the acknowledged ones.
+fn create_services(node: &Node, prefix: &str, is_over: &AtomicBool) -> Vec<String> {
     let mut acknowledged = vec![];
     for number in 0.. {
         if is_over.load(Ordering::Relaxed) {
@@ -91,7 +90,8 @@ fn lose_managers(lab: &Lab, loss: &Loss) -> Vec<String> {
         let writers: Vec<_> = (0..MANAGERS)
             .map(|manager| {
                 let prefix = format!("r{}m{manager}", loss.round);
-                let writer = scope.spawn(move || write(lab.node(manager), &prefix, is_over));
+                let writer =
+                    scope.spawn(move || create_services(lab.node(manager), &prefix, is_over));
                 (manager, writer)
             })
             .collect();
@@ -118,7 +118,7 @@ fn lose_managers(lab: &Lab, loss: &Loss) -> Vec<String> {
 }
 
 /// Everything that a recovery must keep.
-fn identity(node: &Node) -> Vec<String> {
+fn preserved_state(node: &Node) -> Vec<String> {
     let mut lines =
         ["worker", "manager"].map(|role| node.run(&format!("join-token -q {role}"))).to_vec();
     lines.push(node.run("swarm ca"));
@@ -138,24 +138,24 @@ mod slow {
         lab.form_swarm(1, 2).unwrap();
         run_web(&lab, 0);
         let key = lab.dir().join("key");
-        let wrong = lab.dir().join("wrong");
+        let wrong_key = lab.dir().join("wrong");
         std::fs::write(&key, "correct horse").unwrap();
-        std::fs::write(&wrong, "battery staple").unwrap();
+        std::fs::write(&wrong_key, "battery staple").unwrap();
         let file = lab.dir().join("swarm.backup");
         lab.node(0).run(&format!("backup --key-file {} {}", key.display(), file.display()));
         lab.node(0).run("service create -d --replicas 0 --name later web:1");
-        let worker = refused(
+        let error = refused(
             lab.node(1),
             &format!("backup --key-file {} {}", key.display(), file.display()),
         );
-        assert!(worker.contains("run this command on a manager"), "{worker}");
+        assert!(error.contains("run this command on a manager"), "{error}");
         let token = lab.node(0).run("join-token -q manager");
         let running = lab.node(1).container_pids().unwrap();
         lab.node_mut(0).power_off();
 
-        let new = lab.add_node().unwrap();
-        lab.node(new).start_daemon().unwrap();
-        let address = lab.node(new).address();
+        let restored = lab.add_node().unwrap();
+        lab.node(restored).start_daemon().unwrap();
+        let address = lab.node(restored).address();
         let restore = |key: &std::path::Path| {
             format!(
                 "restore --key-file {} --advertise-addr {address} {}",
@@ -163,27 +163,27 @@ mod slow {
                 file.display()
             )
         };
-        let error = refused(lab.node(new), &restore(&wrong));
+        let error = refused(lab.node(restored), &restore(&wrong_key));
         assert!(error.contains("wrong passphrase"), "{error}");
         let error = refused(lab.node(1), &restore(&key));
         assert!(error.contains("this node is part of swarm"), "{error}");
-        let info = lab.node(new).run("info --format {{.Swarm.LocalNodeState}}");
+        let info = lab.node(restored).run("info --format {{.Swarm.LocalNodeState}}");
         assert_eq!(info, "inactive\n");
-        lab.node(new).run(&restore(&key));
-        wait_nodes(&lab, new, &[(1, false), (2, false), (new, true)]);
-        assert_eq!(lab.node(new).run("join-token -q manager"), token);
-        let services = lab.node(new).run("service ls --format {{.Name}}");
+        lab.node(restored).run(&restore(&key));
+        wait_nodes(&lab, restored, &[(1, false), (2, false), (restored, true)]);
+        assert_eq!(lab.node(restored).run("join-token -q manager"), token);
+        let services = lab.node(restored).run("service ls --format {{.Name}}");
         assert_eq!(services, "web\n", "the backup is older than the other service");
         assert_eq!(lab.node(1).container_pids().unwrap(), running);
 
         // The workers also follow the new manager after a restart.
         lab.node(2).stop_daemon(Signal::KILL).unwrap();
         lab.node(2).start_daemon().unwrap();
-        wait_nodes(&lab, new, &[(2, false)]);
+        wait_nodes(&lab, restored, &[(2, false)]);
         // The previous manager returns, and becomes a worker.
         lab.node_mut(0).power_on().unwrap();
         lab.node(0).start_daemon().unwrap();
-        wait_nodes(&lab, new, &[(0, false), (1, false), (2, false), (new, true)]);
+        wait_nodes(&lab, restored, &[(0, false), (1, false), (2, false), (restored, true)]);
         wait_until_worker(lab.node(0));
     }
 
@@ -204,6 +204,7 @@ mod slow {
         std::fs::write(&key, "content").unwrap();
         lab.node(0).run(&format!("secret create key {}", key.display()));
 
+        // A forced new cluster is refused while the other managers respond, and on a worker.
         let error = refused(lab.node(0), "init --force-new-cluster --yes");
         for other in [1, 2] {
             let address = format!("{}:2377", lab.node(other).address());
@@ -223,7 +224,7 @@ mod slow {
             let loss = Loss::new(round, &mut random);
             let running = loss.recover(&mut lab, &mut acknowledged);
             let recovered = start.elapsed();
-            loss.replace(&mut lab);
+            loss.restore_managers(&mut lab);
             wait_nodes(&lab, loss.survivor, &all);
             wait_joined(&lab);
             acknowledged.insert(loss.let_another_lead(&lab));
@@ -274,7 +275,7 @@ impl Loss {
     /// Loses the managers, and recovers the swarm with everything that the survivor has
     /// acknowledged. Returns the containers, none of which has stopped.
     fn recover(&self, lab: &mut Lab, acknowledged: &mut BTreeSet<String>) -> Vec<Vec<u32>> {
-        let before = identity(lab.node(self.survivor));
+        let before = preserved_state(lab.node(self.survivor));
         let running = self.containers(lab);
         assert!(running.iter().all(|pids| pids.len() == 1), "{running:?}");
         acknowledged.extend(lose_managers(lab, self));
@@ -287,7 +288,7 @@ impl Loss {
         let names: BTreeSet<String> = names.lines().map(str::to_owned).collect();
         let missing: Vec<_> = acknowledged.difference(&names).collect();
         assert!(missing.is_empty(), "{self:?}: lost {missing:?}");
-        assert_eq!(identity(survivor), before);
+        assert_eq!(preserved_state(survivor), before);
         let ready = self.remaining().map(|node| (node, node == self.survivor));
         wait_nodes(lab, self.survivor, &ready.collect::<Vec<_>>());
         assert_eq!(self.containers(lab), running, "{self:?}: a container stopped");
@@ -295,9 +296,9 @@ impl Loss {
     }
 
     /// The lost managers return or are replaced, and become managers again.
-    fn replace(&self, lab: &mut Lab) {
+    fn restore_managers(&self, lab: &mut Lab) {
         if self.is_wiped {
-            replace(lab, self.survivor, &self.lost)
+            replace_machines(lab, self.survivor, &self.lost)
         } else {
             bring_back(lab, self.survivor, &self.lost)
         }
@@ -332,7 +333,7 @@ fn bring_back(lab: &mut Lab, survivor: usize, lost: &[usize]) {
         let is_over = &is_over;
         let writers: Vec<_> = lost
             .iter()
-            .map(|node| scope.spawn(move || write(lab.node(*node), "obsolete", is_over)))
+            .map(|node| scope.spawn(move || create_services(lab.node(*node), "obsolete", is_over)))
             .collect();
         let workers: Vec<_> = lost.iter().map(|node| (*node, false)).collect();
         wait_nodes(lab, survivor, &workers);
@@ -345,7 +346,7 @@ fn bring_back(lab: &mut Lab, survivor: usize, lost: &[usize]) {
 }
 
 /// New machines replace the lost ones, with their labels and availability.
-fn replace(lab: &mut Lab, survivor: usize, lost: &[usize]) {
+fn replace_machines(lab: &mut Lab, survivor: usize, lost: &[usize]) {
     for node in lost {
         let name = lab.node(*node).name().to_owned();
         lab.node(survivor)
@@ -373,18 +374,18 @@ fn damaged_log_is_repaired_while_there_is_a_quorum() {
     };
     lab.form_swarm(3, 0).unwrap();
     wait_nodes(&lab, 0, &[(0, true), (1, true), (2, true)]);
-    let log = lab.node(1).dir().join("state/raft/snapshot");
+    let snapshot = lab.node(1).dir().join("state/raft/snapshot");
     let damage = |lab: &Lab| {
         lab.node(1).stop_daemon(Signal::TERM).unwrap();
-        // The log is read after the snapshot.
-        std::fs::write(&log, "damaged").unwrap();
+        // The daemon reads the snapshot first, and reports its damage as that of the Raft log.
+        std::fs::write(&snapshot, "damaged").unwrap();
     };
     damage(&lab);
-    // Without a quorum, this could be the only copy.
+    // Without a quorum, the damaged files could be the only copy, so the daemon keeps them.
     lab.node(2).stop_daemon(Signal::TERM).unwrap();
     lab.node(1).start_daemon().unwrap();
     lab.node(1).wait_output("info", "the Raft log is damaged");
-    assert_eq!(std::fs::read(&log).unwrap(), b"damaged");
+    assert_eq!(std::fs::read(&snapshot).unwrap(), b"damaged");
 
     lab.node(2).start_daemon().unwrap();
     wait_nodes(&lab, 0, &[(0, true), (1, true), (2, true)]);
@@ -399,7 +400,8 @@ fn damaged_log_is_repaired_while_there_is_a_quorum() {
     });
 }
 
-/// Alone, it has a quorum of its old group, and would accept writes that are lost.
+/// Waits until a replaced manager has stepped down. As the only member of its old Raft group, it
+/// has a quorum, and could otherwise accept writes that the restored swarm never sees.
 fn wait_until_worker(node: &Node) {
     node.wait_printed("node ls", "not a swarm manager");
 }

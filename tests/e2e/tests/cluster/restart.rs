@@ -67,7 +67,7 @@ mod slow {
 
     #[test]
     fn services_do_not_notice_the_loss_of_daemons() {
-        /// Longer than the grace and the time to elect a leader.
+        /// Longer than the disconnect grace period and the time to elect a leader.
         const OUTAGE: Duration = Duration::from_secs(5);
         let Some(mut lab) = harness::lab() else {
             return;
@@ -89,7 +89,8 @@ mod slow {
         let is_over = AtomicBool::new(false);
         let (requests, errors) = std::thread::scope(|scope| {
             let client = scope.spawn(|| request_pages(lab, &is_over));
-            // A worker, and then two of three managers.
+            // Kill a worker, and then two of three managers. The second loss leaves no quorum, so
+            // no manager can observe the states of the nodes.
             for (lost, observer) in [(&[4][..], Some(0)), (&[1, 2], None)] {
                 for node in lost {
                     lab.node(*node).stop_daemon(Signal::KILL).unwrap();
@@ -130,18 +131,17 @@ fn container_exit_during_daemon_restart_is_detected() {
     };
     lab.form_swarm(1, 0).unwrap();
     lab.load_examples().unwrap();
-    let create = "service create -d --name one --restart-delay 0s web:1";
-    lab.node(0).run(create);
+    lab.node(0).run("service create -d --name one --restart-delay 0s web:1");
     lab.wait_running("one", 1);
 
     let node = lab.node(0);
-    let old = node.pids_of("web").unwrap();
+    let old_pids = node.pids_of("web").unwrap();
     node.stop_daemon(Signal::KILL).unwrap();
-    node.signal(old[0], Signal::KILL).unwrap();
+    node.signal(old_pids[0], Signal::KILL).unwrap();
     node.start_daemon().unwrap();
     wait_ok("the replacement", || {
-        let now = node.pids_of("web")?;
-        ensure!(now.len() == 1 && now != old, "{now:?}");
+        let pids = node.pids_of("web")?;
+        ensure!(pids.len() == 1 && pids != old_pids, "{pids:?}");
         Ok(())
     });
 }

@@ -15,7 +15,7 @@ const PORT: u16 = 8080;
 /// Number of successful requests between two changes.
 const ANSWERS_BETWEEN: u64 = 100;
 
-/// The first leader and a worker, or all nodes.
+/// The nodes to restart or drain: the first leader and a worker, or in a long run all nodes.
 pub(super) fn disturbed_nodes() -> Vec<usize> {
     short_or_long(vec![0, NODES - 1], (0..NODES).collect())
 }
@@ -38,7 +38,7 @@ fn load_images(lab: &Lab) {
 }
 
 /// Creates five nodes and a service with five replicas. Returns all its addresses.
-fn serve(lab: &mut Lab) -> Vec<SocketAddr> {
+fn start_service(lab: &mut Lab) -> Vec<SocketAddr> {
     Demo::new(lab, &mut Silent, None).form().unwrap();
     load_images(lab);
     let create = "service create -d --name web --replicas 5 --publish 8080:8080 \
@@ -46,20 +46,20 @@ fn serve(lab: &mut Lab) -> Vec<SocketAddr> {
     lab.node(0).run(create);
     lab.wait_running("web", 5);
     let nodes = lab.nodes().iter();
-    let addresses = nodes.flat_map(|node| [node.address(), node.address_v6()]);
-    let at: Vec<_> = addresses.map(|address| SocketAddr::new(address, PORT)).collect();
-    for at in &at {
-        wait_ok("an answer", || lab.outside(|| calls::whoami(*at)));
+    let ips = nodes.flat_map(|node| [node.address(), node.address_v6()]);
+    let addresses: Vec<_> = ips.map(|address| SocketAddr::new(address, PORT)).collect();
+    for address in &addresses {
+        wait_ok("an answer", || lab.outside(|| calls::whoami(*address)));
     }
-    at
+    addresses
 }
 
-fn breathe(load: &Load) {
+fn wait_for_more_responses(load: &Load) {
     let enough = load.responses() + ANSWERS_BETWEEN;
     wait_until("more responses", || Ok(load.responses() >= enough));
 }
 
-fn nothing_lost(what: &str, outcome: &Outcome) {
+fn assert_nothing_lost(what: &str, outcome: &Outcome) {
     let Outcome { responses, lasted, reconnects, lost } = outcome;
     println!("{what}: {responses} responses in {lasted:.1?}, {reconnects} reconnects");
     assert!(lost.is_empty(), "{what}: {} lost: {lost:#?}", lost.len());
@@ -70,25 +70,25 @@ fn rolling_updates_lose_no_request() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    let at = serve(&mut lab);
+    let addresses = start_service(&mut lab);
 
-    let load = Load::start(&lab, &at);
-    breathe(&load);
+    let load = Load::start(&lab, &addresses);
+    wait_for_more_responses(&load);
     for signal in [Signal::TERM, Signal::KILL] {
         for index in disturbed_nodes() {
             lab.node(index).stop_daemon(signal).unwrap();
-            breathe(&load);
+            wait_for_more_responses(&load);
             lab.node(index).start_daemon().unwrap();
             lab.wait_nodes_ready(NODES);
-            breathe(&load);
+            wait_for_more_responses(&load);
         }
     }
-    nothing_lost("restarts", &load.stop().unwrap());
+    assert_nothing_lost("restarts", &load.stop().unwrap());
 
     // The last update replaces a version without a health check by another one.
     for version in ["2", "3", "4"] {
-        let load = Load::start(&lab, &at);
-        breathe(&load);
+        let load = Load::start(&lab, &addresses);
+        wait_for_more_responses(&load);
         let update = format!("service update -d --image checked:{version} web");
         lab.node(0).run(&update);
         wait_ok("the update", || {
@@ -107,10 +107,10 @@ fn rolling_updates_lose_no_request() {
             Ok(counts.sum::<anyhow::Result<usize>>()? == REPLICAS)
         });
         wait_until("closed connections", || Ok(load.reconnects() > 0));
-        breathe(&load);
-        nothing_lost(&format!("update to version {version}"), &load.stop().unwrap());
-        for at in &at {
-            assert_eq!(lab.outside(|| calls::whoami(*at)).unwrap().version, version);
+        wait_for_more_responses(&load);
+        assert_nothing_lost(&format!("update to version {version}"), &load.stop().unwrap());
+        for address in &addresses {
+            assert_eq!(lab.outside(|| calls::whoami(*address)).unwrap().version, version);
         }
     }
 }
@@ -120,21 +120,21 @@ fn draining_nodes_loses_no_request() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    let at = serve(&mut lab);
-    let load = Load::start(&lab, &at);
-    breathe(&load);
+    let addresses = start_service(&mut lab);
+    let load = Load::start(&lab, &addresses);
+    wait_for_more_responses(&load);
     for index in disturbed_nodes() {
-        let set = |availability: &str| {
+        let set_availability = |availability: &str| {
             let node = lab.node(index).name();
             let update = format!("node update --availability {availability} {node}");
             lab.node(0).run(&update);
         };
-        set("drain --wait");
+        set_availability("drain --wait");
         assert!(lab.node(index).container_pids().unwrap().is_empty());
-        breathe(&load);
-        set("active");
+        wait_for_more_responses(&load);
+        set_availability("active");
     }
-    nothing_lost("drained nodes", &load.stop().unwrap());
+    assert_nothing_lost("drained nodes", &load.stop().unwrap());
 }
 
 mod slow {
@@ -145,7 +145,7 @@ mod slow {
         let Some(mut lab) = harness::lab() else {
             return;
         };
-        let at = serve(&mut lab);
+        let addresses = start_service(&mut lab);
         let ctl = |line: &str| lab.node(0).ctl(&words(line));
         ctl("update --disconnect-grace 5m").unwrap();
         let running = || {
@@ -159,13 +159,13 @@ mod slow {
         lost.unplug().unwrap();
         wait_until("a replacement", || Ok(running()?.len() == tasks.len() + 1));
 
-        // Both addresses of each other node.
-        let load = Load::start(&lab, &at[..at.len() - 2]);
-        breathe(&load);
+        // The last two addresses, IPv4 and IPv6, belong to the unplugged node and get no requests.
+        let load = Load::start(&lab, &addresses[..addresses.len() - 2]);
+        wait_for_more_responses(&load);
         lost.plug().unwrap();
         wait_until("the end of the replacement", || Ok(running()? == tasks));
-        breathe(&load);
-        nothing_lost("return of a node", &load.stop().unwrap());
+        wait_for_more_responses(&load);
+        assert_nothing_lost("return of a node", &load.stop().unwrap());
         assert!(lost.container_pids().unwrap().contains(&containers[0]));
     }
 }

@@ -5,7 +5,7 @@ use harness::demo::MANAGERS;
 use harness::{Lab, Node, wait_ok};
 
 /// Validity of certificates: long enough for a join, short enough to wait for a renewal.
-const LIFE: &str = "10s";
+const VALIDITY: &str = "10s";
 
 /// State and error of a node, in one line.
 fn status(node: &Node) -> String {
@@ -39,8 +39,8 @@ mod slow {
         lab.node(worker).start_daemon().unwrap();
         lab.wait_nodes_ready(MANAGERS);
         lab.load_examples().unwrap();
-        // Its task must not be replaced while the worker is partitioned.
-        let update = format!("update --cert-expiry {LIFE} --disconnect-grace 10m");
+        // The long grace period keeps the worker's task from being replaced during the partition.
+        let update = format!("update --cert-expiry {VALIDITY} --disconnect-grace 10m");
         lab.node(0).run(&update);
         let leader = lab.leader();
         let lagging = (leader + 1) % MANAGERS;
@@ -60,7 +60,7 @@ mod slow {
         let containers = node.container_pids().unwrap();
         assert_eq!(containers.len(), 1);
 
-        // It is the only one that the worker reaches when its certificate must be renewed.
+        // When its certificate is due, the worker reaches only the manager that does not know it.
         partition(&lab, worker, &healthy);
         wait_ok("the partitioned manager to respond", || {
             let status = status(node);

@@ -1,9 +1,10 @@
-//! The audit log has the calls of Docker's clients, which receive no old answers without a quorum.
+//! The audit log records calls to Docker's API, which gives no stale answers without a quorum.
 
 use harness::docker::http::request;
 use harness::{Node, Signal, has_containers, wait_until};
 use serde_json::Value;
 
+/// Sends each `(call, body, status)`, and asserts that the response has this HTTP status.
 fn check_statuses(node: &Node, calls: &[(&str, &str, u16)]) {
     for (call, body, status) in calls {
         let response = request(node, call, body).unwrap();
@@ -41,6 +42,7 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
         "the loss of the quorum",
         || Ok(request(second, "GET /services", "")?.status == 503),
     );
+    // Lookups that can concern the swarm fail with 503. Objects of the machine remain available.
     check_statuses(
         second,
         &[
@@ -62,6 +64,7 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
     assert!(info["Swarm"]["Nodes"].is_null(), "{info}");
     second.ctl(&["volume", "rm", "data"]).unwrap();
 
+    // The audit events from the time without a quorum survive a restart, and appear exactly once.
     second.stop_daemon(Signal::TERM).unwrap();
     second.launch_daemon().unwrap();
     first.start_daemon().unwrap();

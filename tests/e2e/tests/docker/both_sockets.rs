@@ -17,7 +17,7 @@ enum Kind {
     Network,
 }
 
-/// Commands that create the objects, in this order.
+/// Commands that create the objects, in this order. `~` stands for a space inside an argument.
 const OBJECTS: &[&str] = &[
     "run --name seed busybox:1 /bin/busybox true",
     "commit --change LABEL~team=shop seed shop/web:1",
@@ -30,7 +30,7 @@ const OBJECTS: &[&str] = &[
     "create --name new busybox:1",
 ];
 
-/// Filters, and the names that they select. `$web` and `$front` are IDs.
+/// Filters, and the names that they select, or `None` if invalid. `$web` and `$front` are IDs.
 #[rustfmt::skip]
 const LISTS: &[(Kind, &str, Option<&str>)] = &[
     (Container, "", Some("new seed web")),
@@ -85,7 +85,7 @@ const LISTS: &[(Kind, &str, Option<&str>)] = &[
     (Network, "type=other", None),
 ];
 
-/// Names that are also looked up by their ID and its start.
+/// Objects to look up by name, by ID and by short ID.
 const NAMES: [(Kind, &str); 6] = [
     (Container, "web"),
     (Image, "shop/web:1"),
@@ -129,11 +129,13 @@ fn both_sockets_give_the_same_answers() {
     for command in OBJECTS {
         ctl(node, command).unwrap();
     }
-    let differences = [lists(node), lookups(node), removals(node), prunes(node)].concat();
+    let differences =
+        [compare_lists(node), compare_lookups(node), compare_removals(node), compare_prunes(node)]
+            .concat();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-fn lists(node: &Node) -> Vec<String> {
+fn compare_lists(node: &Node) -> Vec<String> {
     let [web, _] = Container.find(node, "web");
     let [front, _] = Network.find(node, "front");
     let web = web.unwrap();
@@ -149,56 +151,57 @@ fn lists(node: &Node) -> Vec<String> {
     differences
 }
 
-fn lookups(node: &Node) -> Vec<String> {
+fn compare_lookups(node: &Node) -> Vec<String> {
     let mut differences = vec![];
     for (kind, name) in NAMES {
         let [id, _] = kind.find(node, name);
         let id = id.unwrap();
-        let short: String = id.trim_start_matches("sha256:").chars().take(12).collect();
+        let short_id: String = id.trim_start_matches("sha256:").chars().take(12).collect();
         let found = Some(id.clone());
-        for (key, expected) in [(name, &found), (&id, &found), (&short, &found), ("nothing", &None)]
+        for (key, expected) in
+            [(name, &found), (&id, &found), (&short_id, &found), ("nothing", &None)]
         {
             let answers = kind.find(node, key);
             if answers.iter().any(|answer| answer != expected) {
                 differences.push(format!("{kind:?} {key}: {answers:?} instead of {expected:?}"));
             }
         }
-        let listed = ctl(node, &format!("{} ls -q", kind.word())).unwrap();
-        if !listed.lines().any(|line| line == short) {
-            differences.push(format!("{kind:?} {name}: {short} is not in {listed:?}"));
+        let listed = ctl(node, &format!("{} ls -q", kind.noun())).unwrap();
+        if !listed.lines().any(|line| line == short_id) {
+            differences.push(format!("{kind:?} {name}: {short_id} is not in {listed:?}"));
         }
     }
     differences
 }
 
-fn removals(node: &Node) -> Vec<String> {
+fn compare_removals(node: &Node) -> Vec<String> {
     let mut differences = vec![];
     for (kind, key, status, words) in REMOVALS {
-        let own = ctl(node, &format!("{} rm {key}", kind.word()));
-        let response = request(node, &format!("DELETE /{}s/{key}", kind.word()), "").unwrap();
+        let by_ctl = ctl(node, &format!("{} rm {key}", kind.noun()));
+        let response = request(node, &format!("DELETE /{}s/{key}", kind.noun()), "").unwrap();
         let text = response.text();
-        let is_refused = own.as_ref().is_err_and(|error| error.contains(words));
+        let is_refused = by_ctl.as_ref().is_err_and(|error| error.contains(words));
         if !is_refused || response.status != status || !text.contains(words) {
-            differences.push(format!("rm {kind:?} {key}: {own:?}, {} {text}", response.status));
+            differences.push(format!("rm {kind:?} {key}: {by_ctl:?}, {} {text}", response.status));
         }
     }
     differences
 }
 
-fn prunes(node: &Node) -> Vec<String> {
+fn compare_prunes(node: &Node) -> Vec<String> {
     let mut differences = vec![];
     for (kind, create, keeping, removing) in PRUNES {
-        let without = kind.list(node, "");
+        let lists_before = kind.list(node, "");
         for prune in [Kind::prune_by_ctl, Kind::prune_by_api] {
             ctl(node, create).unwrap();
-            let with = kind.list(node, "");
-            assert_ne!(with, without, "{create}");
-            for (filters, expected) in [(keeping, &with), (removing, &without)] {
+            let lists_with_object = kind.list(node, "");
+            assert_ne!(lists_with_object, lists_before, "{create}");
+            for (filters, expected) in [(keeping, &lists_with_object), (removing, &lists_before)] {
                 prune(kind, node, filters);
-                let left = kind.list(node, "");
-                if left != *expected {
+                let remaining = kind.list(node, "");
+                if remaining != *expected {
                     differences.push(format!(
-                        "prune {kind:?} {filters}: {left:?} instead of {expected:?}"
+                        "prune {kind:?} {filters}: {remaining:?} instead of {expected:?}"
                     ));
                     return differences;
                 }
@@ -209,7 +212,7 @@ fn prunes(node: &Node) -> Vec<String> {
 }
 
 impl Kind {
-    fn word(self) -> &'static str {
+    fn noun(self) -> &'static str {
         match self {
             Container => "container",
             Image => "image",
@@ -226,8 +229,9 @@ impl Kind {
             Volume => ("{{.Name}}", "/volumes?"),
             Network => ("{{.Name}}", "/networks?"),
         };
-        let own = ctl(node, &format!("{} ls --format {format}{}", self.word(), flags(filters)));
-        let docker = get(node, &format!("{path}{}", parameter(filters))).map(|list| {
+        let by_ctl =
+            ctl(node, &format!("{} ls --format {format}{}", self.noun(), filter_flags(filters)));
+        let docker = get(node, &format!("{path}{}", filter_parameter(filters))).map(|list| {
             let objects = list.get("Volumes").unwrap_or(&list).as_array().unwrap();
             let names = objects.iter().map(|object| match self {
                 Container => object["Names"][0].as_str().unwrap().trim_start_matches('/'),
@@ -236,7 +240,7 @@ impl Kind {
             });
             sorted(names.collect())
         });
-        [own.ok().map(|text| sorted(text.lines().collect())), docker]
+        [by_ctl.ok().map(|text| sorted(text.lines().collect())), docker]
     }
 
     /// The ID of an object according to `swarmctl` and to Docker's API.
@@ -246,21 +250,21 @@ impl Kind {
             Volume => ("Name", ""),
             Network => ("Id", ""),
         };
-        let word = self.word();
-        let own = ctl(node, &format!("{word} inspect --format {{{{.{field}}}}} {key}"));
-        let docker = get(node, &format!("/{word}s/{key}{suffix}"));
+        let noun = self.noun();
+        let by_ctl = ctl(node, &format!("{noun} inspect --format {{{{.{field}}}}} {key}"));
+        let docker = get(node, &format!("/{noun}s/{key}{suffix}"));
         [
-            own.ok().map(|id| id.trim().to_owned()),
+            by_ctl.ok().map(|id| id.trim().to_owned()),
             docker.map(|object| object[field].as_str().unwrap().to_owned()),
         ]
     }
 
     fn prune_by_ctl(self, node: &Node, filters: &str) {
-        ctl(node, &format!("{} prune --force{}", self.word(), flags(filters))).unwrap();
+        ctl(node, &format!("{} prune --force{}", self.noun(), filter_flags(filters))).unwrap();
     }
 
     fn prune_by_api(self, node: &Node, filters: &str) {
-        let call = format!("POST /{}s/prune?{}", self.word(), parameter(filters));
+        let call = format!("POST /{}s/prune?{}", self.noun(), filter_parameter(filters));
         let response = request(node, &call, "").unwrap();
         assert_eq!(response.status, 200, "{filters}: {}", response.text());
     }
@@ -281,13 +285,13 @@ fn get(node: &Node, path: &str) -> Option<Value> {
     (response.status == 200).then(|| response.json().unwrap())
 }
 
-fn flags(filters: &str) -> String {
+fn filter_flags(filters: &str) -> String {
     let flags = filters.split_whitespace().flat_map(|filter| [" --filter ", filter]);
     flags.collect()
 }
 
 /// The parameter `filters` of Docker's API.
-fn parameter(filters: &str) -> String {
+fn filter_parameter(filters: &str) -> String {
     let mut keys = Map::new();
     for filter in filters.split_whitespace() {
         let (key, value) = filter.split_once('=').unwrap();

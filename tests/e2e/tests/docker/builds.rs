@@ -25,12 +25,12 @@ fn start(plugins: &[Client]) -> Option<(Lab, Docker)> {
 }
 
 /// Writes the Dockerfile of the directory `app`.
-fn dockerfile(docker: &Docker, text: &str) {
+fn write_dockerfile(docker: &Docker, text: &str) {
     std::fs::create_dir_all(docker.dir().join("app")).unwrap();
     std::fs::write(docker.dir().join("app/Dockerfile"), text).unwrap();
 }
 
-fn run(node: &Node, image: &str, script: &str) -> String {
+fn run_script(node: &Node, image: &str, script: &str) -> String {
     let run = ["run", "--rm", "--network", "none", image, "sh", "-c", script];
     node.ctl(&run).unwrap()
 }
@@ -51,19 +51,19 @@ fn docker_cli_builds_images() {
     without_buildx(&docker, node);
     private_registry(&docker, &lab);
     invalid_requests(node);
-    cache(&docker);
+    prune_cache(&docker);
 }
 
 fn host_gateway(docker: &Docker) {
     let check = r#"set -- $(grep node.test /etc/hosts); ip route | grep "default via $1 ""#;
-    dockerfile(docker, &format!("FROM busybox\nRUN {check}"));
+    write_dockerfile(docker, &format!("FROM busybox\nRUN {check}"));
     let build = "docker build --add-host node.test:host-gateway app";
     docker.sh(build).unwrap();
 }
 
 fn contexts_and_outputs(docker: &Docker, node: &Node) {
-    // Clients send several files at once, and the large one exceeds what is requested ahead.
-    dockerfile(docker, "FROM scratch\nCOPY files /");
+    // Clients send several files at once. `large` exceeds the amount that the builder prefetches.
+    write_dockerfile(docker, "FROM scratch\nCOPY files /");
     let copy = "mkdir -p app/files/d app/files/d.e; cd app/files
         for n in $(seq 300); do seq $n 9000 > d/$n; done; head -c 9000000 /dev/urandom > d/large
         : > empty; echo a > 'd.e/ä b'; echo b > öl; ln d/1 hard; ln -s d/1 link; chmod 4750 hard
@@ -72,17 +72,17 @@ fn contexts_and_outputs(docker: &Docker, node: &Node) {
         diff -r --no-dereference app/files out >&2; stat -c %a out/hard; tar xOf out.tar 'd.e/ä b'";
     assert!(docker.sh(copy).unwrap().ends_with("4750\na\n"));
 
-    dockerfile(docker, "FROM busybox\nCOPY f /");
+    write_dockerfile(docker, "FROM busybox\nCOPY f /");
     let input = "rm -r app/files; echo text > app/f; tar czC app . | docker build -qt piped -";
     let id = docker.sh(input).unwrap();
     assert_eq!(docker.sh("docker images -q --no-trunc piped").unwrap(), id);
-    assert_eq!(run(node, "piped", "cat /f"), "text\n");
+    assert_eq!(run_script(node, "piped", "cat /f"), "text\n");
     refuses(docker, "docker build -f app/none app", "failed to read dockerfile");
     refuses(docker, "docker build --cgroup-parent a app", "cgroup-parent: not supported");
 }
 
 fn without_buildx(docker: &Docker, node: &Node) {
-    dockerfile(
+    write_dockerfile(
         docker,
         "FROM busybox\nARG A\nCOPY f /\nRUN echo $A >> /f; grep db /etc/hosts; exit $A",
     );
@@ -95,13 +95,14 @@ fn without_buildx(docker: &Docker, node: &Node) {
     for words in ["Step 3/3 : RUN echo", "10.9.9.9", "Successfully tagged old:latest"] {
         assert!(output.contains(words), "{output}");
     }
-    assert_eq!(run(node, "old", "cat /f"), "text\n0\n");
+    assert_eq!(run_script(node, "old", "cat /f"), "text\n0\n");
     assert!(docker.sh(&build(0)).unwrap().contains("Using cache"));
-    assert_eq!(docker.fails(&build(3)).unwrap().0, 3);
+    let (exit_code, _) = docker.fails(&build(3)).unwrap();
+    assert_eq!(exit_code, 3);
     let piped = "DOCKER_BUILDKIT=0 docker build --build-arg A=0 --add-host db:10.9.9.9 -f - app";
     docker.sh(&format!("{piped} < app/Dockerfile")).unwrap();
-    let cut = "tar cC app . | head -c 700 | DOCKER_BUILDKIT=0 docker build -";
-    refuses(docker, cut, "the archive of the context is truncated");
+    let truncated = "tar cC app . | head -c 700 | DOCKER_BUILDKIT=0 docker build -";
+    refuses(docker, truncated, "the archive of the context is truncated");
 }
 
 /// The client provides the login for base images, and pushes the result.
@@ -109,16 +110,16 @@ fn private_registry(docker: &Docker, lab: &Lab) {
     let settings = Settings { auth: Auth::Basic, ..Settings::default() };
     let registry = LabRegistry::start(lab, settings).unwrap();
     let host = registry.host();
-    dockerfile(docker, "FROM busybox\nLABEL a=b");
+    write_dockerfile(docker, "FROM busybox\nLABEL a=b");
     let push = format!(
         "echo secret | docker login -u alice --password-stdin {host}
         docker build --push -t {host}/base app"
     );
     docker.sh(&push).unwrap();
     assert!(registry.inner().manifest("base", "latest").is_some());
-    dockerfile(docker, &format!("FROM {host}/base\nLABEL c=d"));
-    for kind in [0, 1] {
-        let build = format!("docker rmi {host}/base; DOCKER_BUILDKIT={kind} docker build app");
+    write_dockerfile(docker, &format!("FROM {host}/base\nLABEL c=d"));
+    for buildkit in [0, 1] {
+        let build = format!("docker rmi {host}/base; DOCKER_BUILDKIT={buildkit} docker build app");
         docker.sh(&build).unwrap();
     }
     docker.sh(&format!("docker logout {host}")).unwrap();
@@ -133,7 +134,7 @@ fn platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
         RUN echo compiled-$TARGETARCH >/program; cat /program
         FROM scratch
         COPY --from=compile /program /";
-    dockerfile(docker, text);
+    write_dockerfile(docker, text);
     let build = |flags: &str| {
         let line =
             format!("docker build --platform linux/amd64,linux/arm64 -t {host}/shop {flags} app");
@@ -156,7 +157,8 @@ fn platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
 }
 
 fn targets_of_bake(docker: &Docker, node: &Node) {
-    dockerfile(docker, "FROM busybox\nARG CODE\nENV FROM=base\nRUN echo made >/made; exit $CODE");
+    let base = "FROM busybox\nARG CODE\nENV FROM=base\nRUN echo made >/made; exit $CODE";
+    write_dockerfile(docker, base);
     let file = r#"
         target "base" { context = "app" }
         target "web" {
@@ -168,12 +170,12 @@ fn targets_of_bake(docker: &Docker, node: &Node) {
     "#;
     std::fs::write(docker.dir().join("docker-bake.hcl"), file).unwrap();
     docker.sh("docker buildx bake web").unwrap();
-    assert_eq!(run(node, "web", "cat /made"), "made\nbase\n");
+    assert_eq!(run_script(node, "web", "cat /made"), "made\nbase\n");
     refuses(docker, "docker buildx bake --set base.args.CODE=7 web", "exit code: 7");
     let archive = "docker build -o type=docker,dest=saved.tar -t saved app
         docker rmi saved; docker load -i saved.tar";
     docker.sh(archive).unwrap();
-    assert_eq!(run(node, "saved", "cat /made"), "made\n");
+    assert_eq!(run_script(node, "saved", "cat /made"), "made\n");
 }
 
 fn invalid_requests(node: &Node) {
@@ -197,7 +199,7 @@ fn invalid_requests(node: &Node) {
             response.status
         );
     }
-    // Something else than HTTP/2 after the upgrade closes the connection.
+    // Bytes that are not HTTP/2 after the upgrade make the daemon close the connection.
     let mut stream = http::connect(node).unwrap();
     let upgrade = "POST /grpc HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n";
     stream.write_all(&[upgrade.as_bytes(), &[7; 100]].concat()).unwrap();
@@ -205,31 +207,32 @@ fn invalid_requests(node: &Node) {
     stream.read_to_end(&mut answer).unwrap();
     assert!(answer.starts_with(b"HTTP/1.1 101 "));
 
-    // A build ends on request, and with its client.
+    // A build ends when it is canceled, and when its client disconnects.
     let containers = node.state_dir().join("worker/builds/containers");
-    let count = || {
+    let running_steps = || {
         std::fs::read_dir(&containers)
             .map(|all| all.flatten().filter(|entry| entry.path().is_dir()).count())
     };
-    let before = count().unwrap();
-    for is_requested in [true, false] {
+    let before = running_steps().unwrap();
+    for sends_cancel in [true, false] {
         let mut stream = http::connect(node).unwrap();
         let text = "FROM busybox\nRUN sleep 1000";
         let head = "POST /build?buildid=a HTTP/1.1\r\nConnection: close\r\nContent-Length";
         write!(stream, "{head}: {}\r\n\r\n{text}", text.len()).unwrap();
-        wait_until("the step", || Ok(count()? > before));
-        if is_requested {
+        wait_until("the step", || Ok(running_steps()? > before));
+        if sends_cancel {
             assert_eq!(http::request(node, "POST /build/cancel?id=a", "").unwrap().status, 200);
             let mut answer = String::new();
             stream.read_to_string(&mut answer).unwrap();
             assert!(answer.contains("build canceled"), "{answer}");
         }
         drop(stream);
-        wait_until("the end of the step", || Ok(count()? == before));
+        wait_until("the end of the step", || Ok(running_steps()? == before));
     }
 }
 
-fn cache(docker: &Docker) {
+fn prune_cache(docker: &Docker) {
+    // Row 3 is the build cache.
     let size = || docker.json("docker system df --format json").unwrap()[3]["Size"].clone();
     docker.sh("docker builder prune -f --filter until=1h").unwrap();
     assert_ne!(size(), "0B");

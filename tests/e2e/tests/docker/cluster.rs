@@ -31,19 +31,19 @@ fn docker_cli_creates_a_swarm_and_runs_a_service() {
     });
     let nodes = docker.json("docker node ls --format json").unwrap();
     assert_eq!(nodes[0]["ManagerStatus"], "Leader");
-    // The CLI waits for tasks that an update keeps.
-    let keep = "timeout 100 docker service update -q --update-monitor 1s --label-add a=b \
+    // This update replaces no task. The CLI must still see it complete, instead of waiting forever.
+    let update_in_place = "timeout 100 docker service update -q --update-monitor 1s --label-add a=b \
                 --constraint-add node.role==manager web";
-    docker.sh(keep).unwrap();
+    docker.sh(update_in_place).unwrap();
     docker.sh("docker service scale -d web=0").unwrap();
-    // Every node must run the same image, also if the client sends only a tag.
+    // The manager pins a tag to its digest, so that every node runs the same image.
     let update = "docker service create -d --name pinned --replicas 0 busybox:1 >/dev/null
         docker tag busybox:1 busybox:2
         docker service update -d --no-resolve-image --image busybox:2 pinned >/dev/null
         docker service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} pinned";
     let image = docker.sh(update).unwrap();
     assert!(image.starts_with("busybox:2@sha256:"), "{image}");
-    // Other nodes can only get the image of an ID by its digest.
+    // An image ID is also pinned to a digest, which other nodes need to download the image.
     let create = "docker service create -d --name by-id --replicas 0 \
             $(docker images -q --no-trunc busybox:1) >/dev/null
         docker service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} by-id";

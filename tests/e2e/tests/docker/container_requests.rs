@@ -10,7 +10,7 @@ use harness::http::Response;
 use harness::{Node, wait_until};
 use serde_json::json;
 
-use crate::docker::containers::{check, machine};
+use crate::docker::containers::{check_transcript, machine};
 
 #[test]
 fn invalid_requests_and_clients_leave_nothing_behind() {
@@ -26,12 +26,12 @@ fn invalid_requests_and_clients_leave_nothing_behind() {
     streams_have_several_forms(node);
     input_needs_no_upgrade(node, &docker);
     clients_that_leave_release_their_connections(node, &docker);
-    check(&docker, include_str!("containers/archives.txt"));
+    check_transcript(&docker, include_str!("containers/archives.txt"));
 }
 
 fn invalid_requests_are_refused(node: &Node) {
     let create = "POST /containers/create";
-    let host = |config: &str| format!(r#"{{"Image":"box","HostConfig":{config}}}"#);
+    let host_config = |config: &str| format!(r#"{{"Image":"box","HostConfig":{config}}}"#);
     let plain = |body: &str| body.to_owned();
     #[rustfmt::skip]
     let table = [
@@ -40,15 +40,15 @@ fn invalid_requests_are_refused(node: &Node) {
         (create, plain(r#"{"Image":"nothing"}"#), 404, "No such image: nothing"),
         (create, plain(r#"{"Image":"box","Env":["=1"]}"#), 400, "Env"),
         (create, plain(r#"{"Image":"box","StopSignal":"NOPE"}"#), 400, "NOPE"),
-        (create, host(r#"{"CapAdd":["NOPE"]}"#), 400, "NOPE"),
-        (create, host(r#"{"Binds":["a:/x","b:/x"]}"#), 400, "duplicate mount point"),
-        (create, host(r#"{"Binds":["a/b:/x"]}"#), 400, "a/b"),
-        (create, host(r#"{"LogConfig":{"Type":"nope"}}"#), 400, "nope"),
-        (create, host(r#"{"CpuRealtimePeriod":5}"#), 400, "HostConfig.CpuRealtimePeriod: not supported"),
-        (create, host(r#"{"MaskedPaths":["proc"]}"#), 400, "must be an absolute path"),
-        ("POST /containers/create?name=up", host("{}"), 409, "already in use"),
-        ("POST /containers/create?name=../a", host("{}"), 400, "Invalid container name"),
-        ("POST /containers/create?platform=linux/mips", host("{}"), 404, "does not match"),
+        (create, host_config(r#"{"CapAdd":["NOPE"]}"#), 400, "NOPE"),
+        (create, host_config(r#"{"Binds":["a:/x","b:/x"]}"#), 400, "duplicate mount point"),
+        (create, host_config(r#"{"Binds":["a/b:/x"]}"#), 400, "a/b"),
+        (create, host_config(r#"{"LogConfig":{"Type":"nope"}}"#), 400, "nope"),
+        (create, host_config(r#"{"CpuRealtimePeriod":5}"#), 400, "HostConfig.CpuRealtimePeriod: not supported"),
+        (create, host_config(r#"{"MaskedPaths":["proc"]}"#), 400, "must be an absolute path"),
+        ("POST /containers/create?name=up", host_config("{}"), 409, "already in use"),
+        ("POST /containers/create?name=../a", host_config("{}"), 400, "Invalid container name"),
+        ("POST /containers/create?platform=linux/mips", host_config("{}"), 404, "does not match"),
         ("GET /containers/%00%0a./json", plain(""), 404, "No such container"),
         ("GET /containers/json?limit=x", plain(""), 400, "limit"),
         ("GET /containers/json?filters=%7B%22a%22:[%22b%22]%7D", plain(""), 400, "invalid filter"),
@@ -60,7 +60,7 @@ fn invalid_requests_are_refused(node: &Node) {
         ("PUT /containers/up/archive?path=/", "x".repeat(1024), 400, ""),
         ("PUT /containers/up/archive?path=/", plain(""), 200, ""),
         ("POST /containers/up/exec", plain(r#"{"Cmd":"id","User":"none"}"#), 400, "no such user"),
-        (create, host(r#"{"VolumesFrom":["none"]}"#), 400, "No such container: none"),
+        (create, host_config(r#"{"VolumesFrom":["none"]}"#), 400, "No such container: none"),
         ("POST /containers/up/start", plain(""), 304, ""),
         ("POST /containers/new/stop", plain(""), 304, ""),
         ("POST /containers/up/stop?t=x", plain(""), 400, "invalid timeout"),
@@ -98,8 +98,8 @@ fn upgrade(node: &Node, call: &str, input: &str) -> UnixStream {
     stream
 }
 
-/// Returns the path of a new program.
-fn exec(node: &Node, script: &str) -> String {
+/// Creates an exec instance in the container `up`, and returns its path in the API.
+fn create_exec(node: &Node, script: &str) -> String {
     let body = json!({"Cmd": ["sh", "-c", script], "AttachStdin": true, "AttachStdout": true});
     let created = request(node, "POST /containers/up/exec", body.to_string()).unwrap();
     format!("/exec/{}", created.json().unwrap()["Id"].as_str().unwrap())
@@ -110,8 +110,10 @@ fn exit_code(node: &Node, exec: &str) -> serde_json::Value {
     described.json().unwrap()["ExitCode"].clone()
 }
 
+/// Output arrives in the frames of a multiplexed stream: the stream (1 is stdout), three zeros, the
+/// length in four bytes, and the data.
 fn streams_have_several_forms(node: &Node) {
-    let exec = exec(node, "wc -c; exit 2");
+    let exec = create_exec(node, "wc -c; exit 2");
     let mut stream = upgrade(node, &format!("{exec}/start"), "early");
     stream.shutdown(Shutdown::Write).unwrap();
     let mut output = vec![];
@@ -124,7 +126,7 @@ fn streams_have_several_forms(node: &Node) {
     let mut earlier = vec![];
     upgrade(node, call, "").read_to_end(&mut earlier).unwrap();
     assert_eq!(earlier, b"\x01\0\0\0\0\0\0\x02b\n");
-    let exec = self::exec(node, "echo a");
+    let exec = create_exec(node, "echo a");
     let without_upgrade = request(node, &format!("POST {exec}/start"), "{}").unwrap();
     assert_eq!(without_upgrade.body, b"\x01\0\0\0\0\0\0\x02a\n");
 }
@@ -146,13 +148,14 @@ fn input_needs_no_upgrade(node: &Node, docker: &Docker) {
 }
 
 fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
-    // The daemon's side has the name of its listener, and is in the network namespace of the
-    // client.
+    // Counts the listener and the daemon's end of each connection. That end has the path of the
+    // listener, and is in the network namespace of the client.
     let connections = || {
         let sockets = docker.sh("grep -c 'swarm/docker.sock' /proc/net/unix");
         sockets.map(|count| count.trim().parse::<u32>().unwrap())
     };
-    let unread = exec(node, "head -c 20000000 /dev/zero; exit 7");
+    // No client reads this output, so the program blocks until its client disconnects.
+    let unread = create_exec(node, "head -c 20000000 /dev/zero; exit 7");
     let mut streams = vec![
         upgrade(node, &format!("{unread}/start"), ""),
         upgrade(node, "/containers/up/attach?stream=1&stdout=1", ""),
@@ -177,5 +180,5 @@ fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
     drop(streams);
     wait_until("the program continues", || Ok(exit_code(node, &unread) == 7));
     wait_until("only the listener remains", || Ok(connections()? == 1));
-    assert!(with_clients > 7, "{with_clients}");
+    assert!(with_clients > 7, "{with_clients}"); // Seven clients and the listener.
 }

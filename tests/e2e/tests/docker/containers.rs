@@ -5,12 +5,13 @@ use harness::docker::Docker;
 use harness::image::ImageRecipe;
 use harness::{Lab, TIMEOUT, has_containers};
 
-/// Runs the sessions of a transcript. Each begins with `$ `, continues in lines with `> `, and is
-/// followed by its output. `until_true COMMAND` repeats a command.
-pub(crate) fn check(docker: &Docker, transcript: &str) {
+/// Runs the scripts of a transcript. Each begins with `$ `, continues in lines with `> `, and is
+/// followed by its expected output. `until_true COMMAND` repeats a command.
+pub(crate) fn check_transcript(docker: &Docker, transcript: &str) {
     let prelude =
         "exec 2>&1; until_true() { until eval \"$1\" >/dev/null 2>&1; do sleep 0.1; done; }";
     let lines = transcript.lines().filter(|line| !(line.is_empty() || line.starts_with('#')));
+    // Each script with its expected output.
     let mut sessions: Vec<(String, String)> = vec![];
     for line in lines {
         match (line.split_at_checked(2), sessions.last_mut()) {
@@ -51,8 +52,8 @@ pub(crate) fn use_containers(cli: Client) {
         return;
     };
     if let Some(docker) = Docker::with(lab.node(0), cli, &[]) {
-        check(&docker, include_str!("containers/commands.txt"));
-        check(&docker, include_str!("containers/terminals.txt"));
+        check_transcript(&docker, include_str!("containers/commands.txt"));
+        check_transcript(&docker, include_str!("containers/terminals.txt"));
     }
 }
 
@@ -72,5 +73,5 @@ fn docker_cli_reaches_the_tasks_of_other_nodes() {
         return;
     };
     let transcript = include_str!("containers/tasks.txt");
-    check(&manager, &transcript.replace("WORKER", &worker.host()));
+    check_transcript(&manager, &transcript.replace("WORKER", &worker.host()));
 }

@@ -23,12 +23,12 @@ fn docker_cli_manages_images_and_volumes() {
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let settings = Settings { auth: Auth::Basic, ..Settings::default() };
     let registry = LabRegistry::start(&lab, settings).unwrap();
-    archives(&docker);
-    lists(&docker);
-    transfers(&docker, node, &registry);
-    volumes(&docker, node);
+    import_save_and_load(&docker);
+    filter_lists(&docker);
+    push_and_pull(&docker, node, &registry);
+    manage_volumes(&docker, node);
     invalid_requests_change_nothing(&docker, node);
-    removal(&docker, node);
+    remove_and_prune(&docker, node);
 }
 
 /// Asserts that a command fails with these words.
@@ -37,14 +37,14 @@ pub(crate) fn refuses(docker: &Docker, line: &str, words: &str) {
     assert!(error.contains(words), "{line}: {error}");
 }
 
-/// The sorted names of the images that a list with these flags has.
-fn names(docker: &Docker, flags: &str) -> String {
+/// The sorted names that `docker images` lists with these flags.
+fn image_names(docker: &Docker, flags: &str) -> String {
     let list = format!("docker images {flags} --format '{{{{.Repository}}}}:{{{{.Tag}}}}' | sort");
     docker.sh(&list).unwrap().trim().replace('\n', " ")
 }
 
 /// Creates `files:1` and `files:2`.
-fn archives(docker: &Docker) {
+fn import_save_and_load(docker: &Docker) {
     let import = "echo text > f; tar cf files.tar f
         docker import -m first -c 'LABEL team=shop' -c 'CMD [\"/f\"]' files.tar files:1";
     let id = docker.sh(import).unwrap();
@@ -65,7 +65,7 @@ fn archives(docker: &Docker) {
     refuses(docker, "docker save -o x.tar files:1 none", "No such image: none:latest");
 }
 
-fn lists(docker: &Docker) {
+fn filter_lists(docker: &Docker) {
     for (flags, expected) in [
         ("", "busybox:1 files:1 files:2"),
         ("'f*:2'", "files:2"),
@@ -75,11 +75,11 @@ fn lists(docker: &Docker) {
         ("-f since=files:1", ""),
         ("-f dangling=true", ""),
     ] {
-        assert_eq!(names(docker, flags), expected, "{flags}");
+        assert_eq!(image_names(docker, flags), expected, "{flags}");
     }
 }
 
-fn transfers(docker: &Docker, node: &Node, registry: &LabRegistry) {
+fn push_and_pull(docker: &Docker, node: &Node, registry: &LabRegistry) {
     let host = registry.host();
     let name = format!("{host}/team/files");
     let login =
@@ -103,11 +103,11 @@ fn transfers(docker: &Docker, node: &Node, registry: &LabRegistry) {
     let again = docker.sh(&format!("docker pull {name}@{digest}")).unwrap();
     assert!(again.contains("Image is up to date"), "{again}");
     docker.sh(&format!("docker pull --all-tags {name}")).unwrap();
-    assert_eq!(names(docker, &name), format!("{name}:1 {name}:2"));
+    assert_eq!(image_names(docker, &name), format!("{name}:1 {name}:2"));
     refuses(docker, &format!("docker pull {name}:3"), "not found");
     refuses(docker, &format!("docker pull --platform linux/s390x {name}:1"), "linux/s390x");
 
-    // The client pins the image of a service with the description of the registry.
+    // The client pins the image of a service to the digest that `/distribution` reports.
     let create = format!(
         "docker swarm init --advertise-addr {} >&2
         docker service create -qd --with-registry-auth --replicas 0 --name web {name}:1 >&2
@@ -119,7 +119,7 @@ fn transfers(docker: &Docker, node: &Node, registry: &LabRegistry) {
     assert_eq!(task["Placement"]["Platforms"][0]["OS"], "linux");
 }
 
-fn volumes(docker: &Docker, node: &Node) {
+fn manage_volumes(docker: &Docker, node: &Node) {
     let create = "docker volume create --label team=shop data; docker volume create data
         docker volume create idle";
     assert_eq!(docker.sh(create).unwrap(), "data\ndata\nidle\n");
@@ -134,6 +134,7 @@ fn volumes(docker: &Docker, node: &Node) {
         assert_eq!(docker.sh(&list).unwrap(), "data\n", "{filter}");
     }
     let usage = docker.json("docker system df --format json").unwrap();
+    // Row 0 describes the images, and row 2 the volumes.
     let counts = |row: usize| json!([usage[row]["TotalCount"], usage[row]["Active"]]);
     assert_eq!([counts(0), counts(2)], [json!(["2", "1"]), json!(["3", "1"])]);
     assert_ne!(usage[2]["Size"], "0B");
@@ -184,19 +185,19 @@ fn invalid_requests_change_nothing(docker: &Docker, node: &Node) {
             response.status
         );
     }
-    // The client leaves after a complete file, where an archive could also end.
+    // The client disconnects after one file (two tar blocks), where an archive could also end.
     let archive = std::fs::read(docker.dir().join("files.tar")).unwrap();
     let mut stream = http::connect(node).unwrap();
     let head = "POST /images/create?fromSrc=-&repo=cut HTTP/1.1\r\nContent-Length: 10240\r\n\r\n";
     stream.write_all(&[head.as_bytes(), &archive[..1024]].concat()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
     stream.read_to_end(&mut vec![]).unwrap();
-    let work = node.state_dir().join("images/tmp");
-    wait_until("the end of the import", || Ok(std::fs::read_dir(&work)?.count() == 0));
+    let temporary_dir = node.state_dir().join("images/tmp");
+    wait_until("the end of the import", || Ok(std::fs::read_dir(&temporary_dir)?.count() == 0));
     assert_eq!(state(), before);
 }
 
-fn removal(docker: &Docker, node: &Node) {
+fn remove_and_prune(docker: &Docker, node: &Node) {
     docker.sh("docker import files.tar; docker import files.tar").unwrap();
     let dangling = || docker.sh("docker images -q -f dangling=true").unwrap().lines().count();
     docker.sh("docker image prune -f --filter until=1h").unwrap();
@@ -208,5 +209,5 @@ fn removal(docker: &Docker, node: &Node) {
     refuses(docker, "docker rmi $(docker images -q busybox)", "conflict: unable to remove");
     node.ctl(&["container", "rm", "user"]).unwrap();
     docker.sh("docker image prune -af; docker volume rm data").unwrap();
-    assert_eq!(names(docker, "-a"), "");
+    assert_eq!(image_names(docker, "-a"), "");
 }

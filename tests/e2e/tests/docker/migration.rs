@@ -13,7 +13,7 @@ fn service(name: &str, stack: &str, mut task: Value) -> Value {
     json!({"Spec": {"Name": name, "Labels": labels, "TaskTemplate": task, "Mode": {"Global": {}}}})
 }
 
-fn answer(path: &str) -> Value {
+fn fake_response(path: &str) -> Value {
     let socket = json!({"Type": "bind", "Source": "/var/run/docker.sock", "Target": "/s"});
     let vni = "com.docker.network.driver.overlay.vxlanid_list";
     match path {
@@ -45,14 +45,14 @@ fn docker_check_reports_what_runs_here() {
     let dir = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(dir.path().join("dockerd.sock")).unwrap();
     std::fs::write(dir.path().join("daemon.json"), r#"{"labels": ["a=b"]}"#).unwrap();
-    // It ends with the test program.
+    // This thread is the fake Docker daemon. It ends with the test program.
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
             let lines = BufReader::new(&stream).lines().map(Result::unwrap);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
             let path = head[0].strip_prefix("GET ").unwrap().split(' ').next();
-            write!(stream, "HTTP/1.0 200 OK\r\n\r\n{}", answer(path.unwrap())).unwrap();
+            write!(stream, "HTTP/1.0 200 OK\r\n\r\n{}", fake_response(path.unwrap())).unwrap();
         }
     });
     let check = |socket: &str| {
@@ -83,6 +83,7 @@ fn docker_check_reports_what_runs_here() {
     for (line, start) in lines.iter().zip(expected) {
         assert!(line.starts_with(start), "{start}\n{text}");
     }
+    // The escape sequence in the name of the network `mesh` must not reach the terminal.
     assert!(lines[2].contains("refused plugin") && !text.contains('\u{1b}'));
     assert!(check("missing.sock").contains("GET /networks on missing.sock"));
 }

@@ -30,10 +30,12 @@ fn invalid_requests_to_dockers_api_change_nothing() {
     invalid_documents(node);
     invalid_messages(node);
     assert_eq!(request(node, "GET /services", "").unwrap().text(), "[]\n");
+    // A byte order mark and a trailing line break are accepted.
     let created = request(node, "POST /services/create", format!("\u{feff}{SERVICE}\r\n"));
     assert_eq!(created.unwrap().status, 201);
     half_closed_connections(node);
 
+    // The requests contained the password `hunter2`, which must not be logged.
     let log = node.log_tail(1000);
     assert!(!log.contains("panicked") && !log.contains("hunter2"), "{log}");
     let unlisted = unlisted_calls(&log);
@@ -42,7 +44,7 @@ fn invalid_requests_to_dockers_api_change_nothing() {
 }
 
 #[track_caller]
-fn expect(response: &Response, status: u16, words: &str) {
+fn assert_response(response: &Response, status: u16, words: &str) {
     let text = response.text();
     assert!(
         response.status == status && text.contains(words),
@@ -52,7 +54,7 @@ fn expect(response: &Response, status: u16, words: &str) {
 }
 
 fn invalid_targets(node: &Node) {
-    let endless = format!("GET /services/{}", "a/".repeat(20_000));
+    let long_path = format!("GET /services/{}", "a/".repeat(20_000));
     let deep = format!("GET /tasks?filters={}", "%5B".repeat(10_000));
     for (call, status, words) in [
         ("GET /v1.24/info", 200, "Swarm"),
@@ -68,7 +70,7 @@ fn invalid_targets(node: &Node) {
         ("GET /services/%2e%2e%2finfo", 404, "not found"),
         ("GET /services/%00%1b%0a", 404, "not found"),
         ("GET /services/%ff%", 404, "page not found"),
-        (&endless, 404, "page not found"),
+        (&long_path, 404, "page not found"),
         (&deep, 400, "invalid filter"),
         ("GET /tasks?filters=%7B%22a%22:[%22b%22]%7D", 400, "filter"),
         ("GET /services?status=perhaps", 400, "status"),
@@ -79,7 +81,7 @@ fn invalid_targets(node: &Node) {
         ("DELETE /plugins/a/b", 404, "not found"),
     ] {
         let response = request(node, call, "").unwrap();
-        expect(&response, status, words);
+        assert_response(&response, status, words);
         assert!(response.head.contains("Api-Version: 1."), "{call:.100}");
     }
     let moved = request(node, "GET //tasks?filters=", "").unwrap();
@@ -89,24 +91,24 @@ fn invalid_targets(node: &Node) {
 fn invalid_documents(node: &Node) {
     let create = |body: &[u8]| request(node, "POST /services/create", body).unwrap();
     for end in 1..SERVICE.len() {
-        expect(&create(&SERVICE.as_bytes()[..end]), 400, "invalid JSON");
+        assert_response(&create(&SERVICE.as_bytes()[..end]), 400, "invalid JSON");
     }
-    expect(&create(b"{\"Name\":\"\xff\"}"), 400, "invalid JSON");
-    let with = |old: &str, new: &str| SERVICE.replacen(old, new, 1);
+    assert_response(&create(b"{\"Name\":\"\xff\"}"), 400, "invalid JSON");
+    let service_with = |old: &str, new: &str| SERVICE.replacen(old, new, 1);
     let image = r#""Image":"web:1""#;
     let deep = format!("{}1{}", "{\"a\":".repeat(10_000), "}".repeat(10_000));
     for (body, status, words) in [
         (deep, 400, "recursion limit"),
         ("[]".to_owned(), 400, "an object is required"),
         (format!("{SERVICE}{SERVICE}"), 400, "trailing characters"),
-        (with("\"web\"", "5"), 400, "Name: invalid type"),
-        (with(":0", ":-1"), 400, "Replicas"),
-        (with(":0", ":1e99"), 400, "Replicas"),
-        (with("{", r#"{"name":"b","#), 400, "duplicate field"),
-        (with(image, r#""Isolation":"hyperv""#), 400, "Isolation"),
-        (with("web", &"a".repeat(5 << 20)), 413, "exceeds"),
+        (service_with("\"web\"", "5"), 400, "Name: invalid type"),
+        (service_with(":0", ":-1"), 400, "Replicas"),
+        (service_with(":0", ":1e99"), 400, "Replicas"),
+        (service_with("{", r#"{"name":"b","#), 400, "duplicate field"),
+        (service_with(image, r#""Isolation":"hyperv""#), 400, "Isolation"),
+        (service_with("web", &"a".repeat(5 << 20)), 413, "exceeds"),
     ] {
-        expect(&create(body.as_bytes()), status, words);
+        assert_response(&create(body.as_bytes()), status, words);
     }
 }
 
@@ -137,11 +139,11 @@ fn invalid_messages(node: &Node) {
         let response = Response::parse(&response).unwrap();
         assert_eq!(response.status, status, "{message:.200}");
     }
-    let longer = post(&format!("Content-Length: {}", length + 1), SERVICE);
-    assert_eq!(send_and_close(node, &longer).status, 400);
+    let incomplete_body = post(&format!("Content-Length: {}", length + 1), SERVICE);
+    assert_eq!(send_and_close(node, &incomplete_body).status, 400);
 }
 
-/// Sends a request as `nc` does.
+/// Sends a request and closes the write half, as `nc` does. Returns the response.
 fn send_and_close(node: &Node, message: &str) -> Response {
     let mut stream = connect(node).unwrap();
     stream.write_all(message.as_bytes()).unwrap();
@@ -155,7 +157,7 @@ fn half_closed_connections(node: &Node) {
     // Larger than the buffer of a socket.
     let config = json!({"Name": "large", "Data": "YWJj".repeat(200_000)});
     let created = request(node, "POST /configs/create", config.to_string());
-    expect(&created.unwrap(), 201, "ID");
+    assert_response(&created.unwrap(), 201, "ID");
     for version in ["1.0", "1.1"] {
         let response = send_and_close(node, &format!("GET /configs/large HTTP/{version}\r\n\r\n"));
         assert!(response.json().unwrap()["Spec"]["Data"] == config["Data"]);
@@ -181,22 +183,23 @@ fn only_permitted_users_reach_dockers_sockets() {
     let Some(docker) = Docker::new(lab.node(0)) else {
         return;
     };
-    // Other users cannot enter the target directory.
+    // The CLI is copied, because other users cannot enter Cargo's target directory.
     docker.sh(&format!("cp $(command -v docker) {}", dir.path().display())).unwrap();
-    let name_for = |gid: u32| {
+    let info_as_group = |gid: u32| {
         let mut command = std::process::Command::new(dir.path().join("docker"));
         command.env_clear().env("HOME", dir.path()).uid(4000).gid(gid);
         command.arg(format!("--host=unix://{}", socket.display()));
         let output = command.args(["info", "--format={{.Name}}"]).output().unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
-    // The second daemon has not taken the socket, and leaves it when it stops.
+    // Both daemons were given the same socket. The second neither takes it over nor removes it.
     assert!(lab.node(1).log_tail(100).contains("another daemon serves"));
     lab.node(1).stop_daemon(Signal::TERM).unwrap();
-    assert_eq!(name_for(4242), "n1\n");
-    assert!(name_for(4000).contains("permission denied"));
+    assert_eq!(info_as_group(4242), "n1\n");
+    assert!(info_as_group(4000).contains("permission denied"));
+    // The daemon checks the group itself, even if the mode of the socket admits everyone.
     std::fs::set_permissions(&socket, everyone()).unwrap();
-    assert!(name_for(4000).contains("may not use the local socket"));
+    assert!(info_as_group(4000).contains("may not use the local socket"));
     lab.node(0).stop_daemon(Signal::TERM).unwrap();
     assert!(!socket.exists());
 }

@@ -8,7 +8,7 @@ use harness::image::ImageRecipe;
 use harness::{Node, TIMEOUT, has_containers, wait_until};
 
 /// The start of a command that uses the certificates in a directory.
-fn remote(node: &Node, certificates: &str) -> String {
+fn remote_cli(node: &Node, certificates: &str) -> String {
     let host = format!("DOCKER_HOST=tcp://{}:2376", node.address());
     format!("{host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={certificates} exec docker")
 }
@@ -39,15 +39,16 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     let mode = docker.sh("stat -c %a operator operator/key.pem").unwrap();
     assert_eq!(mode, "700\n600\n");
 
-    let operator = remote(manager, "operator");
+    let operator = remote_cli(manager, "operator");
     let create = "service create -d --name web busybox:1 /bin/busybox sh -c 'echo up; sleep 1000'";
     docker.sh(&format!("{operator} {create}")).unwrap();
     let token = docker.sh(&format!("{operator} swarm join-token -q worker"));
     assert!(token.unwrap().starts_with("SWMTKN"));
-    refusals(manager, &docker);
-    names(manager, &docker);
-    containers(manager, &docker);
+    check_refusals(manager, &docker);
+    check_server_names(manager, &docker);
+    check_local_containers(manager, &docker);
 
+    // The removal of a client also ends its open streams.
     let logs = format!("{operator} service logs --raw --follow web");
     let mut follow = docker
         .program("sh")
@@ -64,16 +65,16 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     let (_, error) = docker.fails(&format!("{operator} node ls")).unwrap();
     assert!(error.contains("is not registered"), "{error}");
 
-    // Workers do not know the clients.
-    let on_worker = format!("{} node ls", remote(worker, "reader"));
+    // Only managers know the registered clients, so a worker refuses them until it is promoted.
+    let on_worker = format!("{} node ls", remote_cli(worker, "reader"));
     docker.fails(&on_worker).unwrap();
     docker.sh("docker node promote n2").unwrap();
     wait_until("the new manager", || Ok(docker.sh(&on_worker).is_ok()));
 }
 
-fn refusals(node: &Node, docker: &Docker) {
-    let operator = remote(node, "operator");
-    let reader = remote(node, "reader");
+fn check_refusals(node: &Node, docker: &Docker) {
+    let operator = remote_cli(node, "operator");
+    let reader = remote_cli(node, "reader");
     let names = docker.sh(&format!("{reader} service ls --format {{{{.Name}}}}"));
     assert_eq!(names.unwrap(), "web\n");
     let token = docker.sh(&format!("{reader} swarm join-token -q manager"));
@@ -90,9 +91,9 @@ fn refusals(node: &Node, docker: &Docker) {
         (&reader, "service rm web", "a remote reader may not call"),
         (&reader, "swarm unlock-key", "a remote reader may not call"),
         (&operator, "swarm leave -f", "a remote operator may not call"),
-        (&remote(node, "node"), "node ls", "a manager may not call"),
-        // The client sees the alert, or that the connection is closed.
-        (&remote(node, "none"), "node ls", ""),
+        (&remote_cli(node, "node"), "node ls", "a manager may not call"),
+        // Without a certificate or TLS, the error varies: a TLS alert or a closed connection.
+        (&remote_cli(node, "none"), "node ls", ""),
         (&plain, "node ls", ""),
     ] {
         let (_, error) = docker.fails(&format!("{client} {command}")).unwrap();
@@ -105,9 +106,9 @@ fn refusals(node: &Node, docker: &Docker) {
 }
 
 /// Only operators reach containers without a service.
-fn containers(node: &Node, docker: &Docker) {
-    let operator = remote(node, "operator");
-    let reader = remote(node, "reader");
+fn check_local_containers(node: &Node, docker: &Docker) {
+    let operator = remote_cli(node, "operator");
+    let reader = remote_cli(node, "reader");
     let run = format!("echo in | {operator} run -i --name own busybox:1 /bin/busybox cat");
     assert_eq!(docker.sh(&run).unwrap(), "in\n");
     assert_eq!(docker.sh(&format!("{operator} logs own")).unwrap(), "in\n");
@@ -122,7 +123,7 @@ fn containers(node: &Node, docker: &Docker) {
 }
 
 /// The certificate of the server has the names of the machine, and no others.
-fn names(node: &Node, docker: &Docker) {
+fn check_server_names(node: &Node, docker: &Docker) {
     if !harness::has_program("openssl") {
         return;
     }

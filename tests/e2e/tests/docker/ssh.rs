@@ -6,9 +6,9 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use harness::HostOptions;
 use harness::docker::Docker;
 
-use crate::docker::containers::check;
+use crate::docker::containers::check_transcript;
 
-/// Replaces the client of SSH. It skips the options and the host, and runs the command on the node.
+/// A fake `ssh`, which skips the options and the host, and runs the command on the node.
 const SSH: &str = r#"#!/bin/sh
 while [ "$1" != -- ]; do shift; done
 shift 2
@@ -36,5 +36,5 @@ fn link_to_swarmctl_serves_ssh_and_scripts() {
     let ssh = docker.dir().join("ssh");
     fs::write(&ssh, script).unwrap();
     fs::set_permissions(&ssh, fs::Permissions::from_mode(0o755)).unwrap();
-    check(&docker, include_str!("containers/ssh.txt"));
+    check_transcript(&docker, include_str!("containers/ssh.txt"));
 }

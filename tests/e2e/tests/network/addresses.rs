@@ -13,7 +13,7 @@ use harness::{Lab, Probe, TIMEOUT, Task, calls, wait_for, wait_ok, wait_until};
 const SUBNETS: [&str; 2] = ["10.61.0.0/29", "10.62.0.0/29"];
 
 /// Free addresses of each subnet, from `network inspect`.
-fn free(lab: &Lab, node: usize) -> Vec<u64> {
+fn free_addresses(lab: &Lab, node: usize) -> Vec<u64> {
     let object = lab.node(node).ctl_json(&["network", "inspect", "tight"]).unwrap();
     let subnets = object[0]["IPAM"]["Config"].as_array().unwrap();
     let free = subnets.iter().map(|subnet| subnet["Free"].as_u64().unwrap());
@@ -44,14 +44,15 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
     // Nine addresses: those of the tasks and the virtual IP.
     lab.node(0).run("service create -d --name wide --network tight --replicas 8 web:1");
     let tasks = Probe::of_service(&lab, 0, "wide", 8).unwrap();
-    let placed = addresses(&tasks);
+    let task_addresses = addresses(&tasks);
     for subnet in ["10.61.", "10.62."] {
         let inside = |address: &&IpAddr| address.to_string().starts_with(subnet);
-        let there = placed.values().filter(inside).count();
-        assert!(there > 0, "no task is in {subnet}: {placed:?}");
+        let task_count = task_addresses.values().filter(inside).count();
+        assert!(task_count > 0, "no task is in {subnet}: {task_addresses:?}");
     }
-    all_are_connected(&tasks, &placed);
-    assert_eq!(free(&lab, 0).iter().sum::<u64>(), 1, "nine of ten addresses are allocated");
+    all_are_connected(&tasks, &task_addresses);
+    let free_count: u64 = free_addresses(&lab, 0).iter().sum();
+    assert_eq!(free_count, 1, "nine of ten addresses are allocated");
 
     // The virtual IP of the next service takes the last address.
     lab.node(0).run("service create -d --name late --network tight --replicas 2 web:1");
@@ -59,7 +60,7 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
 
     // The new leader continues with the allocations of the old one.
     let manager = (leader + 1) % 3;
-    // (Demote instead of power off: tasks of a lost node keep their addresses.)
+    // Demote the leader instead of powering it off: tasks of a lost node keep their addresses.
     lab.node(manager).run(&format!("node demote n{}", leader + 1));
     wait_for_new_leader(&lab, manager, lab.node(leader).name());
     // Two addresses are released.
@@ -71,15 +72,15 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
     let distinct: BTreeSet<IpAddr> = late.values().chain(wide.values()).copied().collect();
     assert_eq!(distinct.len(), 8, "{late:?} {wide:?}");
     for (task, address) in &wide {
-        let before = placed.get(task);
+        let before = task_addresses.get(task);
         assert!(before.is_none_or(|before| before == address), "{task} kept its address");
     }
 }
 
 /// Checks connections between all tasks, within and across subnets.
-fn all_are_connected(tasks: &[Probe], placed: &BTreeMap<String, IpAddr>) {
+fn all_are_connected(tasks: &[Probe], task_addresses: &BTreeMap<String, IpAddr>) {
     for task in tasks {
-        for (other, address) in placed {
+        for (other, address) in task_addresses {
             let at = SocketAddr::new(*address, WEB_PORT);
             wait_until("all tasks to reach each other", || {
                 Ok(task.whoami(at)?["host"] == harness::probe::hostname(other))
@@ -88,7 +89,7 @@ fn all_are_connected(tasks: &[Probe], placed: &BTreeMap<String, IpAddr>) {
     }
 }
 
-/// The tasks and the network show the reason.
+/// Waits until the tasks of `late` and the network report that no address is free.
 fn reports_exhaustion(lab: &Lab) {
     let node = lab.node(0);
     wait_ok("the exhausted network to be reported", || {
@@ -113,7 +114,7 @@ fn wait_for_new_leader(lab: &Lab, manager: usize, previous: &str) {
     });
 }
 
-/// Creates a swarm with one manager, and loads the example image.
+/// Creates a swarm with one manager and these `init` options, and loads the example image.
 fn start(lab: &mut Lab, nodes: usize, init: &[&str]) {
     lab.form_swarm_with(1, nodes - 1, init).unwrap();
     lab.wait_nodes_ready(nodes);
@@ -121,7 +122,7 @@ fn start(lab: &mut Lab, nodes: usize, init: &[&str]) {
 }
 
 /// Every node and a client in their network reach the service through every node.
-fn all_reach(lab: &Lab, port: u16) {
+fn wait_published_everywhere(lab: &Lab, port: u16) {
     for node in lab.nodes() {
         let at = SocketAddr::new(node.address(), port);
         wait_until("the published port to respond to a client", || {
@@ -144,9 +145,10 @@ fn swarm_within_the_default_address_pool_keeps_its_connections() {
     let create = "service create -d --name web --replicas 3 --publish 8080:8080 web:1";
     lab.node(0).run(create);
     let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
-    all_reach(&lab, 8080);
+    wait_published_everywhere(&lab, 8080);
 
-    // The DNS server and the gateway of the machines have addresses next to theirs.
+    // The DNS server and the gateway are in the subnet of the nodes, which is part of the default
+    // address pool. Both must stay reachable.
     let servers = [lab.dns_server(), lab.outside_addresses()[0]];
     let listen = |server: IpAddr| lab.outside(|| Ok(TcpListener::bind((server, 53))?));
     let _listeners = servers.map(|server| listen(server).unwrap());
@@ -158,7 +160,7 @@ fn swarm_within_the_default_address_pool_keeps_its_connections() {
     }
     let nodes = lab.node(0).run("node ls --format {{.Status}}");
     assert_eq!(nodes, "Ready\n".repeat(5));
-    // The machines have a route to 172.17.0.0/16.
+    // The machines have a route to 172.17.0.0/16, so the tasks get addresses in the next subnet.
     for task in tasks {
         task.address_in("172.18.0.0/16").unwrap();
     }
@@ -187,7 +189,7 @@ fn ingress_network_moves_away_from_addresses_of_nodes() {
         tasks.into_iter().map(|task| task.task).collect()
     };
     let before = ids();
-    all_reach(&lab, 8080);
+    wait_published_everywhere(&lab, 8080);
 
     let format = "{{json .IPAM.Config}}";
     let inspect = ["network", "inspect", "--format", format, "ingress"];
@@ -204,6 +206,7 @@ fn ingress_network_moves_away_from_addresses_of_nodes() {
             }
             assert!(lost <= before.len(), "{lost} requests were lost");
         });
+        // A node gets an address in the subnet of the ingress network, which must then move.
         let mut ip = lab.node(2).command("ip").unwrap();
         harness::run(ip.args(["address", "add", "10.50.0.77/24", "dev", "eth0"])).unwrap();
         // A panic would leave the client running, so the result is checked after its end.
@@ -215,6 +218,6 @@ fn ingress_network_moves_away_from_addresses_of_nodes() {
         client.join().unwrap();
         moved.unwrap();
     });
-    all_reach(&lab, 8080);
+    wait_published_everywhere(&lab, 8080);
     assert_eq!(ids(), before, "the tasks were replaced");
 }

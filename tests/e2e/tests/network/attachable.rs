@@ -16,7 +16,7 @@ fn swarm() -> Option<Lab> {
 
 /// Waits until a container reaches another one by name at this address.
 #[track_caller]
-fn reaches(node: &Node, container: &str, name: &str, address: &str) {
+fn wait_reachable(node: &Node, container: &str, name: &str, address: &str) {
     let ping = ["exec", container, BUSYBOX, "ping", "-c1", "-w2", name];
     let found = format!("PING {name} ({address})");
     wait_ok(&format!("{container} to reach {name}"), || {
@@ -28,7 +28,7 @@ fn reaches(node: &Node, container: &str, name: &str, address: &str) {
 
 /// Waits until a container no longer finds a name.
 #[track_caller]
-fn misses(node: &Node, container: &str, name: &str) {
+fn wait_unresolvable(node: &Node, container: &str, name: &str) {
     let look_up = ["exec", container, BUSYBOX, "ping", "-c1", "-w2", name];
     wait_ok(&format!("{name} to be unknown"), || {
         let unknown =
@@ -50,26 +50,26 @@ fn local_containers_use_attachable_networks() {
     let run = "run -d --network front --ip 10.60.0.77 --network-alias probe --name tool busybox:1";
     worker.run(run);
     for name in ["tool", "probe"] {
-        reaches(manager, "web.1", name, "10.60.0.77");
+        wait_reachable(manager, "web.1", name, "10.60.0.77");
     }
-    reaches(worker, "tool", "web", "10.60.0.2");
+    wait_reachable(worker, "tool", "web", "10.60.0.2");
     assert_eq!(manager.run("ps --format {{.Networks}}").trim(), "front");
 
-    // Refused with a reason, and nothing remains.
+    // Invalid attachments are refused with a reason. Only the worker knows its local container.
     let run = "run --rm --network";
     worker.refuses(&format!("{run} closed busybox:1"), "closed is not attachable");
     worker.refuses(&format!("{run} nowhere busybox:1"), "network nowhere not found");
-    let taken = format!("{run} front --ip 10.60.0.77 busybox:1");
-    worker.refuses(&taken, "10.60.0.77 on network front is in use");
+    let with_used_address = format!("{run} front --ip 10.60.0.77 busybox:1");
+    worker.refuses(&with_used_address, "10.60.0.77 on network front is in use");
     manager.refuses("exec tool true", "No such container");
 
-    // While they run, on both kinds of nodes.
+    // Running containers can be connected and disconnected, on managers and on workers.
     for (node, address) in [(manager, "10.60.0.88"), (worker, "10.60.0.89")] {
         node.run("run -d --name later busybox:1");
         node.run(&format!("network connect --ip {address} --alias late front later"));
-        reaches(worker, "tool", "late", address);
+        wait_reachable(worker, "tool", "late", address);
         node.run("network disconnect front later");
-        misses(worker, "tool", "late");
+        wait_unresolvable(worker, "tool", "late");
     }
 
     // Addresses remain when daemons restart, the leader included.
@@ -77,14 +77,15 @@ fn local_containers_use_attachable_networks() {
         node.stop_daemon(Signal::KILL).unwrap();
         node.start_daemon().unwrap();
     }
-    reaches(manager, "web.1", "probe", "10.60.0.77");
+    wait_reachable(manager, "web.1", "probe", "10.60.0.77");
     manager.run("service rm web");
     manager.refuses("network rm front", "in use by");
     // Docker's API waits for the tasks of removed services, but not for local containers.
     let refused = http::request(manager, "DELETE /networks/front", "").unwrap();
     assert!(refused.text().contains("in use by"), "{}", refused.text());
-    let left = worker.ctl_command(&["leave"]).output().unwrap();
-    let notes = String::from_utf8_lossy(&left.stderr);
+    // A worker that leaves keeps its local containers, but disconnects them from the swarm.
+    let leave_output = worker.ctl_command(&["leave"]).output().unwrap();
+    let notes = String::from_utf8_lossy(&leave_output.stderr);
     assert!(notes.contains("disconnected from its networks: tool"), "{notes}");
     assert!(worker.run("ps --format {{.Names}}").contains("tool"));
     wait_ok("a network without containers", || manager.ctl(&["network", "rm", "front"]));

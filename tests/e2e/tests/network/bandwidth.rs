@@ -1,5 +1,4 @@
-//! Limits for the bandwidth of containers. A slow machine only makes transfers longer, so the least
-//! duration is certain.
+//! Bandwidth limits of containers. Only minimum durations are checked, as machines can be slow.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
@@ -9,7 +8,7 @@ use harness::{HostOptions, Probe, wait_ok};
 
 const SUBNETS: [&str; 2] = ["10.61.0.0/24", "10.62.0.0/24"];
 
-/// Sends this many bytes on each network at the same time.
+/// Sends this many bytes on each of the two networks at the same time, and returns the duration.
 fn transfer(from: &Probe, to: &Probe, bytes: usize) -> Duration {
     let pairs = SUBNETS.map(|subnet| {
         let address = wait_ok("an address", || to.address_in(subnet));
@@ -44,17 +43,18 @@ fn bandwidth_is_limited_on_all_networks_together() {
     node.run(&format!("service create -d --name slow --network one -p 8000:8080 {limits} web:1"));
     node.run("service create -d --name free --network one --network two web:1");
     let task = |service| Probe::of_service(&lab, 0, service, 1).unwrap().remove(0);
-    let slow = task("slow");
+    let limited = task("slow");
     let free = task("free");
     node.run("network connect two slow.1");
 
-    // One second each, less the first burst.
-    for (from, to, bytes) in [(&slow, &free, 256 << 10), (&free, &slow, 512 << 10)] {
+    // Both networks together carry one second of the limit. The initial burst saves a little time.
+    for (from, to, bytes) in [(&limited, &free, 256 << 10), (&free, &limited, 512 << 10)] {
         let duration = transfer(from, to, bytes);
         assert!(duration > Duration::from_millis(900), "{bytes}: {duration:?}");
     }
     wait_ok("the published port", || lab.fetch(node.address(), 8000, "/"));
 
+    // A limit for sending adds the device `sw-send` to the container.
     let links = node
         .run("run --rm --label swarm.network-send-bps=1m busybox:1 /bin/busybox ls /sys/class/net");
     assert_eq!(harness::words(&links), ["eth0", "lo", "sw-send"]);

@@ -18,7 +18,7 @@ fn swarm() -> Option<Lab> {
 }
 
 #[track_caller]
-fn refused(lab: &Lab, words: &str, expected: &str) {
+fn assert_refused(lab: &Lab, words: &str, expected: &str) {
     assert_eq!(lab.node(0).refuses(words, expected).code, 1, "{words}");
 }
 
@@ -33,14 +33,14 @@ fn address_in(task: &Probe, subnet: &str) -> IpAddr {
 }
 
 /// Waits until the address leads to this task.
-fn reaches(task: &Probe, address: IpAddr, other: &Probe) {
+fn wait_reachable(task: &Probe, address: IpAddr, other: &Probe) {
     let at = SocketAddr::new(address, WEB_PORT);
     let whoami = wait_ok("a response over the network", || task.whoami(at));
     assert_eq!(whoami["host"], other.hostname());
 }
 
 /// Waits until a name resolves to these addresses.
-fn means(task: &Probe, name: &str, wanted: &[IpAddr]) {
+fn wait_resolves(task: &Probe, name: &str, wanted: &[IpAddr]) {
     wait_ok(&format!("{name} to resolve to {wanted:?}"), || {
         let found = task.addresses_of(name)?;
         ensure!(found == wanted, "{found:?}");
@@ -48,20 +48,20 @@ fn means(task: &Probe, name: &str, wanted: &[IpAddr]) {
     });
 }
 
-fn refusals(lab: &Lab) {
-    refused(lab, "network connect plain bare.1", "is not attachable");
-    refused(lab, "network connect ingress bare.1", "is not attachable");
-    refused(lab, "network connect bridge bare.1", "predefined network");
-    refused(lab, "network connect nowhere bare.1", "nowhere not found");
-    refused(lab, "network connect side missing.1", "missing.1 not found");
-    refused(lab, "network connect side stack.1", "cannot be combined with others");
+fn check_refusals(lab: &Lab) {
+    assert_refused(lab, "network connect plain bare.1", "is not attachable");
+    assert_refused(lab, "network connect ingress bare.1", "is not attachable");
+    assert_refused(lab, "network connect bridge bare.1", "predefined network");
+    assert_refused(lab, "network connect nowhere bare.1", "nowhere not found");
+    assert_refused(lab, "network connect side missing.1", "missing.1 not found");
+    assert_refused(lab, "network connect side stack.1", "cannot be combined with others");
     let ip = "network connect side bare.1 --ip";
-    refused(lab, &format!("{ip} 10.61.0.9"), "is not in a subnet of network side");
-    refused(lab, &format!("{ip} 10.60.0.1"), "not an available address of network side");
+    assert_refused(lab, &format!("{ip} 10.61.0.9"), "is not in a subnet of network side");
+    assert_refused(lab, &format!("{ip} 10.60.0.1"), "not an available address of network side");
     let alias = "network connect side bare.1 --alias a_";
-    refused(lab, alias, "must be valid as a DNS name component");
-    refused(lab, "network disconnect side bare.1", "is not connected to network side");
-    refused(lab, "network disconnect plain on.1", "update the service with");
+    assert_refused(lab, alias, "must be valid as a DNS name component");
+    assert_refused(lab, "network disconnect side bare.1", "is not connected to network side");
+    assert_refused(lab, "network disconnect plain on.1", "update the service with");
 }
 
 #[test]
@@ -71,42 +71,44 @@ fn running_tasks_are_connected_and_disconnected() {
     };
     lab.node(0).run(&format!("network create --attachable --subnet {SIDE} side"));
     lab.node(0).run("network create --subnet 10.61.0.0/24 plain");
+    // Service `bare` has no network, `on` is on `plain`, and `stack` uses the network of the host.
     let create = "service create -d --constraint";
     lab.node(0).run(&format!("{create} node.hostname==n1 --name bare web:1"));
-    let on = "--name on --network plain web:1";
-    lab.node(0).run(&format!("{create} node.hostname==n2 {on}"));
+    let options = "--name on --network plain web:1";
+    lab.node(0).run(&format!("{create} node.hostname==n2 {options}"));
     let host = "--name stack --network host --env PORT=9999 web:1";
     lab.node(0).run(&format!("{create} node.hostname==n1 {host}"));
     let bare = task(&lab, "bare");
-    let on = task(&lab, "on");
+    let attached = task(&lab, "on");
     task(&lab, "stack");
-    refusals(&lab);
+    check_refusals(&lab);
 
-    let container = on.hostname();
+    let container = attached.hostname();
     lab.node(0).run(&format!("network connect side {container}"));
     lab.node(0).run("network connect --alias probe --ip 10.60.0.77 side bare.1");
-    refused(&lab, "network connect side bare.1", "is already connected to network side");
-    refused(&lab, "network rm side", "in use by task");
-    let (own, other): (IpAddr, _) = ("10.60.0.77".parse().unwrap(), address_in(&on, SIDE));
-    assert_eq!(address_in(&bare, SIDE), own);
-    means(&on, "probe", &[own]);
-    means(&on, "bare.1", &[own]);
-    means(&bare, "on.1.side", &[other]);
-    reaches(&on, own, &bare);
-    reaches(&bare, other, &on);
+    assert_refused(&lab, "network connect side bare.1", "is already connected to network side");
+    assert_refused(&lab, "network rm side", "in use by task");
+    let bare_address: IpAddr = "10.60.0.77".parse().unwrap();
+    let attached_address = address_in(&attached, SIDE);
+    assert_eq!(address_in(&bare, SIDE), bare_address);
+    wait_resolves(&attached, "probe", &[bare_address]);
+    wait_resolves(&attached, "bare.1", &[bare_address]);
+    wait_resolves(&bare, "on.1.side", &[attached_address]);
+    wait_reachable(&attached, bare_address, &bare);
+    wait_reachable(&bare, attached_address, &attached);
 
     // Attachments and names survive the kill of the daemons.
     for node in [0, 1] {
         lab.node(node).stop_daemon(Signal::KILL).unwrap();
         lab.node(node).start_daemon().unwrap();
     }
-    reaches(&on, own, &bare);
-    means(&on, "probe", &[own]);
-    assert_eq!((bare.pid, on.pid), (task(&lab, "bare").pid, task(&lab, "on").pid));
+    wait_reachable(&attached, bare_address, &bare);
+    wait_resolves(&attached, "probe", &[bare_address]);
+    assert_eq!((bare.pid, attached.pid), (task(&lab, "bare").pid, task(&lab, "on").pid));
 
     lab.node(0).run("network disconnect side bare.1");
     wait_until("the interface to be removed", || Ok(bare.address_in(SIDE).is_err()));
-    means(&on, "probe", &[]);
+    wait_resolves(&attached, "probe", &[]);
     // The network's devices are removed with the last task.
     lab.node(0).run("service rm on");
     wait_ok("the network to be unused", || lab.node(0).ctl(&["network", "rm", "side"]));
@@ -124,19 +126,22 @@ fn name_server(lab: &Lab) -> SocketAddr {
     at
 }
 
+/// Answers DNS queries of type A with 192.0.2.53, and all other queries without a record.
 fn serve_names(socket: UdpSocket) {
     std::thread::spawn(move || {
         let mut packet = [0; 512];
         while let Ok((length, from)) = socket.recv_from(&mut packet) {
+            // A question follows the 12 bytes of the header: a name up to a zero, a type, a class.
             let question = &packet[12..length];
-            let name = question.iter().position(|byte| *byte == 0).unwrap_or(0);
-            let of = question[name + 2];
-            let question = &question[..name + 5];
-            let responses = u8::from(of == 1);
+            let name_end = question.iter().position(|byte| *byte == 0).unwrap_or(0);
+            let record_type = question[name_end + 2];
+            let question = &question[..name_end + 5];
+            let answer_count = u8::from(record_type == 1);
+            // The ID of the query, the flags of a successful response, and the four record counts.
             let mut reply = packet[..2].to_vec();
-            reply.extend([0x81, 0x80, 0, 1, 0, responses, 0, 0, 0, 0]);
+            reply.extend([0x81, 0x80, 0, 1, 0, answer_count, 0, 0, 0, 0]);
             reply.extend(question);
-            if responses == 1 {
+            if answer_count == 1 {
                 // Name of the question, type A, class IN, TTL 1 s, length 4.
                 reply.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 192, 0, 2, 53]);
             }
@@ -157,10 +162,10 @@ fn service_dns_settings_are_used() {
     );
     let create = "service create -d --constraint node.hostname==n2 --network plain --name";
     lab.node(0).run(&format!("{create} asking {names} web:1"));
-    let asking = task(&lab, "asking");
+    let client = task(&lab, "asking");
     let found: IpAddr = "192.0.2.53".parse().unwrap();
-    means(&asking, "far.example", &[found]);
-    let root = format!("/proc/{}/root/etc", asking.pid);
+    wait_resolves(&client, "far.example", &[found]);
+    let root = format!("/proc/{}/root/etc", client.pid);
     let file = |name: &str| std::fs::read_to_string(format!("{root}/{name}")).unwrap();
     assert_eq!(
         file("resolv.conf"),
@@ -168,15 +173,15 @@ fn service_dns_settings_are_used() {
     );
     assert!(file("hosts").contains("192.0.2.9\tdb\n"), "{}", file("hosts"));
     // A DNS server can run on a network of the container.
-    let inner = address_in(&asking, SIDE);
-    let socket = asking.within(|| Ok(UdpSocket::bind((inner, 53))?));
+    let inner = address_in(&client, SIDE);
+    let socket = client.within(|| Ok(UdpSocket::bind((inner, 53))?));
     serve_names(socket.unwrap());
     lab.node(0).run(&format!("{create} inside --dns {inner} web:1"));
-    means(&task(&lab, "inside"), "near.example", &[found]);
+    wait_resolves(&task(&lab, "inside"), "near.example", &[found]);
     // The restarted daemon uses the same DNS servers.
     lab.node(1).stop_daemon(Signal::KILL).unwrap();
     lab.node(1).start_daemon().unwrap();
-    means(&asking, "farther.example", &[found]);
+    wait_resolves(&client, "farther.example", &[found]);
     let update = format!("service update -d --dns-rm {server} --host-rm db:192.0.2.9 asking");
     lab.node(0).run(&update);
     let format = "{{json .Spec.TaskTemplate.ContainerSpec.Hosts}}";
@@ -185,7 +190,7 @@ fn service_dns_settings_are_used() {
 }
 
 /// Waits until `service ps` shows a task with these columns.
-fn listed(lab: &Lab, service: &str, columns: &str, wanted: &str) -> String {
+fn wait_listed(lab: &Lab, service: &str, columns: &str, wanted: &str) -> String {
     let list = ["service", "ps", "--no-trunc", "--format", columns, service];
     wait_ok(&format!("{service}: {wanted}"), || {
         let tasks = lab.node(0).ctl(&list)?;
@@ -202,7 +207,7 @@ fn host_ports_are_allocated_and_conflicts_rejected() {
     let create = "service create -d --constraint node.hostname==n1 --name";
     let publish = "--publish target=8080,mode=host web:1";
     lab.node(0).run(&format!("{create} chosen {publish}"));
-    let shown = listed(&lab, "chosen", "{{.CurrentState}} {{.Ports}}", "->8080/tcp");
+    let shown = wait_listed(&lab, "chosen", "{{.CurrentState}} {{.Ports}}", "->8080/tcp");
     let port: u16 =
         shown.split("*:").nth(1).and_then(|rest| rest.split("->").next()).unwrap().parse().unwrap();
     let page = wait_ok("a page at the port", || lab.fetch(lab.node(0).address(), port, "/"));
@@ -214,6 +219,6 @@ fn host_ports_are_allocated_and_conflicts_rejected() {
     let publish = "--publish published=9999,target=8080,mode=host --restart-condition none web:1";
     lab.node(0).run(&format!("{create} second {publish}"));
     let columns = "{{.CurrentState}} {{.Error}}";
-    let rejected = listed(&lab, "second", columns, "Rejected");
+    let rejected = wait_listed(&lab, "second", columns, "Rejected");
     assert!(rejected.contains("port 9999/tcp of this node is in use by web (pid"), "{rejected}");
 }

@@ -20,12 +20,12 @@ fn ip(node: &Node, args: &[&str]) -> String {
 }
 
 /// Adds a second network between two nodes, with IPv4 and IPv6.
-fn lay_wire(lab: &Lab) {
-    let one = lab.node(0);
-    let two = lab.node(1);
-    let there = two.namespace();
-    ip(one, &["link", "add", "data0", "type", "veth", "peer", "data0", "netns", there]);
-    for (number, node) in [(1, one), (2, two)] {
+fn add_data_network(lab: &Lab) {
+    let manager = lab.node(0);
+    let worker = lab.node(1);
+    let netns = worker.namespace();
+    ip(manager, &["link", "add", "data0", "type", "veth", "peer", "data0", "netns", netns]);
+    for (number, node) in [(1, manager), (2, worker)] {
         let addresses = [format!("10.88.0.{number}/24"), format!("fd88::{number}/64")];
         for address in &addresses {
             ip(node, &["addr", "add", address, "dev", "data0", "nodad"]);
@@ -34,7 +34,7 @@ fn lay_wire(lab: &Lab) {
     }
 }
 
-fn refused(node: &Node, args: &[&str], words: &str) {
+fn assert_address_refused(node: &Node, args: &[&str], words: &str) {
     let output = node.ctl_command(args).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{args:?}: {stderr}");
@@ -42,21 +42,21 @@ fn refused(node: &Node, args: &[&str], words: &str) {
     assert!(stderr.contains(words), "{args:?}: {stderr}");
 }
 
-/// The first node uses an interface name, the second one an address.
-fn form(lab: &Lab) {
-    let one = lab.node(0);
-    let two = lab.node(1);
-    let address = one.address().to_string();
+/// After invalid attempts, the manager selects its data path by name, and the worker by address.
+fn form_with_data_path(lab: &Lab) {
+    let manager = lab.node(0);
+    let worker = lab.node(1);
+    let address = manager.address().to_string();
     let init = ["init", "--advertise-addr", &address, "--data-path-addr"];
-    refused(one, &[&init[..], &["data9"]].concat(), "nor an interface");
-    refused(one, &[&init[..], &["data0:4789"]].concat(), "has a port");
-    refused(one, &[&init[..], &["10.88.0.7"]].concat(), "10.88.0.1, ");
-    refused(one, &[&init[..], &["fd88::7"]].concat(), "fd88::1");
-    one.ctl(&[&init[..], &["data0"]].concat()).unwrap();
-    let token = one.ctl(&["join-token", "-q", "worker"]).unwrap();
+    assert_address_refused(manager, &[&init[..], &["data9"]].concat(), "nor an interface");
+    assert_address_refused(manager, &[&init[..], &["data0:4789"]].concat(), "has a port");
+    assert_address_refused(manager, &[&init[..], &["10.88.0.7"]].concat(), "10.88.0.1, ");
+    assert_address_refused(manager, &[&init[..], &["fd88::7"]].concat(), "fd88::1");
+    manager.ctl(&[&init[..], &["data0"]].concat()).unwrap();
+    let token = manager.ctl(&["join-token", "-q", "worker"]).unwrap();
     let join = ["join", "--token", token.trim(), "--data-path-addr"];
-    refused(two, &[&join[..], &["0.0.0.0", &address]].concat(), "reach");
-    two.ctl(&[&join[..], &["10.88.0.2", &address]].concat()).unwrap();
+    assert_address_refused(worker, &[&join[..], &["0.0.0.0", &address]].concat(), "reach");
+    worker.ctl(&[&join[..], &["10.88.0.2", &address]].concat()).unwrap();
 }
 
 fn data_path_of(lab: &Lab, name: &str) -> String {
@@ -79,8 +79,8 @@ fn container_traffic_uses_the_data_path_address() {
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
     }
-    lay_wire(&lab);
-    form(&lab);
+    add_data_network(&lab);
+    form_with_data_path(&lab);
     lab.load_examples().unwrap();
     lab.wait_nodes_ready(2);
     let create = "service create -d --name web --constraint node.hostname==n2 \
@@ -94,12 +94,12 @@ fn container_traffic_uses_the_data_path_address() {
     assert!(page.contains("version 1"), "{page}");
     for (number, node) in [(1, lab.node(0)), (2, lab.node(1))] {
         let tunnels = ip(node, &["-d", "link", "show", "type", "vxlan"]);
-        let own = format!("local 10.88.0.{number} ");
+        let expected_source = format!("local 10.88.0.{number} ");
         let locals = tunnels.matches(" local ").count();
-        assert!(locals > 0 && tunnels.matches(&own).count() == locals, "{tunnels}");
+        assert!(locals > 0 && tunnels.matches(&expected_source).count() == locals, "{tunnels}");
     }
 
-    // Managers and agents still communicate over the other network.
+    // Without the data path the service is unreachable, but the nodes stay ready.
     ip(lab.node(0), &["link", "set", "data0", "down"]);
     wait_until("the page to be unreachable", || Ok(fetch_through_first(&lab).is_err()));
     let nodes = lab.node(0).ctl(&["node", "ls"]).unwrap();
@@ -147,6 +147,7 @@ fn nodes_do_not_route_and_ignore_router_advertisements() {
     lab.outside(|| Ok(TcpStream::connect(manager)?)).unwrap();
     assert!(task.connect(manager).is_err(), "a task reaches the manager");
 
+    // Router advertisements from a task must not add a route through a device `sw-*` of the swarm.
     let prefix = "fd66::".parse().unwrap();
     for (interface, address, _) in task.addresses().unwrap() {
         if address.is_ipv6() {

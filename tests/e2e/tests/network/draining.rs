@@ -26,18 +26,18 @@ fn form(lab: &mut Lab) {
     lab.load_image(&recipe).unwrap();
 }
 
-fn at(lab: &Lab, port: u16) -> Vec<SocketAddr> {
+fn published_addresses(lab: &Lab, port: u16) -> Vec<SocketAddr> {
     let nodes = lab.nodes().iter();
-    let both = nodes.flat_map(|node| [node.address(), node.address_v6()]);
-    both.map(|address| SocketAddr::new(address, port)).collect()
+    let ips = nodes.flat_map(|node| [node.address(), node.address_v6()]);
+    ips.map(|address| SocketAddr::new(address, port)).collect()
 }
 
-/// Nodes whose tasks respond, through any node.
-fn answering(lab: &Lab, port: u16) -> Result<BTreeSet<String>> {
+/// The nodes whose tasks respond at the port of any node. Tasks report their name as `NODE/TASK`.
+fn responding_nodes(lab: &Lab, port: u16) -> Result<BTreeSet<String>> {
     let mut answering = BTreeSet::new();
-    for at in at(lab, port) {
+    for address in published_addresses(lab, port) {
         for _ in 0..2 * NODES {
-            let host = lab.outside(|| calls::whoami(at))?.host;
+            let host = lab.outside(|| calls::whoami(address))?.host;
             answering.extend(host.split('/').next().map(str::to_owned));
         }
     }
@@ -46,12 +46,12 @@ fn answering(lab: &Lab, port: u16) -> Result<BTreeSet<String>> {
 
 /// Waits until exactly the tasks on these nodes respond and no request fails.
 #[track_caller]
-fn settled_on(lab: &Lab, port: u16, nodes: &[usize]) {
+fn wait_served_by(lab: &Lab, port: u16, nodes: &[usize]) {
     let expected: BTreeSet<String> =
         nodes.iter().map(|node| lab.node(*node).name().to_owned()).collect();
     wait_ok(&format!("responses of {expected:?}"), || {
         for _ in 0..2 {
-            let found = answering(lab, port)?;
+            let found = responding_nodes(lab, port)?;
             ensure!(found == expected, "{found:?}");
         }
         Ok(())
@@ -59,10 +59,10 @@ fn settled_on(lab: &Lab, port: u16, nodes: &[usize]) {
 }
 
 #[track_caller]
-fn settled_closed(lab: &Lab, port: u16) {
+fn wait_closed(lab: &Lab, port: u16) {
     wait_ok("the port to be closed on every node", || {
-        for at in at(lab, port) {
-            ensure!(lab.outside(|| calls::is_refused(at))?, "{at} is open");
+        for address in published_addresses(lab, port) {
+            ensure!(lab.outside(|| calls::is_refused(address))?, "{address} is open");
         }
         Ok(())
     });
@@ -76,7 +76,8 @@ fn only_healthy_tasks_receive_requests() {
     form(&mut lab);
     let dir = lab.dir().join("ready");
     std::fs::create_dir(&dir).unwrap();
-    let file = |node: usize| -> PathBuf { dir.join(lab.node(node).name()) };
+    // A task is healthy while the file with the name of its node exists.
+    let ready_file = |node: usize| -> PathBuf { dir.join(lab.node(node).name()) };
     let create = format!(
         "service create -d --name web --mode global --restart-delay 0s --publish 8080:8080 \
          --mount type=bind,source={},target=/ready --env READY_FILE=/ready/{{{{.Node.Hostname}}}} \
@@ -92,19 +93,19 @@ fn only_healthy_tasks_receive_requests() {
         Ok(())
     });
     // The containers run, but none is healthy.
-    settled_closed(&lab, 8080);
-    std::fs::write(file(0), "").unwrap();
-    settled_on(&lab, 8080, &[0]);
-    std::fs::write(file(1), "").unwrap();
-    settled_on(&lab, 8080, &[0, 1]);
+    wait_closed(&lab, 8080);
+    std::fs::write(ready_file(0), "").unwrap();
+    wait_served_by(&lab, 8080, &[0]);
+    std::fs::write(ready_file(1), "").unwrap();
+    wait_served_by(&lab, 8080, &[0, 1]);
     // An unhealthy task leaves load balancing, and its replacement does not enter it.
-    std::fs::remove_file(file(0)).unwrap();
-    settled_on(&lab, 8080, &[1]);
-    std::fs::write(file(0), "").unwrap();
-    std::fs::write(file(2), "").unwrap();
-    settled_on(&lab, 8080, &[0, 1, 2]);
+    std::fs::remove_file(ready_file(0)).unwrap();
+    wait_served_by(&lab, 8080, &[1]);
+    std::fs::write(ready_file(0), "").unwrap();
+    std::fs::write(ready_file(2), "").unwrap();
+    wait_served_by(&lab, 8080, &[0, 1, 2]);
     lab.node(0).ctl(&["service", "rm", "web"]).unwrap();
-    settled_closed(&lab, 8080);
+    wait_closed(&lab, 8080);
 }
 
 #[test]
@@ -117,34 +118,35 @@ fn stopping_tasks_complete_their_requests() {
                   --replicas-max-per-node 1 --env NAME={{.Node.Hostname}}/{{.Task.ID}} \
                   --publish 8080:8080 web:1";
     lab.node(0).run(create);
-    settled_on(&lab, 8080, &[1, 2]);
-    // Sends requests through all nodes while the service is scaled down and removed.
-    for (command, left) in [("service scale -d web=1", 1), ("service rm web", 0)] {
-        let mut begun = Vec::new();
-        for at in at(&lab, 8080) {
+    wait_served_by(&lab, 8080, &[1, 2]);
+    // Requests that take 2500 ms are open on all nodes while the service is scaled down or removed.
+    for (command, remaining_tasks) in [("service scale -d web=1", 1), ("service rm web", 0)] {
+        let mut pending_requests = Vec::new();
+        for address in published_addresses(&lab, 8080) {
             for _ in 0..2 {
-                let open = lab.outside(|| {
-                    let mut open = Conversation::with(at)?;
-                    open.request("GET /whoami")?;
-                    open.send("GET /slow/2500", "close", &[])?;
-                    Ok(open)
+                let connection = lab.outside(|| {
+                    let mut connection = Conversation::with(address)?;
+                    connection.request("GET /whoami")?;
+                    connection.send("GET /slow/2500", "close", &[])?;
+                    Ok(connection)
                 });
-                begun.push((at, open.unwrap()));
+                pending_requests.push((address, connection.unwrap()));
             }
         }
         lab.node(0).run(command);
         wait_ok("requests to reach only the remaining task", || {
-            for at in at(&lab, 8080) {
-                if left == 0 {
-                    ensure!(lab.outside(|| calls::is_refused(at))?, "{at} is open");
+            for address in published_addresses(&lab, 8080) {
+                if remaining_tasks == 0 {
+                    ensure!(lab.outside(|| calls::is_refused(address))?, "{address} is open");
                 }
             }
-            ensure!(left == 0 || answering(&lab, 8080)?.len() == left);
+            ensure!(remaining_tasks == 0 || responding_nodes(&lab, 8080)?.len() == remaining_tasks);
             Ok(())
         });
-        for (at, mut open) in begun {
-            let response =
-                open.response().unwrap_or_else(|error| panic!("{command}, by {at}: {error:#}"));
+        for (address, mut connection) in pending_requests {
+            let response = connection
+                .response()
+                .unwrap_or_else(|error| panic!("{command}, by {address}: {error:#}"));
             assert!(response.starts_with("hello from"), "{response}");
         }
     }

@@ -21,6 +21,7 @@ const PORT: u16 = 7777;
 /// Larger than any TCP window.
 const BULK_BYTES: usize = 20_000_000;
 
+/// A unique text to search for in the captured packets.
 fn marker(name: &str) -> String {
     let noise = std::fs::read_to_string("/proc/sys/kernel/random/uuid").unwrap();
     format!("{name}:{}", noise.trim())
@@ -33,7 +34,7 @@ fn form(lab: &mut Lab, init: &[&str]) -> Result<()> {
 }
 
 /// Creates a network with one task per node.
-fn spread(lab: &Lab, network: &str, subnet: &str, options: &[&str]) -> Result<Vec<Probe>> {
+fn start_network(lab: &Lab, network: &str, subnet: &str, options: &[&str]) -> Result<Vec<Probe>> {
     let create = ["network", "create", "-d", "overlay", "--subnet", subnet];
     lab.node(0).ctl(&[&create[..], options, &[network]].concat())?;
     let service = ["service", "create", "-d", "--mode", "global", "--restart-delay", "0s"];
@@ -122,7 +123,7 @@ fn eventually_exchange(probes: &[Probe], subnet: &str, text: &str) {
 }
 
 /// The node's public keys as other nodes receive them, starting with the current one.
-fn keys(lab: &Lab, node: &Node) -> Result<Vec<String>> {
+fn wireguard_keys(lab: &Lab, node: &Node) -> Result<Vec<String>> {
     let shown = lab.node(0).ctl_json(&["node", "inspect", node.name()])?;
     let keys =
         shown[0]["Description"]["WireGuardKeys"].as_array().with_context(|| shown.to_string())?;
@@ -155,14 +156,15 @@ fn tshark(file: &Path, filter: &str, fields: &[&str]) -> Option<Vec<String>> {
     Some(text.lines().map(str::to_owned).collect())
 }
 
-fn sorted(mut lines: Vec<String>) -> Vec<String> {
+fn sorted_unique(mut lines: Vec<String>) -> Vec<String> {
     lines.sort();
     lines.dedup();
     lines
 }
 
-const SEALED: &str = "10.91.1.0/24";
-const OPEN: &str = "10.91.2.0/24";
+/// Subnets of the encrypted and of the plain network.
+const ENCRYPTED: &str = "10.91.1.0/24";
+const PLAIN: &str = "10.91.2.0/24";
 
 #[test]
 fn encrypted_networks_never_send_plaintext() {
@@ -173,80 +175,81 @@ fn encrypted_networks_never_send_plaintext() {
     // The tasks of a node must not be replaced while its daemon is stopped.
     form(&mut lab, &["--disconnect-grace", "300s"]).unwrap();
     let secret = marker("secret");
-    let known = marker("known");
-    let sealed = spread(&lab, "sealed", SEALED, &["--opt", "encrypted"]).unwrap();
+    let plaintext = marker("known");
+    let encrypted = start_network(&lab, "sealed", ENCRYPTED, &["--opt", "encrypted"]).unwrap();
     // Start immediately: packets that cannot be encrypted yet must wait or be dropped.
-    eventually_exchange(&sealed, SEALED, &secret);
+    eventually_exchange(&encrypted, ENCRYPTED, &secret);
     // Also test fragmented datagrams and segmentation offload.
-    all_exchange(&sealed, SEALED, &secret.repeat(100)).unwrap();
-    let address = sealed[1].address_in(SEALED).unwrap();
+    all_exchange(&encrypted, ENCRYPTED, &secret.repeat(100)).unwrap();
+    let address = encrypted[1].address_in(ENCRYPTED).unwrap();
     let bulk = format!("/bytes/{BULK_BYTES}");
-    let page = sealed[0].get(SocketAddr::new(address, WEB_PORT), &bulk).unwrap();
+    let page = encrypted[0].get(SocketAddr::new(address, WEB_PORT), &bulk).unwrap();
     assert_eq!(page.len(), BULK_BYTES);
     let at = SocketAddr::new(address, PORT + 1);
-    let mut stream = Stream::open(&sealed[0], &sealed[1], at).unwrap();
+    let mut stream = Stream::open(&encrypted[0], &encrypted[1], at).unwrap();
     stream.echo(&secret).unwrap();
 
     // For comparison: the same on a plain network.
-    let open = spread(&lab, "open", OPEN, &[]).unwrap();
-    eventually_exchange(&open, OPEN, &known);
+    let plain = start_network(&lab, "open", PLAIN, &[]).unwrap();
+    eventually_exchange(&plain, PLAIN, &plaintext);
 
     // Traffic continues without the daemon and after its restart.
-    let worker = sealed.iter().position(|probe| probe.node != 0).unwrap();
-    let node = lab.node(sealed[worker].node);
+    let worker = encrypted.iter().position(|probe| probe.node != 0).unwrap();
+    let node = lab.node(encrypted[worker].node);
     node.stop_daemon(Signal::KILL).unwrap();
-    all_exchange(&sealed, SEALED, &secret).unwrap();
+    all_exchange(&encrypted, ENCRYPTED, &secret).unwrap();
     stream.echo(&secret).unwrap();
     node.start_daemon().unwrap();
-    all_exchange(&sealed, SEALED, &secret).unwrap();
-    // The daemon restarts the process.
+    all_exchange(&encrypted, ENCRYPTED, &secret).unwrap();
+    // The daemon restarts a killed datapath.
     for node in lab.nodes() {
         kill_datapath(node).unwrap();
     }
-    eventually_exchange(&sealed, SEALED, &secret);
+    eventually_exchange(&encrypted, ENCRYPTED, &secret);
     stream.echo(&secret).unwrap();
 
     // Key rotations lose no packets, whatever the order in which nodes receive the new keys.
-    let previous = keys(&lab, lab.node(2)).unwrap();
+    let previous = wireguard_keys(&lab, lab.node(2)).unwrap();
     wait_ok("another active key", || {
-        all_exchange(&sealed, SEALED, &secret).expect("no datagram is lost during key rotation");
-        let keys = keys(&lab, lab.node(2))?;
+        all_exchange(&encrypted, ENCRYPTED, &secret)
+            .expect("no datagram is lost during key rotation");
+        let keys = wireguard_keys(&lab, lab.node(2))?;
         ensure!(keys[0] != previous[0], "{keys:?}");
         Ok(())
     });
-    all_exchange(&sealed, SEALED, &secret).unwrap();
+    all_exchange(&encrypted, ENCRYPTED, &secret).unwrap();
     stream.echo(&secret).unwrap();
 
-    // Without both processes, no packet leaves the node.
+    // Without its daemon and its datapath, a node sends nothing instead of plaintext.
     node.stop_daemon(Signal::KILL).unwrap();
     kill_datapath(node).unwrap();
     wait_until("the tunnel to stop", || {
         let other = usize::from(worker == 0);
-        Ok(exchange(&sealed[worker], &sealed[other], SEALED, &secret).is_err())
+        Ok(exchange(&encrypted[worker], &encrypted[other], ENCRYPTED, &secret).is_err())
     });
     node.start_daemon().unwrap();
     // The node may have been marked as down, and its task replaced.
     wait_ok("all tasks to reach each other again", || {
-        let sealed = Probe::of_service(&lab, 0, "sealed", NODES)?;
-        all_exchange(&sealed, SEALED, &secret)
+        let encrypted = Probe::of_service(&lab, 0, "sealed", NODES)?;
+        all_exchange(&encrypted, ENCRYPTED, &secret)
     });
 
     wait_ok("the nodes to match the endpoint table", || lab.node(0).ctl(&["network", "verify"]));
 
-    shows_nothing_sealed(&lab, &capture, (&secret, &known));
+    check_capture(&lab, &capture, &secret, &plaintext);
 }
 
-fn shows_nothing_sealed(lab: &Lab, capture: &Capture, (secret, known): (&str, &str)) {
-    let sealed = vni(lab, "sealed").unwrap();
-    let open = vni(lab, "open").unwrap();
+fn check_capture(lab: &Lab, capture: &Capture, secret: &str, plaintext: &str) {
+    let encrypted = vni(lab, "sealed").unwrap();
+    let plain = vni(lab, "open").unwrap();
     let nodes: Vec<IpAddr> = lab.nodes().iter().map(Node::address).collect();
-    let all = |senders: Vec<Ipv4Addr>| senders.into_iter().map(IpAddr::V4).collect::<Vec<_>>();
-    assert!(capture.holding(known) > 0, "the capture contains packets");
-    let by_vxlan = |vni| all(capture.senders(VXLAN_PORT, |datagram| datagram.vni() == Some(vni)));
-    assert_eq!(by_vxlan(open), nodes, "the capture distinguishes networks");
+    let ips = |senders: Vec<Ipv4Addr>| senders.into_iter().map(IpAddr::V4).collect::<Vec<_>>();
+    assert!(capture.holding(plaintext) > 0, "the capture contains packets");
+    let by_vxlan = |vni| ips(capture.senders(VXLAN_PORT, |datagram| datagram.vni() == Some(vni)));
+    assert_eq!(by_vxlan(plain), nodes, "the capture distinguishes networks");
     assert_eq!(capture.holding(secret), 0, "frames with plaintext");
-    assert_eq!(by_vxlan(sealed), [] as [IpAddr; 0]);
-    assert_eq!(all(capture.senders(WIREGUARD_PORT, |_| true)), nodes);
+    assert_eq!(by_vxlan(encrypted), [] as [IpAddr; 0]);
+    assert_eq!(ips(capture.senders(WIREGUARD_PORT, |_| true)), nodes);
 
     let file = lab.dir().join("wire.pcap");
     capture.write(&file).unwrap();
@@ -254,16 +257,17 @@ fn shows_nothing_sealed(lab: &Lab, capture: &Capture, (secret, known): (&str, &s
         return;
     };
     // tshark can decode the VXLAN packets of the plain network.
-    assert_eq!(sorted(networks), [open.to_string()]);
+    assert_eq!(sorted_unique(networks), [plain.to_string()]);
     for protocol in ["tcp", "udp"] {
-        let filter = format!("vxlan && {protocol}.port == {PORT} && frame contains \"{known}\"");
+        let filter =
+            format!("vxlan && {protocol}.port == {PORT} && frame contains \"{plaintext}\"");
         let inner = tshark(&file, &filter, &["ip.src"]).unwrap();
         // Outer and inner source address of each packet.
         assert!(!inner.is_empty(), "{protocol} in VXLAN");
         assert!(inner.iter().all(|line| line.contains(",10.91.2.")), "{inner:?}");
     }
-    // Handshake initiations, responses and data. tshark reports no malformed packet.
-    let kinds = sorted(tshark(&file, "wg", &["wg.type"]).unwrap());
+    // WireGuard types: 1 is a handshake initiation, 2 its response, 4 data. No packet is malformed.
+    let kinds = sorted_unique(tshark(&file, "wg", &["wg.type"]).unwrap());
     assert_eq!(kinds, ["1", "2", "4"]);
     let filter = format!("(udp.port == {WIREGUARD_PORT} && !wg) || (vxlan && _ws.malformed)");
     assert_eq!(tshark(&file, &filter, &["frame.number"]).unwrap(), [] as [&str; 0]);
@@ -277,9 +281,9 @@ fn encrypt_all_applies_to_every_network() {
     let capture = lab.outside(Capture::start).unwrap();
     form(&mut lab, &["--encrypt-all"]).unwrap();
     let secret = marker("secret");
-    let probes = spread(&lab, "plain", SEALED, &[]).unwrap();
-    eventually_exchange(&probes, SEALED, &secret);
-    // One task and requests through all nodes use the ingress network.
+    let probes = start_network(&lab, "plain", ENCRYPTED, &[]).unwrap();
+    eventually_exchange(&probes, ENCRYPTED, &secret);
+    // With only one task, requests to the other nodes cross the ingress network.
     let publish = format!("published=8081,target={WEB_PORT}");
     let create = ["service", "create", "-d", "--name", "public", "--publish", &publish, "web:1"];
     lab.node(0).ctl(&create).unwrap();
@@ -287,15 +291,15 @@ fn encrypt_all_applies_to_every_network() {
         wait_ok("a response from every node", || lab.fetch(node.address(), 8081, "/"));
     }
     // A node that was powered off has new keys.
-    let previous = keys(&lab, lab.node(2)).unwrap();
+    let previous = wireguard_keys(&lab, lab.node(2)).unwrap();
     lab.node_mut(2).power_off();
     lab.node_mut(2).power_on().unwrap();
     lab.node(2).start_daemon().unwrap();
     wait_ok("all tasks to reach each other again", || {
         let probes = Probe::of_service(&lab, 0, "plain", NODES)?;
-        all_exchange(&probes, SEALED, &secret)
+        all_exchange(&probes, ENCRYPTED, &secret)
     });
-    assert_ne!(keys(&lab, lab.node(2)).unwrap()[0], previous[0]);
+    assert_ne!(wireguard_keys(&lab, lab.node(2)).unwrap()[0], previous[0]);
 
     let nodes: Vec<IpAddr> = lab.nodes().iter().map(Node::address).collect();
     let carried = capture.senders(WIREGUARD_PORT, |_| true);
@@ -303,7 +307,7 @@ fn encrypt_all_applies_to_every_network() {
     assert_eq!(capture.senders(VXLAN_PORT, |_| true), [] as [Ipv4Addr; 0]);
     assert_eq!(capture.holding(&secret), 0);
 
-    // The tunnels are removed with the network's last task.
+    // The tunnel devices (`sw-t*`) are removed with the network's last task.
     lab.node(0).ctl(&["service", "rm", "plain", "public"]).unwrap();
     for node in lab.nodes() {
         wait_ok("all tunnels to be removed", || {

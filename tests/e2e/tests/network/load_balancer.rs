@@ -5,8 +5,8 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use harness::image::ImageRecipe;
 use harness::{Lab, has_containers, wait_ok};
 
-/// Forwards connections from its own address. Like many gateways, it does not serve the machine
-/// behind it.
+/// Imitates a load balancer that forwards `from` to `to` with its own source address. Like many
+/// gateways, it lacks hairpinning: it drops connections from the target itself.
 fn forward(lab: &Lab, from: SocketAddr, to: SocketAddr) {
     let listener = lab.outside(|| Ok(TcpListener::bind(from)?)).unwrap();
     lab.stay_outside(move || {
@@ -66,6 +66,6 @@ fn manager_advertises_a_load_balancer() {
         manager.try_run("exec on-n2.1 /bin/busybox ping -c 1 -W 1 tasks.on-n1")
     });
 
-    // Both nodes renew their certificates.
+    // A root rotation completes only if both nodes can renew their certificates.
     manager.run("swarm ca --rotate --quiet --wait-timeout 60s");
 }

@@ -38,12 +38,12 @@ fn run(node: &Node, options: &str, command: &str) {
     node.ctl(&words).unwrap();
 }
 
-/// The probe of a container, whose ID is in the name of its file.
+/// The probe of a local container. Its ID is the name of the file with its stored definition.
 fn probe(lab: &Lab, name: &str) -> Probe {
     let dir = lab.node(0).state_dir().join("worker/local");
     let text = format!("\"name\":\"{name}\"");
     let files = std::fs::read_dir(dir).unwrap().flatten();
-    // A file that is replaced meanwhile is no problem.
+    // The daemon may replace a file during the search, so unreadable files are skipped.
     let has_name =
         |path: &PathBuf| std::fs::read_to_string(path).is_ok_and(|content| content.contains(&text));
     let file = files.map(|file| file.path()).find(has_name).unwrap();
@@ -52,7 +52,7 @@ fn probe(lab: &Lab, name: &str) -> Probe {
 }
 
 /// Waits until a name leads to the server `web`.
-fn finds(from: &Probe, host: &str) {
+fn wait_web_page(from: &Probe, host: &str) {
     let page = wait_ok(&format!("a page of {host}"), || {
         let addresses = from.addresses_of(host)?;
         let address = addresses.first().context("the name is unknown")?;
@@ -73,15 +73,15 @@ fn connect(node: &Node, port: u16) -> TcpStream {
 
 /// Checks that an echo server still responds on the same connection.
 #[track_caller]
-fn echoes(stream: &mut TcpStream) {
+fn assert_echo(stream: &mut TcpStream) {
     stream.write_all(b"ping\n").unwrap();
     let mut reply = [0; 5];
     stream.read_exact(&mut reply).unwrap();
     assert_eq!(&reply, b"ping\n");
 }
 
-/// Starts containers on two own networks and on the default bridge.
-fn start(node: &Node) {
+/// Starts containers on two user-defined networks and on the default bridge.
+fn start_containers(node: &Node) {
     node.run("network create --subnet 10.70.0.0/24 front");
     node.run("network create back");
     let serve = "echo hello > index.html; exec busybox httpd -f -p 80";
@@ -94,7 +94,7 @@ fn start(node: &Node) {
     run(node, "--name plain --link echo:server", SLEEP);
 }
 
-/// The descriptions of a network and of its container have the same ID for the interface.
+/// `network inspect` and `inspect` of a container show the same endpoint ID.
 fn descriptions_agree(node: &Node) {
     let id = node.run("inspect --format {{.NetworkSettings.Networks.back.EndpointID}} stranger");
     let network = node.run("network inspect back");
@@ -102,8 +102,8 @@ fn descriptions_agree(node: &Node) {
     assert!(network.contains(id.trim()), "{network}");
 }
 
-/// Conflicts name the user.
-fn refusals(node: &Node) {
+/// The error for a conflict names the container or network that causes it.
+fn check_refusals(node: &Node) {
     node.refuses("network rm front", "in use by client, web");
     node.refuses("network create front", "already exists");
     let overlapping = "network create --subnet 10.70.0.128/25 other";
@@ -112,8 +112,8 @@ fn refusals(node: &Node) {
     node.refuses(publishing, "is in use by container web");
 }
 
-/// A service that is published later leaves a container its port, and the user receives a warning.
-fn keeps_port(lab: &Lab) {
+/// A container keeps its port if a service later publishes the same one, and the user is warned.
+fn container_keeps_its_port(lab: &Lab) {
     let node = lab.node(0);
     let serve = "echo shop > index.html; exec busybox httpd -f -p 80";
     run(node, "--name shop -p 8090:80", serve);
@@ -144,12 +144,12 @@ fn local_networks_survive_restart_init_and_leave() {
         return;
     };
     let node = lab.node(0);
-    start(node);
+    start_containers(node);
     let mut stream = connect(node, 7070);
-    echoes(&mut stream);
+    assert_echo(&mut stream);
     let [client, stranger, plain] = ["client", "stranger", "plain"].map(|name| probe(&lab, name));
     for host in ["web", "www", "web.front"] {
-        finds(&client, host);
+        wait_web_page(&client, host);
     }
     assert!(stranger.addresses_of("web").unwrap().is_empty());
     // On the default bridge, only links have names.
@@ -158,25 +158,25 @@ fn local_networks_survive_restart_init_and_leave() {
     drop(connect(node, 8080));
     let outside = lab.fetch(node.address(), 8080, "/");
     assert!(outside.is_err(), "{outside:?}");
-    refusals(node);
+    check_refusals(node);
     descriptions_agree(node);
 
     node.run("network connect --ip 10.70.0.77 front stranger");
-    finds(&stranger, "web");
+    wait_web_page(&stranger, "web");
     let address: IpAddr = "10.70.0.77".parse().unwrap();
     assert_eq!(stranger.address_in("10.70.0.0/24").unwrap(), address);
     node.run("network disconnect back stranger");
-    finds(&stranger, "web");
+    wait_web_page(&stranger, "web");
 
     node.stop_daemon(Signal::KILL).unwrap();
     node.start_daemon().unwrap();
-    echoes(&mut stream);
-    finds(&client, "web");
+    assert_echo(&mut stream);
+    wait_web_page(&client, "web");
     node.run(&format!("init --advertise-addr {}", node.address()));
-    echoes(&mut stream);
-    finds(&client, "www");
-    keeps_port(&lab);
-    // In a swarm, networks belong to it by default.
+    assert_echo(&mut stream);
+    wait_web_page(&client, "www");
+    container_keeps_its_port(&lab);
+    // In a swarm, a new network has the scope `swarm` by default, even with the driver `bridge`.
     node.run("network create -d bridge shared");
     node.run("network create --scope local mine");
     let scopes = node.run("network ls --format {{.Name}}/{{.Scope}}");
@@ -184,13 +184,14 @@ fn local_networks_survive_restart_init_and_leave() {
         assert!(scopes.contains(expected), "{scopes}");
     }
     node.run("leave --force");
-    echoes(&mut stream);
-    finds(&client, "web");
+    assert_echo(&mut stream);
+    wait_web_page(&client, "web");
     node.run("rm -f web client stranger");
     node.run("network prune --force");
-    let left = node.run("network ls -q");
-    assert_eq!(left.lines().count(), 3, "{left}");
-    echoes(&mut stream);
+    // Only the predefined networks remain: `bridge`, `host` and `none`.
+    let remaining = node.run("network ls -q");
+    assert_eq!(remaining.lines().count(), 3, "{remaining}");
+    assert_echo(&mut stream);
 }
 
 #[test]

@@ -1,5 +1,4 @@
-//! The routing mesh: published ports are available on every node, and tasks see the client's
-//! address.
+//! The routing mesh: every node serves the published ports, and tasks see the client's address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -22,6 +21,7 @@ fn form(lab: &mut Lab) {
     lab.load_examples().unwrap();
 }
 
+/// Creates a service whose tasks report their name as `NODE/TASK`, and waits for its replicas.
 fn create(lab: &Lab, name: &str, replicas: usize, flags: &str) {
     let line = format!(
         "service create -d --name {name} --env NAME={{{{.Node.Hostname}}}}/{{{{.Task.ID}}}} \
@@ -37,13 +37,13 @@ fn remove(lab: &Lab, names: &[&str]) {
 }
 
 /// IPv4 and IPv6 address of a node.
-fn both(node: &Node) -> [IpAddr; 2] {
+fn node_addresses(node: &Node) -> [IpAddr; 2] {
     [node.address(), node.address_v6()]
 }
 
-/// Waits until `count` tasks respond at an address, as seen from outside.
+/// Waits until exactly `tasks` different tasks respond at an address, as seen from outside.
 #[track_caller]
-fn settled_at(lab: &Lab, at: SocketAddr, tasks: usize) {
+fn wait_responding(lab: &Lab, at: SocketAddr, tasks: usize) {
     let what = format!("{tasks} tasks to respond at {at}");
     wait_ok(&what, || {
         let responses: Vec<Caller> =
@@ -63,23 +63,23 @@ fn calls_from_outside(lab: &Lab, port: u16, tasks: usize, call: Call) {
     let clients = lab.outside_addresses();
     let mut all: BTreeMap<String, usize> = BTreeMap::new();
     for node in lab.nodes() {
-        for (address, client) in both(node).into_iter().zip(clients) {
+        for (address, client) in node_addresses(node).into_iter().zip(clients) {
             let at = SocketAddr::new(address, port);
             let responses = lab
                 .outside(|| (0..CALLS).map(|_| call(at)).collect::<Result<Vec<_>>>())
                 .with_context(|| format!("calling {at}"))
                 .unwrap();
-            let mut here: BTreeMap<String, usize> = BTreeMap::new();
+            let mut per_task: BTreeMap<String, usize> = BTreeMap::new();
             for whoami in responses {
                 assert_eq!(whoami.client, client, "{} called at {at}", whoami.host);
-                *here.entry(whoami.host.clone()).or_default() += 1;
+                *per_task.entry(whoami.host.clone()).or_default() += 1;
                 *all.entry(whoami.host).or_default() += 1;
             }
             // Round robin per node; the limits are half and twice the share.
             let share = CALLS / tasks;
-            let fair = here.len() == tasks
-                && here.values().all(|count| (share / 2..=share * 2).contains(count));
-            assert!(fair, "at {at}: {here:?}");
+            let is_fair = per_task.len() == tasks
+                && per_task.values().all(|count| (share / 2..=share * 2).contains(count));
+            assert!(is_fair, "at {at}: {per_task:?}");
         }
     }
     println!("port {port}: {all:?}");
@@ -96,15 +96,15 @@ fn published_ports_work_on_every_node_and_keep_client_addresses() {
     create(
         &lab,
         "web",
-        5,
+        REPLICAS,
         &format!(
             "--replicas 5 --constraint node.hostname!={idle} --publish 8080:8080 \
              --publish 8080:8080/udp --publish 8080:8080/sctp"
         ),
     );
     for node in lab.nodes() {
-        for address in both(node) {
-            settled_at(&lab, SocketAddr::new(address, 8080), REPLICAS);
+        for address in node_addresses(node) {
+            wait_responding(&lab, SocketAddr::new(address, 8080), REPLICAS);
         }
     }
     calls_from_outside(&lab, 8080, REPLICAS, calls::whoami);
@@ -136,11 +136,11 @@ fn from_nodes_themselves(lab: &Lab) {
             hosts.insert(whoami.unwrap().host);
         }
         assert_eq!(hosts.len(), REPLICAS, "{} at {at}", node.name());
-        // A program that tries ::1 first continues immediately.
+        // The port is closed on ::1, so a program that tries it first quickly falls back to IPv4.
         let at = SocketAddr::new(IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1]), 8080);
         assert!(node.inside(|| calls::is_refused(at)).unwrap());
         for other in lab.nodes() {
-            for (address, own) in both(other).into_iter().zip(both(node)) {
+            for (address, own) in node_addresses(other).into_iter().zip(node_addresses(node)) {
                 let at = SocketAddr::new(address, 8080);
                 let whoami = node
                     .inside(|| calls::whoami(at))
@@ -162,7 +162,7 @@ fn from_containers_of_other_networks(lab: &Lab) {
     let now = node.pids_of("web").unwrap();
     let pid = *now.iter().find(|pid| !before.contains(pid)).unwrap();
     for other in lab.nodes() {
-        for address in both(other) {
+        for address in node_addresses(other) {
             let at = SocketAddr::new(address, 8080);
             let mut hosts = BTreeSet::new();
             for _ in 0..2 * REPLICAS {
@@ -182,10 +182,10 @@ fn published_ports_respect_their_options() {
     lab.form_swarm(1, 2).unwrap();
     lab.wait_nodes_ready(3);
     lab.load_examples().unwrap();
-    a_range_and_refusals(&lab);
+    port_range_and_conflicts(&lab);
     addresses_and_interfaces(&lab);
-    ports_of_one_node(&lab);
-    nearest_and_faithful(&lab);
+    host_mode_ports(&lab);
+    prefer_local_and_source_affinity(&lab);
 }
 
 /// A socket address of a node.
@@ -208,9 +208,9 @@ fn refused(node: &Node, line: &str, expected: &[&str]) {
     }
 }
 
-fn a_range_and_refusals(lab: &Lab) {
+fn port_range_and_conflicts(lab: &Lab) {
     create(lab, "range", 1, "--publish 8100-8101:8080-8081");
-    settled_at(lab, at(lab, 2, 8100), 1);
+    wait_responding(lab, at(lab, 2, 8100), 1);
     // No program listens on the second port of the task.
     assert!(lab.outside(|| calls::is_refused(at(lab, 2, 8101))).unwrap());
     let node = lab.node(0);
@@ -230,16 +230,16 @@ fn addresses_and_interfaces(lab: &Lab) {
     let address = lab.node(0).address();
     let bound = format!("--publish published=8110,target=8080,host-ip={address}");
     create(lab, "bound", 1, &bound);
-    let by = |interface: &str, port: u16| {
+    let publish_on = |interface: &str, port: u16| {
         format!("--publish published={port},target=8080,interface={interface}")
     };
-    create(lab, "limited", 1, &by("eth0", 8111));
-    create(lab, "elsewhere", 1, &by("eth7", 8112));
+    create(lab, "limited", 1, &publish_on("eth0", 8111));
+    create(lab, "elsewhere", 1, &publish_on("eth7", 8112));
     create(lab, "local", 1, "--publish 127.0.0.1:8113:8080");
-    settled_at(lab, at(lab, 0, 8110), 1);
+    wait_responding(lab, at(lab, 0, 8110), 1);
     for node in 0..3 {
-        settled_at(lab, at(lab, node, 8111), 1);
-        settled_at(lab, at_v6(lab, node, 8111), 1);
+        wait_responding(lab, at(lab, node, 8111), 1);
+        wait_responding(lab, at_v6(lab, node, 8111), 1);
     }
     let closed = [
         at(lab, 1, 8110),
@@ -252,7 +252,7 @@ fn addresses_and_interfaces(lab: &Lab) {
     for at in closed {
         assert!(lab.outside(|| calls::is_refused(at)).unwrap(), "{at}");
     }
-    // Neither port is available on other addresses of the node.
+    // Ports that are bound to an address or an interface are closed on the loopback address.
     let loopback = |port| SocketAddr::new([127, 0, 0, 1].into(), port);
     for port in [8110, 8111] {
         let is_closed = lab.node(0).inside(|| calls::is_refused(loopback(port)));
@@ -269,14 +269,14 @@ fn addresses_and_interfaces(lab: &Lab) {
 }
 
 /// `mode=host`: ports on the nodes of the tasks.
-fn ports_of_one_node(lab: &Lab) {
+fn host_mode_ports(lab: &Lab) {
     let flags = "--mode global --constraint node.hostname!=n1 --publish mode=host,published=8120,\
                  target=8080 --publish mode=host,published=8120,target=8080,protocol=udp";
     create(lab, "hosted", 2, flags);
     let [client, client_v6] = lab.outside_addresses();
     for node in [1, 2] {
         let name = lab.node(node).name().to_owned();
-        settled_at(lab, at(lab, node, 8120), 1);
+        wait_responding(lab, at(lab, node, 8120), 1);
         for (at, client) in [(at(lab, node, 8120), client), (at_v6(lab, node, 8120), client_v6)] {
             for call in [calls::whoami as Call, calls::whoami_by_udp] {
                 let whoami = lab.outside(|| call(at)).with_context(|| at.to_string()).unwrap();
@@ -286,7 +286,7 @@ fn ports_of_one_node(lab: &Lab) {
         }
         let own = SocketAddr::new([127, 0, 0, 1].into(), 8120);
         lab.node(node).inside(|| calls::whoami(own)).unwrap();
-        // Connect from the container itself and from the other node.
+        // The container reaches its own published port at the address of its node.
         let pid = only_container(lab, node);
         let itself = at(lab, node, 8120);
         let whoami = lab.node(node).inside_of(pid, || calls::whoami(itself));
@@ -303,7 +303,7 @@ fn ports_of_one_node(lab: &Lab) {
         ensure!(text.contains("Pending") && text.contains("port"), "{text}");
         Ok(())
     });
-    // Neither can it use a port of a program on the node, here in a container on the host network.
+    // A port in use by a program of the node, here a task on the host network, is also refused.
     let flags = "--network host --constraint node.hostname==n3 --env PORT=8122";
     create(lab, "program", 1, flags);
     let flags = "--constraint node.hostname==n3 --publish mode=host,published=8122,target=8080";
@@ -335,8 +335,8 @@ fn ports_of_one_node(lab: &Lab) {
     });
 }
 
-/// The process of the only container on a node. Waits for those of removed services, which serve
-/// until clients no longer use their address.
+/// The PID of the only container on a node. Waits until the containers of removed services have
+/// ended, because they keep serving while clients still use their address.
 fn only_container(lab: &Lab, node: usize) -> u32 {
     wait_ok("the containers of removed services to end", || {
         let pids = lab.node(node).pids_of("web")?;
@@ -356,15 +356,15 @@ fn outer_address(node: &Node, pid: u32) -> IpAddr {
     address.unwrap()
 }
 
-/// Affinity: tasks on the same node first, and sticky sessions.
-fn nearest_and_faithful(lab: &Lab) {
+/// `prefer-local` selects the task on the same node, and `source-ip` keeps a client on one task.
+fn prefer_local_and_source_affinity(lab: &Lab) {
     let flags = "--mode global --publish published=8130,target=8080,prefer-local";
     create(lab, "near", 3, flags);
     create(lab, "faithful", 4, "--replicas 4 --affinity source-ip --publish 8131:8080");
     for node in 0..3 {
         let name = format!("{}/", lab.node(node).name());
         for at in [at(lab, node, 8130), at_v6(lab, node, 8130)] {
-            settled_at(lab, at, 1);
+            wait_responding(lab, at, 1);
             let whoami = lab.outside(|| calls::whoami(at)).unwrap();
             assert!(whoami.host.starts_with(&name), "{whoami:?} answers at {at}");
         }
@@ -417,7 +417,7 @@ fn large_transfers_work_across_different_mtus() {
     };
     for node in 0..3 {
         for at in [at(&lab, node, 8080), at_v6(&lab, node, 8080)] {
-            settled_at(&lab, at, 3);
+            wait_responding(&lab, at, 3);
             let outside = lab.outside(|| both_ways(at));
             outside.with_context(|| at.to_string()).unwrap();
         }

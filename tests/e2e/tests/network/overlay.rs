@@ -22,7 +22,7 @@ fn tasks(lab: &Lab, service: &str, count: usize) -> Vec<Probe> {
     Probe::of_service(lab, 0, service, count).unwrap()
 }
 
-fn at(address: IpAddr) -> SocketAddr {
+fn web_address(address: IpAddr) -> SocketAddr {
     SocketAddr::new(address, WEB_PORT)
 }
 
@@ -35,7 +35,7 @@ fn addresses(tasks: &[Probe], subnet: &str) -> Vec<IpAddr> {
 }
 
 /// Waits until a name resolves to these addresses.
-fn leads_to(task: &Probe, name: &str, wanted: &[IpAddr]) {
+fn wait_resolves(task: &Probe, name: &str, wanted: &[IpAddr]) {
     wait_ok(&format!("{name} to resolve to {wanted:?}"), || {
         let found = task.addresses_of(name)?;
         ensure!(found == wanted, "{} resolves it to {found:?}", task.name);
@@ -44,13 +44,13 @@ fn leads_to(task: &Probe, name: &str, wanted: &[IpAddr]) {
 }
 
 /// Sends HTTP and UDP requests to an address until all `wanted` tasks have responded.
-fn all_answer(task: &Probe, address: IpAddr, wanted: &[Probe]) {
+fn wait_all_respond(task: &Probe, address: IpAddr, wanted: &[Probe]) {
     let wanted: BTreeSet<String> = wanted.iter().map(Probe::hostname).collect();
     for by_datagram in [false, true] {
         let mut answered = BTreeSet::new();
         wait_ok("all tasks to respond", || {
-            let whoami =
-                if by_datagram { task.whoami_udp(at(address))? } else { task.whoami(at(address))? };
+            let server = web_address(address);
+            let whoami = if by_datagram { task.whoami_udp(server)? } else { task.whoami(server)? };
             answered.insert(whoami["host"].clone());
             ensure!(answered.is_subset(&wanted), "{answered:?} respond instead of {wanted:?}");
             ensure!(answered == wanted, "{answered:?} responded of {wanted:?}");
@@ -60,8 +60,8 @@ fn all_answer(task: &Probe, address: IpAddr, wanted: &[Probe]) {
 }
 
 /// Checks that an address is unreachable: the connection is refused or times out.
-fn is_unreachable(task: &Probe, address: IpAddr) {
-    let response = task.whoami(at(address));
+fn assert_unreachable(task: &Probe, address: IpAddr) {
+    let response = task.whoami(web_address(address));
     assert!(response.is_err(), "{} reaches {address}: {response:?}", task.name);
 }
 
@@ -95,32 +95,32 @@ fn tasks_on_different_nodes_reach_each_other_by_name() {
     };
     let vip_b = vip("b", FRONT);
     for task in &a {
-        leads_to(task, "b", &[vip_b]);
-        leads_to(task, "B.front.", &[vip_b]);
-        leads_to(task, "www", &[vip_b]);
-        leads_to(task, "site", &[vip_b]);
-        leads_to(task, "tasks.b", &addresses(&b, FRONT));
-        leads_to(task, "rr", &addresses(&rr, FRONT));
+        wait_resolves(task, "b", &[vip_b]);
+        wait_resolves(task, "B.front.", &[vip_b]);
+        wait_resolves(task, "www", &[vip_b]);
+        wait_resolves(task, "site", &[vip_b]);
+        wait_resolves(task, "tasks.b", &addresses(&b, FRONT));
+        wait_resolves(task, "rr", &addresses(&rr, FRONT));
         assert_eq!(task.names_of(vip_b).unwrap(), ["b.front."]);
         let first = b[0].address_in(FRONT).unwrap();
         let named = task.names_of(first).unwrap();
         assert_eq!(named, [format!("{}.{}.front.", b[0].name, b[0].task)]);
-        all_answer(task, vip_b, &b);
-        for one in rr.iter().chain(&b) {
-            let address = one.address_in(FRONT).unwrap();
-            let whoami = task.whoami(at(address)).unwrap();
-            assert_eq!(whoami["host"], one.hostname());
+        wait_all_respond(task, vip_b, &b);
+        for server in rr.iter().chain(&b) {
+            let address = server.address_in(FRONT).unwrap();
+            let whoami = task.whoami(web_address(address)).unwrap();
+            assert_eq!(whoami["host"], server.hostname());
             let own = task.address_in(FRONT).unwrap().to_string();
             assert_eq!(whoami["client"], own, "tasks see the client's own address");
         }
     }
     for task in &other {
         let address = task.address_in("10.51.0.0/24").unwrap();
-        leads_to(&other[0], &task.name.replace('.', "-"), &[address]);
+        wait_resolves(&other[0], &task.name.replace('.', "-"), &[address]);
     }
-    servers_of_names_have_their_port(&a[0]);
-    networks_are_apart(&a[0], &other[0], vip_b);
-    is_unreachable(&other[0], b[0].address_in(FRONT).unwrap());
+    dns_port_is_free(&a[0]);
+    networks_are_isolated(&a[0], &other[0], vip_b);
+    assert_unreachable(&other[0], b[0].address_in(FRONT).unwrap());
 
     without_a_daemon(&lab, &a, &b, vip_b);
     lab.node(0).run("service rm a b rr other");
@@ -130,7 +130,7 @@ fn tasks_on_different_nodes_reach_each_other_by_name() {
 }
 
 /// Checks that a program in a container can listen on port 53 of all its addresses.
-fn servers_of_names_have_their_port(task: &Probe) {
+fn dns_port_is_free(task: &Probe) {
     let all = SocketAddr::new(IpAddr::from([0, 0, 0, 0]), 53);
     let answered = task.within(|| {
         let held = (UdpSocket::bind(all)?, TcpListener::bind(all)?);
@@ -141,17 +141,17 @@ fn servers_of_names_have_their_port(task: &Probe) {
     assert!(!answered.unwrap().is_empty(), "names are still resolved");
 }
 
-/// Checks that tasks on different networks resolve and reach nothing of each other.
-fn networks_are_apart(a: &Probe, other: &Probe, vip_b: IpAddr) {
-    let theirs = other.addresses_of("other").unwrap()[0];
-    for (one, name, address) in [(a, "other", theirs), (other, "b", vip_b)] {
+/// Checks that tasks on different networks can neither resolve nor reach each other.
+fn networks_are_isolated(a: &Probe, other: &Probe, vip_b: IpAddr) {
+    let other_vip = other.addresses_of("other").unwrap()[0];
+    for (client, name, address) in [(a, "other", other_vip), (other, "b", vip_b)] {
         for name in [name, &format!("tasks.{name}")] {
-            assert_eq!(one.addresses_of(name).unwrap(), [] as [IpAddr; 0], "{name}");
+            assert_eq!(client.addresses_of(name).unwrap(), [] as [IpAddr; 0], "{name}");
         }
-        assert_eq!(one.names_of(address).unwrap(), [] as [String; 0]);
-        is_unreachable(one, address);
+        assert_eq!(client.names_of(address).unwrap(), [] as [String; 0]);
+        assert_unreachable(client, address);
     }
-    is_unreachable(a, other.address_in("10.51.0.0/24").unwrap());
+    assert_unreachable(a, other.address_in("10.51.0.0/24").unwrap());
 }
 
 /// Checks that DNS and connections work while no daemon runs.
@@ -161,14 +161,14 @@ fn without_a_daemon(lab: &Lab, a: &[Probe], b: &[Probe], vip: IpAddr) {
     }
     for task in a {
         assert_eq!(task.addresses_of("b").unwrap(), [vip]);
-        all_answer(task, vip, b);
+        wait_all_respond(task, vip, b);
     }
     for node in lab.nodes() {
         node.start_daemon().unwrap();
     }
     for task in a {
         assert_eq!(task.addresses_of("b").unwrap(), [vip]);
-        all_answer(task, vip, b);
+        wait_all_respond(task, vip, b);
     }
 }
 
@@ -188,15 +188,16 @@ fn services_use_ipv4_and_ipv6() {
     for task in &a {
         let vips = task.addresses_of("b").unwrap();
         assert!(vips.len() == 2 && vips[0].is_ipv4() && vips[1].is_ipv6(), "{vips:?}");
-        let mut all: Vec<IpAddr> = SUBNETS.iter().flat_map(|of| addresses(&b, of)).collect();
+        let mut all: Vec<IpAddr> =
+            SUBNETS.iter().flat_map(|subnet| addresses(&b, subnet)).collect();
         all.sort();
-        leads_to(task, "tasks.b", &all);
+        wait_resolves(task, "tasks.b", &all);
         for (vip, subnet) in vips.into_iter().zip(SUBNETS) {
-            all_answer(task, vip, &b);
+            wait_all_respond(task, vip, &b);
             assert_eq!(task.names_of(vip).unwrap(), ["b.both."]);
-            for one in &b {
-                let whoami = task.whoami(at(one.address_in(subnet).unwrap())).unwrap();
-                assert_eq!(whoami["host"], one.hostname());
+            for server in &b {
+                let whoami = task.whoami(web_address(server.address_in(subnet).unwrap())).unwrap();
+                assert_eq!(whoami["host"], server.hostname());
                 assert_eq!(whoami["client"], task.address_in(subnet).unwrap().to_string());
             }
         }
@@ -217,7 +218,7 @@ fn killed_daemons_leave_no_network_resources() {
         let create = "service create -d --name web --restart-delay 0s --network net";
         lab.node(0).run(&format!("{create} -p 8081:8080 --replicas 4 web:1"));
         let victim = lab.node(random.below(2));
-        // Restart at any point between assignment and running task.
+        // The random delay kills the daemon at some point between assignment and running task.
         std::thread::sleep(Duration::from_millis(random.below(400) as u64));
         victim.stop_daemon(Signal::KILL).unwrap();
         victim.start_daemon().unwrap();
@@ -236,7 +237,7 @@ fn killed_daemons_leave_no_network_resources() {
     lab.node(0).run(&format!("{create} --replicas 4 web:1"));
     tasks(&lab, "web", 4);
     lab.node(1).ctl(&["leave"]).unwrap();
-    is_clean(lab.node(1));
+    wait_clean(lab.node(1));
 }
 
 /// Removes a network once its tasks are gone.
@@ -246,19 +247,19 @@ fn remove_network(lab: &Lab, name: &str) {
 
 /// Waits until no node has any devices, rules, containers or namespaces left.
 fn nothing_is_left(lab: &Lab) {
-    lab.nodes().iter().for_each(is_clean);
+    lab.nodes().iter().for_each(wait_clean);
 }
 
-fn is_clean(node: &Node) {
+fn wait_clean(node: &Node) {
     wait_until(&format!("{} to have no network resources", node.name()), || {
-        let left = left(node)?;
+        let left = leftovers(node)?;
         ensure!(left.is_empty(), "{left:?}");
         Ok(true)
     });
 }
 
 /// Interfaces, nftables tables, containers and network namespaces of a node.
-fn left(node: &Node) -> Result<Vec<String>> {
+fn leftovers(node: &Node) -> Result<Vec<String>> {
     let mut left = node.inside(|| {
         let links = output_of(Command::new("ip").args(["-o", "link"]))?;
         let names = links.lines().filter_map(|line| line.split(": ").nth(1));
@@ -285,7 +286,7 @@ fn namespaces(node: &Node) -> Result<Vec<String>> {
     let init = node.pid().context("it is on")?;
     let namespace = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/net"));
     let own = namespace(&init.to_string())?;
-    let processes = namespace_of_processes(init)?;
+    let processes = processes_in_namespace(init)?;
     let mut found = Vec::new();
     for pid in processes {
         let files = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
@@ -300,13 +301,13 @@ fn namespaces(node: &Node) -> Result<Vec<String>> {
 }
 
 /// Processes in the PID namespace of `init`.
-fn namespace_of_processes(init: u32) -> Result<Vec<String>> {
-    let kind = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/pid_for_children"));
-    let own = kind(&init.to_string())?;
+fn processes_in_namespace(init: u32) -> Result<Vec<String>> {
+    let pid_namespace = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/pid_for_children"));
+    let own = pid_namespace(&init.to_string())?;
     let all = std::fs::read_dir("/proc")?.flatten();
     let pids = all.filter_map(|entry| entry.file_name().to_str().map(str::to_owned));
     Ok(pids
         .filter(|pid| pid.bytes().all(|byte| byte.is_ascii_digit()))
-        .filter(|pid| kind(pid).is_ok_and(|kind| kind == own))
+        .filter(|pid| pid_namespace(pid).is_ok_and(|namespace| namespace == own))
         .collect())
 }

@@ -1,8 +1,8 @@
 //! Random network partitions while services change. After each partition, every node must match the
 //! store, every endpoint must be reachable, and DNS must be correct.
 //!
-//! `SWARM_TEST_ROUNDS` and `SWARM_TEST_SEED` (1) select the test, `SWARM_TEST_MINUTES` limits
-//! it by time instead.
+//! `SWARM_TEST_ROUNDS` is the number of partitions, and `SWARM_TEST_SEED` (default 1) selects them.
+//! `SWARM_TEST_MINUTES` limits the test by time instead of rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -20,14 +20,13 @@ const NODES: usize = MANAGERS + WORKERS;
 const ROUNDS: usize = 12;
 /// Timeout of a command during a partition.
 const COMMAND_MAX: Duration = Duration::from_millis(700);
-/// Maximum duration of short partitions, which are the most frequent, and of long ones, after which
-/// nodes are down and another manager leads.
+/// Maximum duration of the usual short partitions, and of those that outlast failure detection.
 const CUT_MS_MAX: [usize; 2] = [400, 2500];
 /// The networks and their subnets.
 const NETWORKS: [(&str, &str); 2] = [("front", "10.80.0.0/24"), ("back", "10.81.0.0/24")];
-/// Maximum number of temporary services.
-const PASSING_MAX: usize = 3;
+const TEMPORARY_SERVICES_MAX: usize = 3;
 
+/// Directions `(from, to)` between nodes in which packets are dropped.
 type Pairs = BTreeSet<(usize, usize)>;
 
 mod slow {
@@ -43,7 +42,7 @@ mod slow {
         let minutes: Option<u64> = number_from_env("SWARM_TEST_MINUTES");
         Demo::new(&mut lab, &mut Silent, None).form().unwrap();
         lab.load_examples().unwrap();
-        begin(&lab);
+        create_permanent_services(&lab);
         let mut random = Random::new(seed);
         let splits = splits();
         let start = Instant::now();
@@ -52,7 +51,7 @@ mod slow {
             // On a busy machine, all changes of a few rounds can time out.
             None => round >= rounds && (changes > 0 || round >= ROUNDS),
         };
-        whole(&lab).unwrap();
+        wait_converged(&lab).unwrap();
         let mut changes = 0;
         for round in 0.. {
             if is_over(round, changes) {
@@ -61,19 +60,19 @@ mod slow {
                 assert!(changes > 0, "no change was accepted");
                 break;
             }
-            let (name, pairs) = pattern(&mut random, &splits);
+            let (name, pairs) = random_partition(&mut random, &splits);
             for node in lab.nodes() {
                 node.remark(&format!("round {round}: {name}")).unwrap();
             }
             let began = Instant::now();
-            let taken = cut_and_churn(&lab, &mut random, &pairs);
-            changes += taken;
+            let accepted = cut_and_churn(&lab, &mut random, &pairs);
+            changes += accepted;
             let healing = Instant::now();
-            whole(&lab).unwrap_or_else(|error| {
+            wait_converged(&lab).unwrap_or_else(|error| {
                 panic!("round {round}, seed {seed}, {name} for {:?}: {error:#}", healing - began)
             });
             println!(
-                "round {round}: {name}: {taken} changes, partitioned for {:?}, converged after {:?}",
+                "round {round}: {name}: {accepted} changes, partitioned for {:?}, converged after {:?}",
                 healing - began,
                 healing.elapsed()
             );
@@ -103,12 +102,12 @@ fn splits() -> Vec<[usize; NODES]> {
 fn all_partitions_are_tested() {
     let all = splits();
     let different: BTreeSet<_> = all.iter().collect();
-    // The Bell number of five, minus the one without a split.
+    // Five nodes can be grouped in 52 ways (the Bell number), one of which is not a split.
     assert_eq!((all.len(), different.len()), (51, 51));
 }
 
 /// Selects the connections to cut: a split into groups, or random directions between nodes.
-fn pattern(random: &mut Random, splits: &[[usize; NODES]]) -> (String, Pairs) {
+fn random_partition(random: &mut Random, splits: &[[usize; NODES]]) -> (String, Pairs) {
     let all = (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b))).filter(|(a, b)| a != b);
     if random.below(4) > 0 {
         let groups = splits[random.below(splits.len())];
@@ -120,7 +119,7 @@ fn pattern(random: &mut Random, splits: &[[usize; NODES]]) -> (String, Pairs) {
 }
 
 /// Creates permanent services: one on every node, one on both networks, one without a virtual IP.
-fn begin(lab: &Lab) {
+fn create_permanent_services(lab: &Lab) {
     let ctl = |words: &str| lab.node(0).run(words);
     // With faster failure detection, short partitions also move tasks.
     ctl("update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms");
@@ -140,24 +139,24 @@ fn cut_and_churn(lab: &Lab, random: &mut Random, pairs: &Pairs) -> usize {
     let longest = CUT_MS_MAX[usize::from(random.below(6) == 0)];
     let duration = Duration::from_millis(100 + random.below(longest) as u64);
     let victim = (random.below(5) == 0).then(|| lab.node(random.below(NODES)));
-    // The number of changes depends on timing; the following rounds do not.
+    // The threads get their own generators, so that their timing cannot affect later rounds.
     let seed = random.below(usize::MAX) as u64;
     for (from, to) in pairs {
         lab.cut(*from, *to).unwrap();
     }
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        // Managers without quorum block their clients.
+        // Each manager gets a thread, because a manager without a quorum blocks its client.
         let churning: Vec<_> = (0..MANAGERS)
             .map(|manager| {
                 let mut random = Random::new(seed ^ manager as u64);
                 let is_over = &is_over;
                 scope.spawn(move || {
-                    let mut taken = 0;
+                    let mut accepted = 0;
                     while !is_over.load(Ordering::Relaxed) {
-                        taken += usize::from(change_something(lab, manager, &mut random));
+                        accepted += usize::from(change_something(lab, manager, &mut random));
                     }
-                    taken
+                    accepted
                 })
             })
             .collect();
@@ -180,7 +179,7 @@ fn cut_and_churn(lab: &Lab, random: &mut Random, pairs: &Pairs) -> usize {
 /// Changes a temporary service. The change may be rejected or time out, and a change that timed out
 /// may still be committed. Returns whether it was accepted.
 fn change_something(lab: &Lab, manager: usize, random: &mut Random) -> bool {
-    let name = format!("pass{}", random.below(PASSING_MAX));
+    let name = format!("pass{}", random.below(TEMPORARY_SERVICES_MAX));
     let (network, _) = NETWORKS[random.below(NETWORKS.len())];
     let replicas = 1 + random.below(3);
     let words = match random.below(5) {
@@ -199,7 +198,7 @@ fn change_something(lab: &Lab, manager: usize, random: &mut Random) -> bool {
 }
 
 /// Waits until the whole cluster has recovered.
-fn whole(lab: &Lab) -> Result<()> {
+fn wait_converged(lab: &Lab) -> Result<()> {
     let run = |words: &[&str]| lab.node(0).ctl(words);
     wait_for("all nodes to be ready", || {
         let nodes = run(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"])?;
@@ -209,15 +208,15 @@ fn whole(lab: &Lab) -> Result<()> {
     wait_for("all services to have their replicas", || {
         services(lab).map(|services| services.map(drop))
     })?;
-    let mut unchanged = 0;
+    let mut clean_checks = 0;
     let mut stale = Vec::new();
     wait_for("every node to match the endpoint table", || {
         let (nodes, good) = verify(lab)?;
         let is_stale = |node: &&Value| node["Details"]["Stale"] != Value::Array(vec![]);
         stale.extend(nodes.iter().filter(is_stale).map(ToString::to_string));
-        unchanged = if good { unchanged + 1 } else { 0 };
+        clean_checks = if good { clean_checks + 1 } else { 0 };
         // Check twice, to verify that repairs are permanent.
-        Ok(if unchanged == 2 { Ok(()) } else { Err(format!("{nodes:?}")) })
+        Ok(if clean_checks == 2 { Ok(()) } else { Err(format!("{nodes:?}")) })
     })?;
     ensure!(stale.is_empty(), "managers did not send updates: {stale:?}");
     wait_for("all tasks to reach each other", || {
@@ -237,12 +236,12 @@ fn whole(lab: &Lab) -> Result<()> {
 fn services(lab: &Lab) -> Result<Result<BTreeMap<String, Vec<Probe>>, String>> {
     let list = ["service", "ls", "--format", "{{.Name}} {{.Replicas}}"];
     let list = lab.node(0).ctl(&list)?;
-    let Some(counts) = list.lines().map(running).collect::<Option<Vec<_>>>() else {
+    let Some(counts) = list.lines().map(parse_converged_service).collect::<Option<Vec<_>>>() else {
         return Ok(Err(list));
     };
     let mut probes = BTreeMap::new();
     for (service, count) in counts {
-        // The count may have changed.
+        // A late change can have altered the number of tasks since the list was made.
         match Probe::of_running(lab, 0, &service, count)? {
             Ok(tasks) => drop(probes.insert(service, tasks)),
             Err(list) => return Ok(Err(list)),
@@ -252,7 +251,7 @@ fn services(lab: &Lab) -> Result<Result<BTreeMap<String, Vec<Probe>>, String>> {
 }
 
 /// Parses `NAME 3/3` or `NAME 3/3 (…)`. Returns `None` while tasks are missing.
-fn running(line: &str) -> Option<(String, usize)> {
+fn parse_converged_service(line: &str) -> Option<(String, usize)> {
     let mut words = line.split(' ');
     let name = words.next()?;
     let replicas = words.next()?;
@@ -289,37 +288,38 @@ fn check_connections(
     let mut services = Vec::new();
     for (name, tasks) in probes {
         let vip = vip(lab, name, id.trim())?;
-        let mut met = BTreeMap::new();
+        let mut hosts = BTreeMap::new();
         for task in tasks {
             if let Ok(address) = task.address_in(subnet) {
-                met.insert(address, task.hostname());
+                hosts.insert(address, task.hostname());
             }
         }
-        if vip.is_some() || !met.is_empty() {
-            services.push(ServiceTasks { name: name.clone(), vip, tasks: met });
+        if vip.is_some() || !hosts.is_empty() {
+            services.push(ServiceTasks { name: name.clone(), vip, tasks: hosts });
         }
     }
     let on_network = probes.values().flatten();
-    for one in on_network.filter(|probe| probe.address_in(subnet).is_ok()) {
+    for client in on_network.filter(|probe| probe.address_in(subnet).is_ok()) {
         for service in &services {
-            check_service(one, network, service)
-                .with_context(|| format!("{} on {network} resolves {}", one.name, service.name))?;
+            check_service(client, network, service).with_context(|| {
+                format!("{} on {network} resolves {}", client.name, service.name)
+            })?;
         }
     }
     Ok(())
 }
 
-fn check_service(one: &Probe, network: &str, service: &ServiceTasks) -> Result<()> {
+fn check_service(client: &Probe, network: &str, service: &ServiceTasks) -> Result<()> {
     let all: Vec<IpAddr> = service.tasks.keys().copied().collect();
-    // A task on several networks receives the response of the first one that has the name.
+    // The name includes the network, because otherwise the first network that knows it answers.
     let name = format!("{}.{network}", service.name);
-    let found = one.addresses_of(&format!("tasks.{name}"))?;
+    let found = client.addresses_of(&format!("tasks.{name}"))?;
     ensure!(found == all, "tasks are {all:?}, DNS returns {found:?}");
-    let leads_to = service.vip.map_or_else(|| all.clone(), |vip| vec![vip]);
-    let found = one.addresses_of(&name)?;
-    ensure!(found == leads_to, "it has {leads_to:?}, DNS returns {found:?}");
+    let expected = service.vip.map_or_else(|| all.clone(), |vip| vec![vip]);
+    let found = client.addresses_of(&name)?;
+    ensure!(found == expected, "it has {expected:?}, DNS returns {found:?}");
     for (address, host) in &service.tasks {
-        let whoami = one.whoami(SocketAddr::new(*address, WEB_PORT))?;
+        let whoami = client.whoami(SocketAddr::new(*address, WEB_PORT))?;
         ensure!(&whoami["host"] == host, "{address} is {host}, {whoami:?} answers");
     }
     let Some(vip) = service.vip else {
@@ -327,9 +327,9 @@ fn check_service(one: &Probe, network: &str, service: &ServiceTasks) -> Result<(
     };
     // One connection per task; load balancing selects the task.
     for _ in &service.tasks {
-        let whoami = one.whoami(SocketAddr::new(vip, WEB_PORT))?;
-        let is_its = service.tasks.values().any(|host| *host == whoami["host"]);
-        if !is_its {
+        let whoami = client.whoami(SocketAddr::new(vip, WEB_PORT))?;
+        let is_task_of_service = service.tasks.values().any(|host| *host == whoami["host"]);
+        if !is_task_of_service {
             bail!("{whoami:?} answers at {vip}");
         }
     }

@@ -14,20 +14,21 @@ use harness::{Lab, Probe, swarm, wait_until};
 const CREATE: &str = "service create -q --name web --publish 8080:8080 --update-order start-first \
                       --update-monitor 0s --rollback-monitor 0s --no-resolve-image";
 
-fn ports(lab: &Lab) -> Vec<SocketAddr> {
+fn published_addresses(lab: &Lab) -> Vec<SocketAddr> {
     lab.nodes().iter().map(|node| SocketAddr::new(node.address(), 8080)).collect()
 }
 
-/// The number of new connections that another version than 1 answers.
-fn new_answers(at: SocketAddr, count: usize) -> Result<usize> {
+/// Opens `count` connections, and returns how many of them a version other than 1 answers.
+fn count_new_version(at: SocketAddr, count: usize) -> Result<usize> {
     (0..count).map(|_| Ok(usize::from(whoami(at)?.version != "1"))).sum()
 }
 
-/// Waits until each node sends none, some or all of the connections to the new version.
+/// Waits until each node sends none (0), all (100) or some (any other `percent`) of the connections
+/// to the new version. The exact share is not checked.
 fn wait_share(lab: &Lab, percent: usize) {
-    for at in ports(lab) {
+    for at in published_addresses(lab) {
         wait_until(&format!("{percent} % at {at}"), || {
-            let new = lab.outside(|| new_answers(at, 100))?;
+            let new = lab.outside(|| count_new_version(at, 100))?;
             Ok((new == 0, new == 100) == (percent == 0, percent == 100))
         });
     }
@@ -55,13 +56,14 @@ fn check_canary(lab: &Lab, clients: &[Probe]) {
     wait_share(lab, 5);
     let virtual_ip = SocketAddr::new(clients[0].addresses_of("web").unwrap()[0], 8080);
     let count = harness::short_or_long(600, 10_000);
-    for (at, client) in ports(lab).into_iter().zip(clients) {
+    for (at, client) in published_addresses(lab).into_iter().zip(clients) {
         wait_until("the share of the virtual IP", || {
-            Ok(client.within(|| new_answers(virtual_ip, 60))? > 0)
+            Ok(client.within(|| count_new_version(virtual_ip, 60))? > 0)
         });
-        let published = lab.outside(|| new_answers(at, count)).unwrap();
-        let inside = client.within(|| new_answers(virtual_ip, count)).unwrap();
+        let published = lab.outside(|| count_new_version(at, count)).unwrap();
+        let inside = client.within(|| count_new_version(virtual_ip, count)).unwrap();
         println!("{at}: {published} and {inside} of {count}");
+        // Both counts must be 5 % of the connections, within one percentage point.
         assert!([published, inside].iter().all(|new| new.abs_diff(count / 20) <= count / 100));
     }
     for (command, expected) in [
@@ -87,11 +89,12 @@ fn third_node_receives_four_of_twelve_tasks_without_a_lost_request() {
     lab.load_example("1").unwrap();
     wait_share(&lab, 0);
     let manager = lab.node(0);
-    let load = Load::start(&lab, &ports(&lab));
+    let load = Load::start(&lab, &published_addresses(&lab));
     assert_eq!(manager.run("service rebalance --plan").matches("-> n3").count(), 4);
     manager.run("service rebalance");
     assert_eq!(tasks(&lab, "web").difference(&before).count(), 4);
     Probe::of_service(&lab, 0, "web", 12).unwrap();
+    // Each running task matches twice: with its desired and with its current state.
     wait_until("the end of the old tasks", || {
         Ok(manager.run("service ps web").matches(" Running ").count() == 24)
     });
@@ -138,7 +141,7 @@ services:
     let refusal = format!("{:#}", deploy(1, "half").unwrap_err());
     assert!(refusal.contains("swarm.update-steps") && refusal.contains("0% to 100%"), "{refusal}");
     deploy(1, "50%").unwrap();
-    // It only shrinks with reports of the node.
+    // The autoscaler removes a replica only after the node has reported the CPU usage.
     let inspect = || lab.node(0).run("service inspect --pretty shop_web");
     wait_until("fewer replicas", || Ok(inspect().contains("CPUs in use")));
     lab.node(0).refuses("service scale shop_web=3", "scales automatically");
@@ -149,7 +152,7 @@ services:
     }
     docker.run(&["service", "rollback", "--detach", "shop_web"]).unwrap();
     wait_share(&lab, 0);
-    // Docker's CLI does not repeat an update if the status changes meanwhile.
+    // Docker's CLI does not retry an update that conflicts with a change of the status.
     wait_until("the end of the rollback", || Ok(inspect().contains("rollback completed")));
     deploy(2, "50%").unwrap();
     wait_share(&lab, 50);

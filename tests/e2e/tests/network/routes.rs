@@ -36,7 +36,7 @@ fn wait_responses(load: &Load) {
     wait_until("responses", || Ok(load.responses() > before + 100));
 }
 
-/// Programs with a proxy of another release.
+/// Copies the programs, and appends bytes to the proxy so that it counts as another release.
 fn next_release(lab: &Lab) -> Programs {
     let swarmd = &lab.programs().swarmd;
     for name in ["swarmd", "swarm-datapath", "swarm-proxy"] {
@@ -58,18 +58,19 @@ fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
     lab.node(0).run("node update --availability drain n2");
     wait_until("the drain", || Ok(lab.node(1).pids_of("web")?.is_empty()));
 
+    // The proxy survives a restart of the daemon, and is replaced only by an upgrade.
     let proxies = |lab: &Lab| lab.node(0).pids_of("swarm-proxy").unwrap();
-    let first = proxies(&lab);
+    let old_proxy_pids = proxies(&lab);
     lab.node(0).stop_daemon(Signal::KILL).unwrap();
     wait_responses(&load);
     lab.node(0).start_daemon().unwrap();
     lab.node(0).wait_printed("route ls", "3/3");
-    assert_eq!(proxies(&lab), first);
+    assert_eq!(proxies(&lab), old_proxy_pids);
 
     lab.node_mut(0).install(programs);
     lab.node(0).stop_daemon(Signal::TERM).unwrap();
     lab.node(0).start_daemon().unwrap();
-    wait_until("the end of the old proxy", || Ok(!proxies(&lab).contains(&first[0])));
+    wait_until("the end of the old proxy", || Ok(!proxies(&lab).contains(&old_proxy_pids[0])));
     wait_responses(&load);
 
     let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
@@ -80,14 +81,15 @@ fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
     assert_eq!(load.stop().unwrap().lost, [""; 0]);
 }
 
-/// All nodes connect from the same address.
+/// The proxies of all nodes connect from the same address. The test limits each to the same eight
+/// source ports, and the task must still distinguish their connections.
 #[test]
 fn proxies_with_equal_source_ports_reach_one_task() {
     let Some(lab) = swarm(1, 2) else { return };
     lab.node(0).run(ON_ALL_NODES);
     lab.node(0).run(&format!("{CREATE} --name web {PLAIN} web:1"));
     Site::http("service").wait(&lab, 0..3).unwrap();
-    let mut open = vec![];
+    let mut clients = vec![];
     for node in lab.nodes() {
         node.inside(|| {
             Ok(std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", "20000 20007")?)
@@ -97,10 +99,10 @@ fn proxies_with_equal_source_ports_reach_one_task() {
             let mut client =
                 lab.outside(|| Conversation::with((node.address(), 80).into())).unwrap();
             client.send("POST /slow/2000", "close", b"not repeated").unwrap();
-            open.push(client);
+            clients.push(client);
         }
     }
-    for mut client in open {
+    for mut client in clients {
         assert!(client.response().unwrap().starts_with("hello"));
     }
 }
@@ -110,13 +112,13 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     let Some(lab) = swarm(1, 1) else { return };
     let manager = lab.node(0);
     let site = Site::http("service");
-    let taken = manager.inside(|| Ok(TcpListener::bind("0.0.0.0:80")?)).unwrap();
+    let port_blocker = manager.inside(|| Ok(TcpListener::bind("0.0.0.0:80")?)).unwrap();
     assert_eq!(manager.pids_of("swarm-proxy").unwrap(), [0; 0]);
     manager.run(&format!("{CREATE} --name web --env NAME=web {PLAIN} web:1"));
     for line in ["route ls", "doctor"] {
         manager.wait_printed(line, "port 80/tcp is in use by");
     }
-    drop(taken);
+    drop(port_blocker);
     site.wait(&lab, [0]).unwrap();
     assert_eq!(lab.node(1).pids_of("swarm-proxy").unwrap(), [0; 0]);
 
@@ -126,6 +128,7 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     let whoami = get("/whoami").unwrap();
     assert!(whoami.contains("host=web") && whoami.contains("client=192.168.255.254"), "{whoami}");
 
+    // The node reaches a task on the ingress network, but the tasks of another service do not.
     let web = Probe::of_service(&lab, 0, "web", 1).unwrap().remove(0);
     let subnet = manager.ctl_json(&["network", "inspect", "ingress"]).unwrap();
     let at = SocketAddr::new(
@@ -137,6 +140,7 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
         assert!(api.connect(at).is_err(), "{api:?}");
     }
 
+    // A change of routes restarts no task.
     manager.run("service update -q --route-add other,port=8080,tls=off --route-rm service web");
     Site::http("other").wait(&lab, [0]).unwrap();
     assert_eq!(Probe::of_service(&lab, 0, "web", 1).unwrap()[0].task, web.task);

@@ -1,5 +1,4 @@
-//! `swarmctl network verify`: damage is detected, reported, repaired and counted, and unreachable
-//! nodes are reported.
+//! `swarmctl network verify` reports, repairs and counts damage, and reports unreachable nodes.
 
 use std::process::Command;
 
@@ -17,16 +16,16 @@ fn verify(lab: &Lab, manager: usize, words: &[&str]) -> (Vec<Value>, bool) {
 }
 
 /// Waits until no node reports differences.
-fn is_good(lab: &Lab) {
+fn wait_no_differences(lab: &Lab) {
     wait_ok("all nodes to match the endpoint table", || {
-        let (nodes, good) = verify(lab, 0, &[]);
+        let (nodes, is_success) = verify(lab, 0, &[]);
         ensure!(nodes.len() == lab.nodes().len(), "{nodes:?}");
-        ensure!(good, "{nodes:?}");
+        ensure!(is_success, "{nodes:?}");
         Ok(())
     });
 }
 
-fn shell(lab: &Lab, node: usize, words: &str) -> Result<()> {
+fn run_on_node(lab: &Lab, node: usize, words: &str) -> Result<()> {
     lab.node(node).inside(|| run(words))
 }
 
@@ -50,31 +49,32 @@ fn network_verify_reports_and_repairs_differences() {
     let create = "service create -d --replicas 3 --replicas-max-per-node 1 --network front";
     lab.node(0).run(&format!("{create} --name web web:1"));
     let web = Probe::of_service(&lab, 0, "web", 3).unwrap();
-    is_good(&lab);
+    wait_no_differences(&lab);
 
     let network = lab.node(0).run("network inspect --format {{.Id}} front");
     let bridge = format!("sw-o{}", &network.trim()[15..]);
-    let on_second = web.iter().find(|task| task.node == 1).unwrap();
-    let address = on_second.address_in("10.70.0.0/24").unwrap();
-    // The daemon receives no notification about changes inside a container.
-    on_second.ip(&["addr", "del", &format!("{address}/24"), "dev", "eth0"]).unwrap();
-    shell(&lab, 2, &format!("ip link del {bridge}")).unwrap();
-    let (nodes, good) = verify(&lab, 1, &[]);
-    assert!(!good);
-    let text = |node: usize| nodes[node]["Details"]["Differences"].to_string();
+    let damaged_task = web.iter().find(|task| task.node == 1).unwrap();
+    let address = damaged_task.address_in("10.70.0.0/24").unwrap();
+    // Damage a container and a bridge. The daemon is not notified of changes inside a container, so
+    // only `network verify` finds the first one.
+    damaged_task.ip(&["addr", "del", &format!("{address}/24"), "dev", "eth0"]).unwrap();
+    run_on_node(&lab, 2, &format!("ip link del {bridge}")).unwrap();
+    let (nodes, is_success) = verify(&lab, 1, &[]);
+    assert!(!is_success);
+    let differences = |node: usize| nodes[node]["Details"]["Differences"].to_string();
     assert_eq!(nodes[0]["State"], "good", "{nodes:?}");
     assert_eq!(nodes[1]["State"], "repaired", "{nodes:?}");
-    assert!(text(1).contains(&format!("add {address}/24 to eth0")), "{}", text(1));
+    assert!(differences(1).contains(&format!("add {address}/24 to eth0")), "{}", differences(1));
     assert_eq!(nodes[1]["Details"]["Repairs"]["container"], 1);
-    is_good(&lab);
-    // The kernel notifies the daemon about interface changes, so the automatic repair may be
-    // faster.
+    wait_no_differences(&lab);
+    // The kernel reports the deleted bridge, so the daemon may have repaired it before `verify`
+    // ran. Only the counter of repairs is certain.
     let (nodes, _) = verify(&lab, 0, &[]);
     assert_ne!(nodes[2]["Details"]["Repairs"]["link"], 0, "{nodes:?}");
     assert_eq!(nodes[0]["Records"], nodes[1]["Records"]);
     for task in &web {
         let whoami = task.whoami(std::net::SocketAddr::new(address, 8080)).unwrap();
-        assert_eq!(whoami["host"], on_second.hostname());
+        assert_eq!(whoami["host"], damaged_task.hostname());
     }
 
     // Only nodes with tasks on the network take part.
@@ -85,8 +85,8 @@ fn network_verify_reports_and_repairs_differences() {
     lab.node(0).run("update --disconnect-grace 1500ms");
     lab.node_mut(2).power_off();
     wait_ok("the node to be down", || {
-        let (nodes, good) = verify(&lab, 0, &[]);
-        ensure!(!good, "{nodes:?}");
+        let (nodes, is_success) = verify(&lab, 0, &[]);
+        ensure!(!is_success, "{nodes:?}");
         let problem = nodes[2]["Problem"].as_str().unwrap_or("");
         ensure!(problem == "the node is down", "{nodes:?}");
         Ok(())

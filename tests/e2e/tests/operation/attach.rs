@@ -60,7 +60,7 @@ fn ended_container_keeps_its_exit_code_and_logs(node: &Node) {
 fn ended_container_refuses_attach(node: &Node) {
     start_job(node, "ended");
     end_job(node, "ended");
-    // The manager learns of the end after the clients of the container.
+    // Attached clients see the exit before the manager does, so wait for the state of the task.
     wait_until("the end of the task", || {
         Ok(node.tasks("ended")?.first().is_some_and(|task| task.state == "Failed"))
     });
@@ -93,7 +93,8 @@ fn terminals_share_a_container(node: &Node) {
     if !has_terminals() {
         return;
     }
-    // A prompt would only reach the terminals that are attached by then.
+    // The script prints the terminal size repeatedly, because a single prompt would miss terminals
+    // that attach later. Test terminals have 33 rows and 44 columns.
     let script = "while busybox stty size <&1; do busybox sleep 0.2; done & \
                   while read line; do eval $line; done";
     let create = words("service create --name console -it busybox:1 /bin/busybox sh -c");
@@ -103,6 +104,7 @@ fn terminals_share_a_container(node: &Node) {
     second.until("33 44\r\n");
     first.press("echo $((40+2))\n");
     second.until("42\r\n");
+    // Ctrl-P Ctrl-Q detaches the first terminal, and the container continues.
     first.press("\x10\x11");
     assert_eq!(first.exit_code(), Some(0));
     second.press("exit 5\n");

@@ -42,7 +42,7 @@ secrets:
   inline: {content: "hidden\n"}
 "#;
 
-/// Runs a command in the directory of the application.
+/// A `swarmctl compose` command in the directory of the application.
 fn command(node: &Node, directory: &Path, words: &str) -> Command {
     let words: Vec<&str> = ["compose"].into_iter().chain(words.split(' ')).collect();
     let mut command = node.ctl_command(&words);
@@ -50,6 +50,7 @@ fn command(node: &Node, directory: &Path, words: &str) -> Command {
     command
 }
 
+/// Runs [`command`]. Returns whether it succeeded, and all that it printed.
 fn run(node: &Node, directory: &Path, words: &str) -> (bool, String) {
     let output = command(node, directory, words).output().unwrap();
     let text = [output.stdout, output.stderr].concat();
@@ -98,14 +99,14 @@ fn applications_run_without_a_swarm() {
         text
     };
 
-    let first = succeeds("up -d");
-    let position = |text: &str| first.find(text).unwrap_or_else(|| panic!("{text}: {first}"));
+    let first_up = succeeds("up -d");
+    let position = |text: &str| first_up.find(text).unwrap_or_else(|| panic!("{text}: {first_up}"));
     assert!(position("shop-db-1 started") < position("shop-web-1 started"));
     assert!(position("shop-job-1 started") < position("shop-web-1 started"));
-    let web = ["exec", "-T", "web", "/bin/busybox"].join(" ");
-    let read = succeeds(&format!("{web} cat /run/secrets/key /run/secrets/inline /data/done"));
+    let exec_web = ["exec", "-T", "web", "/bin/busybox"].join(" ");
+    let read = succeeds(&format!("{exec_web} cat /run/secrets/key /run/secrets/inline /data/done"));
     assert_eq!(read, "from a file\nhidden\ncompleted\n");
-    assert!(succeeds(&format!("{web} nslookup db")).contains("db"));
+    assert!(succeeds(&format!("{exec_web} nslookup db")).contains("db"));
 
     let again = succeeds("up -d web");
     assert!(
@@ -115,7 +116,7 @@ fn applications_run_without_a_swarm() {
     let changed = succeeds("up -d");
     assert!(changed.contains("shop-web-1 started"), "{changed}");
     assert!(changed.contains("shop-db-1 is up to date"), "{changed}");
-    assert!(succeeds(&format!("{web} env")).contains("LEVEL=debug"));
+    assert!(succeeds(&format!("{exec_web} env")).contains("LEVEL=debug"));
     let job = "run --rm --no-deps job /bin/busybox sh -c ";
     let (is_success, text) = run(node, directory, &format!("{job}exit"));
     assert!(is_success, "{text}");
@@ -127,8 +128,8 @@ fn applications_run_without_a_swarm() {
     let mut up = command(node, directory, "up").stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(up.stdout.take().unwrap()).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.starts_with("shop-web-1") && line.ends_with("| hidden")));
-    let interrupt = rustix::process::Pid::from_child(&up);
-    rustix::process::kill_process(interrupt, Signal::INT).unwrap();
+    let pid = rustix::process::Pid::from_child(&up);
+    rustix::process::kill_process(pid, Signal::INT).unwrap();
     assert_eq!(lines.filter(|line| line.contains("error")).count(), 0);
     assert_eq!(up.wait().unwrap().code(), Some(130));
     assert_eq!(succeeds("ps --format {{.Names}}"), "");

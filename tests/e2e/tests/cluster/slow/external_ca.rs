@@ -19,8 +19,8 @@ impl Drop for Server {
     }
 }
 
-/// Creates `ca.pem`, and serves it outside of the nodes. The profile `server` lacks a usage that
-/// nodes need.
+/// Creates the root `ca.pem`, and runs a cfssl server outside of the nodes that signs with it. Its
+/// profile `server` lacks the usage `client auth`, which nodes need.
 fn serve(lab: &Lab, program: &Path) -> Server {
     let dir = lab.dir();
     let address = lab.outside_addresses()[0];
@@ -36,14 +36,14 @@ fn serve(lab: &Lab, program: &Path) -> Server {
     }});
     fs::write(dir.join("signing.json"), signing.to_string()).unwrap();
     let authority = "-ca ca.pem -ca-key ca-key.pem -config signing.json";
-    let server = format!("{authority} -hostname {address}");
-    for (name, options) in [("ca", "-initca"), ("tls", &server)] {
+    let tls_options = format!("{authority} -hostname {address}");
+    for (name, options) in [("ca", "-initca"), ("tls", &tls_options)] {
         let request = json!({"CN": name, "key": {"algo": "ecdsa", "size": 256}});
         fs::write(dir.join("request.json"), request.to_string()).unwrap();
-        let made = run(&mut cfssl(&format!("gencert {options} request.json"))).unwrap();
-        let made: Value = serde_json::from_str(&made).unwrap();
+        let generated = run(&mut cfssl(&format!("gencert {options} request.json"))).unwrap();
+        let generated: Value = serde_json::from_str(&generated).unwrap();
         for (suffix, field) in [("", "cert"), ("-key", "key")] {
-            fs::write(dir.join(format!("{name}{suffix}.pem")), made[field].as_str().unwrap())
+            fs::write(dir.join(format!("{name}{suffix}.pem")), generated[field].as_str().unwrap())
                 .unwrap();
         }
     }
@@ -64,31 +64,31 @@ fn init_uses_the_external_ca() {
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
     }
-    let first = lab.node(0);
+    let manager = lab.node(0);
     let root = lab.dir().join("ca.pem");
     let server = serve(&lab, &cfssl);
-    let init = |port: u16, more: &str| {
+    let init = |port: u16, extra_options: &str| {
         let url = format!("https://{}:{port}/api/v1/cfssl/sign", lab.outside_addresses()[0]);
-        let external = format!("protocol=cfssl,url={url},cacert={}{more}", root.display());
-        format!("init --advertise-addr {} --external-ca {external}", first.address())
+        let external = format!("protocol=cfssl,url={url},cacert={}{extra_options}", root.display());
+        format!("init --advertise-addr {} --external-ca {external}", manager.address())
     };
     for (line, reason) in [
         (init(PORT + 1, ""), "is reachable"),
         (init(PORT, ",profile=server"), "did not sign a valid certificate"),
     ] {
-        first.refuses(&line, reason);
-        first.refuses("node ls", "not a swarm manager");
+        manager.refuses(&line, reason);
+        manager.refuses("node ls", "not a swarm manager");
     }
 
-    let printed = first.run(&init(PORT, ""));
-    assert_eq!(first.run("swarm ca").trim(), fs::read_to_string(&root).unwrap().trim());
+    let printed = manager.run(&init(PORT, ""));
+    assert_eq!(manager.run("swarm ca").trim(), fs::read_to_string(&root).unwrap().trim());
     let join = printed.lines().find_map(|line| line.trim().strip_prefix("swarmctl join "));
     let join = format!("join {}", join.unwrap());
     lab.node(1).run(&join);
-    first.run("node promote n2");
+    manager.run("node promote n2");
     wait_ok("the second manager", || lab.node(1).try_run("node ls"));
 
-    // The managers cannot sign themselves.
+    // The managers lack the key of the root, so no node can join while cfssl is down.
     drop(server);
     lab.node(2).refuses(&join, "external CA");
 }

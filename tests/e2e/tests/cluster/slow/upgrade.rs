@@ -11,6 +11,8 @@ use harness::{Lab, Probe, Programs, Signal, busybox, calls, released, skip, wait
 
 const MANAGERS: usize = 3;
 const WORKERS: usize = 1;
+/// Index of the worker, which follows the managers.
+const WORKER: usize = MANAGERS;
 const PORT: u16 = 8080;
 
 /// Replaces the programs of a node and restarts its daemon.
@@ -49,7 +51,7 @@ fn install_without_managers(lab: &mut Lab, node: usize, programs: &Programs) {
     }
 }
 
-fn containers(lab: &Lab) -> BTreeMap<String, Vec<u32>> {
+fn container_pids(lab: &Lab) -> BTreeMap<String, Vec<u32>> {
     let pids = |node: &harness::Node| {
         let pids = ["web", "busybox"].map(|program| node.pids_of(program).unwrap());
         (node.name().to_owned(), pids.concat())
@@ -57,11 +59,11 @@ fn containers(lab: &Lab) -> BTreeMap<String, Vec<u32>> {
     lab.nodes().iter().map(pids).collect()
 }
 
-/// Runs a command in the task and in the local container of the worker, the first one through a
-/// manager.
+/// Runs `exec` in two containers of the worker: in the task `db.1` through `manager`, and in the
+/// local container directly.
 fn enter_containers(lab: &Lab, manager: usize) {
     let program = busybox::PROGRAM;
-    for (node, container) in [(manager, "db.1"), (MANAGERS, "local")] {
+    for (node, container) in [(manager, "db.1"), (WORKER, "local")] {
         wait_ok("a command in a container", || {
             let output =
                 lab.node(node).try_run(&format!("exec {container} {program} echo here"))?;
@@ -71,10 +73,11 @@ fn enter_containers(lab: &Lab, manager: usize) {
     }
 }
 
-/// The addresses at which `web` reaches `other`. They only share the ingress network.
+/// The addresses at which `web` reaches `other`. There must be none, because the services share
+/// only the ingress network, which isolates its tasks.
 fn open_addresses(lab: &Lab) -> Vec<SocketAddr> {
     let clients = Probe::of_service(lab, 0, "web", MANAGERS + WORKERS).unwrap();
-    let client = clients.iter().find(|task| task.node == MANAGERS).unwrap();
+    let client = clients.iter().find(|task| task.node == WORKER).unwrap();
     let server = &Probe::of_service(lab, 0, "other", 1).unwrap()[0];
     let addresses = server.addresses().unwrap().into_iter();
     addresses
@@ -88,7 +91,7 @@ fn deploy(lab: &Lab) {
     lab.load_example("1").unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let sleep = format!("busybox:1 {} sleep 100000", busybox::PROGRAM);
-    let on_worker = format!("--constraint node.hostname=={}", lab.node(MANAGERS).name());
+    let on_worker = format!("--constraint node.hostname=={}", lab.node(WORKER).name());
     for line in [
         "network create --attachable front",
         "service create --name web --mode global --network front --publish 8080:8080 web:1",
@@ -98,7 +101,7 @@ fn deploy(lab: &Lab) {
         lab.node(0).run(line);
     }
     let run = format!("run -d --name local --restart always --network front {sleep}");
-    lab.node(MANAGERS).run(&run);
+    lab.node(WORKER).run(&run);
 }
 
 #[test]
@@ -115,12 +118,12 @@ fn running_swarm_is_upgraded_and_downgraded() {
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     deploy(&lab);
     let nodes = lab.nodes().iter();
-    let at: Vec<_> = nodes.map(|node| SocketAddr::new(node.address(), PORT)).collect();
-    for at in &at {
-        wait_ok("an answer", || lab.outside(|| calls::whoami(*at)));
+    let addresses: Vec<_> = nodes.map(|node| SocketAddr::new(node.address(), PORT)).collect();
+    for address in &addresses {
+        wait_ok("an answer", || lab.outside(|| calls::whoami(*address)));
     }
-    let before = containers(&lab);
-    let load = Load::start(&lab, &at);
+    let before = container_pids(&lab);
+    let load = Load::start(&lab, &addresses);
 
     // A part of the swarm is upgraded and goes back, while the others keep the release.
     for (node, programs) in [(0, &new), (1, &new), (1, &old), (0, &old)] {
@@ -131,10 +134,10 @@ fn running_swarm_is_upgraded_and_downgraded() {
         install(&mut lab, node, &new);
         enter_containers(&lab, node);
     }
-    install_without_managers(&mut lab, MANAGERS, &new);
+    install_without_managers(&mut lab, WORKER, &new);
     enter_containers(&lab, 0);
     assert_eq!(open_addresses(&lab), []);
-    // Nothing has used a new feature, so the way back is open.
+    // Nothing has used a new feature, so all nodes can be downgraded and upgraded again.
     for programs in [&old, &new] {
         for node in (0..MANAGERS + WORKERS).rev() {
             install(&mut lab, node, programs);
@@ -145,7 +148,7 @@ fn running_swarm_is_upgraded_and_downgraded() {
     let outcome = load.stop().unwrap();
     assert!(outcome.lost.is_empty(), "{:#?}", outcome.lost);
     println!("{} requests were answered", outcome.responses);
-    assert_eq!(containers(&lab), before, "a container was replaced");
+    assert_eq!(container_pids(&lab), before, "a container was replaced");
     lab.node(2).run("service update --env-add A=B web");
 }
 
@@ -192,7 +195,7 @@ fn deployments_of_the_release_continue_after_the_upgrade() {
         wait_status(&lab, name, status);
     }
 
-    // The release has stored no working version, but it follows from the status.
+    // The last release stored no working version, so the new one derives it from the update status.
     for line in [
         "service scale -q paused=3",
         "service rollback -q paused",

@@ -3,7 +3,8 @@
 //! The tests of the builder compare its results with the recordings. So it is enough that
 //! `docker build` has the result of `swarmctl build`: the same image, which requires the same
 //! content in all steps, or the same error. What only Docker's client prints is compared with the
-//! recording.
+//! recording. A case has flags in `args`, variables in `env`, and a script `setup` for its context.
+//! The script `again` changes the context for a second build, with the flags in `args2`.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -44,31 +45,33 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
         args = read("args2").unwrap_or(args);
     }
     let (output, id) = build(docker.command(&[]), &args);
-    // The steps of the previous build must be used.
-    let (own, own_id) = build(node.ctl_command(&[]), &args.replace("--no-cache\n", ""));
+    // `swarmctl` must reuse the cached steps of Docker's build to get the same image ID.
+    let (ctl_output, ctl_id) = build(node.ctl_command(&[]), &args.replace("--no-cache\n", ""));
     let text = printed(&output);
-    let own_text = printed(&own);
+    let ctl_text = printed(&ctl_output);
     let expected: Value = serde_json::from_str(&read("expected.json").unwrap()).unwrap();
     let error = text.rsplit_once("failed to solve: ").map_or("", |(_, error)| error.trim());
     let mut problems = vec![];
-    if output.status.success() != own.status.success() || id != own_id || !own_text.contains(error)
-    {
+    let has_same_status = output.status.success() == ctl_output.status.success();
+    if !has_same_status || id != ctl_id || !ctl_text.contains(error) {
         problems.push("another result".to_owned());
     }
-    // The builder marks the second directive instead of the first.
+    // For a repeated parser directive, the builder marks another line than the recording does.
     let expected = if name == "directive-twice" { Value::Null } else { expected };
-    let missing = required(&expected, error).into_iter().filter(|words| !text.contains(words));
+    let missing =
+        required_output(&expected, error).into_iter().filter(|words| !text.contains(words));
     problems.extend(missing.map(|words| format!("{words:?} is missing")));
     let describe =
-        |what| format!("{name}: {what}\ndocker: {id}\n{text}swarmctl: {own_id}\n{own_text}");
+        |what| format!("{name}: {what}\ndocker: {id}\n{text}swarmctl: {ctl_id}\n{ctl_text}");
     problems.into_iter().map(describe).collect()
 }
 
 /// The parts of a recording that the client must print. The tests of the builder list the errors
 /// that differ on purpose.
-fn required<'a>(expected: &'a Value, error: &str) -> Vec<&'a str> {
+fn required_output<'a>(expected: &'a Value, error: &str) -> Vec<&'a str> {
     let mut parts = Vec::from_iter(expected["output"].as_str());
     match expected["error"].as_str().and_then(|text| text.rsplit_once("ERROR: ")) {
+        // The same error must quote the same lines of the Dockerfile, which `>>>` marks.
         Some((excerpt, recorded)) if !error.is_empty() && recorded.ends_with(error) => {
             parts.extend(excerpt.lines().filter(|line| line.contains("| >>>")));
         }

@@ -2,7 +2,7 @@
 
 use harness::clients::Client;
 
-use super::{dockerfile, recorded, run, start};
+use super::{recorded, run_script, start, write_dockerfile};
 
 #[test]
 fn recorded_builds_have_the_same_result() {
@@ -23,13 +23,14 @@ fn compose_builds_several_services_at_once() {
     let Some((lab, docker)) = start(&[Client::DebianBuildx, Client::Compose]) else {
         return;
     };
-    dockerfile(&docker, "FROM busybox\nARG NAME\nCOPY f /\nRUN echo $NAME >> /f");
+    write_dockerfile(&docker, "FROM busybox\nARG NAME\nCOPY f /\nRUN echo $NAME >> /f");
     let service = |name| format!("  {name}:\n    build: {{context: app, args: [NAME={name}]}}\n");
     let file = ["name: shop\nservices:\n".to_owned(), service("web"), service("db")].concat();
     std::fs::write(docker.dir().join("compose.yaml"), file).unwrap();
     docker.sh("echo text > app/f; docker compose build").unwrap();
     for name in ["web", "db"] {
-        assert_eq!(run(lab.node(0), &format!("shop-{name}"), "cat /f"), format!("text\n{name}\n"));
+        let content = run_script(lab.node(0), &format!("shop-{name}"), "cat /f");
+        assert_eq!(content, format!("text\n{name}\n"));
     }
 }
 
@@ -41,9 +42,10 @@ fn steps_reach_the_ssh_agent_of_the_client() {
     if !harness::has_program("ssh-add") {
         return harness::missing("SSH agents need OpenSSH");
     }
+    // The image has no `ssh-add`, so the step runs a copy of the host's from the context.
     let step =
         "--mount=type=ssh,required --mount=target=/c /c/ld-* --library-path /c /c/ssh-add -l";
-    dockerfile(&docker, &format!("FROM busybox\nRUN {step}"));
+    write_dockerfile(&docker, &format!("FROM busybox\nRUN {step}"));
     let prepare = "ssh-keygen -qt ed25519 -N '' -f key; add=$(command -v ssh-add)
         cp $add $(ldd $add | grep -o '/[^ ]*') app; ssh-keygen -lf key | cut -d' ' -f2";
     let fingerprint = docker.sh(prepare).unwrap();

@@ -3,7 +3,7 @@
 use harness::clients::Client;
 use harness::docker::Docker;
 
-use crate::docker::containers::{check, machine, use_containers};
+use crate::docker::containers::{check_transcript, machine, use_containers};
 
 #[test]
 fn docker_cli_28_uses_containers() {
@@ -16,7 +16,7 @@ fn compose_runs_three_services() {
         return;
     };
     if let Some(docker) = Docker::with(lab.node(0), Client::Cli29, &[Client::Compose]) {
-        check(&docker, include_str!("../containers/compose.txt"));
+        check_transcript(&docker, include_str!("../containers/compose.txt"));
     }
 }
 
@@ -51,7 +51,7 @@ fn client_in_a_remapped_container_needs_the_users_of_the_host() {
     let docker = Docker::new(lab.node(0)).unwrap();
     let output = in_container(&docker, "--userns host", START_AND_REMOVE).unwrap();
     assert_eq!(output, "inside\ninner\nagain\n");
-    // As in Docker, the root of such a container has no rights on the host.
+    // As in Docker, the root of a remapped container (user 300000000) has no rights on the host.
     let error = in_container(&docker, "", "/docker ps").unwrap_err().to_string();
     assert!(error.contains("permission denied") || error.contains("300000000"), "{error}");
 }

@@ -10,7 +10,8 @@ use harness::image::ImageRecipe;
 use harness::{Lab, has_containers, http, wait_for, wait_ok};
 use serde_json::{Value, json};
 
-/// A swarm of two nodes with a service `web`, and a service of the client that has the socket.
+/// A swarm of two nodes with a service `web`, and a service `name` without replicas that runs
+/// `client` with Docker's socket.
 fn swarm(client: Client, name: &str) -> Option<(Lab, Docker)> {
     let mut lab = has_containers().then(harness::lab)??;
     let program = client.install()?;
@@ -23,7 +24,7 @@ fn swarm(client: Client, name: &str) -> Option<(Lab, Docker)> {
             --label 'traefik.http.routers.web.rule=Path(`/`)' --label traefik.swarm.network=front \
             --label traefik.http.services.web.loadbalancer.server.port=8080 web:1";
     docker.sh(create).unwrap();
-    // The program is too large for a new image, and may need the C library of this host.
+    // The program is too large for an image, so it is bind-mounted with the host's libraries.
     let libraries = ["/lib", "/lib64"]
         .into_iter()
         .filter(|dir| Path::new(dir).exists())
@@ -71,11 +72,11 @@ fn prometheus_discovers_nodes_services_and_tasks() {
     };
     let jobs = ["nodes", "services", "tasks"].map(|role| {
         let discovery = json!({"host": "unix:///var/run/docker.sock", "role": role, "refresh_interval": "1s"});
-        // It only discovers the targets, and scrapes none.
+        // Prometheus drops every target, so it lists them without scraping them.
         let relabel = json!({"action": "drop", "source_labels": ["job"], "regex": ".*"});
         json!({"job_name": role, "dockerswarm_sd_configs": [discovery], "relabel_configs": [relabel]})
     });
-    // YAML includes JSON.
+    // Prometheus reads YAML, which is a superset of JSON.
     let config = json!({"scrape_configs": jobs}).to_string();
     std::fs::write(docker.dir().join("config"), config).unwrap();
     let start = "docker config create config config
@@ -83,6 +84,7 @@ fn prometheus_discovers_nodes_services_and_tasks() {
             --args '--config.file=/config --web.listen-address=:80' prometheus";
     docker.sh(start).unwrap();
     let node = lab.node(1).address().to_string();
+    // Each job must have a target with two labels: `(job, label, value, label, value)`.
     let expected = [
         ("nodes", "node_address", node.as_str(), "node_role", "worker"),
         ("services", "service_name", "web", "network_name", "front"),
@@ -94,12 +96,12 @@ fn prometheus_discovers_nodes_services_and_tasks() {
         let page = lab.outside(|| http::get(address, "/api/v1/targets", harness::TIMEOUT))?;
         let answer: Value = serde_json::from_str(&page)?;
         let targets = answer["data"]["droppedTargets"].as_array().cloned().unwrap_or_default();
-        let is_found = expected.iter().all(|(job, first, a, second, b)| {
+        let is_found = expected.iter().all(|(job, label, value, other_label, other_value)| {
             targets.iter().any(|target| {
                 let labels = &target["discoveredLabels"];
                 let has =
                     |name: &str, value: &str| labels[format!("__meta_dockerswarm_{name}")] == value;
-                labels["job"] == *job && has(first, a) && has(second, b)
+                labels["job"] == *job && has(label, value) && has(other_label, other_value)
             })
         });
         ensure!(is_found, page);

@@ -7,7 +7,7 @@ use harness::clients::{self, Client};
 use harness::docker::Docker;
 use harness::{HostOptions, Lab, missing, run};
 
-fn source(path: &str) -> PathBuf {
+fn crate_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
@@ -21,7 +21,7 @@ fn run_in_swarm(program: &Path, prepare: impl FnOnce(&mut Command)) -> Option<La
     Some(lab)
 }
 
-/// The interpreter itself: `python3` can be a script that needs the environment of the user.
+/// The path of the real interpreter. `python3` can be a wrapper that needs the user's environment.
 fn python() -> PathBuf {
     let path = run(Command::new("python3").args(["-c", "import sys; print(sys.executable)"]));
     path.unwrap().trim().into()
@@ -36,7 +36,7 @@ fn run_script(name: &str, libraries: &[Client]) {
     };
     run_in_swarm(&python(), |command| {
         command.env("PYTHONPATH", std::env::join_paths(paths).unwrap());
-        command.arg(source("tests/docker/slow/programs").join(name));
+        command.arg(crate_path("tests/docker/slow/programs").join(name));
     });
 }
 
@@ -66,7 +66,7 @@ fn dockerode_manages_services() {
         return;
     };
     run_in_swarm(Path::new("node"), |command| {
-        let script = source("tests/docker/slow/programs/dockerode.js");
+        let script = crate_path("tests/docker/slow/programs/dockerode.js");
         command.env("NODE_PATH", library).arg(script);
     });
 }
@@ -75,7 +75,7 @@ fn dockerode_manages_services() {
 fn bollard_decodes_services() {
     let cargo = |words: &str| {
         let mut command = Command::new(env!("CARGO"));
-        command.current_dir(source("bollard")).args(words.split(' '));
+        command.current_dir(crate_path("bollard")).args(words.split(' '));
         command
     };
     if let Err(error) = run(&mut cargo("fetch --locked")) {

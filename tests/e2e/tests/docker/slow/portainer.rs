@@ -1,10 +1,10 @@
-//! The calls of Portainer's server and of its pages, with the fixed version that it used for years.
+//! The calls of Portainer's server and web pages, in API version 1.41, which it used for years.
 
 use harness::docker::{http, unlisted_calls};
 use harness::{HostOptions, Node, wait_until};
 use serde_json::{Value, json};
 
-/// Makes a call, which must succeed. Returns `null` for other answers than JSON.
+/// Makes a call, which must succeed. Returns `null` if the response is not JSON.
 #[track_caller]
 fn call(node: &Node, call: &str, body: &Value) -> Value {
     let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -13,9 +13,10 @@ fn call(node: &Node, call: &str, body: &Value) -> Value {
     response.json().unwrap_or_default()
 }
 
-/// Makes calls without a body, each with a value that its answer must contain.
+/// Makes calls without a body. Each has a JSON pointer that must exist in the response; an empty
+/// pointer accepts any response.
 #[track_caller]
-fn calls(node: &Node, calls: &[(&str, &str)]) {
+fn check_calls(node: &Node, calls: &[(&str, &str)]) {
     for (name, pointer) in calls {
         let answer = call(node, name, &Value::Null);
         assert!(answer.pointer(pointer).is_some(), "{name}: no {pointer} in {answer}");
@@ -28,13 +29,13 @@ fn calls_of_portainer_are_answered() {
         return;
     };
     let node = lab.node(0);
-    create(node);
-    snapshot_and_pages(node);
-    buttons(node);
+    create_objects(node);
+    read_objects(node);
+    update_and_remove_objects(node);
     assert_eq!(unlisted_calls(&node.log_tail(10_000)), [""; 0]);
 }
 
-fn create(node: &Node) {
+fn create_objects(node: &Node) {
     let task = json!({"ContainerSpec": {"Image": "busybox:1", "StopGracePeriod": 1000}});
     for (name, body, key) in [
         (
@@ -59,8 +60,8 @@ fn create(node: &Node) {
     });
 }
 
-fn snapshot_and_pages(node: &Node) {
-    calls(
+fn read_objects(node: &Node) {
+    check_calls(
         node,
         &[
             ("GET /_ping", ""),
@@ -90,12 +91,12 @@ fn snapshot_and_pages(node: &Node) {
     );
 }
 
-fn buttons(node: &Node) {
+fn update_and_remove_objects(node: &Node) {
     let mut service = call(node, "GET /services/web", &Value::Null);
     service["Spec"]["TaskTemplate"]["ForceUpdate"] = json!(1);
     let update = format!("POST /services/web/update?version={}", service["Version"]["Index"]);
     call(node, &update, &service["Spec"]);
-    calls(
+    check_calls(
         node,
         &[
             ("POST /images/busybox:1/tag?repo=other&tag=1", ""),

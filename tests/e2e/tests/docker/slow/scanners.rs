@@ -1,5 +1,4 @@
-//! Trivy and Syft read images through Docker's socket. Lists of packages need none of their
-//! databases.
+//! Trivy and Syft list the packages of an image through Docker's socket, without a database.
 
 use harness::clients::Client;
 use harness::docker::Docker;
@@ -40,15 +39,14 @@ fn scanners_find_the_packages_of_an_image() {
          --skip-version-check --disable-telemetry --format cyclonedx shop:1",
     );
     assert!(report["metadata"].to_string().contains(id.trim()), "{report}");
-    assert_eq!(zlib(&report["components"]), ["1.3.1-r0"], "{report}");
+    assert_eq!(zlib_versions(&report["components"]), ["1.3.1-r0"], "{report}");
 
     let report = scan(&syft, "scan --quiet --output json docker:shop:1");
     assert_eq!(report["source"]["metadata"]["imageID"], id.trim());
-    assert_eq!(zlib(&report["artifacts"]), ["1.3.1-r0"], "{report}");
+    assert_eq!(zlib_versions(&report["artifacts"]), ["1.3.1-r0"], "{report}");
 }
 
-/// Its versions in a list of packages.
-fn zlib(packages: &Value) -> Vec<&Value> {
+fn zlib_versions(packages: &Value) -> Vec<&Value> {
     let packages = packages.as_array().into_iter().flatten();
     let found = packages.filter(|package| package["name"] == "zlib");
     found.map(|package| &package["version"]).collect()

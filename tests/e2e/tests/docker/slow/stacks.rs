@@ -7,12 +7,13 @@ use harness::image::ImageRecipe;
 use harness::{HostOptions, busybox, wait_ok};
 use serde_json::Value;
 
-/// `wide` is refused, because it has an unknown driver option for the attachment of a network.
+/// Names of compose files; `+` joins files that are deployed together. The sample `wide` is
+/// omitted: its network attachment has an unknown driver option, which the daemon refuses.
 const SAMPLES: [&str; 5] = ["shop", "edge", "monitor", "batch", "base+production"];
 const IMAGES: [&str; 8] =
     ["agent", "app", "cart", "collector", "postgres", "proxy", "redis", "web"];
 
-fn samples() -> PathBuf {
+fn samples_dir() -> PathBuf {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ctl/compose/tests/samples");
     dir.canonicalize().unwrap()
 }
@@ -37,7 +38,7 @@ fn docker_stack_deploys_the_samples() {
     for sample in SAMPLES {
         let files =
             sample.split('+').map(|name| format!("-c {name}.yml")).collect::<Vec<_>>().join(" ");
-        let dir = samples();
+        let dir = samples_dir();
         let deploy = format!(
             "cd {}; TAG=7 MODE=production docker stack deploy -d --resolve-image never {files} demo",
             dir.display()
@@ -55,17 +56,17 @@ fn docker_stack_deploys_the_samples() {
             wait_ok(list, || docker.json(&format!("docker stack {list} --format json")));
         }
         if sample == "edge" {
-            runs_and_stays(&docker, &deploy);
+            assert_redeployment_keeps_tasks(&docker, &deploy);
         }
         docker.sh("docker stack rm --detach=false demo").unwrap();
-        let left = "for kind in service network secret config; do
+        let list_leftovers = "for kind in service network secret config; do
             docker $kind ls -q -f label=com.docker.stack.namespace; done";
-        assert_eq!(docker.sh(left).unwrap(), "", "{sample}");
+        assert_eq!(docker.sh(list_leftovers).unwrap(), "", "{sample}");
     }
 }
 
 /// The tasks of the stack run, and a second deployment does not replace them.
-fn runs_and_stays(docker: &Docker, deploy: &str) {
+fn assert_redeployment_keeps_tasks(docker: &Docker, deploy: &str) {
     let wait = deploy.replace(" -d ", " --detach=false --prune ");
     docker.sh(&wait).unwrap();
     let tasks = "docker stack ps -q -f desired-state=running demo | sort";
@@ -90,7 +91,9 @@ fn assert_contains(stored: &Value, sent: &Value, path: &str) {
                 assert_contains(&stored[index], value, path);
             }
         }
+        // The recordings have placeholders for IDs and for the directory of the files.
         Value::String(text) if text.starts_with("ID of ") || text.starts_with("DIR") => {}
+        // The name of a network is stored as its ID.
         Value::String(_) if path.ends_with("Networks.Target") => {}
         Value::Null => {}
         _ if *sent == "" || stored.is_null() && (*sent == 0 || *sent == false) => {}

@@ -18,8 +18,8 @@ fn docker_29_builds_uses_and_removes_a_swarm() {
 
 fn life_of_a_swarm(cli: Client) {
     // Docker's clients do not repeat requests, so a busy machine must not cause elections.
-    let patient = ["--raft-election-min=10000", "--raft-election-max=15000"];
-    let Some(mut lab) = has_containers().then(|| harness::lab_with(&patient)).flatten() else {
+    let timeouts = ["--raft-election-min=10000", "--raft-election-max=15000"];
+    let Some(mut lab) = has_containers().then(|| harness::lab_with(&timeouts)).flatten() else {
         return;
     };
     for index in 0..5 {
@@ -31,20 +31,20 @@ fn life_of_a_swarm(cli: Client) {
     else {
         return;
     };
-    build(&lab, &nodes);
-    // Not the leader.
+    form_swarm(&lab, &nodes);
+    // The second manager is a follower, so it forwards changes to the leader.
     let manager = &nodes[1];
     create_services(&lab, &nodes, manager);
     every_format_is_json(manager);
     change_services(&lab, manager);
     change_nodes(manager, &nodes[3]);
     change_keys(&lab, &nodes);
-    remove(&nodes);
+    dissolve_swarm(&nodes);
 }
 
 /// Waits until the sorted lines of a command are these.
 #[track_caller]
-fn until(docker: &Docker, line: &str, expected: &[&str]) {
+fn wait_lines(docker: &Docker, line: &str, expected: &[&str]) {
     wait_ok(line, || {
         let text = docker.sh(line)?;
         let mut lines: Vec<&str> = text.lines().map(str::trim).collect();
@@ -55,20 +55,20 @@ fn until(docker: &Docker, line: &str, expected: &[&str]) {
 }
 
 #[track_caller]
-fn refused(docker: &Docker, line: &str, words: &str) {
+fn assert_refused(docker: &Docker, line: &str, words: &str) {
     let (_, error) = docker.fails(line).unwrap();
     assert!(error.contains(words), "{line}: {error}");
 }
 
-fn build(lab: &Lab, nodes: &[Docker]) {
-    refused(&nodes[0], "docker service ls", "docker swarm init");
+fn form_swarm(lab: &Lab, nodes: &[Docker]) {
+    assert_refused(&nodes[0], "docker service ls", "docker swarm init");
     let init = "docker swarm init --advertise-addr eth0 --dispatcher-heartbeat 20s";
     nodes[0].sh(init).unwrap();
-    refused(&nodes[0], init, "already part of a swarm");
+    assert_refused(&nodes[0], init, "already part of a swarm");
     for (index, docker) in nodes.iter().enumerate().skip(1) {
         let role = if index < 3 { "manager" } else { "worker" };
-        let advice = format!("docker swarm join-token {role} | grep -e --token");
-        let join = nodes[0].sh(&advice).unwrap();
+        let print_join_command = format!("docker swarm join-token {role} | grep -e --token");
+        let join = nodes[0].sh(&print_join_command).unwrap();
         assert!(join.contains(&format!(" {}:2377", lab.node(0).address())));
         let joined = docker.sh(&join).unwrap();
         assert_eq!(joined, format!("This node joined a swarm as a {role}.\n"));
@@ -82,14 +82,14 @@ fn build(lab: &Lab, nodes: &[Docker]) {
         "n4 Ready Ready",
         "n5 Ready Ready",
     ];
-    until(&nodes[2], list, &expected);
-    refused(&nodes[4], "docker node ls", "Worker nodes can't be used");
+    wait_lines(&nodes[2], list, &expected);
+    assert_refused(&nodes[4], "docker node ls", "Worker nodes can't be used");
     let info = "docker info -f '{{.Swarm.LocalNodeState}} {{.Swarm.Managers}} {{.Swarm.Nodes}}'";
-    until(&nodes[1], info, &["active 3 5"]);
-    until(&nodes[4], info, &["active 0 0"]);
+    wait_lines(&nodes[1], info, &["active 3 5"]);
+    wait_lines(&nodes[4], info, &["active 0 0"]);
 }
 
-/// Only one node has the first version of the image.
+/// Only one node gets `web:1`, so the others must download it from that node. All get `web:2`.
 fn create_services(lab: &Lab, nodes: &[Docker], manager: &Docker) {
     for (version, nodes) in [("1", &nodes[..1]), ("2", nodes)] {
         let archive = lab.dir().join("web.tar");
@@ -111,25 +111,25 @@ fn create_services(lab: &Lab, nodes: &[Docker], manager: &Docker) {
     manager.sh(create).unwrap();
     let list =
         "docker service ls -f name=web -f name=agent --format '{{.Name}} {{.Replicas}} {{.Ports}}'";
-    until(manager, list, &["agent 2/2", "web 5/5 *:8000->8080/tcp"]);
-    until_version(lab, "1");
+    wait_lines(manager, list, &["agent 2/2", "web 5/5 *:8000->8080/tcp"]);
+    wait_version(lab, "1");
     wait_ok("the request in the log", || {
         let logs = manager.sh("docker service logs -t web")?;
         ensure!(logs.contains(" web.") && logs.contains("GET / "), logs);
         Ok(())
     });
-    until(
+    wait_lines(
         manager,
         "docker config inspect -f '{{printf \"%s\" .Spec.Data}}' site | grep .",
         &["shown"],
     );
-    refused(manager, "docker secret rm password", "in use");
-    refused(manager, "docker network rm front", "in use");
-    refused(manager, "docker service create -d --name web web:1", "already exists");
-    refused(manager, "docker service inspect missing", "o such service");
+    assert_refused(manager, "docker secret rm password", "in use");
+    assert_refused(manager, "docker network rm front", "in use");
+    assert_refused(manager, "docker service create -d --name web web:1", "already exists");
+    assert_refused(manager, "docker service inspect missing", "o such service");
 }
 
-fn until_version(lab: &Lab, version: &str) {
+fn wait_version(lab: &Lab, version: &str) {
     wait_ok("the published port", || {
         let page = lab.fetch(lab.node(4).address(), 8000, "/")?;
         ensure!(page.ends_with(&format!("version {version}\n")), page);
@@ -173,29 +173,29 @@ fn every_format_is_json(docker: &Docker) {
 
 fn change_services(lab: &Lab, docker: &Docker) {
     docker.sh("docker service update -q --image web:2 --env-add A=1 web").unwrap();
-    until_version(lab, "2");
+    wait_version(lab, "2");
     docker.sh("docker service rollback -q web").unwrap();
-    until_version(lab, "1");
+    wait_version(lab, "1");
     let tasks = "docker service ps -q -f desired-state=running web";
     let before = docker.sh(tasks).unwrap();
     docker.sh("docker service update -q --label-add a=b web").unwrap();
     assert_eq!(docker.sh(tasks).unwrap(), before, "a label restarts nothing");
     docker.sh("docker service scale web=3").unwrap();
     let list = "docker service ls -f label=a=b --format '{{.Name}} {{.Replicas}}'";
-    until(docker, list, &["web 3/3"]);
+    wait_lines(docker, list, &["web 3/3"]);
 }
 
 fn change_nodes(manager: &Docker, worker: &Docker) {
     let drain = "docker node update --availability drain --label-add zone=a n4";
     manager.sh(drain).unwrap();
-    until(manager, "docker node ps -q -f desired-state=running n4", &[]);
+    wait_lines(manager, "docker node ps -q -f desired-state=running n4", &[]);
     let list = "docker node ls -f node.label=zone=a --format '{{.Hostname}} {{.Availability}}'";
-    until(manager, list, &["n4 Drain"]);
+    wait_lines(manager, list, &["n4 Drain"]);
     let is_manager = "docker info -f {{.Swarm.ControlAvailable}}";
     manager.sh("docker node promote n4").unwrap();
-    until(worker, list, &["n4 Drain"]);
+    wait_lines(worker, list, &["n4 Drain"]);
     manager.sh("docker node demote n4").unwrap();
-    until(worker, is_manager, &["false"]);
+    wait_lines(worker, is_manager, &["false"]);
 }
 
 fn change_keys(lab: &Lab, nodes: &[Docker]) {
@@ -215,35 +215,35 @@ fn change_keys(lab: &Lab, nodes: &[Docker]) {
     }
     let key = docker.sh("docker swarm unlock-key -q").unwrap();
     let state = "docker info -f {{.Swarm.LocalNodeState}}";
-    // Each manager encrypts its files a moment after the change.
+    // A manager encrypts its files shortly after `--autolock`, so restart it until it is locked.
     wait_ok("a locked manager", || {
         lab.node(2).stop_daemon(Signal::TERM)?;
         lab.node(2).start_daemon()?;
         lab.node(2).ctl(&["info"])?;
         let unlock = format!("echo {} | docker swarm unlock", key.trim());
         if nodes[2].sh(state)? == "locked\n" {
-            refused(&nodes[2], "docker node ls", "needs to be unlocked");
+            assert_refused(&nodes[2], "docker node ls", "needs to be unlocked");
         }
         nodes[2].sh(&unlock)
     });
-    until(&nodes[2], "docker config ls --format {{.Name}}", &["site"]);
-    // Last, because a manager that stops right after it still needs the previous key.
+    wait_lines(&nodes[2], "docker config ls --format {{.Name}}", &["site"]);
+    // This rotation comes last: a manager that stops right after it still needs the previous key.
     change("swarm unlock-key -q", "swarm unlock-key --rotate");
 }
 
-fn remove(nodes: &[Docker]) {
+fn dissolve_swarm(nodes: &[Docker]) {
     let first = &nodes[0];
     let remove = "docker service rm web agent job; docker network rm front
         docker secret rm password; docker config rm site; docker node demote n2 n3";
     first.sh(remove).unwrap();
     for (docker, name) in nodes[1..].iter().zip(["n2", "n3", "n4", "n5"]) {
-        until(docker, "docker swarm leave", &["Node left the swarm."]);
-        until(first, &format!("docker node rm {name}"), &[name]);
+        wait_lines(docker, "docker swarm leave", &["Node left the swarm."]);
+        wait_lines(first, &format!("docker node rm {name}"), &[name]);
     }
-    refused(first, "docker swarm leave", "--force");
+    assert_refused(first, "docker swarm leave", "--force");
     first.sh("docker swarm leave --force").unwrap();
     for docker in nodes {
         let state = "docker info -f {{.Swarm.LocalNodeState}}";
-        until(docker, state, &["inactive"]);
+        wait_lines(docker, state, &["inactive"]);
     }
 }

@@ -6,6 +6,7 @@ use super::*;
 
 const SERVE: &str = "echo hello > index.html; exec busybox httpd -f -p 80";
 
+/// `0.0.0.0` publishes only on IPv4, and `::` only on IPv6: for containers, services and compose.
 pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
     let node = lab.node(0);
     let ports = "-p 0.0.0.0:8004:80 -p [::]:8006:80 -p 0.0.0.0:8046:80 -p [::]:8046:80";
@@ -48,7 +49,8 @@ pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
     }
 }
 
-/// A container with a published port has an IPv6 address on every network.
+/// A container with a published port has an IPv6 address on every network, but its name resolves to
+/// that address only on networks with `--ipv6`.
 pub(super) fn names_have_only_the_families_of_their_network(lab: &Lab) {
     let node = lab.node(0);
     for (name, flag, families) in [("single", "", 1), ("dual", "--ipv6", 2)] {
@@ -73,6 +75,7 @@ pub(super) fn network_none_excludes_other_networks(node: &Node) {
     }
 }
 
+/// The default of 0 never overwrites a requested value. Needs the network `dual` created above.
 pub(super) fn requested_sysctls_are_kept(node: &Node) {
     const NAME: &str = "net.ipv4.ip_unprivileged_port_start";
     let read = format!("{BUSYBOX} sysctl -n {NAME}");

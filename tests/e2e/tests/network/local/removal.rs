@@ -6,28 +6,28 @@ use harness::docker::http::request;
 
 use super::*;
 
-fn names(node: &Node) -> BTreeSet<String> {
+fn network_names(node: &Node) -> BTreeSet<String> {
     let listed = node.run("network ls --format {{.Name}}");
     listed.lines().map(str::to_owned).collect()
 }
 
 /// Checks that an action removes exactly these networks.
 #[track_caller]
-fn removes(node: &Node, expected: &[&str], action: impl FnOnce()) {
-    let before = names(node);
+fn assert_removes(node: &Node, expected: &[&str], action: impl FnOnce()) {
+    let before = network_names(node);
     action();
-    let after = names(node);
+    let after = network_names(node);
     let removed: Vec<&String> = before.difference(&after).collect();
     assert_eq!(removed, expected);
 }
 
 #[track_caller]
-fn api(node: &Node, call: &str, body: &str, status: u16) {
+fn assert_api_status(node: &Node, call: &str, body: &str, status: u16) {
     let response = request(node, call, body).unwrap();
     assert_eq!(response.status, status, "{call}: {}", response.text());
 }
 
-fn create(node: &Node, options: &str) -> String {
+fn create_network(node: &Node, options: &str) -> String {
     let id = node.run(&format!("network create {options}"));
     id.trim().to_owned()
 }
@@ -40,8 +40,8 @@ pub(super) fn names_of_both_scopes_are_not_confused(node: &Node) {
     let local = "network create --scope local ingress";
     node.refuses(local, "already exists in the swarm");
 
-    // Stacks and other nodes do not know the networks of this one.
-    create(node, "--scope local twin_default");
+    // A stack does not know local networks, so it can create a network with the same name.
+    create_network(node, "--scope local twin_default");
     let file = node.dir().join("twin.yaml");
     let stack = "services: {idle: {image: 'busybox:1', deploy: {replicas: 0}}}";
     std::fs::write(&file, stack).unwrap();
@@ -52,10 +52,10 @@ pub(super) fn names_of_both_scopes_are_not_confused(node: &Node) {
         node.refuses(words, "exists on this node and in the swarm");
     }
     let container = r#"{"Image": "busybox:1", "HostConfig": {"NetworkMode": "twin_default"}}"#;
-    api(node, "POST /containers/create", container, 400);
-    api(node, "DELETE /networks/twin_default", "", 400);
+    assert_api_status(node, "POST /containers/create", container, 400);
+    assert_api_status(node, "DELETE /networks/twin_default", "", 400);
     node.run("stack rm twin");
-    removes(node, &["early", "twin_default"], || {
+    assert_removes(node, &["early", "twin_default"], || {
         node.run("network rm early twin_default");
     });
 }
@@ -63,22 +63,23 @@ pub(super) fn names_of_both_scopes_are_not_confused(node: &Node) {
 pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
     let front_ends: [&dyn Fn(&str); 2] =
         [&|id| drop(node.run(&format!("network rm {id}"))), &|id| {
-            api(node, &format!("DELETE /networks/{id}"), "", 204)
+            assert_api_status(node, &format!("DELETE /networks/{id}"), "", 204)
         }];
     for remove in front_ends {
         for scope in ["local", "swarm"] {
-            let id = create(node, &format!("--scope {scope} meant"));
-            create(node, &format!("--scope local {id}"));
-            removes(node, &["meant"], || remove(&id));
-            removes(node, &[&id], || remove(&id));
+            // The second network is named after the ID of the first. The ID takes precedence.
+            let id = create_network(node, &format!("--scope {scope} meant"));
+            create_network(node, &format!("--scope local {id}"));
+            assert_removes(node, &["meant"], || remove(&id));
+            assert_removes(node, &[&id], || remove(&id));
         }
     }
-    create(node, "--scope local of-container");
+    create_network(node, "--scope local of-container");
     run(node, "--name user --network of-container", SLEEP);
-    create(node, "of-service");
+    create_network(node, "of-service");
     let service = "service create -d --name user --replicas 0 --network of-service busybox:1";
     node.run(service);
-    removes(node, &[], || {
+    assert_removes(node, &[], || {
         for (name, reason, status) in [
             ("of-container", "in use", 403),
             ("of-service", "in use", 400),
@@ -86,34 +87,34 @@ pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
             ("of-", "not found", 404),
         ] {
             node.refuses(&format!("network rm {name}"), reason);
-            api(node, &format!("DELETE /networks/{name}"), "", status);
+            assert_api_status(node, &format!("DELETE /networks/{name}"), "", status);
         }
     });
 }
 
-/// The node has predefined networks, the ingress network, and one each that a container and a
-/// service use.
+/// Must keep the predefined networks, the ingress network, `of-container` and `of-service`, which
+/// the previous function has left in use.
 pub(super) fn network_prune_keeps_used_and_unselected_networks(node: &Node) {
     let prune = |filters: &str| {
         let filters = filters.replace('"', "%22");
         let call = format!("POST /networks/prune?filters=%7B{filters}%7D");
-        api(node, &call, "", 200);
+        assert_api_status(node, &call, "", 200);
     };
     for scope in ["local", "swarm"] {
         for stage in ["a", "b", "c"] {
             let options = format!("--scope {scope} --label stage={stage} {scope}-{stage}");
-            create(node, &options);
+            create_network(node, &options);
         }
     }
-    removes(node, &["local-a", "swarm-a"], || {
+    assert_removes(node, &["local-a", "swarm-a"], || {
         node.run("network prune --force --filter label=stage=a");
     });
-    removes(node, &[], || prune(r#""until":["1h"]"#));
-    removes(node, &[], || prune(r#""label!":["stage"]"#));
-    removes(node, &["local-b"], || prune(r#""label":["stage=b"]"#));
+    assert_removes(node, &[], || prune(r#""until":["1h"]"#));
+    assert_removes(node, &[], || prune(r#""label!":["stage"]"#));
+    assert_removes(node, &["local-b"], || prune(r#""label":["stage=b"]"#));
     // As in Docker, the API keeps the networks of the swarm.
-    removes(node, &["local-c"], || prune(""));
-    removes(node, &["swarm-b", "swarm-c"], || {
+    assert_removes(node, &["local-c"], || prune(""));
+    assert_removes(node, &["swarm-b", "swarm-c"], || {
         node.run("network prune --force");
     });
 }

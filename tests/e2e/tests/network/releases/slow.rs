@@ -22,7 +22,8 @@ fn trials_divide_connections_and_lose_no_request() {
     let stable_addresses = addresses("tasks.web");
     wait_share(&lab, 0);
 
-    let load = Load::start(&lab, &ports(&lab));
+    let load = Load::start(&lab, &published_addresses(&lab));
+    // At 0 %, a candidate is reachable only as `next.web`, and clients keep seeing version 1.
     for version in [2, 3] {
         manager.run(&format!("service update --env-add VERSION={version} --update-steps 0% web"));
         wait_until("the name of the candidate", || {
@@ -38,6 +39,7 @@ fn trials_divide_connections_and_lose_no_request() {
     wait_share(&lab, 0);
     assert_eq!(load.versions(), ["1".to_owned()].into());
 
+    // Blue-green: the names switch at once, and a rollback returns to the same stable tasks.
     manager.run("service update --env-add VERSION=2 --update-steps 0%,100% web");
     manager.run("service promote web");
     wait_share(&lab, 100);
@@ -49,14 +51,13 @@ fn trials_divide_connections_and_lose_no_request() {
     check_canary(&lab, &clients);
 }
 
-/// Kills the daemon of the leader, and starts it again two seconds after another one has been
-/// elected.
+/// Kills the daemon of the leader, and restarts it two seconds after another manager leads.
 fn replace_leader(lab: &mut Lab) {
     let leader = lab.leader();
     lab.node(leader).stop_daemon(Signal::KILL).unwrap();
     let other = lab.node((leader + 1) % 3);
     wait_until("a write", || Ok(other.try_run("node update --label-add a=b n1").is_ok()));
-    // The length of the outage. It exceeds the time for which tasks serve after their stop.
+    // The outage is longer than the time for which a stopping task continues to serve.
     std::thread::sleep(std::time::Duration::from_secs(2));
     lab.node(leader).start_daemon().unwrap();
     lab.wait_nodes_ready(3);
@@ -74,8 +75,8 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
         node.run(&format!("image load -i {}", archive.display()));
     }
     for version in [1, 2] {
-        // nginx closes idle connections without a notice, after which only a browser repeats its
-        // request.
+        // Keep-alive is off: nginx closes idle connections without notice, and unlike a browser,
+        // the test client does not retry such a request.
         let text = format!(
             "server {{ listen 8080; keepalive_timeout 0; location / {{ \
              return 200 'host=$hostname version={version} client=$remote_addr'; }} }}"
@@ -87,10 +88,9 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
     let target = "target=/etc/nginx/conf.d/default.conf";
     lab.node(0).run(&format!("{CREATE} --replicas 3 --config source=v1,{target} nginx:1"));
     wait_share(&lab, 0);
-    let load = Load::start(&lab, &ports(&lab));
-    // The old and the new version, the steps, the last command, and the share of version 2 after
-    // each command.
-    for (old, new, steps, last, shares) in [
+    let load = Load::start(&lab, &published_addresses(&lab));
+    // The last column is the share of version 2 after update, promotion and final command.
+    for (old, new, steps, final_command, shares) in [
         (1, 2, "5%,50%", "rollback", [5, 50, 0]),
         (1, 2, "0%,100%", "rollback", [0, 100, 0]),
         (1, 2, "5%,50%", "promote", [5, 50, 100]),
@@ -100,7 +100,7 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
         let update = format!(
             "update --config-rm v{old} --config-add source=v{new},{target} --update-steps {steps}"
         );
-        for (command, share) in [&update, "promote", last].into_iter().zip(shares) {
+        for (command, share) in [&update, "promote", final_command].into_iter().zip(shares) {
             lab.node(0).run(&format!("service {command} --detach web"));
             replace_leader(&mut lab);
             wait_until(command, || {
@@ -112,7 +112,7 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
             wait_share(&lab, share);
         }
         let kept = tasks(&lab, "web").intersection(&stable).count();
-        assert_eq!(kept, if last == "rollback" { 3 } else { 0 });
+        assert_eq!(kept, if final_command == "rollback" { 3 } else { 0 });
     }
     println!("{} responses", load.responses());
     assert_no_loss(load);

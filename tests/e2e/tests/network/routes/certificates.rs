@@ -1,4 +1,4 @@
-//! Certificates from pebble and from secrets.
+//! Certificates of routes, from the ACME test server Pebble and from secrets.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -33,6 +33,7 @@ mod slow {
         let authority = Authority::start(&lab, &[], lab.node(0).address()).unwrap();
         lab.node(0).run(&authority.consent);
         lab.node(0).run(&format!("{CREATE} --name web {PLAIN} web:1"));
+        // Pebble's paths for order, authorization, challenge, finalization and download.
         let phases = ["/order-plz", "/authZ/", "/chalZ/", "/finalize-order/", "/certZ/"];
         for (number, phase) in phases.map(|phase| format!("POST {phase}")).iter().enumerate() {
             let host = format!("{number}.example.com");
@@ -87,6 +88,7 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     let Some(mut lab) = Authority::is_installed().then(|| swarm(1, 0)).flatten() else {
         return;
     };
+    // The DNS record first points to the wrong address, so the challenge fails.
     let authority = Authority::start(&lab, &[HOST], lab.outside_addresses()[0]).unwrap();
     let manager = lab.node(0);
     let dir = lab.dir().display().to_string();
@@ -118,6 +120,7 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     manager.wait_printed("route ls", "valid, renewal in");
     assert_eq!(status(), 308);
 
+    // Neither a new deployment nor a restored backup orders another certificate.
     let requests = authority.count("POST");
     for _ in 0..short_or_long(2, 10) {
         manager.run("stack rm --wait shop");
@@ -127,13 +130,13 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     std::fs::write(format!("{dir}/key"), "a long passphrase").unwrap();
     manager.run(&format!("backup --key-file {dir}/key {dir}/backup"));
     lab.node_mut(0).power_off();
-    let new = lab.add_node().unwrap();
-    lab.node(new).start_daemon().unwrap();
-    lab.node(new).run(&format!(
+    let restored = lab.add_node().unwrap();
+    lab.node(restored).start_daemon().unwrap();
+    lab.node(restored).run(&format!(
         "restore --advertise-addr {} --key-file {dir}/key {dir}/backup",
-        lab.node(new).address()
+        lab.node(restored).address()
     ));
-    let served = || lab.outside(|| site.certificate(lab.node(new).address()));
+    let served = || lab.outside(|| site.certificate(lab.node(restored).address()));
     wait_ok("the certificate", served);
     assert_eq!((authority.count("POST"), authority.issued()), (requests, 1));
 }
@@ -160,6 +163,7 @@ fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
     new.wait(&lab, 0..2).unwrap();
 
     let load = start_load(&lab, 2);
+    // A flood of TLS handshakes must not fail requests, or make gossip lose a peer (`lost=1`).
     let floods: Vec<_> = (0..4)
         .map(|_| {
             let site = new.clone();
@@ -174,10 +178,11 @@ fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
     assert!(lab.nodes().iter().all(|node| !node.log_tail(1000).contains("lost=1")));
     assert_eq!(manager.run("service ps -q web"), tasks);
 
-    // A daemon that starts without a manager leaves the proxy its keys.
+    // If the daemon restarts without a manager, the proxy keeps the keys that it has.
     lab.nodes().iter().for_each(|node| node.stop_daemon(Signal::KILL).unwrap());
     lab.node(1).start_daemon().unwrap();
     new.wait(&lab, 0..2).unwrap();
+    // No file of a node contains the private key: `grep` exits with 1 if nothing matches.
     let key = std::fs::read_to_string(format!("{dir}/new.key")).unwrap();
     let mut search = Command::new("grep");
     search.args(["-rlF", key.lines().nth(2).unwrap()]).args(lab.nodes().iter().map(Node::dir));

@@ -1,5 +1,4 @@
-//! Real applications behind a route with HTTPS: login, upload, redirects, and the visitor's address
-//! in their logs.
+//! Real applications behind HTTPS routes: login, upload, redirects, the visitor's address in logs.
 
 use anyhow::ensure;
 use harness::applications::{Packages, download};
@@ -11,7 +10,7 @@ use super::*;
 
 const HOST: &str = "app.example.com";
 
-/// For `admin:secret`.
+/// Basic authentication as `admin` with the password `secret`.
 const LOGIN: &str = "Authorization: Basic YWRtaW46c2VjcmV0";
 
 /// An application on the worker, and a visitor who reaches it through the manager.
@@ -50,7 +49,7 @@ impl Visit {
         response
     }
 
-    /// Waits until a line of the log has the visitor's address and this text.
+    /// Waits until a line in the container's log `files` has the visitor's address and `text`.
     #[track_caller]
     fn wait_logged(&self, files: &str, text: &str) {
         let visitor = self.lab.outside_addresses()[0].to_string();
@@ -99,7 +98,8 @@ fn dokuwiki_works_behind_a_route() {
 
     let session = cookies(&login);
     let page = visit.send("GET /doku.php?id=start", &[&session], b"", 200).text();
-    let token = &page.split_once("sectok=").unwrap().1[..32];
+    let (_, after_key) = page.split_once("sectok=").unwrap();
+    let token = &after_key[..32];
     let upload = format!("POST /lib/exe/ajax.php?call=mediaupload&qqfile=a.zip&sectok={token}");
     let headers = [&session, "Content-Type: application/octet-stream"];
     visit.send(&upload, &headers, &archive(), 200);

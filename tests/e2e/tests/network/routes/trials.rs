@@ -1,4 +1,6 @@
-//! A/B tests, shadows, error rates and autoscaling by requests.
+//! A/B tests, shadows, error rates and autoscaling by requests. A visitor reaches the candidate if
+//! the number in the cookie `swarm-trial` is below the share in percent. With `FAULT=error` the
+//! example service answers with 500, and with `FAULT=hang` not at all.
 
 use std::collections::BTreeSet;
 
@@ -57,6 +59,7 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     }
     manager.run("service promote web");
     wait_new("Cookie: swarm-trial=49");
+    // As the share grows, visitors move from the stable side to the candidate, but never back.
     let moves =
         visitors.iter().map(|(number, cookie, was_new)| (*was_new, is_new(number + 2, cookie)));
     assert_eq!(
@@ -78,6 +81,7 @@ fn only_errors_above_the_stable_rate_roll_back() {
     manager.wait_printed(INSPECT, "rollback_completed");
     manager.wait_printed(INSPECT, "errors in 100.0%");
 
+    // A candidate that fails no more often than the stable version completes its trial.
     manager.run("service update -q --env-add FAULT=error web");
     manager.run(&format!("{trial} --env-add VERSION=2 web"));
     manager.wait_printed(INSPECT, "update completed");
@@ -176,6 +180,7 @@ fn update_that_changes_the_port_of_a_route_loses_no_request() {
     ));
     let load = start_load(&lab, 1);
     let route = "--route-add service,port=8081,tls=off";
+    // Changing only the port of the program, or only that of the route, is rolled back.
     for change in ["--env-add PORT=8081", route] {
         let error = manager.try_run(&format!("service update {change} web")).unwrap_err();
         assert!(error.to_string().contains("rolled back"), "{error}");

@@ -7,14 +7,15 @@ use std::process::Stdio;
 use harness::{Node, wait_until};
 use rustix::process::{Pid, Signal};
 
-/// The user of the project `app`.
+/// Runs `swarmctl compose` for the project `app`, and inspects the results.
 pub(super) struct User<'a> {
     pub(super) node: &'a Node,
     pub(super) directory: &'a Path,
 }
 
 impl User<'_> {
-    /// Writes the file. `*box` has the settings of a container that runs until it is stopped.
+    /// Writes `compose.yaml`, with `text` after `services:`. The YAML alias `*box` has the settings
+    /// of a container that runs until it is stopped.
     pub(super) fn write(&self, text: &str) {
         let start = "name: app\nx-box: &box {image: 'box:1', stop_signal: KILL}\nservices:";
         let text = [start, text].concat();
@@ -122,6 +123,7 @@ fn up_keeps_data_and_drops_mounts(user: &User) {
 
 fn up_recovers_from_an_interruption(user: &User) {
     let before = user.states();
+    // Imitate an `up` that was interrupted while it replaced the container.
     user.ctl("container rename app-db-1 app-db-1.replaced");
     user.ctl("stop app-db-1.replaced");
     let labels = "-l com.docker.compose.project=app -l com.docker.compose.service=db";
@@ -140,7 +142,7 @@ fn containers_without_data_return_after_a_failure(user: &User) {
     user.succeeds("up -d");
     let before = user.states();
     for services in [
-        // The old container can only run in the namespace of the old one.
+        // The new `web` fails. The old one needs the namespace of the old `vpn`, so both return.
         format!("\n  vpn: {{{plain}, environment: [A=B]}}\n  web: {{{typo}, {sidecar}}}"),
         format!("\n  renamed: {{{typo}}}"),
     ] {
@@ -230,7 +232,7 @@ fn dependents_follow_their_dependency(user: &User) {
     let text = user.succeeds("restart vpn");
     assert_eq!(restarted(&text), "vpn web linked client", "{text}");
 
-    // The previous version must not run on the volume that the new one has used.
+    // The new `web` fails. `vpn` is not rolled back, because its new version has used the volume.
     write("east", "/typo");
     let text = user.fails("up -d");
     assert!(text.contains("app-web-1 is down"), "{text}");
@@ -261,26 +263,26 @@ volumes: {{cache: , letters: , left: , db: {db}}}"
     write(&format!("{web}\n  {gone}"), "{}");
     user.succeeds("--profile old up -d");
     user.ctl("create --name foreign -l com.docker.compose.project=other busybox:1");
-    let named = || user.ctl("volume ls -q --filter label=com.docker.compose.project");
-    let all = user.ctl("volume ls -q");
+    let project_volumes = || user.ctl("volume ls -q --filter label=com.docker.compose.project");
+    let volumes = user.ctl("volume ls -q");
     write(web, "{external: true, name: app_db}");
 
     let before = user.states();
     user.succeeds("run --rm web true");
-    assert_eq!((user.states(), user.ctl("volume ls -q")), (before, all.clone()), "run --rm");
+    assert_eq!((user.states(), user.ctl("volume ls -q")), (before, volumes.clone()), "run --rm");
 
     assert!(user.succeeds("down").contains("app-gone-1 belongs to no service"));
     assert_eq!(user.names(), "app-archive-1 app-gone-1 foreign", "down");
-    assert_eq!(user.ctl("volume ls -q"), all, "down");
-    // It needs its network and its config.
+    assert_eq!(user.ctl("volume ls -q"), volumes, "down");
+    // The container of the inactive profile can restart, so `down` has kept its network and config.
     user.ctl("restart app-archive-1");
 
     user.succeeds("down --volumes");
-    assert_eq!(named(), "app_db app_left app_letters", "down --volumes");
-    let all = user.ctl("volume ls -q");
+    assert_eq!(project_volumes(), "app_db app_left app_letters", "down --volumes");
+    let volumes = user.ctl("volume ls -q");
     user.succeeds("down --volumes --remove-orphans");
     assert_eq!(user.names(), "app-archive-1 foreign", "down --remove-orphans");
-    assert_eq!(user.ctl("volume ls -q"), all, "down --remove-orphans");
+    assert_eq!(user.ctl("volume ls -q"), volumes, "down --remove-orphans");
 
     write(gone, "{}");
     user.succeeds("up -d");
@@ -294,10 +296,10 @@ volumes: {{cache: , letters: , left: , db: {db}}}"
 
     user.write(" invalid");
     user.fails("-p app down --volumes");
-    assert_eq!(named(), "app_db app_left app_letters", "invalid files");
+    assert_eq!(project_volumes(), "app_db app_left app_letters", "invalid files");
     std::fs::remove_file(user.directory.join("compose.yaml")).unwrap();
     user.succeeds("-p app down --volumes");
-    assert_eq!((user.names(), named()), ("foreign".to_owned(), String::new()));
+    assert_eq!((user.names(), project_volumes()), ("foreign".to_owned(), String::new()));
     user.ctl("rm foreign");
 }
 
@@ -310,7 +312,7 @@ fn projects_with_capitals_keep_their_volumes(user: &User) {
         mounts.split(',').next().unwrap().to_owned()
     };
     assert_eq!(mounted(), "myapp-db-1:myapp_db");
-    // As earlier releases have created it.
+    // Earlier releases kept the capitals. If such a volume exists, the project keeps that spelling.
     user.ctl("volume create --label com.docker.compose.project=MyApp MyApp_db");
     assert_eq!(mounted(), "MyApp-db-1:MyApp_db");
 }

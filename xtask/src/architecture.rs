@@ -7,14 +7,15 @@ use anyhow::{Context, Result};
 use crate::build::cargo;
 
 /// Crates that add no code to a program, so that each crate may use them.
-const EVERYWHERE: [&str; 2] = ["swarm-features", "swarm-boxed"];
+const ALLOWED_EVERYWHERE: [&str; 2] = ["swarm-features", "swarm-boxed"];
 
 /// The only crate below `worker` that front ends use.
 const MACHINE_API: &str = "worker/api";
-/// The exception: this front end connects streams to this crate. A [`Ban`] limits it to their files.
-const STREAMS: (&str, &str) = ("api/grpc/machine", "worker/runtime");
+/// The one exception to [`MACHINE_API`]: the gRPC front end uses the runtime for streams such as
+/// `exec`. A [`Ban`] limits this use to the files of the streams.
+const STREAMS_DEPENDENCY: (&str, &str) = ("api/grpc/machine", "worker/runtime");
 
-/// The crates of the workspace that a crate may use. Other crates are free to choose.
+/// Crates, each with the crates of the workspace that it may use. Unlisted crates have no limit.
 const INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-types", &[]),
     ("swarm-seal", &[]),
@@ -100,7 +101,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
         "swarm-proxy",
         &["swarm-proxy-client", "swarm-fd-socket", "swarm-failure", "swarm-tls-client"],
     ),
-    // One crate for each side of a node; the others are shared ground.
+    // The daemon uses managers and workers through their top crates, not through their parts.
     (
         "swarmd",
         &[
@@ -132,7 +133,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
             "swarm-types",
         ],
     ),
-    // The only other crate that uses both sides: Docker's API is about the cluster and the machine.
+    // Like swarmd, it uses both `manager` and `worker`: Docker's API covers cluster and machine.
     (
         "swarm-api-docker",
         &[
@@ -184,7 +185,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-dashboard", &["swarm-types", "swarm-proto", "swarm-syntax"]),
 ];
 
-/// The third-party crates that a pure crate may use.
+/// Crates, each with the third-party crates that it may use. Unlisted crates have no limit.
 const EXTERNAL: &[(&str, &[&str])] = &[
     (
         "swarm-types",
@@ -201,14 +202,14 @@ const EXTERNAL: &[(&str, &[&str])] = &[
             "zeroize",
         ],
     ),
-    // Nothing for I/O.
+    // This crate and the following parsers and formats do no I/O.
     ("swarm-oci", &["serde", "serde_json", "sha2", "thiserror"]),
     ("swarm-syntax", &["serde_json"]),
     ("swarm-selection", &["regex-lite", "thiserror"]),
     ("swarm-docker-wire", &["base64", "ipnet", "serde", "serde_json", "thiserror"]),
     ("swarm-compose", &["granit-parser", "indexmap", "ipnet", "serde_json", "strsim"]),
     ("swarm-dockerfile", &["serde_json", "thiserror"]),
-    // Neither tokio nor tonic.
+    // It has no async code, so it must use neither tokio nor tonic.
     (
         "swarm-identity",
         &[
@@ -231,7 +232,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
     ),
     ("swarm-allocator", &["ipnet"]),
     ("swarm-scheduler", &[]),
-    // The time zones are part of the program.
+    // jiff reads no files here, because the time zones are compiled into the program.
     ("swarm-orchestrator", &["croner", "jiff"]),
     (
         "swarm-store",
@@ -243,7 +244,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
 struct Ban {
     reason: &'static str,
     expressions: &'static [&'static str],
-    /// Directories to which the rule applies.
+    /// Directories to which the rule applies. The empty path is the whole workspace.
     within: &'static [&'static str],
     /// Directories and files below them to which it does not apply.
     except: &'static [&'static str],
@@ -269,7 +270,7 @@ const BANS: &[Ban] = &[
             "manager/scheduler/src",
             "manager/store/src",
         ],
-        // Its threads change no result.
+        // This file divides work among threads, which does not change the results.
         except: &["manager/store/src/cores.rs"],
     },
     Ban {
@@ -350,11 +351,11 @@ pub(crate) fn check_source(name: &str, text: &str, problems: &mut Vec<String>) {
     }
     let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or(text);
     for ban in BANS {
-        let applies = |directories: &[&str]| directories.iter().any(|d| name.starts_with(d));
-        if !applies(ban.within) || applies(ban.except) {
+        let is_below = |paths: &[&str]| paths.iter().any(|path| name.starts_with(path));
+        if !is_below(ban.within) || is_below(ban.except) {
             continue;
         }
-        for expression in ban.expressions.iter().filter(|e| code.contains(**e)) {
+        for expression in ban.expressions.iter().filter(|banned| code.contains(**banned)) {
             problems.push(format!("{name} contains {expression}: {}", ban.reason));
         }
     }
@@ -375,23 +376,23 @@ pub(crate) fn check_dependencies(packages: &[Package], problems: &mut Vec<String
     for package in packages {
         let name = &package.name;
         for (directory, used) in &package.internal {
-            let sides = [&package.directory, directory].map(|d| d.split('/').next());
+            let top_dirs = [&package.directory, directory].map(|path| path.split('/').next());
             if matches!(
-                sides,
+                top_dirs,
                 [Some("manager"), Some("worker")] | [Some("worker"), Some("manager")]
             ) {
                 problems.push(format!("{name} uses {used}: managers and workers are separate"));
             }
-            let is_allowed =
-                directory == MACHINE_API || (&*package.directory, &**directory) == STREAMS;
-            if matches!(sides, [Some("api" | "ctl"), Some("worker")]) && !is_allowed {
+            let is_allowed = directory == MACHINE_API
+                || (&*package.directory, &**directory) == STREAMS_DEPENDENCY;
+            if matches!(top_dirs, [Some("api" | "ctl"), Some("worker")]) && !is_allowed {
                 problems.push(format!("{name} uses {used}: front ends only call {MACHINE_API}"));
             }
         }
         let internal: Vec<&String> = package.internal.iter().map(|(_, name)| name).collect();
         let external: Vec<&String> = package.external.iter().collect();
         for (rules, used) in [(INTERNAL, internal), (EXTERNAL, external)] {
-            let Some((_, allowed)) = rules.iter().find(|(of, _)| of == name) else {
+            let Some((_, allowed)) = rules.iter().find(|(limited, _)| limited == name) else {
                 continue;
             };
             for used in used.iter().filter(|used| !allowed.contains(&used.as_str())) {
@@ -401,7 +402,6 @@ pub(crate) fn check_dependencies(packages: &[Package], problems: &mut Vec<String
     }
 }
 
-/// All packages of the workspace.
 pub(crate) fn packages(root: &Path) -> Result<Vec<Package>> {
     let output = cargo("metadata")
         .args(["--format-version", "1", "--no-deps", "--offline"])
@@ -424,11 +424,12 @@ pub(crate) fn packages(root: &Path) -> Result<Vec<Package>> {
         };
         for used in package["dependencies"].as_array().context("dependencies")? {
             let name = text(&used["name"]);
+            // Only dev and build dependencies have a kind.
             if !used["kind"].is_null() {
                 continue;
             }
             match used["path"].as_str() {
-                Some(_) if EVERYWHERE.contains(&name.as_str()) => {}
+                Some(_) if ALLOWED_EVERYWHERE.contains(&name.as_str()) => {}
                 Some(path) => found.internal.push((relative(Path::new(path)), name)),
                 None => found.external.push(name),
             }

@@ -16,8 +16,8 @@ pub(crate) const TARGET: &str = "aarch64-unknown-linux-gnu";
 /// The directory of Debian's compiler, in the target directory.
 const DIRECTORY: &str = "arm-compiler";
 
-/// Runs the unpacked compiler with its own libraries. Debian's `sh` would drop variables with a hyphen
-/// in their name, such as `CARGO_BIN_EXE_swarm-shim`.
+/// Runs the unpacked compiler with its own libraries. It uses bash, because Debian's `sh` drops
+/// variables with a hyphen in their name, such as `CARGO_BIN_EXE_swarm-shim`.
 const WRAPPER: &str = r#"#!/bin/bash
 usr=${0%/*}/usr
 LD_LIBRARY_PATH=$usr/lib/$(uname -m)-linux-gnu exec "$usr/bin/rustc" --sysroot "$usr" "$@"
@@ -32,7 +32,6 @@ pub(crate) enum Compiler {
 }
 
 impl Compiler {
-    /// Returns the installed compiler, if there is one.
     pub(crate) fn find() -> Result<Option<Self>> {
         let mut rustc = Command::new("rustc");
         rustc.args(["--print", "target-libdir", "--target", TARGET]);
@@ -96,6 +95,6 @@ fn unpack(directory: &Path) -> Result<()> {
         }
     }
     std::fs::remove_dir_all(state)?;
-    // This file comes last, because it marks the directory as complete.
+    // The wrapper comes last, because it marks the directory as complete.
     dist::tree::create(&directory.join("rustc"), WRAPPER.as_bytes(), 0o755)
 }

@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use crate::{build, packages};
 
-pub(crate) fn run_all(options: &[&str]) -> Result<()> {
+pub(crate) fn run(options: &[&str]) -> Result<()> {
     packages::require_root("bench")?;
     packages::install(packages::BENCH);
     let programs = build::benchmarks()?;

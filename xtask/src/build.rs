@@ -75,7 +75,7 @@ pub(crate) fn programs() -> Result<PathBuf> {
     directory(&executables(&mut build)?)
 }
 
-/// Like [`programs`], with those of a package that tests them.
+/// Like [`programs`], but also builds the programs of `package`, such as the chaos test.
 pub(crate) fn programs_with(package: &str) -> Result<PathBuf> {
     announce("the programs", PROGRAMS_SECONDS);
     let mut build = debug_build("build");
@@ -131,13 +131,13 @@ fn has_clippy() -> bool {
     Command::new(CLIPPY).arg("--version").output().is_ok_and(|output| output.status.success())
 }
 
-/// Prints what is built, and how long it takes without a previous build.
-fn announce(what: &str, seconds: usize) {
+/// Prints what is built. Before the first build, it adds an estimate of the duration.
+fn announce(what: &str, processor_seconds: usize) {
     eprint!("Building {what}");
     let is_built = |xtask: PathBuf| xtask.with_file_name("swarmd").exists();
     if !std::env::current_exe().is_ok_and(is_built) {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let minutes = (seconds / cores).div_ceil(60);
+        let minutes = (processor_seconds / cores).div_ceil(60);
         eprint!(": about {minutes} min on {cores} cores the first time, seconds after a change");
     }
     eprintln!();
@@ -147,6 +147,7 @@ fn program_packages() -> impl Iterator<Item = &'static str> {
     PROGRAM_PACKAGES.into_iter().flat_map(|name| ["-p", name])
 }
 
+/// The directory in which cargo has put the programs.
 pub(crate) fn directory(executables: &[Executable]) -> Result<PathBuf> {
     let program = executables.iter().find(|built| !built.is_test);
     let directory = program.and_then(|program| program.path.parent());
@@ -199,7 +200,7 @@ fn build_with_messages(build: &mut Command) -> Result<(Vec<Executable>, usize)> 
         build.stdout(Stdio::piped()).spawn().with_context(|| format!("failed to run {build:?}"))?;
     let progress = child.stderr.take().map(|stderr| std::thread::spawn(|| show_progress(stderr)));
     let mut found = Vec::new();
-    // A library and its unit tests give the same warnings.
+    // A library and its unit tests give the same warnings, so the set removes the duplicates.
     let mut warnings = HashSet::new();
     for line in BufReader::new(child.stdout.take().expect("stdout is piped")).lines() {
         let message: Value = serde_json::from_str(&line?)?;
@@ -261,7 +262,7 @@ fn show_progress(stderr: impl Read) {
             continue;
         }
         let text = String::from_utf8_lossy(&line);
-        match progress(&text) {
+        match parse_progress(&text) {
             Some((done, total)) if last_shown.elapsed() >= PROGRESS_INTERVAL => {
                 last_shown = Instant::now();
                 let seconds = start.elapsed().as_secs();
@@ -277,7 +278,7 @@ fn show_progress(stderr: impl Read) {
 }
 
 /// The numbers in `Building [====>    ] 123/335: tokio, ring`.
-fn progress(line: &str) -> Option<(u32, u32)> {
+fn parse_progress(line: &str) -> Option<(u32, u32)> {
     let (_, numbers) = line.trim_start().strip_prefix("Building [")?.split_once("] ")?;
     let (done, total) = numbers.split(':').next()?.split_once('/')?;
     Some((done.trim().parse().ok()?, total.parse().ok()?))
@@ -292,8 +293,8 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// The root directory of the workspace. Cargo names it to the programs it runs: cargo does not build
-/// xtask again in a copy of the workspace, so the path from the build can be that of the original.
+/// The root directory of the workspace. The path that cargo passes at run time has priority: in a
+/// copy of the workspace, cargo does not rebuild xtask, so the compiled path names the original.
 pub(crate) fn root() -> PathBuf {
     let xtask = std::env::var_os("CARGO_MANIFEST_DIR");
     xtask
@@ -310,8 +311,8 @@ mod tests {
     #[test]
     fn progress_is_parsed_from_cargo_output() {
         let line = "    Building [===>                      ] 20/108: syn, libc(build)";
-        assert_eq!(progress(line), Some((20, 108)));
-        assert_eq!(progress("   Compiling syn v3.0.9"), None);
+        assert_eq!(parse_progress(line), Some((20, 108)));
+        assert_eq!(parse_progress("   Compiling syn v3.0.9"), None);
     }
 
     /// Builds a package whose build script depends on cargo's variables, as that of `ring` does:
@@ -346,10 +347,10 @@ mod tests {
             let name = name.to_string_lossy();
             ["CARGO_HOME", "CARGO_INCREMENTAL"].contains(&&*name) || !name.starts_with("CARGO_")
         });
-        let first = build(shell.arg("build").env_clear().envs(environment));
-        assert!(first.contains("Compiling fresh"), "{first}");
-        let second = build(&mut cargo("build"));
+        let shell_log = build(shell.arg("build").env_clear().envs(environment));
+        assert!(shell_log.contains("Compiling fresh"), "{shell_log}");
+        let xtask_log = build(&mut cargo("build"));
         std::fs::remove_dir_all(&dir).unwrap();
-        assert!(second.contains("Fresh fresh"), "{second}");
+        assert!(xtask_log.contains("Fresh fresh"), "{xtask_log}");
     }
 }

@@ -15,7 +15,7 @@ pub(crate) fn rules() -> Result<()> {
     eprintln!("Checking format, project rules and licenses");
     run(cargo("fmt").args(["--all", "--check"]))?;
     tidy::check(&root())?;
-    deny()
+    check_with_deny()
 }
 
 pub(crate) fn check() -> Result<()> {
@@ -41,7 +41,7 @@ fn check_arm() -> Result<()> {
     let Some(compiler) = arm::Compiler::find()? else {
         return skip("a Rust compiler for it");
     };
-    // Build scripts compile C.
+    // Even a type check runs the build scripts, and some of them compile C for the target.
     if let Some(package) = packages::first_missing(packages::AARCH64_C) {
         return skip(package);
     }
@@ -65,14 +65,14 @@ pub(crate) fn fix() -> Result<()> {
 }
 
 /// Installs cargo-deny unless it exists. Its build takes several minutes, so only `test --all` does
-/// this. After a failure, its checks are reported as skipped.
+/// this. If the installation fails, the checks of cargo-deny are reported as skipped.
 pub(crate) fn install_deny() {
-    if succeeds(&["--version"]) {
+    if deny_succeeds(&["--version"]) {
         return;
     }
     eprintln!("Installing cargo-deny");
     let mut install = cargo("install");
-    // Outside of the workspace, whose configuration links programs statically.
+    // Cargo runs in `/`, because the workspace's configuration would link the tool statically.
     install.current_dir("/").args(["--locked", "--debug", "cargo-deny", "--version", DENY_VERSION]);
     if let Err(error) = run(&mut install) {
         eprintln!("warning: {error:#}");
@@ -80,8 +80,8 @@ pub(crate) fn install_deny() {
 }
 
 /// Checks the licenses, sources and security advisories of the dependencies.
-fn deny() -> Result<()> {
-    if !succeeds(&["--version"]) {
+fn check_with_deny() -> Result<()> {
+    if !deny_succeeds(&["--version"]) {
         eprintln!("skipped: cargo-deny is not installed (`cargo xtask test --all` installs it)");
         return Ok(());
     }
@@ -89,7 +89,7 @@ fn deny() -> Result<()> {
     deny.current_dir(root())
         .args(["--log-level", "error", "check"])
         .args(["bans", "licenses", "sources"]);
-    if succeeds(&["fetch", "db"]) {
+    if deny_succeeds(&["fetch", "db"]) {
         deny.arg("advisories");
     } else {
         eprintln!("skipped: cargo-deny cannot download the database of security advisories");
@@ -97,7 +97,7 @@ fn deny() -> Result<()> {
     run(&mut deny)
 }
 
-fn succeeds(arguments: &[&str]) -> bool {
+fn deny_succeeds(arguments: &[&str]) -> bool {
     let mut deny = Command::new("cargo-deny");
     let quiet = deny.stdout(Stdio::null()).stderr(Stdio::null());
     let status = quiet.current_dir(root()).args(arguments).status();

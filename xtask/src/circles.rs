@@ -1,4 +1,5 @@
-//! Finds circles of files that use each other: none of their files can be read without all others.
+//! Finds circles (dependency cycles) among the files of a crate. No file of a circle can be
+//! understood without all the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +16,9 @@ pub(crate) struct Crate {
 }
 
 struct Source {
-    /// Paths that the code uses, without those of declarations.
+    /// The paths that the file names in its code and in `use` declarations, split at `::`.
     paths: Vec<Vec<String>>,
-    /// The names that `use` declarations bring into scope.
+    /// The names that `use` declarations bring into scope, each with its path.
     imports: BTreeMap<String, Vec<String>>,
 }
 
@@ -37,8 +38,8 @@ pub(crate) fn add(crates: &mut BTreeMap<String, Crate>, name: &str, text: &str) 
     }
 }
 
-/// Adds the circles of a crate to `problems`. A file may use its parent and be used by it, because
-/// both describe one thing.
+/// Adds the circles of a crate that are too large to `problems`. Uses of a parent module do not
+/// count, because a module and its children describe one thing.
 pub(crate) fn check(directory: &str, members: &Crate, problems: &mut Vec<String>) {
     let mut uses: BTreeMap<&Module, BTreeSet<&Module>> = BTreeMap::new();
     for (module, source) in &members.modules {
@@ -78,10 +79,11 @@ fn reachable<'a>(
 
 impl Crate {
     /// The module in which the item of a path is defined. `None` if it belongs to another crate.
+    /// `depth` counts the `use` declarations that have been followed so far.
     fn resolve(&self, from: &Module, path: &[String], depth: usize) -> Option<&Module> {
         const IMPORTS_MAX: usize = 8;
         let (first, mut rest) = path.split_first()?;
-        let mut at = match first.as_str() {
+        let mut scope = match first.as_str() {
             "crate" => vec![],
             "self" => from.clone(),
             "super" => from[..from.len().checked_sub(1)?].to_vec(),
@@ -90,25 +92,25 @@ impl Crate {
                 from.clone()
             }
         };
-        while let Some((name, others)) = rest.split_first() {
-            let child = [at.as_slice(), std::slice::from_ref(name)].concat();
+        while let Some((name, after_name)) = rest.split_first() {
+            let child = [scope.as_slice(), std::slice::from_ref(name)].concat();
             if name == "super" {
-                at.pop()?;
+                scope.pop()?;
             } else if self.modules.contains_key(&child) {
-                at = child;
+                scope = child;
             } else {
-                let source = self.modules.get(&at)?;
+                let source = self.modules.get(&scope)?;
                 let import = source.imports.get(name).filter(|import| **import != path);
                 return match import {
-                    Some(import) if depth < IMPORTS_MAX => self.resolve(&at, import, depth + 1),
-                    // A name from elsewhere, such as another crate.
+                    Some(import) if depth < IMPORTS_MAX => self.resolve(&scope, import, depth + 1),
+                    // Not even the first part of the path is known here, as with another crate.
                     _ if std::ptr::eq(rest, path) => None,
-                    _ => self.modules.get_key_value(&at).map(|(module, _)| module),
+                    _ => self.modules.get_key_value(&scope).map(|(module, _)| module),
                 };
             }
-            rest = others;
+            rest = after_name;
         }
-        self.modules.get_key_value(&at).map(|(module, _)| module)
+        self.modules.get_key_value(&scope).map(|(module, _)| module)
     }
 }
 
@@ -127,12 +129,13 @@ impl Source {
                 paths.extend(used_paths(statement));
                 continue;
             };
+            // Here `use` is only the end of a longer word.
             if !before.ends_with(['\n', ' ']) && !before.is_empty() {
                 paths.extend(used_paths(statement));
                 continue;
             }
             paths.extend(used_paths(before));
-            for mut path in expand(tree) {
+            for mut path in expand_use_tree(tree) {
                 let mut name = path.pop().unwrap_or_default();
                 match name.split_once(" as ") {
                     Some((original, alias)) => {
@@ -160,7 +163,7 @@ fn used_paths(code: &str) -> impl Iterator<Item = Vec<String>> {
 }
 
 /// The paths of a `use` declaration: `a::{b, c::d}` has two.
-fn expand(tree: &str) -> Vec<Vec<String>> {
+fn expand_use_tree(tree: &str) -> Vec<Vec<String>> {
     let Some((prefix, group)) = tree.split_once('{') else {
         let parts = tree.trim().split("::");
         return vec![parts.map(|part| part.trim().to_owned()).collect()];
@@ -174,7 +177,7 @@ fn expand(tree: &str) -> Vec<Vec<String>> {
             c == ',' && depth == 0
         })
         .filter(|member| !member.trim().is_empty())
-        .flat_map(expand)
+        .flat_map(expand_use_tree)
         .map(|path| [prefix.clone(), path].concat())
         .collect()
 }
@@ -208,6 +211,7 @@ mod tests {
         let found = problems(&circle);
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].ends_with("a, b, d, e"), "{found:?}");
+        // Without `e.rs`, nothing leads back to `a.rs`.
         assert_eq!(problems(&circle[..5]), [""; 0]);
     }
 

@@ -31,13 +31,12 @@ const DEMO_PACKAGES: [&str; 2] = ["swarm-harness", "web-example"];
 
 const ARCHITECTURES: [&str; 2] = ["x86_64", "aarch64"];
 
-/// Name of the packages and prefix of the archives. Debian has a package `swarm`.
+/// Name of the packages and prefix of the archives. The name `swarm` is taken in Debian.
 const NAME: &str = "swarmd";
 
 /// The name of the directory with the results, next to the build directories.
 const OUTPUT: &str = "dist";
 
-/// Properties of a release.
 struct Release {
     version: &'static str,
     /// Architecture as in `uname -m`.
@@ -93,8 +92,8 @@ impl Release {
         self.is_foreign() && self.architecture == "aarch64"
     }
 
-    /// Runs a program of the release, with an emulator if necessary.
-    fn run(&self, program: &Path) -> Command {
+    /// The command for a program of the release, with an emulator if necessary.
+    fn command(&self, program: &Path) -> Command {
         if !self.is_foreign() {
             return Command::new(program);
         }
@@ -118,7 +117,7 @@ impl Release {
         Ok(format!("{}~{}.{commit}", self.version, time.trim()))
     }
 
-    /// A tool for programs of this architecture.
+    /// The name of a build tool, such as `objcopy`, for programs of this architecture.
     fn tool(&self, name: &str) -> String {
         if self.is_foreign() {
             format!("{}-linux-gnu-{name}", self.architecture)
@@ -207,7 +206,7 @@ pub(crate) fn test_package(programs: &Path, directory: &Path) -> Result<PathBuf>
 
 /// The version of the packages with these programs.
 fn package_version(programs: &Path, release: &Release) -> Result<String> {
-    let mut swarmd = release.run(&programs.join("swarmd"));
+    let mut swarmd = release.command(&programs.join("swarmd"));
     release.package_version(&output(swarmd.arg("--version"))?)
 }
 
@@ -233,9 +232,10 @@ fn compile(release: &Release) -> Result<PathBuf> {
         .map(PathBuf::from)
         .or_else(|| Some(std::env::home_dir()?.join(".cargo")))
         .context("cargo has a home directory")?;
-    let renamed = [(build::root(), "swarm"), (home, "cargo")];
-    let flags = renamed.map(|(path, name)| {
+    let remapped_paths = [(build::root(), "swarm"), (home, "cargo")];
+    let flags = remapped_paths.map(|(path, name)| {
         let flag = format!("--remap-path-prefix={}=/usr/src/{name}", path.display());
+        // A JSON string is also a valid string of TOML, which `--config` expects.
         serde_json::Value::from(flag).to_string()
     });
     let flags = format!("target.{target}.rustflags=[{}]", flags.join(","));
@@ -250,7 +250,7 @@ fn compile(release: &Release) -> Result<PathBuf> {
         build.env("SWARM_RELEASE", "1");
     }
     if !release.is_archive_only {
-        // These change no optimization. `pack` moves the debug information to separate files.
+        // Neither setting affects optimization. `pack` splits off the debug information later.
         build.args(["--config", "profile.release.debug='line-tables-only'"]);
         build.args(["--config", "profile.release.strip=false"]);
     }
@@ -278,7 +278,7 @@ fn release_time() -> Result<u64> {
     seconds.with_context(|| format!("SOURCE_DATE_EPOCH={text:?} is not a number of seconds"))
 }
 
-/// Packs the programs in a directory. Returns the created files.
+/// Packs the directory `programs` into `output`. Returns the created files, the archive first.
 fn pack(programs: &Path, output: &Path, release: &Release) -> Result<Vec<PathBuf>> {
     remove_previous(output, release)?;
     let Release { version, architecture, .. } = release;
@@ -320,7 +320,7 @@ fn pack(programs: &Path, output: &Path, release: &Release) -> Result<Vec<PathBuf
     Ok(files)
 }
 
-/// Adds the command `demo` to the archive. It finds all programs next to its own file.
+/// Adds the command `demo` to the archive. The demo looks for all programs next to its own file.
 fn add_demo(programs: &Path, archive: &Path, release: &Release) -> Result<()> {
     let directory = archive.join("demo-programs");
     std::fs::create_dir_all(&directory)?;

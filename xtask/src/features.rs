@@ -10,13 +10,13 @@ use serde_json::Value;
 
 use crate::build::cargo;
 
-/// An example for users: it has no dependency that it does not need.
-const EXCEPT: &str = "web-example";
+/// This example for users is not checked, because it must not depend on `base/build/features`.
+const EXEMPT_PACKAGE: &str = "web-example";
 
 struct Package<'a> {
     name: &'a str,
     is_member: bool,
-    /// Whether it runs in the compiler, as a procedural macro.
+    /// Whether it is a procedural macro, and so runs in the compiler.
     is_macro: bool,
     features: HashMap<&'a str, Vec<&'a str>>,
     dependencies: Vec<Dependency<'a>>,
@@ -24,14 +24,15 @@ struct Package<'a> {
 
 struct Dependency<'a> {
     name: &'a str,
+    /// The index in the list of all packages.
     package: usize,
     is_optional: bool,
-    /// `dev`, `build`, or nothing.
+    /// `dev`, `build`, or empty for a normal dependency.
     kind: &'a str,
     features: Vec<&'a str>,
 }
 
-/// A package, and whether it is compiled for build scripts and procedural macros.
+/// The index of a package, and whether it is compiled for build scripts and procedural macros.
 type Unit = (usize, bool);
 
 /// Adds every package whose features depend on the selection to `problems`.
@@ -48,17 +49,19 @@ pub(crate) fn check(problems: &mut Vec<String>) -> Result<()> {
 fn compare(packages: &[Package<'_>], problems: &mut Vec<String>) {
     let is_member = |index: &usize| packages[*index].is_member;
     let members: Vec<usize> = (0..packages.len()).filter(is_member).collect();
-    let all = Selection::new(packages, &members, true);
+    let with_tests = true;
+    let workspace = Selection::new(packages, &members, with_tests);
     let mut reported = HashSet::new();
     for member in members.iter().copied() {
-        if packages[member].name == EXCEPT {
+        if packages[member].name == EXEMPT_PACKAGE {
             continue;
         }
         for with_tests in [false, true] {
             let selected = [member];
             let selection = Selection::new(packages, &selected, with_tests);
             for (unit, features) in &selection.features {
-                let missing: Vec<&str> = all.features[unit].difference(features).copied().collect();
+                let missing: Vec<&str> =
+                    workspace.features[unit].difference(features).copied().collect();
                 if !missing.is_empty() && reported.insert(*unit) {
                     problems.push(format!(
                         "`cargo build -p {}` compiles {} again, without the features {missing:?}: add \
@@ -79,7 +82,7 @@ struct Selection<'a, 'p> {
     features: HashMap<Unit, BTreeSet<&'a str>>,
     /// Optional dependencies that are active.
     active: HashSet<(Unit, &'a str)>,
-    /// Features of optional dependencies that are not active yet: `dependency?/feature`.
+    /// Each `dependency?/feature` of a unit whose optional dependency is not active yet.
     waiting: Vec<(Unit, &'a str, &'a str)>,
 }
 
@@ -100,7 +103,8 @@ impl<'a, 'p> Selection<'a, 'p> {
                 .map(|(name, _)| *name)
                 .into_iter()
                 .collect();
-            selection.add((*package, false), &default);
+            let for_host = false;
+            selection.add((*package, for_host), &default);
         }
         selection
     }
@@ -139,7 +143,7 @@ impl<'a, 'p> Selection<'a, 'p> {
         let values = packages[unit.0].features.get(feature);
         for value in values.into_iter().flatten().copied() {
             match value.split_once('/') {
-                Some((name, feature)) => self.add_feature_of(unit, name, feature),
+                Some((name, feature)) => self.add_dependency_feature(unit, name, feature),
                 None => match value.strip_prefix("dep:") {
                     Some(name) => self.activate(unit, name),
                     None => self.add_feature(unit, value),
@@ -148,8 +152,8 @@ impl<'a, 'p> Selection<'a, 'p> {
         }
     }
 
-    /// Adds a feature of a dependency. The name ends with a question mark if this does not activate it.
-    fn add_feature_of(&mut self, unit: Unit, name: &'a str, feature: &'a str) {
+    /// Adds `name/feature`. The weak form `name?/feature` does not activate an optional dependency.
+    fn add_dependency_feature(&mut self, unit: Unit, name: &'a str, feature: &'a str) {
         let is_strong = !name.ends_with('?');
         let name = name.trim_end_matches('?');
         for (dependency, used) in self.dependencies(unit) {
@@ -180,7 +184,7 @@ impl<'a, 'p> Selection<'a, 'p> {
             self.add(*used, &dependency.features);
         }
         let waiting = &mut self.waiting;
-        let ready = waiting.extract_if(.., |entry| (entry.0, entry.1) == (unit, name));
+        let ready = waiting.extract_if(.., |(owner, used, _)| (*owner, *used) == (unit, name));
         for (_, _, feature) in ready.collect::<Vec<_>>() {
             for (_, used) in &dependencies {
                 self.add_feature(*used, feature);
@@ -194,8 +198,8 @@ fn packages<'a>(metadata: &'a Value) -> Option<Vec<Package<'a>>> {
     let all = metadata["packages"].as_array()?;
     let members = metadata["workspace_members"].as_array()?;
     let nodes = metadata["resolve"]["nodes"].as_array()?;
-    let index: HashMap<Option<&str>, usize> =
-        all.iter().enumerate().map(|(at, package)| (package["id"].as_str(), at)).collect();
+    let indexes: HashMap<Option<&str>, usize> =
+        all.iter().enumerate().map(|(index, package)| (package["id"].as_str(), index)).collect();
     let nodes: HashMap<Option<&str>, &Value> =
         nodes.iter().map(|node| (node["id"].as_str(), node)).collect();
     let read = |package: &'a Value| -> Option<Package<'a>> {
@@ -203,10 +207,10 @@ fn packages<'a>(metadata: &'a Value) -> Option<Vec<Package<'a>>> {
         let is_macro = |target: &Value| target["kind"][0] == "proc-macro";
         let mut dependencies = vec![];
         for used in node["deps"].as_array()? {
-            let at = *index.get(&used["pkg"].as_str())?;
+            let index = *indexes.get(&used["pkg"].as_str())?;
             for declared in package["dependencies"].as_array()? {
-                if is_same(declared, used, &all[at]) {
-                    dependencies.push(dependency(declared, at, &all[at])?);
+                if resolves_to(declared, used, &all[index]) {
+                    dependencies.push(dependency(declared, index, &all[index])?);
                 }
             }
         }
@@ -228,8 +232,8 @@ fn strings(value: &Value) -> Option<Vec<&str>> {
     value.as_array()?.iter().map(Value::as_str).collect()
 }
 
-/// Whether a dependency in a manifest is this one of the resolved packages.
-fn is_same(declared: &Value, used: &Value, package: &Value) -> bool {
+/// Whether `declared`, a dependency in a manifest, is the resolved dependency `used` on `package`.
+fn resolves_to(declared: &Value, used: &Value, package: &Value) -> bool {
     let is_named = |name: &Value| {
         let name = name.as_str().map(|name| name.replace('-', "_"));
         name.as_deref() == used["name"].as_str()
@@ -246,14 +250,14 @@ fn is_same(declared: &Value, used: &Value, package: &Value) -> bool {
             .any(|kind| kind == (&declared["kind"], &declared["target"]))
 }
 
-fn dependency<'a>(declared: &'a Value, at: usize, package: &'a Value) -> Option<Dependency<'a>> {
+fn dependency<'a>(declared: &'a Value, index: usize, package: &'a Value) -> Option<Dependency<'a>> {
     let mut features = strings(&declared["features"])?;
     if declared["uses_default_features"] == true && package["features"]["default"].is_array() {
         features.push("default");
     }
     Some(Dependency {
         name: declared["rename"].as_str().or(declared["name"].as_str())?,
-        package: at,
+        package: index,
         is_optional: declared["optional"] == true,
         kind: declared["kind"].as_str().unwrap_or_default(),
         features,
@@ -264,6 +268,8 @@ fn dependency<'a>(declared: &'a Value, at: usize, package: &'a Value) -> Option<
 mod tests {
     use super::*;
 
+    /// `uses` has the index, kind and features of each dependency. Packages named `swarm*` are in
+    /// the workspace. Feature `a` enables `b`, and `c` enables `b` in the dependencies.
     fn package<'a>(name: &'a str, uses: &[(usize, &'a str, &'a [&'a str])]) -> Package<'a> {
         let dependency = |(package, kind, features): &(usize, &'a str, &'a [&'a str])| Dependency {
             name: "used",
@@ -295,17 +301,17 @@ mod tests {
         assert!(found.len() == 1 && found[0].contains("swarm-two"), "{found:?}");
         assert!(found[0].contains("other again, without the features [\"a\"]"), "{found:?}");
 
-        // Build scripts have their own copy.
+        // Build scripts get a separate build of a dependency, so its features may differ.
         let one = package("swarm-one", &[(2, "build", &["a"])]);
         let two = package("swarm-two", &[(2, "", &["b"])]);
         assert_eq!(problems(&[one, two, other()]), [""; 0]);
 
-        // Without and with its tests, a package uses the same.
+        // A feature that only a dev-dependency enables is missing in a build without tests.
         let one = package("swarm-one", &[(2, "", &["b"]), (2, "dev", &["a"])]);
         let found = problems(&[one, other(), other()]);
         assert!(found.len() == 1 && found[0].contains("swarm-one"), "{found:?}");
 
-        // Through a feature of the dependency: `used/b`.
+        // Both packages get feature `b` of `other` through feature `c` of `third`.
         let one = package("swarm-one", &[(2, "", &["c"])]);
         let two = package("swarm-two", &[(2, "", &["c"]), (3, "", &["b"])]);
         assert_eq!(problems(&[one, two, package("third", &[(3, "", &[])]), other()]), [""; 0]);

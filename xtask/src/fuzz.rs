@@ -32,8 +32,8 @@ pub(crate) fn fuzz(args: &[&str]) -> Result<()> {
     };
     for target in targets {
         println!("{target}: {seconds} s");
-        // New inputs go to `artifacts` and the build directory, not to the corpus in the
-        // repository.
+        // libFuzzer writes new inputs only to the first directory that it is given, so the corpus
+        // in the repository stays unchanged.
         let corpus = root().join("tests/fuzz/corpus").join(&target);
         let new_inputs = root().join("target/fuzz-corpus").join(&target);
         std::fs::create_dir_all(&new_inputs).with_context(|| new_inputs.display().to_string())?;

@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 
 /// A program, the package that contains it, and its purpose.
 pub(crate) struct Tool {
+    /// A name to look up in `PATH`, or the absolute path of any file of the package.
     program: &'static str,
     package: &'static str,
     purpose: &'static str,
@@ -30,7 +31,7 @@ const BUSYBOX: Tool = Tool {
 const CRUN: Tool =
     Tool { program: "crun", package: "crun", purpose: "is compared with the container runtime" };
 
-/// Ubuntu lacks these keys.
+/// Debian has these keys by default, but Ubuntu does not.
 const DEBIAN_KEYS: Tool = Tool {
     program: "/usr/share/keyrings/debian-archive-keyring.gpg",
     package: "debian-archive-keyring",
@@ -188,7 +189,7 @@ pub(crate) const AARCH64: &[Tool] = &[
 
 /// Installs the missing tools if possible. Tests that need a missing tool are skipped.
 pub(crate) fn install(tools: &[Tool]) {
-    let missing: Vec<&Tool> = tools.iter().filter(|tool| !present(tool.program)).collect();
+    let missing: Vec<&Tool> = tools.iter().filter(|tool| !is_installed(tool.program)).collect();
     if missing.is_empty() {
         return;
     }
@@ -197,7 +198,7 @@ pub(crate) fn install(tools: &[Tool]) {
     for tool in &missing {
         eprintln!("    {}: {} {}", tool.package, tool.program, tool.purpose);
     }
-    if !is_root() || !present("apt-get") {
+    if !is_root() || !is_installed("apt-get") {
         eprintln!("skipped: installing packages needs root and apt-get");
         return;
     }
@@ -210,7 +211,8 @@ pub(crate) fn install(tools: &[Tool]) {
     if install(&packages) || (apt(&["update"]) && install(&packages)) {
         return;
     }
-    // Ubuntu's Chromium needs snapd, which must not keep the other packages from being installed.
+    // Tries each package alone, so that one failure does not keep the others from being installed.
+    // Ubuntu's Chromium, for example, fails without snapd.
     for package in packages.into_iter().filter(|package| !install(&[package])) {
         eprintln!("apt-get failed to install {package}");
     }
@@ -225,7 +227,7 @@ pub(crate) fn apt_get() -> Command {
 
 /// The package of the first tool that is not installed.
 pub(crate) fn first_missing(tools: &[Tool]) -> Option<&'static str> {
-    let missing = tools.iter().find(|tool| !present(tool.program))?;
+    let missing = tools.iter().find(|tool| !is_installed(tool.program))?;
     Some(missing.package)
 }
 
@@ -263,7 +265,7 @@ pub(crate) fn is_root() -> bool {
     std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }
 
-fn present(program: &str) -> bool {
+fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     // Root's PATH may lack the system directories when started from a bare environment.
     let dirs = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use crate::{build, packages};
 
 /// Output files, relative to the workspace root.
-const FILE: &str = "docs/demo.svg";
+const SVG_FILE: &str = "docs/demo.svg";
 const SCREENSHOT: &str = "docs/dashboard.png";
 /// Visible lines of the terminal.
 const ROWS: usize = 30;
@@ -22,7 +22,6 @@ const MARGIN: f64 = 16.0;
 /// Seconds that each step stays on screen: longer than in reality, so that it can be read.
 const STEP_SECONDS: f64 = 3.0;
 
-/// Runs the demo and writes the recording.
 pub(crate) fn run() -> Result<()> {
     packages::require_root("recording")?;
     packages::install(packages::RECORDING);
@@ -44,16 +43,16 @@ pub(crate) fn run() -> Result<()> {
     if !status.success() {
         bail!("the demo failed: {status}");
     }
-    let path = build::root().join(FILE);
+    let path = build::root().join(SVG_FILE);
     std::fs::write(&path, render(&lines))
         .with_context(|| format!("failed to write {}", path.display()))?;
-    println!("\nWritten to {FILE} and {SCREENSHOT}.");
+    println!("\nWritten to {SVG_FILE} and {SCREENSHOT}.");
     Ok(())
 }
 
 /// Renders lines as a terminal that scrolls step by step. A step starts with `[` and its time.
 ///
-/// Without animations (a reader who prefers reduced motion) the last screen is shown.
+/// If the browser is set to reduce motion, the image shows only the last screen.
 fn render(lines: &[String]) -> String {
     let starts: Vec<usize> =
         (0..lines.len()).filter(|&row| row == 0 || lines[row].starts_with('[')).collect();
@@ -71,13 +70,13 @@ fn render(lines: &[String]) -> String {
                 text,
                 r#"<text y="{}" class="{}">{}</text>"#,
                 (row + 1) as f64 * LINE_HEIGHT,
-                class(line),
+                css_class(line),
                 escape(&line.chars().take(COLUMNS).collect::<String>())
             );
         }
         text.push_str("</g>\n");
     }
-    let last = lines.len().saturating_sub(ROWS) as f64 * LINE_HEIGHT;
+    let final_offset = lines.len().saturating_sub(ROWS) as f64 * LINE_HEIGHT;
     let seconds = starts.len() as f64 * STEP_SECONDS;
     let width = COLUMNS as f64 * CHARACTER_WIDTH + 2.0 * MARGIN;
     let height = ROWS as f64 * LINE_HEIGHT + 2.0 * MARGIN;
@@ -86,10 +85,10 @@ fn render(lines: &[String]) -> String {
 <style>
 text{{font:12px ui-monospace,SFMono-Regular,Menlo,Consolas,monospace;white-space:pre;fill:#c9d1d9}}
 .title{{fill:#7ee787;font-weight:bold}}.command{{fill:#79c0ff}}
-#screen{{transform:translateY(-{last}px);animation:scroll {seconds}s step-end forwards}}
+#screen{{transform:translateY(-{final_offset}px);animation:scroll {seconds}s step-end forwards}}
 #screen g{{animation:show .3s both}}
 @keyframes show{{from{{opacity:0}}to{{opacity:1}}}}
-@keyframes scroll{{{scrolling}100%{{transform:translateY(-{last}px)}}}}
+@keyframes scroll{{{scrolling}100%{{transform:translateY(-{final_offset}px)}}}}
 @media (prefers-reduced-motion:reduce){{#screen,#screen g{{animation:none}}}}
 </style>
 <rect width="100%" height="100%" rx="8" fill="#0d1117"/>
@@ -102,7 +101,7 @@ text{{font:12px ui-monospace,SFMono-Regular,Menlo,Consolas,monospace;white-space
     )
 }
 
-fn class(line: &str) -> &'static str {
+fn css_class(line: &str) -> &'static str {
     match line.trim_start().chars().next() {
         Some('[') => "title",
         Some('$') => "command",

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, anyhow};
 #[path = "../../tests/released/compare.rs"]
 mod compare;
 
-/// The table of formats.
+/// The page with the table of stored formats and their versions.
 const FORMATS: &str = "docs/design/store.md";
 /// The archives with the state that earlier versions have stored.
 const ARCHIVES: &str = "tests/e2e/stored";
@@ -16,8 +16,8 @@ const ARCHIVES: &str = "tests/e2e/stored";
 /// Checks that messages, fields and stored formats of earlier versions remain.
 pub(crate) fn check(root: &Path, errors: &mut Vec<String>) -> Result<()> {
     let mut messages = vec![];
-    for file in files(&root.join("proto/proto"), "proto")? {
-        messages.extend(elements(&file.1));
+    for (_path, text) in files(&root.join("proto/proto"), "proto")? {
+        messages.extend(elements(&text));
     }
     let mut fields = vec![];
     for (path, text) in files(&root.join("ctl/src"), "rs")? {
@@ -39,7 +39,7 @@ pub(crate) fn check(root: &Path, errors: &mut Vec<String>) -> Result<()> {
     Ok(())
 }
 
-/// The elements of a `.proto` file, each with its package and message.
+/// The fields, enum values and RPCs of a `.proto` file, each prefixed with its package and type.
 fn elements(text: &str) -> Vec<String> {
     let code = text
         .lines()
@@ -73,7 +73,8 @@ fn elements(text: &str) -> Vec<String> {
     found
 }
 
-/// Names of the columns of lists that templates and JSON contain.
+/// The columns of swarmctl's lists that templates and JSON can name. Its source declares them with
+/// `shown("NAME", …)` or `hidden("NAME", …)`.
 fn columns(source: &str) -> impl Iterator<Item = &str> {
     let calls = source.split(['\n', ' ']).filter_map(|word| {
         let call = word.strip_prefix("shown(\"").or(word.strip_prefix("hidden(\""))?;
@@ -110,6 +111,8 @@ fn formats(table: &str) -> impl Iterator<Item = StoredFormat<'_>> {
 }
 
 impl StoredFormat<'_> {
+    /// Checks that the last version in the table is the value of the constant in `source`, and that
+    /// each earlier version has an archive. `commits` are those of the existing archives.
     fn check(&self, source: &str, commits: &[&str]) -> Result<()> {
         let Self { constant, path, .. } = self;
         let value = source
@@ -117,6 +120,7 @@ impl StoredFormat<'_> {
             .find_map(|line| {
                 let (_, declared) = line.split_once(&format!("const {constant}: "))?;
                 let (_, value) = declared.split_once(" = ")?;
+                // The version is the last number in the value, as in `2` or `b"a2"`.
                 let value = value.trim_matches(|char: char| !char.is_ascii_digit());
                 value.rsplit(|char: char| !char.is_ascii_digit()).next()
             })
@@ -159,12 +163,12 @@ fn files(root: &Path, extension: &str) -> Result<Vec<(String, String)>> {
 
 fn files_in(root: &Path) -> Result<Vec<std::path::PathBuf>> {
     let mut found = vec![];
-    let mut left = vec![root.to_owned()];
-    while let Some(directory) = left.pop() {
+    let mut unvisited = vec![root.to_owned()];
+    while let Some(directory) = unvisited.pop() {
         let entries = std::fs::read_dir(&directory);
         for entry in entries.with_context(|| directory.display().to_string())? {
             let path = entry?.path();
-            if path.is_dir() { left.push(path) } else { found.push(path) }
+            if path.is_dir() { unvisited.push(path) } else { found.push(path) }
         }
     }
     found.sort();

@@ -11,7 +11,7 @@ use crate::build::{self, Executable, cargo};
 /// The package that runs the programs in tests.
 const HARNESS: &str = "swarm-harness";
 
-/// How a test reads the directory of the programs.
+/// Source text that shows that a test runs the programs. It is split so that this file lacks it.
 const READS_PROGRAMS: &str = concat!("var_os(", "BIN_DIR_VAR)");
 
 /// A test program with selected tests.
@@ -22,7 +22,6 @@ struct Target {
     uses_programs: bool,
 }
 
-/// The selected tests.
 pub(crate) struct Selection<'a> {
     pub(crate) names: Vec<&'a str>,
     targets: Vec<Target>,
@@ -50,7 +49,6 @@ impl<'a> Selection<'a> {
         Ok(Self { names, targets })
     }
 
-    /// Builds the test programs.
     pub(crate) fn build(&self) -> Result<Vec<Executable>> {
         let mut built = vec![];
         for targets in self.targets.chunk_by(|a, b| a.package == b.package) {
@@ -111,7 +109,7 @@ fn targets(packages: &[&str], names: &[&str]) -> Result<Vec<Target>> {
     Ok(found)
 }
 
-/// The source files of a test program that contain a test with one of these names.
+/// The contents of those source files of a test program that have a test with one of these names.
 fn files_with_tests(source: &Path, names: &[&str]) -> Result<Vec<String>> {
     let directory = source.parent().context("a source file has a directory")?;
     let is_root = source.ends_with("main.rs") || source.ends_with("lib.rs");
@@ -123,7 +121,7 @@ fn files_with_tests(source: &Path, names: &[&str]) -> Result<Vec<String>> {
         let module = module.display().to_string();
         let is_selected =
             |test: &str| names.is_empty() || names.iter().any(|name| matches(name, &module, test));
-        if tests(&text).any(is_selected) {
+        if test_names(&text).any(is_selected) {
             found.push(text);
         }
     }
@@ -143,8 +141,7 @@ fn source_files(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// The names of the test functions in a source file.
-fn tests(text: &str) -> impl Iterator<Item = &str> {
+fn test_names(text: &str) -> impl Iterator<Item = &str> {
     let attributes = ["#[test]", "#[tokio::test"];
     let starts = attributes.into_iter().flat_map(move |attribute| text.match_indices(attribute));
     starts.filter_map(move |(start, _)| {
@@ -153,8 +150,8 @@ fn tests(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether the name of a test, `MODULE::FUNCTION`, may contain `name`. The path of the file lacks the
-/// modules inside of it.
+/// Whether the full name of a test, `MODULE::FUNCTION`, may contain `name`. `module` is only the
+/// path of the file, which lacks the inline module `tests`, so that part of `name` is ignored.
 fn matches(name: &str, module: &str, function: &str) -> bool {
     let mut parts = name.split("::").filter(|part| *part != "tests");
     parts.all(|part| module.contains(part) || function.contains(part))
@@ -168,7 +165,7 @@ mod tests {
     fn tests_are_found_in_the_source() {
         let text = "#[test]\nfn first() {}\nfn other() {}\n#[tokio::test(flavor = \"x\")]\n\
                     #[ignore]\nasync fn second() {}";
-        assert_eq!(tests(text).collect::<Vec<_>>(), ["first", "second"]);
+        assert_eq!(test_names(text).collect::<Vec<_>>(), ["first", "second"]);
         for (name, expected) in [
             ("first", true),
             ("irs", true),
@@ -183,10 +180,10 @@ mod tests {
     #[test]
     fn only_necessary_programs_are_built() {
         let selection = |arguments: &[&'static str]| Selection::parse(arguments).unwrap();
-        let one = selection(&["tests_are_found_in_the_source"]);
-        assert!(one.targets.len() == 1 && !one.uses_programs());
-        let swarm = selection(&["five_daemons_survive"]);
-        assert!(swarm.targets.len() == 1 && swarm.uses_programs());
+        let unit_test = selection(&["tests_are_found_in_the_source"]);
+        assert!(unit_test.targets.len() == 1 && !unit_test.uses_programs());
+        let end_to_end = selection(&["five_daemons_survive"]);
+        assert!(end_to_end.targets.len() == 1 && end_to_end.uses_programs());
         let package = selection(&["-p", "swarm-store"]);
         assert!(package.targets.iter().all(|target| target.package == "swarm-store"));
         assert!(Selection::parse(&["-p", "swarm-store", "five_daemons_survive"]).is_err());

@@ -28,6 +28,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
 
     let start = Instant::now();
     let plan = jobs::plan(&tests, &names, size)?;
+    // The user has named only slow tests, so they run without `--all` and need their tools.
     if size == Size::Short && plan.has_slow_tests() {
         packages::install(packages::SLOW_TEST);
     }
@@ -42,7 +43,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     }
     print!("{}", total.report());
     if size == Size::Short && !plan.has_slow_tests() {
-        println!("{}", omitted(plan.omitted, arguments.is_empty()));
+        println!("{}", describe_omitted(plan.omitted, arguments.is_empty()));
     }
     println!("{} in {} s", total.summary(), start.elapsed().as_secs());
     total.check(std::env::var("CI").is_ok_and(|value| value == "true"))
@@ -56,12 +57,12 @@ fn split_size<'a>(arguments: &[&'a str]) -> (Size, Vec<&'a str>) {
 }
 
 /// The line about what a short run has left out.
-fn omitted(slow_tests: usize, is_whole_workspace: bool) -> String {
+fn describe_omitted(slow_tests: usize, is_whole_workspace: bool) -> String {
     let machines = if is_whole_workspace { "the virtual machines, " } else { "" };
     format!("`--all` adds {machines}more repetitions and {slow_tests} tests named `slow::`")
 }
 
-/// Downloads take most of the installation's time, so the build runs at the same time.
+/// Builds the tests while their tools are installed, which is mostly waiting for downloads.
 fn build_and_install(selection: Option<&Selection<'_>>, size: Size) -> Result<Tests> {
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -105,13 +106,13 @@ fn prepare_machines(built: &[Executable]) -> Result<Machines> {
         return Ok(Err((Obstacle::Installation, reason)));
     }
     let tests = vm::Tests::pack(built)?;
-    // After a failure, the tests try it again and report the reason.
+    // If this fails, the tests try to create the disk again and report the reason.
     let _ = tests.create_disk();
     Ok(Ok(tests))
 }
 
-/// Runs a selection of the tests. No other test runs at the same time, because the emulated processors
-/// use all cores.
+/// Runs the basic tests on virtual machines. No other test runs at the same time, because the
+/// emulated processors use all cores.
 fn run_machines(machines: Machines) -> Result<Results> {
     let name = "cargo xtask vm";
     match machines {

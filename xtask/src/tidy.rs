@@ -9,7 +9,6 @@ use anyhow::{Context, Result, bail};
 
 use crate::{architecture, circles, features, released, wording};
 
-/// Maximum number of lines in a source file.
 const FILE_LINES_MAX: usize = 600;
 
 /// Maximum size of a file. Every clone keeps it forever, also after its removal.
@@ -95,14 +94,14 @@ fn check_source(name: &str, text: &str, errors: &mut Vec<String>) {
     if lines > FILE_LINES_MAX {
         errors.push(format!("{name}: {lines} lines exceed the limit of {FILE_LINES_MAX}"));
     }
-    if GENERIC_NAMES.iter().any(|empty| name.ends_with(&format!("/{empty}"))) {
+    if GENERIC_NAMES.iter().any(|generic| name.ends_with(&format!("/{generic}"))) {
         errors.push(format!("{name}: the file name must describe the content"));
     }
     let fences = text.lines().map(str::trim_start).filter_map(|line| {
         let comment = line.strip_prefix("//!").or(line.strip_prefix("///"))?;
         comment.trim_start().strip_prefix("```")
     });
-    // Every second one ends an example.
+    // Every second fence closes an example, and names no language.
     if fences.step_by(2).any(|language| language != "text") {
         errors.push(format!(
             "{name}: examples in comments are not tested: write a test, or mark them ```text"
@@ -115,12 +114,13 @@ fn check_source(name: &str, text: &str, errors: &mut Vec<String>) {
             index + 1
         ));
     }
+    // The text is split so that this file does not violate the rule.
     if text.contains(concat!("allow(unsafe", "_code)")) {
         errors.push(format!("{name}: allows unsafe code without a reason"));
     }
 }
 
-/// Checks that a library without unit tests has none that would silently not run.
+/// Rejects unit tests in a library with `test = false`, because they would silently not run.
 fn check_tests_run(name: &str, text: &str, manifest: &str, errors: &mut Vec<String>) {
     let mut tables = manifest.split("\n[");
     let is_off = tables.any(|table| table.starts_with("lib]") && table.contains("\ntest = false"));
@@ -151,21 +151,22 @@ fn check_doc(root: &Path, doc: &Path, text: &str, errors: &mut Vec<String>) {
         if in_block {
             continue;
         }
-        let mut missing = |path: &str| {
+        let mut report_missing = |path: &str| {
             errors.push(format!("{}:{}: {path} does not exist", doc.display(), number + 1));
         };
         for word in line.split('`').skip(1).step_by(2) {
             let path = word.split_once("::").map_or(word, |(path, _)| path);
             let first = path.split('/').next().unwrap_or("");
             let is_path = path.contains('/') && !first.is_empty() && root.join(first).exists();
-            if is_path && !path.contains([' ', '*', '{', '<']) && !root.join(path).exists() {
-                missing(path);
+            let is_pattern = path.contains([' ', '*', '{', '<']);
+            if is_path && !is_pattern && !root.join(path).exists() {
+                report_missing(path);
             }
         }
         for link in line.split("](").skip(1) {
             let path = link.split([')', '#']).next().unwrap_or("");
             if !path.contains("://") && !directory.join(path).exists() {
-                missing(path);
+                report_missing(path);
             }
         }
     }
@@ -184,7 +185,7 @@ fn check_guarantees(
         let Some((_, tests)) = line.trim_end_matches(" |").rsplit_once('|') else {
             continue;
         };
-        // The other words in backticks are packages.
+        // Words in backticks that start with `swarm` are packages, not tests.
         let names = tests.split('`').skip(1).step_by(2).filter(|name| !name.starts_with("swarm"));
         for test in names.filter(|name| in_table && !is_test(name)) {
             errors.push(format!("{name}:{}: test {test} does not exist", number + 1));
@@ -192,7 +193,6 @@ fn check_guarantees(
     }
 }
 
-/// The names of all functions in a source file.
 fn function_names(text: &str) -> impl Iterator<Item = &str> {
     let functions = text.split("fn ").skip(1);
     functions.filter_map(|function| function.split(['(', '<']).next())
@@ -244,6 +244,7 @@ mod tests {
         check_source("a/x.rs", "//! Example.\n//!\n//! ```\n//! f();\n//! ```\n", &mut errors);
         let text = "//! Lock.\nScrape {\n    node: view.borrow().clone(),\n}";
         check_source("a/lock.rs", text, &mut errors);
+        // Header, file name, length, path, link, example and borrow are reported once each.
         assert_eq!(errors.len(), 7, "{errors:#?}");
     }
 

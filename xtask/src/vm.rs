@@ -21,7 +21,7 @@ const HOST_PREFIX: &str = "host";
 /// The host that needs the archive for Arm.
 const ARM_HOST: &str = "host_arm";
 
-/// An existing archive for Arm, which saves its build.
+/// Names an existing archive for Arm, so that it need not be built.
 const ARM_ARCHIVE_VAR: &str = "SWARM_ARM_ARCHIVE";
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {
@@ -31,9 +31,9 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     if options.iter().any(|option| option.starts_with(HOST_PREFIX)) {
         return tests.run_on_hosts(options);
     }
-    let is_single =
+    let selects_one_release =
         |option: &&str| ["--keep", "--basic"].contains(option) || option.starts_with("--release=");
-    if options.iter().any(is_single) {
+    if options.iter().any(selects_one_release) {
         return build::run(tests.command().args(options));
     }
     let mut failed = vec![];
@@ -97,6 +97,7 @@ impl Tests {
     /// Runs the cluster of the README on the hosts that the options name, or on all.
     fn run_on_hosts(&self, options: &[&str]) -> Result<()> {
         let mut command = Command::new(self.programs.join("swarm-vm"));
+        // Options select hosts by a part of their name, so `host` includes the Arm host.
         let needs_arm = options.is_empty() || options.iter().any(|name| ARM_HOST.contains(name));
         if needs_arm && std::env::var_os(ARM_ARCHIVE_VAR).is_none() {
             command.env(ARM_ARCHIVE_VAR, dist::arm_archive()?);
@@ -105,7 +106,6 @@ impl Tests {
         build::run(command.arg("hosts").args([directory, &self.site]).args(options))
     }
 
-    /// The command that runs the tests.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(self.programs.join("swarm-vm"));
         command.args([&self.package, &self.runtime, &self.site]);

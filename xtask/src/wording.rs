@@ -65,9 +65,9 @@ const WORDINGS: &[Wording] = &[
 ];
 
 /// Starts of doc comments that do not describe the item.
-const STARTS: [&str; 5] = ["What ", "Who ", "Whom ", "Whose ", "Whoever "];
+const VAGUE_STARTS: [&str; 5] = ["What ", "Who ", "Whom ", "Whose ", "Whoever "];
 
-/// The rest of each expression, by its first word.
+/// For each first word of an expression: the words that must follow it, and the violated rule.
 type Expressions = HashMap<&'static str, Vec<(Vec<&'static str>, &'static Wording)>>;
 
 static EXPRESSIONS: LazyLock<Expressions> = LazyLock::new(|| {
@@ -112,7 +112,7 @@ pub(crate) fn check(name: &str, text: &str, problems: &mut Vec<String>) {
         }
         let line = line.trim_start();
         let comment = line.strip_prefix("/// ").or(line.strip_prefix("//! "));
-        if comment.is_some_and(|comment| STARTS.iter().any(|start| comment.starts_with(start))) {
+        if comment.is_some_and(|doc| VAGUE_STARTS.iter().any(|start| doc.starts_with(start))) {
             problems.push(format!(
                 "{name}:{}: a doc comment starts with a noun phrase or a third-person verb",
                 index + 1
@@ -134,7 +134,7 @@ struct Word<'a> {
     text: &'a str,
     line: usize,
     /// Whether only spaces or the start of a comment line separate it from the previous word.
-    follows: bool,
+    is_adjacent: bool,
 }
 
 /// Splits a text into words. Quoted single words are omitted, because they can be names.
@@ -153,7 +153,7 @@ fn words(text: &str) -> Vec<Word<'_>> {
                 words.push(Word {
                     text: word,
                     line: index + 1,
-                    follows: matches!(between, "" | "//" | "///" | "//!"),
+                    is_adjacent: matches!(between, "" | "//" | "///" | "//!"),
                 });
             }
         }
@@ -161,11 +161,12 @@ fn words(text: &str) -> Vec<Word<'_>> {
     words
 }
 
+/// Whether a word continues an expression: it is adjacent and fits an alternative of the pattern.
 fn matches((word, pattern): (&Word<'_>, &&str)) -> bool {
-    word.follows
-        && pattern.split('|').any(|one| match one.strip_suffix('*') {
+    word.is_adjacent
+        && pattern.split('|').any(|choice| match choice.strip_suffix('*') {
             Some(start) => word.text.starts_with(start),
-            None => word.text == one,
+            None => word.text == choice,
         })
 }
 

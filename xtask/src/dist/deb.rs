@@ -8,10 +8,10 @@ use anyhow::Result;
 use super::{NAME, Release, output, tree};
 use crate::build;
 
-/// Package scripts, which are in `deploy/debian`.
-const SCRIPTS: [&str; 5] = ["preinst", "postinst", "prerm", "postrm", "conffiles"];
+/// The maintainer scripts and the list of configuration files, which are in `deploy/debian`.
+const CONTROL_FILES: [&str; 5] = ["preinst", "postinst", "prerm", "postrm", "conffiles"];
 
-/// The project has no mailing list. Security reports use the private form of the hosting site.
+/// Debian requires an address. It is a placeholder, because the project has no mailing list.
 const MAINTAINER: &str = "Swarm maintainers <maintainers@swarm.invalid>";
 
 /// Builds the package from a directory with its files. `version` is the one that dpkg compares.
@@ -24,20 +24,20 @@ pub(super) fn build(
     let architecture = release.debian_architecture()?;
     let docs = files.join("usr/share/doc").join(NAME);
     tree::copy("deploy/debian/copyright", &docs.join("copyright"), 0o644)?;
-    let changes = docs.join("CHANGELOG.md");
-    tree::copy("CHANGELOG.md", &changes, 0o644)?;
+    let project_changelog = docs.join("CHANGELOG.md");
+    tree::copy("CHANGELOG.md", &project_changelog, 0o644)?;
     let time = format!("@{}", release.time);
     let date = output(Command::new("date").args(["-u", "-R", "-d", &time]))?;
     let entry = format!(
         "{NAME} ({version}) unstable; urgency=medium\n\n  * See CHANGELOG.md.gz.\n\n -- {MAINTAINER}  {date}"
     );
-    let changelog = docs.join("changelog");
-    tree::create(&changelog, entry.as_bytes(), 0o644)?;
-    build::run(Command::new("gzip").arg("-n9").args([changes, changelog]))?;
+    let debian_changelog = docs.join("changelog");
+    tree::create(&debian_changelog, entry.as_bytes(), 0o644)?;
+    build::run(Command::new("gzip").arg("-n9").args([project_changelog, debian_changelog]))?;
     let overrides = files.join("usr/share/lintian/overrides").join(NAME);
     tree::copy("deploy/debian/lintian-overrides", &overrides, 0o644)?;
 
-    for name in SCRIPTS {
+    for name in CONTROL_FILES {
         let mode = if name == "conffiles" { 0o644 } else { 0o755 };
         let to = files.join("DEBIAN").join(name);
         tree::copy(Path::new("deploy/debian").join(name), &to, mode)?;
@@ -56,9 +56,8 @@ pub(super) fn build(
     build::run(Command::new("sh").args(["-ec", sums]).current_dir(files))?;
 
     let package = directory.join(format!("{NAME}_{}_{architecture}.deb", release.version));
-    let mut build = Command::new("dpkg-deb");
-    build
-        .arg("--root-owner-group")
+    let mut dpkg = Command::new("dpkg-deb");
+    dpkg.arg("--root-owner-group")
         .args(match release.compression {
             0 => ["-Znone".to_owned(), "-z0".to_owned()],
             level => ["-Zxz".to_owned(), format!("-z{level}")],
@@ -68,6 +67,6 @@ pub(super) fn build(
         .env("SOURCE_DATE_EPOCH", release.time.to_string())
         // The result of xz depends on the number of threads.
         .env("DPKG_DEB_THREADS_MAX", "1");
-    build::run(build.stdout(std::process::Stdio::null()))?;
+    build::run(dpkg.stdout(std::process::Stdio::null()))?;
     Ok(package)
 }

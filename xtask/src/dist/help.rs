@@ -1,7 +1,7 @@
 //! Converts the help texts of the programs to man pages, to the daemon's configuration file and to the
 //! reference of the commands.
 //!
-//! The programs are built with clap, but do not contain code that only packaging needs.
+//! It parses the output of `--help`, so that the programs need no code that only packaging uses.
 
 #[cfg(test)]
 mod reference;
@@ -20,7 +20,6 @@ const TERM_INDENT_MAX: usize = 6;
 /// Heading of the text after the examples.
 const NOTES: &str = "Notes";
 
-/// The help text of a command.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Help {
     pub(super) about: String,
@@ -34,14 +33,15 @@ pub(super) struct Section {
     heading: String,
     /// Options or commands with their descriptions.
     pub(super) entries: Vec<(String, String)>,
-    /// Examples, which keep their format.
+    /// The lines of examples or notes, which are not split into entries.
     lines: Vec<String>,
 }
 
 impl Help {
     /// Runs a program to get the help text of one of its commands.
     fn of(mut program: Command, command: &[String]) -> Result<Self> {
-        // Only programs have a longer text, and `swarmctl run -h` sets the hostname.
+        // `-h` selects the short help of a program. Subcommands have only one help text, and need
+        // `--help` because `swarmctl run -h` sets the hostname.
         let flag = if command.is_empty() { "-h" } else { "--help" };
         let output = super::output(program.args(command).arg(flag))?;
         Self::parse(&output).with_context(|| format!("{program:?}"))
@@ -74,7 +74,7 @@ impl Help {
             } else if help.usage.is_empty() {
                 append(&mut help.about, content);
             } else if indent > 0 && help.sections.is_empty() {
-                // Another form of the command.
+                // A further line of the usage, for another form of the command.
                 help.usage += "\n";
                 help.usage += content;
             } else if indent == 0 {
@@ -100,10 +100,10 @@ impl Help {
         lists.flat_map(|section| section.entries.iter().map(|(name, _)| name.as_str()))
     }
 
-    /// The man page. `name` is the command with dashes, and `manual` the section of the manual.
-    fn man_page(&self, name: &str, manual: u8, date: &str) -> String {
+    /// The man page. `name` is the command with dashes, such as `swarmctl-service-ls`.
+    fn man_page(&self, name: &str, man_section: u8, date: &str) -> String {
         let mut page = format!(
-            ".TH {} {manual} {date} \"swarm {}\"\n.SH NAME\n{} \\- {}\n.SH SYNOPSIS\n.B {}\n",
+            ".TH {} {man_section} {date} \"swarm {}\"\n.SH NAME\n{} \\- {}\n.SH SYNOPSIS\n.B {}\n",
             name.to_uppercase(),
             env!("CARGO_PKG_VERSION"),
             escape(name),
@@ -118,6 +118,7 @@ impl Help {
             }
             if !section.lines.is_empty() {
                 let lines: Vec<String> = section.lines.iter().map(|line| escape(line)).collect();
+                // `.nf` and `.fi` enclose examples, so that man does not join their lines.
                 let is_text = section.heading == NOTES;
                 let (start, end) = if is_text { ("", "") } else { (".nf\n", "\n.fi") };
                 let _ = writeln!(page, "{start}{}{end}", lines.join("\n"));
@@ -171,22 +172,22 @@ fn escape(text: &str) -> String {
 pub(super) fn man_pages(
     release: &Release,
     program: &Path,
-    manual: u8,
+    man_section: u8,
     date: &str,
 ) -> Result<Vec<(String, String)>> {
     let name = program.file_name().context("a program has a name")?;
     let mut pages = Vec::new();
-    for (command, help) in Help::all(&|| release.run(program), Vec::new())? {
+    for (command, help) in Help::all(&|| release.command(program), Vec::new())? {
         let name = [&[name.display().to_string()][..], &command].concat().join("-");
-        let page = help.man_page(&name, manual, date);
-        pages.push((format!("{name}.{manual}"), page));
+        let page = help.man_page(&name, man_section, date);
+        pages.push((format!("{name}.{man_section}"), page));
     }
     Ok(pages)
 }
 
 /// Creates the configuration file of the daemon, which lists all its options.
 pub(super) fn daemon_options(release: &Release, program: &Path) -> Result<String> {
-    let help = Help::of(release.run(program), &[])?;
+    let help = Help::of(release.command(program), &[])?;
     let mut file = String::from(
         "# Options of the swarm daemon. Restart the service after a change: containers keep running.\n\
          SWARMD_OPTIONS=\"\"\n\n# Available options:\n",

@@ -17,6 +17,7 @@ pub(super) fn build(
 ) -> Result<PathBuf> {
     let name = format!("{NAME}-{}.{}.rpm", release.version, release.architecture);
     let work = files.with_extension("rpmbuild");
+    // In rpm's notation, `w6.xzdio` is xz at level 6, and `w0.gzdio` is gzip without compression.
     let payload = match release.compression {
         0 => "w0.gzdio".to_owned(),
         level => format!("w{level}.xzdio"),

@@ -15,14 +15,14 @@ use super::{ARCHITECTURES, Release, output, tree};
 use crate::build::{self, BIN_DIR_VAR};
 use crate::{arm, packages};
 
-/// The name of the directory with the results. Cargo uses `release`.
+/// The directory with the results, in `target`. The name `release` is taken by cargo's profile.
 const OUTPUT: &str = "release-site";
 
 /// The default key, in the home directory. A key in `target` would be lost with `cargo clean`.
 const KEY: &str = ".config/swarm/release.key";
 
-/// Parts of the programs that are not crates.
-const LINKED: &str = "\
+/// The licenses of the linked libraries that `cargo tree` does not list.
+const NON_CRATE_LICENSES: &str = "\
 GNU C Library, linked statically: LGPL-2.1-or-later
 GCC runtime library, linked statically: GPL-3.0-or-later WITH GCC-exception-3.1
 Rust standard library: MIT OR Apache-2.0
@@ -45,14 +45,14 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     site.write(&directory, |directory| {
         for architecture in ARCHITECTURES {
             let release = site.release(architecture)?;
-            match obstacle(&release) {
+            match missing_requirement(&release) {
                 Some(reason) => eprintln!("skipped: {architecture} needs {reason}"),
                 None => drop(super::create(&release, directory)?),
             }
         }
         Ok(())
     })?;
-    super::print_sizes(&files(&directory)?)?;
+    super::print_sizes(&sorted_files(&directory)?)?;
     println!("Upload these files to {url}. Then this command installs or upgrades swarm:");
     println!("    curl -fsSL {url}/install.sh | sudo sh");
     Ok(())
@@ -90,7 +90,7 @@ pub(super) fn parse<'a>(mut options: &[&'a str]) -> Result<(&'a str, Option<&'a 
     }
     let url = url.context("release needs --url URL, the address at which its files will be")?;
     let base = url.trim_end_matches('/');
-    // The rule of the installer.
+    // The installer downloads without TLS only from this address.
     let is_local = base == "http://127.0.0.1"
         || ["http://127.0.0.1:", "http://127.0.0.1/"].iter().any(|start| base.starts_with(start));
     // Users paste the URL into a shell, and the installer appends file names to it.
@@ -123,13 +123,13 @@ pub(super) fn create_key(file: &Path) -> Result<bool> {
     created.with_context(|| directory.display().to_string())?;
     let mut create = Command::new("openssl");
     create.args(["genpkey", "-algorithm", "EC", "-pkeyopt"]);
-    // Only the owner can read the file.
+    // openssl creates the file so that only its owner can read it.
     output(create.args(["ec_paramgen_curve:P-256", "-out"]).arg(file))?;
     Ok(true)
 }
 
-/// The missing requirement for a build of this architecture.
-fn obstacle(release: &Release) -> Option<String> {
+/// Describes what this machine lacks to build for the release's architecture, if anything.
+fn missing_requirement(release: &Release) -> Option<String> {
     if !release.is_foreign() {
         return None;
     }
@@ -144,14 +144,14 @@ fn obstacle(release: &Release) -> Option<String> {
 }
 
 impl Site {
-    /// Fails unless the key can sign: the build that follows takes long.
+    /// Fails unless the key can sign, so that a wrong key is reported before the long build.
     pub(super) fn new(url: &str, key: &Path) -> Result<Self> {
         let openssl = |arguments: &[&str]| {
             let result = output(Command::new("openssl").args(arguments).arg(key));
             let key = key.display();
             result.with_context(|| format!("{key} is not a private ECDSA or RSA key in PEM format"))
         };
-        // `output` gives it an empty input.
+        // Signs an empty input as a test: `output` gives the program no standard input.
         openssl(&["dgst", "-sha256", "-hex", "-sign"])?;
         Ok(Self {
             url: url.to_owned(),
@@ -160,7 +160,8 @@ impl Site {
         })
     }
 
-    /// The archive has the same installer as the site, so its installed copy upgrades the machine.
+    /// An official release whose installer contains the site's URL and public key. The archive gets
+    /// this installer too, so that its installed copy can upgrade the machine from the site.
     fn release(&self, architecture: &str) -> Result<Release> {
         let mut release = Release::new(architecture)?;
         release.is_official = true;
@@ -180,27 +181,27 @@ impl Site {
         directory: &Path,
         pack: impl FnOnce(&Path) -> Result<()>,
     ) -> Result<()> {
-        let new = directory.with_extension("incomplete");
-        remove(&new)?;
+        let staging = directory.with_extension("incomplete");
+        remove(&staging)?;
         let installer = self.release(std::env::consts::ARCH)?.installer;
-        tree::create(&new.join("install.sh"), installer.as_bytes(), 0o755)?;
-        tree::create(&new.join("release.pub"), self.public_key.as_bytes(), 0o644)?;
-        tree::create(&new.join("DEPENDENCIES.txt"), dependencies()?.as_bytes(), 0o644)?;
-        pack(&new)?;
+        tree::create(&staging.join("install.sh"), installer.as_bytes(), 0o755)?;
+        tree::create(&staging.join("release.pub"), self.public_key.as_bytes(), 0o644)?;
+        tree::create(&staging.join("DEPENDENCIES.txt"), dependencies()?.as_bytes(), 0o644)?;
+        pack(&staging)?;
 
-        let files = files(&new)?;
+        let files = sorted_files(&staging)?;
         let names = files
             .iter()
             .filter_map(|file| file.file_name())
             .filter(|name| !name.as_encoded_bytes().ends_with(b".sha256"));
-        let sums = output(Command::new("sha256sum").current_dir(&new).args(names))?;
-        tree::create(&new.join("SHA256SUMS"), sums.as_bytes(), 0o644)?;
+        let sums = output(Command::new("sha256sum").current_dir(&staging).args(names))?;
+        tree::create(&staging.join("SHA256SUMS"), sums.as_bytes(), 0o644)?;
         let mut sign = Command::new("openssl");
         sign.args(["dgst", "-sha256", "-sign"]).arg(&self.key);
-        sign.arg("-out").arg(new.join("SHA256SUMS.sig"));
-        output(sign.arg(new.join("SHA256SUMS")))?;
+        sign.arg("-out").arg(staging.join("SHA256SUMS.sig"));
+        output(sign.arg(staging.join("SHA256SUMS")))?;
         remove(directory)?;
-        Ok(std::fs::rename(new, directory)?)
+        Ok(std::fs::rename(staging, directory)?)
     }
 }
 
@@ -210,12 +211,12 @@ fn dependencies() -> Result<String> {
     list.args(["--locked", "--edges", "normal,no-proc-macro"]);
     list.args(["--prefix", "none", "--format", "{p}: {l}"]);
     let list = output(list.args(super::package_options()))?;
-    let own = format!("({}", build::root().display());
+    let own_crate_marker = format!("({}", build::root().display());
     let lines = list
         .lines()
         .map(|line| line.trim_end_matches(" (*)"))
-        .filter(|line| !line.is_empty() && !line.contains(&own));
-    let mut text = LINKED.to_owned();
+        .filter(|line| !line.is_empty() && !line.contains(&own_crate_marker));
+    let mut text = NON_CRATE_LICENSES.to_owned();
     for line in lines.collect::<BTreeSet<_>>() {
         ensure!(!line.trim_end().ends_with(':'), "{line} names no license");
         text += line;
@@ -224,8 +225,7 @@ fn dependencies() -> Result<String> {
     Ok(text)
 }
 
-/// The sorted files of a directory.
-fn files(directory: &Path) -> Result<Vec<PathBuf>> {
+fn sorted_files(directory: &Path) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
     let mut files = entries.collect::<Result<Vec<_>>>()?;
     files.sort();

@@ -11,6 +11,7 @@ mod lima;
 mod slow;
 mod systemd;
 
+/// A temporary directory, which is removed when it is dropped.
 struct Directory(PathBuf);
 
 impl Directory {
@@ -37,7 +38,7 @@ fn release() -> Release {
 }
 
 /// Whether a tool exists. Otherwise prints why the test is skipped.
-fn has(tool: &str) -> bool {
+fn has_tool(tool: &str) -> bool {
     let found = Command::new(tool).arg("--version").output().is_ok();
     if !found {
         println!("missing: needs {tool}");
@@ -48,14 +49,9 @@ fn has(tool: &str) -> bool {
 #[test]
 fn packages_are_reproducible() {
     let directory = Directory::new("reproducible");
-    let build = |name: &str| {
+    let build = |name: &str, files: [&str; 3]| {
         let root = directory.0.join(name).join("files");
-        // The order of creation and the time of files must not matter.
-        for file in [
-            ["usr/a", "etc/default/swarmd", "etc/apparmor.d/swarmd-container"],
-            ["etc/apparmor.d/swarmd-container", "etc/default/swarmd", "usr/a"],
-        ][usize::from(name == "2")]
-        {
+        for file in files {
             tree::create(&root.join(file), b"content", 0o644).unwrap();
         }
         tree::copy("LICENSE", &root.join("etc/needrestart/conf.d/swarmd.conf"), 0o644).unwrap();
@@ -63,7 +59,10 @@ fn packages_are_reproducible() {
         let package = deb::build(&root, root.parent().unwrap(), "1.2.3", &release()).unwrap();
         [archive, package].map(|file| std::fs::read(file).unwrap())
     };
-    assert!(build("1") == build("2"), "the packages differ");
+    // The order of creation and the time of files must not matter.
+    let first = build("1", ["usr/a", "etc/default/swarmd", "etc/apparmor.d/swarmd-container"]);
+    let second = build("2", ["etc/apparmor.d/swarmd-container", "etc/default/swarmd", "usr/a"]);
+    assert!(first == second, "the packages differ");
 }
 
 #[test]
@@ -88,9 +87,9 @@ fn package_versions_follow_the_order_of_commits() {
 #[test]
 fn results_for_other_architectures_stay() {
     let directory = Directory::new("previous");
-    let others = ["swarmd-0.1.0-aarch64.tar.gz", "swarmd_0.1.0_arm64.deb"];
-    let previous = ["swarmd-0.0.9-x86_64.tar.gz", "swarmd_0.0.9_amd64.deb"];
-    for name in others.iter().chain(&previous) {
+    let arm_files = ["swarmd-0.1.0-aarch64.tar.gz", "swarmd_0.1.0_arm64.deb"];
+    let x86_files = ["swarmd-0.0.9-x86_64.tar.gz", "swarmd_0.0.9_amd64.deb"];
+    for name in arm_files.iter().chain(&x86_files) {
         std::fs::write(directory.0.join(name), "").unwrap();
     }
     std::fs::create_dir(directory.0.join("swarmd-0.1.0-x86_64-temporary")).unwrap();
@@ -99,12 +98,12 @@ fn results_for_other_architectures_stay() {
     let mut left: Vec<_> =
         std::fs::read_dir(&directory.0).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     left.sort();
-    assert_eq!(left, others);
+    assert_eq!(left, arm_files);
 }
 
 #[test]
 fn shell_scripts_pass_shellcheck() {
-    if !has("shellcheck") {
+    if !has_tool("shellcheck") {
         return;
     }
     let files = Command::new("git")

@@ -1,4 +1,4 @@
-//! The installed files and their places, below `/usr/local` or in a package.
+//! The installed files and their paths, below `/usr/local` or in a package.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,12 +10,13 @@ use anyhow::{Context, Result};
 use super::{PROGRAMS, Release, help, output};
 use crate::build;
 
-/// Places that depend on how the files are installed.
+/// Directories that depend on how the files are installed.
 pub(super) struct Layout {
     /// Directory of `bin` and `share`.
     prefix: &'static str,
     /// Directory for `systemd`, `sysctl.d` and `modules-load.d`.
     system: &'static str,
+    /// Directory for the completions of zsh.
     zsh: &'static str,
 }
 
@@ -46,10 +47,10 @@ pub(super) fn write(
     let share = root.join(prefix).join("share");
     let date =
         output(Command::new("date").args(["-u", "+%F", "-d", &format!("@{}", release.time)]))?;
-    for (program, manual) in [("swarmd", 8), ("swarmctl", 1)] {
-        for (name, page) in help::man_pages(release, &programs.join(program), manual, date.trim())?
+    for (program, section) in [("swarmd", 8), ("swarmctl", 1)] {
+        for (name, page) in help::man_pages(release, &programs.join(program), section, date.trim())?
         {
-            let path = share.join(format!("man/man{manual}")).join(name);
+            let path = share.join(format!("man/man{section}")).join(name);
             create(&path, page.as_bytes(), 0o644)?;
             build::run(Command::new("gzip").arg("-n9").arg(&path))?;
         }

@@ -15,14 +15,15 @@ use crate::build::{BIN_DIR_VAR, Executable};
 /// The size of the run, for `short_or_long` in `tests/machine`.
 const SIZE_VAR: &str = "SWARM_TEST_SIZE";
 
-/// The package whose tests run whole swarms. Each of them is a job.
-const SWARMS: &str = "swarm-e2e";
+/// The package whose tests run whole swarms. Each of its tests is a job.
+const E2E_PACKAGE: &str = "swarm-e2e";
 
-/// The package whose one program has the tests of several levels. Each top module is a job.
-const LEVELS: &str = "swarm-tests";
+/// The package with one test program for several levels, such as scenarios and simulation. Each of
+/// its top modules is a job.
+const LEVELS_PACKAGE: &str = "swarm-tests";
 
 /// The package whose test runs as many daemons as the cores allow. No other job runs beside it.
-const EXCLUSIVE: &str = "swarm-conformance";
+const EXCLUSIVE_PACKAGE: &str = "swarm-conformance";
 
 /// Part of the name of tests that download much, or for which a short run has no time. Each of them
 /// is a job.
@@ -48,17 +49,17 @@ const LONGEST: &[&str] = &[
     "xtask",
 ];
 
-/// Time limits of a job. The longest ones take less than half of them on 2 slow and busy cores.
+/// Time limits of a job. On 2 slow and busy cores, the longest jobs need less than half as long.
 const SHORT_TIME_MAX: Duration = Duration::from_mins(15);
 pub(super) const LONG_TIME_MAX: Duration = Duration::from_mins(45);
 
+/// The extent of a run: `--all` makes it long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Size {
     Short,
     Long,
 }
 
-/// The built tests.
 pub(super) struct Tests {
     pub(super) programs: Vec<Executable>,
     /// Directory of `swarmd` and the other programs, unless no test runs them.
@@ -79,8 +80,8 @@ impl Job<'_> {
         self.filter.as_ref().is_some_and(|filter| filter.contains(SLOW))
     }
 
-    /// Jobs with a lower rank start earlier. Most programs are finished in a second, so they fill
-    /// the gaps at the end.
+    /// Jobs with a lower rank start earlier: [`LONGEST`], slow tests, single tests and modules, and
+    /// last whole programs. Most of those finish in a second, so they fill the gaps at the end.
     fn rank(&self) -> (usize, bool, bool) {
         let name = match &self.filter {
             Some(test) if self.is_slow() => test,
@@ -107,7 +108,7 @@ pub(super) fn plan<'a>(tests: &'a Tests, names: &[&str], size: Size) -> Result<P
         jobs.extend(divide(program, list(program, names)?));
     }
     ensure!(!jobs.is_empty(), "no test matches {}", names.join(" "));
-    let omitted = select(&mut jobs, size);
+    let omitted = select_and_order(&mut jobs, size);
     Ok(Plan { tests, size, jobs, omitted })
 }
 
@@ -131,9 +132,9 @@ fn list(program: &Executable, names: &[&str]) -> Result<Vec<String>> {
 fn divide(program: &Executable, tests: Vec<String>) -> Vec<Job<'_>> {
     let mut by_filter: BTreeMap<Option<String>, Vec<String>> = BTreeMap::new();
     for test in tests {
-        let filter = if program.package == SWARMS || test.contains(SLOW) {
+        let filter = if program.package == E2E_PACKAGE || test.contains(SLOW) {
             Some(test.clone())
-        } else if program.package == LEVELS {
+        } else if program.package == LEVELS_PACKAGE {
             test.split_inclusive("::").next().map(str::to_owned)
         } else {
             None
@@ -143,9 +144,9 @@ fn divide(program: &Executable, tests: Vec<String>) -> Vec<Job<'_>> {
     by_filter.into_iter().map(|(filter, tests)| Job { program, filter, tests }).collect()
 }
 
-/// Orders the jobs. Removes the slow ones from a short run, unless the user has named only those,
-/// and returns their number.
-fn select(jobs: &mut Vec<Job<'_>>, size: Size) -> usize {
+/// Orders the jobs. Removes the slow ones from a short run, unless the user has named only slow
+/// tests. Returns the number of removed jobs.
+fn select_and_order(jobs: &mut Vec<Job<'_>>, size: Size) -> usize {
     let count = jobs.len();
     if size == Size::Short && !jobs.iter().all(Job::is_slow) {
         jobs.retain(|job| !job.is_slow());
@@ -154,8 +155,8 @@ fn select(jobs: &mut Vec<Job<'_>>, size: Size) -> usize {
     count - jobs.len()
 }
 
-/// Jobs that run at the same time. Some always wait for timers, but many more than cores would make
-/// daemons miss their heartbeats.
+/// The number of jobs that run at the same time. It exceeds the cores a little, because some jobs
+/// always wait for timers. With many more, daemons would miss their heartbeats.
 fn parallel_jobs() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores + 2).min(8)
@@ -168,7 +169,7 @@ impl Plan<'_> {
 
     pub(super) fn run(&self) -> Result<Results> {
         let (exclusive, others): (Vec<_>, Vec<_>) =
-            self.jobs.iter().partition(|job| job.program.package == EXCLUSIVE);
+            self.jobs.iter().partition(|job| job.program.package == EXCLUSIVE_PACKAGE);
         let mut total = Results::default();
         for job in exclusive {
             total.add(self.run_job(job)?);
@@ -194,15 +195,15 @@ impl Plan<'_> {
     fn run_job(&self, job: &Job<'_>) -> Result<Results> {
         let program = job.program;
         let file_name = program.path.file_name().context("a program has a name")?;
-        let mut output = file_name.to_string_lossy().into_owned();
+        let mut file_stem = file_name.to_string_lossy().into_owned();
         let mut name = format!("cargo test -p {} {}", program.package, program.selector);
         if let Some(filter) = &job.filter {
-            output = format!("{output}-{}", filter.replace("::", "-"));
+            file_stem = format!("{file_stem}-{}", filter.replace("::", "-"));
             name = format!("{name} {filter}");
         }
         let limit =
             if self.size == Size::Long || job.is_slow() { LONG_TIME_MAX } else { SHORT_TIME_MAX };
-        run_command(&name, &mut self.command(job), &output, limit)
+        run_command(&name, &mut self.command(job), &file_stem, limit)
     }
 
     fn command(&self, job: &Job<'_>) -> Command {
@@ -220,18 +221,18 @@ impl Plan<'_> {
     }
 }
 
-/// Runs the program of a test command that a user would type. Its output stays in a file next to
-/// xtask.
+/// Runs a test program, and reports it as `name`, the command that a user would type for it. Its
+/// output stays in `test-output/{file_stem}.txt` next to xtask.
 pub(super) fn run_command(
     name: &str,
     command: &mut Command,
-    output: &str,
+    file_stem: &str,
     limit: Duration,
 ) -> Result<Results> {
     let start = Instant::now();
     let directory = std::env::current_exe()?.with_file_name("test-output");
     std::fs::create_dir_all(&directory)?;
-    let path = directory.join(format!("{output}.txt"));
+    let path = directory.join(format!("{file_stem}.txt"));
     let file = File::create(&path).with_context(|| path.display().to_string())?;
     command.stdout(file.try_clone()?).stderr(file);
     let status =
@@ -248,6 +249,7 @@ pub(super) fn run_command(
         }
     }
     println!("{seconds:6.1} s  {name}: {}", results.summary());
+    // Each failed test is listed as the command that repeats it.
     for test in &mut results.failed {
         *test =
             if name.ends_with(test.as_str()) { name.to_owned() } else { format!("{name} {test}") };
@@ -294,7 +296,7 @@ mod tests {
 
     #[test]
     fn swarms_and_slow_tests_are_jobs_of_their_own() {
-        let swarms = program(SWARMS);
+        let swarms = program(E2E_PACKAGE);
         let other = program("other");
         assert_eq!(names(&jobs(&swarms, &["a", "b"])), ["a", "b"]);
         let mixed = jobs(&other, &["a", "slow::b", "c"]);
@@ -305,7 +307,7 @@ mod tests {
 
     #[test]
     fn each_level_of_tests_is_a_job() {
-        let levels = program(LEVELS);
+        let levels = program(LEVELS_PACKAGE);
         let divided = jobs(&levels, &["a::b::c", "a::d", "a::slow::e", "f::g"]);
         assert_eq!(names(&divided), ["a::", "a::slow::e", "f::"]);
         assert_eq!(divided[0].tests, ["a::b::c", "a::d"]);
@@ -313,25 +315,25 @@ mod tests {
 
     #[test]
     fn slow_tests_run_with_all_or_if_only_they_are_named() {
-        let swarms = program(SWARMS);
+        let swarms = program(E2E_PACKAGE);
         for (tests, size, expected, omitted) in [
             (&["a", "b::slow::c"][..], Size::Short, &["a"][..], 1),
             (&["a", "b::slow::c"], Size::Long, &["b::slow::c", "a"], 0),
             (&["b::slow::c"], Size::Short, &["b::slow::c"], 0),
         ] {
             let mut jobs = jobs(&swarms, tests);
-            assert_eq!(select(&mut jobs, size), omitted, "{tests:?} {size:?}");
+            assert_eq!(select_and_order(&mut jobs, size), omitted, "{tests:?} {size:?}");
             assert_eq!(names(&jobs), expected, "{tests:?} {size:?}");
         }
     }
 
     #[test]
     fn longest_jobs_start_first() {
-        let swarms = program(SWARMS);
+        let swarms = program(E2E_PACKAGE);
         let other = program("other");
         let mut all = jobs(&other, &["a"]);
         all.extend(jobs(&swarms, &["b", LONGEST[0]]));
-        select(&mut all, Size::Long);
+        select_and_order(&mut all, Size::Long);
         assert_eq!(names(&all), [LONGEST[0], "b", "other"]);
     }
 

@@ -24,9 +24,9 @@ struct Skipped {
 }
 
 impl Skipped {
-    /// Reads a line in the output of `test`, which is empty outside of captured output.
+    /// Reads a line of the captured output of `test`. For any other line, `test` is empty.
     fn read(line: &str, test: &str) -> Option<Self> {
-        // With one thread, the harness starts the line before the test runs.
+        // With one thread, the harness prints `test NAME ... ` first, and the reason follows it.
         let line = match line.split_once(" ... ") {
             Some((start, rest)) if start.starts_with("test ") => rest,
             _ => line,
@@ -36,7 +36,7 @@ impl Skipped {
             ("missing", reason) => (Obstacle::Installation, reason),
             _ => return None,
         };
-        // A test that wrote this past the harness adds its name.
+        // A test that bypasses the harness's capture appends its name: `REASON (NAME)`.
         let named = reason.strip_suffix(')').and_then(|text| text.rsplit_once(" ("));
         let (reason, test) = named.filter(|_| test.is_empty()).unwrap_or((reason, test));
         Some(Self { test: test.to_owned(), obstacle, reason: reason.to_owned() })
@@ -62,6 +62,7 @@ impl Results {
     pub(super) fn read(output: &str) -> Self {
         let mut results = Self::default();
         let mut test = "";
+        // The heading appears twice: above the output of failed tests, and above their names.
         let (successes, failures) = match output.rsplit_once("\nfailures:\n") {
             Some((before, names)) => (before.split("\nfailures:\n").next().unwrap_or(""), names),
             None => (output, ""),
@@ -196,7 +197,8 @@ test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out
 
     #[test]
     fn failed_test_fails_the_run() {
-        let error = Results::read(OUTPUT).check(false).unwrap_err();
+        let is_ci = false;
+        let error = Results::read(OUTPUT).check(is_ci).unwrap_err();
         assert_eq!(error.to_string(), "failed tests:\n  c");
     }
 
@@ -204,9 +206,10 @@ test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out
     fn incomplete_installation_fails_only_in_ci() {
         let read = |line: &str| Results::read(&format!("{line} (a)\n"));
         let missing = read("missing: needs dig");
-        missing.check(false).unwrap();
-        let error = missing.check(true).unwrap_err().to_string();
+        let is_ci = true;
+        missing.check(!is_ci).unwrap();
+        let error = missing.check(is_ci).unwrap_err().to_string();
         assert!(error.ends_with("a must run with CI=true: needs dig"));
-        read("skipped: the kernel has no SCTP").check(true).unwrap();
+        read("skipped: the kernel has no SCTP").check(is_ci).unwrap();
     }
 }

@@ -8,7 +8,7 @@ use crate::build::{BIN_DIR_VAR, root};
 
 const PAGE: &str = "docs/reference/commands.md";
 
-const REWRITE: &str = "SWARM_WRITE_DOCS=1 cargo xtask test -p xtask reference_page";
+const REWRITE_COMMAND: &str = "SWARM_WRITE_DOCS=1 cargo xtask test -p xtask reference_page";
 
 /// A help text with the words of its command, starting with the name of the program.
 type Topic = (Vec<String>, Help);
@@ -17,7 +17,7 @@ type Topic = (Vec<String>, Help);
 fn reference_page_contains_all_commands() {
     let mut page = format!(
         "# Commands\n\n\
-         This page is generated from the help texts: `{REWRITE}`.\n\n\
+         This page is generated from the help texts: `{REWRITE_COMMAND}`.\n\n\
          It describes the client [swarmctl](#swarmctl) and the daemon [swarmd](#swarmd). An option that \
          a command shares with its parent, such as `--stale` and `--help`, is only listed for the parent.\n"
     );
@@ -34,7 +34,7 @@ fn reference_page_contains_all_commands() {
     }
     assert!(
         std::fs::read_to_string(&path).unwrap() == page,
-        "{PAGE} is outdated: run `{REWRITE}` and commit the change"
+        "{PAGE} is outdated: run `{REWRITE_COMMAND}` and commit the change"
     );
 }
 
@@ -49,11 +49,12 @@ fn commands_that_the_compose_page_calls_missing_do_not_exist() {
     }
 }
 
-/// A built program. It gets no variables, because help texts show their values.
+/// A built program. Its environment is empty, because help texts show the values of variables.
 fn program(name: &str) -> Command {
+    // target/<triple>/<profile>/deps/<test>
     let test = std::env::current_exe().unwrap();
-    let beside = test.ancestors().nth(2).unwrap().to_owned();
-    let directory = std::env::var_os(BIN_DIR_VAR).map_or(beside, PathBuf::from);
+    let profile_dir = test.ancestors().nth(2).unwrap().to_owned();
+    let directory = std::env::var_os(BIN_DIR_VAR).map_or(profile_dir, PathBuf::from);
     let path = directory.join(name);
     assert!(path.exists(), "{name} is not built: run `cargo build`");
     let mut program = Command::new(path);
@@ -66,8 +67,8 @@ fn markdown(topics: &[Topic]) -> String {
     let mut text = String::new();
     for (words, help) in topics {
         text += &format!("\n## {}\n\n", words.join(" "));
-        if let Some(other) = original(topics, words, help) {
-            text += &format!("The same as {}.\n", link(&other.join(" "), other));
+        if let Some(target) = alias_target(topics, words, help) {
+            text += &format!("The same as {}.\n", link(&target.join(" "), target));
             continue;
         }
         let about = escape(help.about.trim_end_matches('.'));
@@ -87,7 +88,7 @@ fn markdown(topics: &[Topic]) -> String {
 }
 
 /// The command of which this one is an alias: `container ls` for `ps`.
-fn original<'a>(topics: &'a [Topic], words: &[String], help: &Help) -> Option<&'a [String]> {
+fn alias_target<'a>(topics: &'a [Topic], words: &[String], help: &Help) -> Option<&'a [String]> {
     let is_original = |(other_words, other): &&Topic| {
         other_words.len() > words.len()
             && other.about == help.about
@@ -106,12 +107,12 @@ fn section_text(section: &Section, words: &[String], inherited: &[&(String, Stri
     if !lines.is_empty() {
         return format!("\n```console\n{lines}\n```\n");
     }
-    // Some commands have no `-h`, because it sets the hostname.
-    let is_help = |term: &str| term.ends_with("--help") && !inherited.is_empty();
+    // Where `-h` sets the hostname, the entry of `--help` differs from the parent's: omit it too.
+    let is_inherited_help = |term: &str| term.ends_with("--help") && !inherited.is_empty();
     let rows: String = section
         .entries
         .iter()
-        .filter(|entry| !inherited.contains(entry) && !is_help(&entry.0))
+        .filter(|entry| !inherited.contains(entry) && !is_inherited_help(&entry.0))
         .map(|(term, text)| {
             let term = if section.has_commands() {
                 link(term, &[words, std::slice::from_ref(term)].concat())

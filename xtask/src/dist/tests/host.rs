@@ -5,8 +5,8 @@ use std::process::Stdio;
 
 use super::*;
 
-/// Locks a file as apt and dpkg do, prints a line, and keeps the lock until its input ends. The numbers
-/// are `F_SETLK` and `F_WRLCK`.
+/// Locks a file as apt and dpkg do, prints a line, and keeps the lock until its input ends. In this
+/// Perl script, 6 is `F_SETLK` and 1 is `F_WRLCK`.
 const HOLD_LOCK: &str = r#"
     open(my $file, ">", $ARGV[0]) or die $!;
     fcntl($file, 6, my $lock = pack("s x30", 1)) or die $!;
@@ -15,7 +15,7 @@ const HOLD_LOCK: &str = r#"
 
 #[test]
 fn apt_waits_for_each_lock_and_says_so() {
-    if !has("apt-get") || !has("perl") {
+    if !has_tool("apt-get") || !has_tool("perl") {
         return;
     }
     std::thread::scope(|scope| {
@@ -60,7 +60,7 @@ fn apt_waits(action: &str, lock: &str) {
     let message = messages.next().unwrap().unwrap();
     let expected = format!("Waiting for the lock {}.", root.join(lock).display());
     assert!(message.starts_with(&expected), "{message}");
-    // This closes its input.
+    // `wait` closes the input of the holder, which then exits and releases the lock.
     holder.wait().unwrap();
     assert!(waiting.wait().unwrap().success(), "{lock}");
 
@@ -75,10 +75,10 @@ fn cleanup_removes_only_the_firewall_rules_of_the_daemon() {
         println!("skipped: needs root");
         return;
     }
-    if !has("iptables") {
+    if !has_tool("iptables") {
         return;
     }
-    // The rest of the script would stop the containers of this host.
+    // Only the script's loop for the firewall runs: the rest would stop this host's containers.
     let script = std::fs::read_to_string(build::root().join("deploy/cleanup.sh")).unwrap();
     let start = script.find("for iptables in").unwrap();
     let end = start + script[start..].find("\ndone\n").unwrap();
@@ -95,6 +95,6 @@ fn cleanup_removes_only_the_firewall_rules_of_the_daemon() {
          (iptables -S; ip6tables -S) | grep ^-A"
     );
     let left = output(Command::new("unshare").args(["--net", "sh", "-euc", &script])).unwrap();
-    let other = "-A INPUT -m comment --comment \"swarmd ports\" -j ACCEPT\n";
-    assert_eq!(left, other.repeat(2));
+    let foreign_rule = "-A INPUT -m comment --comment \"swarmd ports\" -j ACCEPT\n";
+    assert_eq!(left, foreign_rule.repeat(2));
 }

@@ -39,6 +39,7 @@ fn release_is_signed_and_lists_licenses() {
     assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let site = Site::new("https://example.org/v1", &key).unwrap();
     let write = |name: &str| site.write(&files, |to| tree::create(&to.join(name), b"a", 0o644));
+    // A new release replaces the old one completely, and a failed one changes nothing.
     write("old.deb").unwrap();
     write("new.deb").unwrap();
     assert!(site.write(&files, |_| bail!("the build failed")).is_err());
@@ -55,18 +56,21 @@ fn release_is_signed_and_lists_licenses() {
     let is_tokio = |line: &str| line.starts_with("tokio v1.") && line.ends_with(": MIT");
     assert!(list.lines().any(is_tokio), "{list}");
     assert!(!list.contains("swarm") && !list.contains("(*)"), "{list}");
+    // A public key cannot sign.
     assert!(Site::new("https://example.org", &files.join("release.pub")).is_err());
 }
 
-/// Without the braces around the script, most parts are valid, and some run programs such as `w`.
+/// An interrupted `curl | sh` gives the shell a truncated script. Braces around the script make it
+/// a syntax error; otherwise the shell would run the fragment, or a truncated word such as `w`.
 #[test]
 fn incomplete_installer_runs_nothing() {
     let script = release().installer;
     let start = script.find("\n{\n").unwrap() + 1;
     assert!(script[..start].lines().all(|line| line.starts_with('#')));
     let end = script.trim_end().len();
-    let lines = script.match_indices('\n').map(|(index, _)| index);
-    for length in lines.chain(end - 20..=end).filter(|&line| line > start) {
+    let line_ends = script.match_indices('\n').map(|(index, _)| index);
+    // Truncates the script at each line, and at each of its last 20 bytes.
+    for length in line_ends.chain(end - 20..=end).filter(|&length| length > start) {
         // The shell runs nothing with -n.
         let mut parse = Command::new("sh");
         let is_valid = output(parse.args(["-n", "-c", &script[..length]])).is_ok();

@@ -1,7 +1,8 @@
-//! The calls of `deploy/lima/swarm.sh`. No release of Debian has Lima, so a script records them.
+//! Tests how `deploy/lima/swarm.sh` calls `limactl`. Debian lacks Lima, so the tests use a fake.
 
 use super::*;
 
+/// The fake appends each call to the file `$CALLS`. Its build exits with `$BUILD_RESULT`.
 const LIMACTL: &str = r#"#!/bin/sh
 echo "$*" >> "$CALLS"
 case $* in
@@ -18,7 +19,7 @@ fn lima_builds_the_archive_once() {
     let directory = Directory::new("lima");
     let dir = &directory.0;
     tree::create(&dir.join("limactl"), LIMACTL.as_bytes(), 0o755).unwrap();
-    // A checkout with few files is packed quickly.
+    // The script packs its whole checkout, so it runs in a copy that has only `deploy`.
     let mut copy = Command::new("cp");
     output(copy.arg("-r").arg(build::root().join("deploy")).arg(dir)).unwrap();
     let up = |variables: &[(&str, &str)]| {
@@ -35,15 +36,18 @@ fn lima_builds_the_archive_once() {
     for invalid in ["/missing.tar.gz", "http://example.org/a.tar.gz"] {
         assert_eq!(up(&[("SWARM_ARCHIVE", invalid)]), (false, String::new()));
     }
+    // With a URL, each of the three machines downloads the archive, and none builds it.
     let (is_ok, calls) = up(&[("SWARM_ARCHIVE", "https://example.org/a.tar.gz")]);
     let downloads = calls.matches("SWARM_ARCHIVE=https://example.org/a.tar.gz");
     assert!(is_ok && downloads.count() == 3, "{calls}");
     assert!(!calls.contains("build.sh"), "{calls}");
 
+    // A failed build installs nothing and leaves no files.
     let (is_ok, calls) = up(&[("BUILD_RESULT", "1")]);
     assert!(!is_ok && !calls.contains("install.sh"), "{calls}");
     assert_eq!(dir.join("target/dist").read_dir().unwrap().count(), 0);
 
+    // The first run builds the archive on a larger machine, and the second run reuses it.
     for (size, builds) in [("2 --memory 6", true), ("1 --memory 1", false)] {
         let (is_ok, calls) = up(&[]);
         assert!(is_ok && calls.contains("build.sh") == builds, "{calls}");
@@ -68,6 +72,7 @@ fn lima_forwards_ports_of_the_first_manager() {
     let end = "-L localhost:3000:192.168.104.3:3000 -L localhost:8000:192.168.104.3:80 \
                lima-swarm-manager-1\n";
     assert!(call.contains("ssh -F /lima/ssh.config ") && call.ends_with(end), "{call}");
+    // Without arguments, the script forwards its three default ports.
     assert_eq!(forward(&[]).unwrap().matches(" -L ").count(), 3);
     assert!(forward(&["80/udp"]).is_err());
 }

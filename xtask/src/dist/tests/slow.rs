@@ -20,8 +20,8 @@ fn programs_for_root() -> Option<PathBuf> {
     }
     // target/<triple>/<profile>/deps/<test>
     let exe = std::env::current_exe().unwrap();
-    let beside = exe.ancestors().nth(2).unwrap().to_owned();
-    let programs = std::env::var_os(BIN_DIR_VAR).map_or(beside, PathBuf::from);
+    let profile_dir = exe.ancestors().nth(2).unwrap().to_owned();
+    let programs = std::env::var_os(BIN_DIR_VAR).map_or(profile_dir, PathBuf::from);
     let mut names = PROGRAMS.iter().chain(&DEMO_PROGRAMS);
     if let Some(missing) = names.find(|name| !programs.join(name).exists()) {
         println!("missing: {missing} is not built; run `cargo xtask test`");
@@ -32,11 +32,13 @@ fn programs_for_root() -> Option<PathBuf> {
 
 #[test]
 fn installation_upgrade_and_removal() {
-    let Some(programs) = programs_for_root().filter(|_| has("mmdebstrap") && has("rpmbuild"))
+    let Some(programs) =
+        programs_for_root().filter(|_| has_tool("mmdebstrap") && has_tool("rpmbuild"))
     else {
         return;
     };
     let exe = std::env::current_exe().unwrap();
+    // The archive is cached in `target`, under a name that changes with its packages.
     let system = exe
         .ancestors()
         .nth(4)
@@ -54,6 +56,7 @@ fn installation_upgrade_and_removal() {
     build::run(Command::new("tar").arg("-xf").arg(system).arg("-C").arg(&root)).unwrap();
     let release = Release { compression: 0, ..release() };
     pack(&programs, &files, &release).unwrap();
+    // `install_test.sh` also needs the RPM package of an earlier version.
     let earlier = directory.0.join("earlier");
     tree::write(&earlier, &programs, &Layout::RPM, &release).unwrap();
     rpm::build(&earlier, &files.join("earlier"), "1.2.2", &release).unwrap();
@@ -73,12 +76,13 @@ fn installation_upgrade_and_removal() {
 
 #[test]
 fn rpm_is_reproducible_for_both_architectures() {
-    if !has("rpmbuild") {
+    if !has_tool("rpmbuild") {
         return;
     }
     let directory = Directory::new("rpm");
     for architecture in ARCHITECTURES {
         let release = Release { architecture: architecture.to_owned(), ..release() };
+        // Neither the directory nor a space in its name may change the package.
         let packages = ["first", "second one"].map(|name| {
             let dir = directory.0.join(name);
             tree::create(&dir.join("files/usr/lib/swarmd/a"), b"content", 0o644).unwrap();
@@ -131,7 +135,7 @@ const BUILD_IN_ROOT: &str = r#"
 /// compiles the programs, which takes as long as all other tests.
 #[test]
 fn build_script_creates_an_archive_whose_demo_runs() {
-    let Some(programs) = programs_for_root().filter(|_| has("mmdebstrap")) else {
+    let Some(programs) = programs_for_root().filter(|_| has_tool("mmdebstrap")) else {
         return;
     };
     let directory = Directory::new("build");
@@ -149,19 +153,20 @@ fn build_script_creates_an_archive_whose_demo_runs() {
     build.args(["--mount", "--pid", "--fork", "--kill-child"]);
     build.args(["sh", "-ec", BUILD_IN_ROOT]).current_dir(&directory.0);
     build.env("SOURCES", build::root()).env("PROGRAMS", programs);
-    let log = successful(build.env("SETTINGS", settings));
+    let log = output_of_success(build.env("SETTINGS", settings));
+    // The script announces how long its build will take.
     assert!(log.contains(" minutes\n"), "{log}");
     let name = format!("swarmd-{}-{}", env!("CARGO_PKG_VERSION"), release().architecture);
     let files = format!(".:\n{name}.tar.gz\n{name}.tar.gz.sha256\n\n../var/tmp:\n");
     assert!(log.ends_with(&files), "{log}");
 
     let mut demo = Command::new(directory.0.join(name).join("demo"));
-    let log = successful(demo.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"));
+    let log = output_of_success(demo.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"));
     assert!(log.contains("All services kept running."), "{log}");
 }
 
 /// Runs a command that must succeed, and returns its output.
-fn successful(command: &mut Command) -> String {
+fn output_of_success(command: &mut Command) -> String {
     let result = command.output().unwrap();
     let [output, errors] =
         [&result.stdout, &result.stderr].map(|bytes| String::from_utf8_lossy(bytes));
@@ -175,7 +180,7 @@ fn units_and_profile_are_valid_on_other_distributions() {
         println!("skipped: needs root");
         return;
     }
-    if !has("mmdebstrap") {
+    if !has_tool("mmdebstrap") {
         return;
     }
     std::thread::scope(|scope| {
@@ -189,7 +194,7 @@ fn units_and_profile_are_valid_on_other_distributions() {
     });
 }
 
-/// Returns the messages of a release's programs about our files.
+/// Returns the complaints of a Debian release's systemd and AppArmor about our units and profile.
 fn check_release(release: &str) -> Result<Vec<String>> {
     let directory = Directory::new(release);
     let root = directory.0.join("root");
@@ -203,7 +208,7 @@ fn check_release(release: &str) -> Result<Vec<String>> {
         tree::copy(unit, &root.join("run/systemd/system").join(file), 0o644)?;
     }
     tree::copy("deploy/apparmor/swarmd-container", &root.join("profile"), 0o644)?;
-    // Without loading or caching the profile.
+    // With `-Q -K`, the parser neither loads nor caches the profile.
     let script = format!(
         "mount --rbind /proc proc; mount --rbind /sys sys
          chroot . systemd-analyze verify --man=no {}
@@ -221,7 +226,7 @@ fn check_release(release: &str) -> Result<Vec<String>> {
 
 #[test]
 fn vagrantfile_is_valid() {
-    if !has("vagrant") {
+    if !has_tool("vagrant") {
         return;
     }
     let directory = Directory::new("vagrant");
@@ -240,7 +245,7 @@ fn vagrantfile_is_valid() {
             .env("SWARM_MANAGERS", "3");
         output(&mut vagrant)
     };
-    // The plugin also validates the settings of its virtual machines.
+    // The libvirt plugin also validates the settings of its machines. Without it, `-p` skips them.
     let plugins = vagrant(&["plugin", "list"], &archive).unwrap();
     let validate =
         if plugins.contains("vagrant-libvirt") { &["validate"][..] } else { &["validate", "-p"] };
@@ -264,7 +269,7 @@ const PRINT_BOXES: &str = r#"
 
 #[test]
 fn vagrant_needs_no_registry_and_takes_any_box() {
-    if !has("vagrant") {
+    if !has_tool("vagrant") {
         return;
     }
     let directory = Directory::new("boxes");
@@ -274,7 +279,7 @@ fn vagrant_needs_no_registry_and_takes_any_box() {
         ruby.current_dir(build::root().join("deploy/vagrant"));
         ruby.env("VAGRANT_HOME", &directory.0);
         ruby.env("VAGRANT_DOTFILE_PATH", directory.0.join("state"));
-        successful(ruby.env("SWARM_BOX", setting))
+        output_of_success(ruby.env("SWARM_BOX", setting))
     };
     let defaults = boxes("");
     assert_eq!(defaults.matches(" https://dl.rockylinux.org/").count(), 2);
@@ -291,7 +296,7 @@ fn vagrant_needs_no_registry_and_takes_any_box() {
 
 #[test]
 fn lima_template_uses_documented_fields() {
-    if !has("ruby") {
+    if !has_tool("ruby") {
         return;
     }
     let template = build::root().join("deploy/lima/swarm.yaml");
@@ -319,7 +324,7 @@ fn lima_template_uses_documented_fields() {
 
 #[test]
 fn cloud_init_accepts_user_data() {
-    if !has("cloud-init") {
+    if !has_tool("cloud-init") {
         return;
     }
     let directory = Directory::new("cloud-init");

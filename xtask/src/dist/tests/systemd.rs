@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 
 use super::*;
 
-/// Contents of `/etc/default/swarmd` with equal options for systemd, as people write and save them.
+/// Variants of `/etc/default/swarmd`, from which systemd reads the same state directory and socket.
 const OPTIONS: [&str; 11] = [
     "SWARMD_OPTIONS=--state-dir=/data/swarm --socket=/data/s.sock",
     "# Windows\r\nSWARMD_OPTIONS=--socket=/data/s.sock --state-dir=/data/swarm\r\n",
@@ -22,7 +22,8 @@ const OPTIONS: [&str; 11] = [
      OTHER_SWARMD_OPTIONS=\"--state-dir /other\"\n",
 ];
 
-/// Output of `systemctl show` if a drop-in sets the same options. `FILE` contains them.
+/// Outputs of `systemctl show` if a drop-in sets these options. The test replaces `FILE` with the
+/// path of an environment file that contains them.
 const DROP_INS: [&str; 3] = [
     "LoadState=loaded\nEnvironment=SWARMD_CGROUP_PARENT=a \
      \"SWARMD_OPTIONS=--state-dir /data/swarm --socket /data/s.sock\"\n",
@@ -36,16 +37,16 @@ fn install_script_reads_options_like_systemd() {
     let directory = Directory::new("options");
     let path = |name: &str| directory.0.join(name);
     let defaults = path("defaults");
-    let file = path("file");
-    let show = path("show");
-    std::fs::write(&file, OPTIONS[0]).unwrap();
+    let env_file = path("file");
+    let show_output = path("show");
+    std::fs::write(&env_file, OPTIONS[0]).unwrap();
     tree::create(
         &path("bin/systemctl"),
-        format!("#!/bin/sh\ncat {}\n", show.display()).as_bytes(),
+        format!("#!/bin/sh\ncat {}\n", show_output.display()).as_bytes(),
         0o755,
     )
     .unwrap();
-    // The programs of Alpine.
+    // The script must also work with busybox, which provides these programs on Alpine.
     for program in ["awk", "cat", "sed", "sh", "tail", "xargs"] {
         std::fs::create_dir_all(path("busybox")).unwrap();
         symlink("/bin/busybox", path("busybox").join(program)).unwrap();
@@ -63,7 +64,7 @@ fn install_script_reads_options_like_systemd() {
     let with_drop_in = DROP_INS.map(|drop_in| ("SWARMD_OPTIONS=--state-dir=/old\n", drop_in));
     for (content, drop_in) in without_drop_in.into_iter().chain(with_drop_in) {
         std::fs::write(&defaults, content).unwrap();
-        std::fs::write(&show, drop_in.replace("FILE", file.to_str().unwrap())).unwrap();
+        std::fs::write(&show_output, drop_in.replace("FILE", env_file.to_str().unwrap())).unwrap();
         for programs in ["/usr/bin:/bin", path("busybox").to_str().unwrap()] {
             let mut shell = Command::new("sh");
             shell.env("PATH", format!("{}:{programs}", path("bin").display()));
@@ -77,6 +78,7 @@ fn install_script_reads_options_like_systemd() {
 fn installer_finds_the_state_directory_in_daemon_json() {
     let directory = Directory::new("data-root");
     let file = directory.0.join("daemon.json");
+    // The file has a byte order mark and Windows line endings.
     std::fs::write(&file, "\u{feff}{\"data-root\" :\r\n\t\"/my data\", \"group\": \"a\"}\r\n")
         .unwrap();
     let script = std::fs::read_to_string(build::root().join("deploy/install.sh")).unwrap();

@@ -11,13 +11,13 @@ struct Row {
     section: String,
     text: String,
     reason: String,
-    places: Vec<Location>,
+    locations: Vec<Location>,
 }
 
-/// Facts in which scenarios show a difference: `at FILE/SCENARIO: FACT [= VALUE]`. All are patterns.
+/// Where a difference appears: `at FILE/SCENARIO: FACT [= VALUE]`. In each part, `*` is any text.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Location {
-    /// With the name of the file.
+    /// `FILE/SCENARIO`.
     pub(crate) scenario: String,
     pub(crate) fact: String,
     /// The value that swarmd has instead of Docker's.
@@ -31,6 +31,7 @@ impl Accepted {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let mut rows: Vec<Row> = vec![];
         let mut section = "";
+        // Four spaces continue the previous line.
         let text = text.replace("\n    ", " ");
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             if let Some(name) = line.strip_prefix("== ") {
@@ -42,7 +43,7 @@ impl Accepted {
                     section: section.to_owned(),
                     text: line.to_owned(),
                     reason: String::new(),
-                    places: vec![],
+                    locations: vec![],
                 }),
                 (Some(detail), Some(row)) => row.add(detail)?,
                 (Some(_), None) => bail!("{line:?} belongs to no difference"),
@@ -59,22 +60,22 @@ impl Accepted {
         Ok(Self(rows))
     }
 
-    pub(crate) fn places(&self) -> impl Iterator<Item = &Location> {
-        self.0.iter().flat_map(|row| &row.places)
+    pub(crate) fn locations(&self) -> impl Iterator<Item = &Location> {
+        self.0.iter().flat_map(|row| &row.locations)
     }
 
-    /// Removes the accepted differences of a scenario, and returns the places that name them.
+    /// Removes the accepted differences of a scenario, and returns the locations that accept them.
     pub(crate) fn remove(
         &self,
         scenario: &str,
         differences: &mut Vec<Difference>,
     ) -> Vec<&Location> {
-        let places: Vec<_> =
-            self.places().filter(|place| matches(&place.scenario, scenario)).collect();
+        let locations: Vec<_> =
+            self.locations().filter(|location| matches(&location.scenario, scenario)).collect();
         let mut used = vec![];
         differences.retain(|difference| {
             let count = used.len();
-            used.extend(places.iter().copied().filter(|place| place.names(difference)));
+            used.extend(locations.iter().copied().filter(|location| location.accepts(difference)));
             used.len() == count
         });
         used
@@ -100,8 +101,8 @@ impl Accepted {
 }
 
 impl Location {
-    /// Whether it has the fact and our value of a difference.
-    pub(crate) fn names(&self, difference: &Difference) -> bool {
+    /// Whether the fact of a difference, and swarmd's value for it, match this location.
+    pub(crate) fn accepts(&self, difference: &Difference) -> bool {
         covers(&self.fact, &difference.fact) && matches(&self.value, &difference.ours)
     }
 }
@@ -112,12 +113,12 @@ impl Row {
             reason.clone_into(&mut self.reason);
             return Ok(());
         }
-        let place = detail.strip_prefix("at ").and_then(|place| place.split_once(": "));
-        let (scenario, fact) = place.with_context(|| {
+        let location = detail.strip_prefix("at ").and_then(|location| location.split_once(": "));
+        let (scenario, fact) = location.with_context(|| {
             format!("{detail:?} must be `why REASON` or `at FILE/SCENARIO: FACT`")
         })?;
         let (fact, value) = fact.split_once(" = ").unwrap_or((fact, "*"));
-        self.places.push(Location {
+        self.locations.push(Location {
             scenario: scenario.to_owned(),
             fact: fact.to_owned(),
             value: value.to_owned(),

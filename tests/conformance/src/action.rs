@@ -11,6 +11,7 @@ use crate::facts::{MESSAGE, plain};
 use crate::response::{self, Answer};
 use crate::scenario::first_word;
 
+/// Prints the variables, privileges, mounts, limits and addresses of a container as `NAME\tVALUE`.
 const PROBE: &str = include_str!("probe.sh");
 
 /// A program that reads compose files.
@@ -34,7 +35,7 @@ pub(crate) struct Actions<'a> {
     engine: &'a Engine,
     /// The programs behind the commands `compose` and `other_compose`.
     programs: [Compose; 2],
-    /// The ID and the time of the start of each object at the last step `changes`.
+    /// The ID and start time of each object, by `KIND.NAME`, as the last `changes` step saw them.
     seen: BTreeMap<String, (String, Value)>,
 }
 
@@ -50,7 +51,7 @@ impl<'a> Actions<'a> {
             "GET" | "HEAD" | "POST" | "PUT" | "DELETE" => self.call(verb, subject, text),
             "$" => self.shell(rest),
             "exec" => self.exec(subject, text, response::output),
-            "probe" => self.exec(subject, PROBE, |stdout, _| pairs(stdout)),
+            "probe" => self.exec(subject, PROBE, |stdout, _| parse_probe(stdout)),
             "changes" => self.changes(),
             "file" => {
                 let path = self.engine.dir().join(subject);
@@ -62,6 +63,7 @@ impl<'a> Actions<'a> {
         }
     }
 
+    /// Calls the API. A body of the form `<FILE` stands for the content of that file.
     fn call(&self, method: &str, target: &str, body: &str) -> Result<Answer> {
         let body = match body.strip_prefix('<') {
             Some(file) => std::fs::read(self.engine.dir().join(file)).context(file.to_owned())?,
@@ -80,11 +82,12 @@ impl<'a> Actions<'a> {
             format!(r#"compose() {{ {first} "$@"; }}; other_compose() {{ {other} "$@"; }}"#);
         let output = self.engine.shell(&format!("{functions}\n{line}")).output()?;
         let code = output.status.code().context("a signal has ended the shell")?;
-        // Without a failure, the other stream has progress and hints.
+        // Standard error only counts after a failure: otherwise it has just progress and hints.
         let mut document = response::output(&output.stdout, &[]);
         if code != 0 && !output.stderr.is_empty() && !document.is_array() {
             let errors = String::from_utf8_lossy(&output.stderr);
             let mut lines = errors.lines().filter(|line| !line.is_empty());
+            // The error is the last line, except for the hint `Run 'docker … --help'`.
             document[MESSAGE] = lines.rfind(|line| !line.starts_with("Run '")).into();
         }
         Ok(Answer::of_program(code, document))
@@ -145,14 +148,14 @@ impl<'a> Actions<'a> {
     }
 }
 
-/// The lines of the probe.
-fn pairs(stdout: &[u8]) -> Value {
+/// Turns the output of [`PROBE`] into an object.
+fn parse_probe(stdout: &[u8]) -> Value {
     let text = String::from_utf8_lossy(stdout);
     let pairs = text.lines().filter_map(|line| line.split_once('\t'));
     pairs.map(|(name, value)| (name, value.trim())).collect()
 }
 
-/// Merges consecutive documents, the later ones over the earlier ones. Other texts are sent as they are.
+/// Merges consecutive JSON documents, in which later fields win. `None` if the text is not JSON.
 fn merged(text: &str) -> Option<Value> {
     let documents: Vec<Value> =
         serde_json::Deserializer::from_str(text).into_iter().collect::<Result<_, _>>().ok()?;

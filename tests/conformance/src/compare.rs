@@ -18,7 +18,7 @@ pub(crate) struct Difference {
     pub(crate) ours: String,
 }
 
-/// Compares the steps that both have run. A different status hides the other facts of its step.
+/// Compares the steps that both engines have run. A different status hides the step's other facts.
 pub(crate) fn compare(docker: &[Outcome], ours: &[Outcome]) -> Vec<Difference> {
     let mut differences = vec![];
     for (docker, ours) in docker.iter().zip(ours) {
@@ -32,7 +32,7 @@ pub(crate) fn compare(docker: &[Outcome], ours: &[Outcome]) -> Vec<Difference> {
             add(STATUS, [docker, ours].map(status));
             continue;
         }
-        // Such a step only lists the facts that differ from earlier answers of the same engine.
+        // A step with `<>` omits the facts that equal those of earlier answers of the same engine.
         let missing = if docker.line.contains(" <> ") { "unchanged" } else { ABSENT };
         let paths: BTreeSet<_> = docker.facts.keys().chain(ours.facts.keys()).collect();
         for path in paths {

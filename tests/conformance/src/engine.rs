@@ -18,8 +18,8 @@ use crate::facts::plain;
 /// The version of the API for calls that name none.
 const API: &str = "/v1.51";
 
-/// The images that exist at the start of each scenario. Their containers end at once when they are
-/// stopped.
+/// The images that exist at the start of each scenario, with their Dockerfile instructions. `bb` is
+/// plain busybox. Their stop signal is SIGKILL, so that stopping a container takes no time.
 const IMAGES: [(&str, &[&str]); 2] = [
     ("bb", &[r#"CMD ["sleep", "1000"]"#, "STOPSIGNAL SIGKILL"]),
     (
@@ -61,7 +61,8 @@ pub(crate) struct Object {
 pub(crate) struct Engine {
     registry: LabRegistry,
     lab: Lab,
-    /// Dropped after the lab, because it would report the unknown calls that scenarios make on purpose.
+    /// Declared after `lab` to be dropped after it. Otherwise its drop would report the unknown API
+    /// calls that scenarios make on purpose.
     docker: Docker,
 }
 
@@ -86,7 +87,8 @@ impl Engine {
         match daemon {
             Daemon::Dockerd => {
                 let insecure = format!("--insecure-registry={}", registry.host());
-                // This is the default with cgroup version 2, so recordings fit both versions.
+                // A private cgroup namespace is the default only with cgroup v2. With this option,
+                // recordings are the same on hosts with v1.
                 dockerd::start(node, &[&insecure, "--default-cgroupns-mode=private"])?;
             }
             Daemon::Swarmd => {
@@ -156,11 +158,11 @@ impl Engine {
         ))
     }
 
-    /// All objects, those first that use others.
+    /// All objects, in an order in which they can be removed: each before the objects that it uses.
     pub(crate) fn objects(&self) -> Result<Vec<Object>> {
         let mut objects = vec![];
         let mut has_swarm = true;
-        for (kind, list, id, names) in [
+        for (kind, list_suffix, id_field, names_pointer) in [
             ("services", "", "ID", "/Spec/Name"),
             ("tasks", "", "ID", "/Name"),
             ("containers", "/json?all=1", "Id", "/Names"),
@@ -171,22 +173,23 @@ impl Engine {
             ("volumes", "", "Name", "/Name"),
             ("images", "/json", "Id", "/RepoTags"),
         ] {
-            if id == "ID" && !has_swarm {
+            // Only objects of a swarm have the field `ID`. Outside of one, their lists give 503.
+            if id_field == "ID" && !has_swarm {
                 continue;
             }
-            let response = self.request("GET", &format!("/{kind}{list}"), &[])?;
+            let response = self.request("GET", &format!("/{kind}{list_suffix}"), &[])?;
             has_swarm &= response.status != 503;
             let list = response.json()?;
             let list = list.get("Volumes").unwrap_or(&list).as_array();
             for item in list.into_iter().flatten() {
-                let mut names = match item.pointer(names) {
+                let mut names = match item.pointer(names_pointer) {
                     Some(Value::Array(names)) => names.iter().map(plain).collect(),
                     Some(Value::String(name)) => vec![name.clone()],
                     _ => vec![],
                 };
-                // Links add longer names to a container.
+                // Links add longer names to a container, so its own name is sorted to the front.
                 names.sort_by_key(|name| (name.len(), name.clone()));
-                let id = plain(&item[id]);
+                let id = plain(&item[id_field]);
                 objects.push(Object { kind, id, names });
             }
         }
@@ -217,7 +220,7 @@ impl Engine {
         Ok(std::fs::create_dir(self.dir())?)
     }
 
-    /// Removes an object unless all scenarios share it. Returns the reasons to look again.
+    /// Removes an object unless all scenarios share it. Returns why it may still exist, if so.
     fn remove(&self, object: &Object) -> Result<Vec<String>> {
         if object.kind == "tasks" {
             return Ok(vec![format!("task {} has not ended with its service", object.id)]);
@@ -228,6 +231,7 @@ impl Engine {
             kind => kind == "nodes",
         };
         let mut targets: Vec<_> = object.names.iter().filter(|name| !is_shared(name)).collect();
+        // An image is removed tag by tag, so that a shared tag stays. Others are removed by ID.
         if object.names.is_empty() || (object.kind != "images" && !targets.is_empty()) {
             targets = vec![&object.id];
         }
@@ -235,7 +239,7 @@ impl Engine {
         for target in targets {
             let target = format!("/{}/{target}?force=1", object.kind);
             let response = self.request("DELETE", &target, &[])?;
-            // A network of a swarm, which has a short ID, leaves the node later.
+            // Swarm networks, whose IDs have fewer than 64 characters, leave the node with a delay.
             let is_delayed = object.kind == "networks" && object.id.len() < 64;
             if is_delayed || (response.status >= 400 && response.status != 404) {
                 reasons.push(format!("{target}: {}", response.text()));

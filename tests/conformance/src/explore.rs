@@ -14,13 +14,14 @@ use crate::known::{Precedents, call};
 use crate::run::Runner;
 use crate::scenario::first_word;
 
-/// The file whose options are combined.
-const OPTIONS: &str = "fields";
+/// The file of scenarios from which the options of containers are taken: each scenario tests one.
+const OPTIONS_SUITE: &str = "fields";
 
 /// Values that replace the numbers of an option.
 const NUMBERS: [&str; 7] = ["-1", "0", "1", "2", "1000", "65536", "67108864"];
 
-/// Each waits for the state that it causes, so that a sequence has only one result.
+/// The steps of random sequences. Each call returns only after its change is complete, so that a
+/// sequence has only one possible result. `start` appears twice to be chosen more often.
 const CALLS: &[&str] = &[
     "POST /containers/box/start",
     "POST /containers/box/start",
@@ -53,24 +54,25 @@ const CALLS: &[&str] = &[
 pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
     let start = Instant::now();
     let accepted = files::accepted()?;
-    let known = Precedents::read()?;
-    let options = options(&files::read(&format!("scenarios/{OPTIONS}.txt"))?);
+    let precedents = Precedents::read()?;
+    let options = options(&files::read(&format!("scenarios/{OPTIONS_SUITE}.txt"))?);
     let mut runners = [Runner::start(Daemon::Dockerd)?, Runner::start(Daemon::Swarmd)?];
     let mut run = |text: &str| {
-        let scenario = &files::parse(OPTIONS, text)?.scenarios[0];
+        let scenario = &files::parse(OPTIONS_SUITE, text)?.scenarios[0];
         let [docker, ours] =
             runners.each_mut().map(|runner| runner.run(scenario, [Compose::Docker; 2]));
         let mut differences = compare(&docker?, &ours?);
-        accepted.remove(&format!("{OPTIONS}/{}", scenario.name), &mut differences);
-        // After a different status, the engines are in different states.
-        let status = differences.iter().position(|one| one.fact == STATUS);
+        accepted.remove(&format!("{OPTIONS_SUITE}/{}", scenario.name), &mut differences);
+        // After a different status, the states of the engines differ, so later steps are ignored.
+        let status = differences.iter().position(|difference| difference.fact == STATUS);
         differences.truncate(status.map_or(usize::MAX, |index| index + 1));
         let lines: Vec<&str> = scenario.steps.iter().map(|step| &*step.line).collect();
         let steps = lines.join("\n");
-        differences.retain(|difference| !known.has(&accepted, &steps, difference));
+        differences.retain(|difference| !precedents.cover(&accepted, &steps, difference));
         anyhow::Ok(differences)
     };
-    // The differences of a plain container belong to the recorded scenarios.
+    // Saves the answers for a plain container, which `<>` refers to. Differences in these answers
+    // are ignored here, because the recorded scenarios cover them.
     run("== defaults\ndefaults")?;
     let mut kinds = HashSet::new();
     let mut seed = first_seed;
@@ -89,7 +91,7 @@ pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
     Ok(())
 }
 
-/// The options of the scenarios that need no preparation.
+/// The options, as JSON, of the scenarios whose first step is `config FIELDS` or `host FIELDS`.
 fn options(text: &str) -> Vec<String> {
     let scenarios = text.split("\n== ").filter_map(|scenario| scenario.lines().nth(1));
     let options = scenarios.filter_map(|line| match first_word(line) {
@@ -97,8 +99,8 @@ fn options(text: &str) -> Vec<String> {
         ("host", fields) => Some(format!(r#"{{"HostConfig":{{{fields}}}}}"#)),
         _ => None,
     });
-    // These would let a container end or disappear on its own. Docker's answer to limits of real time depends
-    // on the version of cgroups.
+    // Omits placeholders, options that let a container end or disappear on its own, and real-time
+    // limits, to which Docker's answer depends on the version of cgroups.
     let is_stable = |option: &String| {
         let words = ["${each}", "AutoRemove", "Cmd", "Entrypoint", "Healthcheck", "CpuRealtime"];
         !words.iter().any(|word| option.contains(word))
@@ -106,6 +108,7 @@ fn options(text: &str) -> Vec<String> {
     options.filter(is_stable).collect()
 }
 
+/// The text of a scenario that creates a container with 1 to 4 options, and makes 3 to 10 calls.
 fn generate(seed: u64, options: &[String]) -> String {
     let mut random = Random::new(seed);
     let mut body = vec![];
@@ -146,7 +149,8 @@ fn kind(difference: &Difference) -> String {
     if difference.fact == STATUS {
         let reasons = format!("{} {}", difference.docker, difference.ours)
             .replace(|letter: char| letter.is_ascii_digit(), "");
-        format!("{} {reasons}", call(&difference.step).1)
+        let (_method, path) = call(&difference.step);
+        format!("{path} {reasons}")
     } else {
         difference.fact.clone()
     }
@@ -161,8 +165,9 @@ mod tests {
         let options = options(&files::read("scenarios/fields.txt").unwrap());
         assert!(options.len() > 40, "{options:?}");
         assert_eq!(generate(1, &options), generate(1, &options));
+        // The first 10 bytes are the title, which contains the seed.
         assert_ne!(generate(1, &options)[10..], generate(2, &options)[10..]);
-        files::parse(OPTIONS, &generate(1, &options)).unwrap();
+        files::parse(OPTIONS_SUITE, &generate(1, &options)).unwrap();
     }
 
     #[test]

@@ -30,7 +30,8 @@ const UNORDERED: &[&str] = &[
     "VolumesDeleted",
 ];
 
-/// Fields that name an object in such a list. The first one that it has counts.
+/// Groups of fields that identify an object in an unordered list. An object is named by the first
+/// group whose first field it has.
 const IDENTITIES: &[&[&str]] = &[
     &["/Destination"],
     &["/Name"],
@@ -50,12 +51,12 @@ pub(crate) fn flatten(document: &Value) -> Facts {
 }
 
 fn add(facts: &mut Facts, path: &str, value: &Value) {
-    let below = |key: &str| format!("{path}{}{key}", if path.is_empty() { "" } else { "." });
+    let child_path = |key: &str| format!("{path}{}{key}", if path.is_empty() { "" } else { "." });
     let is_unordered = || UNORDERED.contains(&path.rsplit('.').next().unwrap_or_default());
     let text = match value {
         Value::Object(fields) if !fields.is_empty() => {
             for (key, value) in fields {
-                add(facts, &below(key), value);
+                add(facts, &child_path(key), value);
             }
             return;
         }
@@ -64,7 +65,7 @@ fn add(facts: &mut Facts, path: &str, value: &Value) {
             for (index, item) in items.iter().enumerate() {
                 let name = is_unordered().then(|| identity(item)).flatten();
                 let key = unique(name.unwrap_or(index.to_string()), |key| keys.contains(key));
-                add(facts, &below(&key), item);
+                add(facts, &child_path(&key), item);
                 keys.push(key);
             }
             return;
@@ -99,7 +100,7 @@ pub(crate) fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Adds a number to a key that is taken.
+/// Returns the key, or `KEY#2`, `KEY#3` and so on if it is taken.
 pub(crate) fn unique(key: String, is_taken: impl Fn(&String) -> bool) -> String {
     let mut candidate = key.clone();
     let mut number = 1;
@@ -127,8 +128,8 @@ pub(crate) fn covers(pattern: &str, path: &str) -> bool {
     ends.any(|end| matches(pattern, &path[..end]))
 }
 
-/// Keeps the facts that the patterns cover, without those of patterns that start with `!`. Headers
-/// are only kept on request, errors always.
+/// Keeps the facts that a pattern covers, and the error message. Without such patterns, it keeps
+/// all except the headers. Then it removes the facts that a pattern with a leading `!` covers.
 pub(crate) fn select(facts: &mut Facts, patterns: &[String]) {
     let (excluded, included): (Vec<_>, Vec<_>) =
         patterns.iter().partition(|pattern| pattern.starts_with('!'));
@@ -142,8 +143,9 @@ pub(crate) fn select(facts: &mut Facts, patterns: &[String]) {
     });
 }
 
-/// The facts that none of the bases has, and as [`ABSENT`] those that all have, but `facts` lacks.
-pub(crate) fn beyond(facts: &Facts, bases: &[Facts]) -> Facts {
+/// Reduces `facts` to those that differ from all `bases`, which are earlier answers. A path that
+/// all bases have and `facts` lacks gets the value [`ABSENT`].
+pub(crate) fn changes_from(facts: &Facts, bases: &[Facts]) -> Facts {
     let mut changed = facts.clone();
     changed.retain(|path, value| !bases.iter().any(|base| base.get(path) == Some(value)));
     let is_inside = |inner: &str, outer: &str| {
@@ -165,7 +167,7 @@ pub(crate) fn beyond(facts: &Facts, bases: &[Facts]) -> Facts {
     changed
 }
 
-/// The shortest start of a path below which there are no facts.
+/// The shortest prefix of a path below which there are no facts.
 fn outermost_absent(facts: &Facts, path: &str) -> String {
     let mut starts = path.match_indices('.').map(|(index, _)| &path[..=index]);
     let start = starts.find(|start| !facts.keys().any(|other| other.starts_with(start)));
@@ -211,7 +213,7 @@ mod tests {
     fn changed_and_removed_facts_remain_beyond_a_base() {
         let base = json!({"same": 1, "new": 1, "gone": {"a": 1, "b": 1}, "filled": null});
         let answer = json!({"same": 1, "new": 2, "filled": {"a": 1}});
-        let changed = beyond(&flatten(&answer), &[flatten(&base)]);
+        let changed = changes_from(&flatten(&answer), &[flatten(&base)]);
         assert_eq!(lines(&changed), ["filled.a=1", "gone=absent", "new=2"]);
     }
 }

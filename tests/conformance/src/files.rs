@@ -22,7 +22,7 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<Suite> {
     Suite::parse(name, &read("definitions.txt")?, text).with_context(|| name.to_owned())
 }
 
-/// The files of scenarios with these names, or all. The largest ones are first.
+/// The files of scenarios with these names, or all if `names` is empty. The largest ones are first.
 pub(crate) fn suites(names: &[&str]) -> Result<Vec<Suite>> {
     let mut suites = vec![];
     for entry in std::fs::read_dir(path("scenarios"))? {
@@ -36,8 +36,9 @@ pub(crate) fn suites(names: &[&str]) -> Result<Vec<Suite>> {
         ensure!(exists, "{} has no file {name}.txt", path("scenarios").display());
     }
     suites.retain(|suite| names.is_empty() || names.contains(&&*suite.name));
-    let steps = |suite: &Suite| suite.scenarios.iter().map(|one| one.steps.len()).sum::<usize>();
-    suites.sort_by_key(|suite| (std::cmp::Reverse(steps(suite)), suite.name.clone()));
+    let step_count =
+        |suite: &Suite| suite.scenarios.iter().map(|scenario| scenario.steps.len()).sum::<usize>();
+    suites.sort_by_key(|suite| (std::cmp::Reverse(step_count(suite)), suite.name.clone()));
     Ok(suites)
 }
 
@@ -52,9 +53,11 @@ pub(crate) fn recording(suite: &Suite) -> Result<Recording> {
     let recorded = recording
         .scenarios
         .iter()
-        .flat_map(|(name, all)| all.iter().map(move |step| (name, &step.line)));
-    let written =
-        suite.scenarios.iter().flat_map(|one| one.steps.iter().map(|step| (&one.name, &step.line)));
+        .flat_map(|(name, outcomes)| outcomes.iter().map(move |step| (name, &step.line)));
+    let written = suite
+        .scenarios
+        .iter()
+        .flat_map(|scenario| scenario.steps.iter().map(|step| (&scenario.name, &step.line)));
     ensure!(recorded.eq(written), outdated());
     Ok(recording)
 }

@@ -1,6 +1,7 @@
 //! Recognizes the accepted differences of recorded scenarios in the random ones of the explorer.
 //!
-//! An `at` line alone would hide too much, such as each status 400. So its recording must have the same cause.
+//! An `at` line of `differences.txt` alone would hide too much, such as each status 400. So the
+//! recorded scenario that the line names must also show the same cause as the random one.
 
 use anyhow::Result;
 
@@ -28,24 +29,26 @@ impl Precedents {
         Ok(Self(scenarios))
     }
 
-    /// Whether a difference is accepted for a scenario with the same cause. `steps` are the lines of the random one.
-    pub(crate) fn has(&self, accepted: &Accepted, steps: &str, difference: &Difference) -> bool {
-        let mut places = accepted.places().filter(|place| place.names(difference));
-        places.any(|place| {
+    /// Whether a difference is accepted for a recorded scenario with the same cause. `steps` are
+    /// the lines of the random scenario.
+    pub(crate) fn cover(&self, accepted: &Accepted, steps: &str, difference: &Difference) -> bool {
+        let mut locations = accepted.locations().filter(|location| location.accepts(difference));
+        locations.any(|location| {
             self.0.iter().any(|(name, outcomes)| {
-                matches(&place.scenario, name) && has_cause(name, outcomes, steps, difference)
+                matches(&location.scenario, name) && has_cause(name, outcomes, steps, difference)
             })
         })
     }
 }
 
-/// Docker must refuse the same call with the same words, or the steps must repeat those of the recording.
+/// Whether the recorded scenario `name` has the cause of a difference: Docker has refused the same
+/// call with the same words, or the random `steps` repeat the recorded ones.
 fn has_cause(name: &str, outcomes: &[Outcome], steps: &str, difference: &Difference) -> bool {
     if difference.fact != STATUS {
         return is_repeated(name, outcomes, steps);
     }
     outcomes.iter().enumerate().any(|(index, outcome)| {
-        // The options of the creation belong to the cause of its status.
+        // The first step, the creation, always counts: its own options can cause its status.
         let before = &outcomes[..index.max(1)];
         call(&outcome.line) == call(&difference.step)
             && status(outcome) == difference.docker
@@ -53,14 +56,15 @@ fn has_cause(name: &str, outcomes: &[Outcome], steps: &str, difference: &Differe
     })
 }
 
-/// Whether the steps contain the option of a scenario of `fields`, or the changes of one of `sequences` in order.
+/// Whether `steps` repeat a recorded scenario. For one of `fields.txt`, they must contain its
+/// option; for one of `sequences.txt`, its POST and DELETE calls in the same order.
 fn is_repeated(name: &str, outcomes: &[Outcome], steps: &str) -> bool {
     let mut lines = outcomes.iter().map(|outcome| outcome.line.trim_start_matches("- "));
     if name.starts_with("fields/") {
         let option = lines.next().and_then(|line| line.strip_prefix(CREATE));
         return option.is_some_and(|option| !option.is_empty() && steps.contains(option));
     }
-    // A restart starts the container too.
+    // Calls of `start` are not required, because a restart starts the container too.
     let is_change =
         |line: &&str| ["POST", "DELETE"].contains(&first_word(line).0) && !line.ends_with("/start");
     let rest = lines.filter(is_change).try_fold(steps, |rest, line| {
@@ -85,6 +89,8 @@ mod tests {
     const RECORDING: &str =
         "== sequences/a\n204 POST /one\n200 POST /two\n500 POST /three\n    message: no\n";
 
+    /// Whether a difference of a random scenario with these `steps` is accepted. It is given as its
+    /// step, its fact, Docker's value and swarmd's value.
     fn is_known(steps: &str, [step, fact, docker, ours]: [&str; 4]) -> bool {
         let difference = Difference {
             step: step.to_owned(),
@@ -92,8 +98,8 @@ mod tests {
             docker: docker.to_owned(),
             ours: ours.to_owned(),
         };
-        let known = Precedents(Recording::parse(RECORDING).unwrap().scenarios);
-        known.has(&Accepted::parse(ROWS).unwrap(), steps, &difference)
+        let precedents = Precedents(Recording::parse(RECORDING).unwrap().scenarios);
+        precedents.cover(&Accepted::parse(ROWS).unwrap(), steps, &difference)
     }
 
     #[test]

@@ -32,12 +32,12 @@ fn run_explorer(options: &[&str], explore: fn(u64, Duration) -> Result<()>) -> R
     let mut seed = 1;
     let mut seconds = 60;
     for option in options {
-        let (number, text) = match option.split_once('=') {
+        let (setting, text) = match option.split_once('=') {
             Some(("--seed", text)) => (&mut seed, text),
             Some(("--seconds", text)) => (&mut seconds, text),
             _ => bail!("unknown option {option:?}: valid are --seed=N and --seconds=N"),
         };
-        *number = text.parse::<u32>().with_context(|| format!("{option} needs a number"))?;
+        *setting = text.parse::<u32>().with_context(|| format!("{option} needs a number"))?;
     }
     explore(seed.into(), Duration::from_secs(seconds.into()))
 }

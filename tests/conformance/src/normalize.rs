@@ -28,17 +28,18 @@ const VARYING: &[&str] = &[
 ];
 
 /// Fields whose text depends on the kernel and the processor.
-const OF_THE_HOST: &[&str] = &["AppArmorProfile", "Architecture", "MountLabel", "ProcessLabel"];
+const HOST_DEPENDENT: &[&str] = &["AppArmorProfile", "Architecture", "MountLabel", "ProcessLabel"];
 
 /// Fields with ports, which the engine chooses from [`CHOSEN_PORTS`].
 const PORTS: &[&str] = &["HostPort", "PublicPort", "PublishedPort"];
 const CHOSEN_PORTS: std::ops::Range<u64> = 30000..61000;
 
 /// Scenarios take their addresses from these ranges. All others are the engine's choice.
-const OWN_ADDRESSES: &[&str] = &["0.", "127.", "169.254.", "192.0.2.", "198.51.100.", "2001:db8:"];
-const OWN_MAC: &str = "02:00:00:";
+const SCENARIO_ADDRESSES: &[&str] =
+    &["0.", "127.", "169.254.", "192.0.2.", "198.51.100.", "2001:db8:"];
+const SCENARIO_MAC_PREFIX: &str = "02:00:00:";
 
-const SHORT_ID: usize = 12;
+const SHORT_ID_LENGTH: usize = 12;
 
 #[derive(Default)]
 pub(crate) struct Normalizer {
@@ -46,7 +47,7 @@ pub(crate) struct Normalizer {
     names: HashMap<String, Option<String>>,
     /// Texts of this run, such as the working directory, and their placeholders.
     texts: Vec<(String, &'static str)>,
-    /// The engine's state directory, whose layout is its own.
+    /// Paths in the engine's state directory are replaced as a whole, because the layouts differ.
     state_dir: String,
     /// Whether an ID has appeared for the first time.
     has_new_id: bool,
@@ -57,7 +58,8 @@ impl Normalizer {
         Self { texts, state_dir, ..Self::default() }
     }
 
-    /// Names an ID. It keeps its first name.
+    /// Makes `<name>` the placeholder of an ID, and `<name:12>` that of its short ID. An ID that
+    /// already has a name keeps it.
     pub(crate) fn learn(&mut self, id: &str, name: &str) {
         let id = id.trim_start_matches("sha256:");
         if self.names.get(id).is_some_and(Option::is_some) {
@@ -70,7 +72,7 @@ impl Normalizer {
         if name.is_empty() {
             return;
         }
-        if let Some(short) = id.get(..SHORT_ID) {
+        if let Some(short) = id.get(..SHORT_ID_LENGTH) {
             self.names.insert(short.to_owned(), Some(format!("{name}:12")));
         }
         self.names.insert(id.to_owned(), Some(name));
@@ -101,7 +103,7 @@ impl Normalizer {
                 Some(port) if is_chosen_port(field, port) => "<port number>".into(),
                 _ => value.clone(),
             },
-            Value::String(_) if OF_THE_HOST.contains(&field) => "<host>".into(),
+            Value::String(_) if HOST_DEPENDENT.contains(&field) => "<host>".into(),
             Value::String(text) => Value::String(match text.parse() {
                 Ok(port) if is_chosen_port(field, port) => "<port>".to_owned(),
                 _ if VARYING.contains(&field) && !text.is_empty() && !is_time(text) => {
@@ -114,8 +116,8 @@ impl Normalizer {
     }
 
     fn text(&mut self, text: &str) -> String {
-        // Nothing that is replaced lacks digits, except by a rare chance.
-        if text.len() < SHORT_ID && !text.contains(|letter: char| letter.is_ascii_digit()) {
+        // A shortcut: a text that is too short for an ID and has no digits has nothing to replace.
+        if text.len() < SHORT_ID_LENGTH && !text.contains(|letter: char| letter.is_ascii_digit()) {
             return text.to_owned();
         }
         if text.starts_with(&self.state_dir) {
@@ -127,14 +129,14 @@ impl Normalizer {
         }
         let is_in_value = |letter: char| letter.is_ascii_alphanumeric() || ".:+-".contains(letter);
         let text = replace_words(&text, is_in_value, time_or_address);
-        replace_words(&text, char::is_alphanumeric, |word| self.id(word))
+        replace_words(&text, char::is_alphanumeric, |word| self.id_placeholder(word))
     }
 
-    fn id(&mut self, word: &str) -> Option<String> {
+    fn id_placeholder(&mut self, word: &str) -> Option<String> {
         if let Some(Some(name)) = self.names.get(word) {
             return Some(format!("<{name}>"));
         }
-        let is_short = word.len() == SHORT_ID && is_hex(word);
+        let is_short = word.len() == SHORT_ID_LENGTH && is_hex(word);
         if !is_short && !is_id(word) {
             return None;
         }
@@ -162,10 +164,10 @@ fn time_or_address(word: &str) -> Option<String> {
     let placeholder = match word.parse::<IpAddr>() {
         // Go's zero time means "never".
         _ if is_time(word) && !word.starts_with("0001") => "<time>",
-        _ if is_mac && !word.starts_with(OWN_MAC) => "<mac>",
-        _ if OWN_ADDRESSES.iter().any(|start| word.starts_with(start)) => return None,
+        _ if is_mac && !word.starts_with(SCENARIO_MAC_PREFIX) => "<mac>",
+        _ if SCENARIO_ADDRESSES.iter().any(|start| word.starts_with(start)) => return None,
         Ok(IpAddr::V4(_)) => "<ipv4>",
-        Ok(IpAddr::V6(address)) if is_chosen(address) => "<ipv6>",
+        Ok(IpAddr::V6(address)) if is_chosen_by_engine(address) => "<ipv6>",
         _ => {
             let port = word.parse::<SocketAddrV4>().ok()?.port();
             return Some(format!("<ipv4>:{port}"));
@@ -174,7 +176,7 @@ fn time_or_address(word: &str) -> Option<String> {
     Some(placeholder.to_owned())
 }
 
-fn is_chosen(address: Ipv6Addr) -> bool {
+fn is_chosen_by_engine(address: Ipv6Addr) -> bool {
     address.is_unique_local() || address.is_unicast_link_local()
 }
 
@@ -193,7 +195,7 @@ fn is_hex(word: &str) -> bool {
     word.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Whether a word is the ID of an object of a machine, or of a swarm.
+/// Whether a word is the ID of a local object (64 hex digits) or a swarm object (25 in base 36).
 fn is_id(word: &str) -> bool {
     let is_base36 = |byte: u8| byte.is_ascii_digit() || byte.is_ascii_lowercase();
     (word.len() == 64 && is_hex(word)) || (word.len() == 25 && word.bytes().all(is_base36))

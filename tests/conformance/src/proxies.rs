@@ -1,8 +1,9 @@
 //! Compares the proxy of routes with nginx and Traefik.
 //!
-//! `proxies/shapes.txt` has the shapes of requests and responses. A case combines some of them, and passes each proxy.
-//! Its facts are what the server behind the proxy and the client have seen. Those on which both peers agree are
-//! expected of our proxy, unless a shape of the case has a reason to differ.
+//! A *shape* is one property of a request or response, such as `method PUT` (`proxies/shapes.txt`).
+//! A *case* combines shapes and is sent through each proxy. Its *facts* are what the client and the
+//! server behind the proxy have seen. Our proxy must show the facts on which nginx and Traefik, the
+//! *peers*, agree, unless a shape of the case has a reason to differ.
 
 mod client;
 mod lab;
@@ -26,11 +27,11 @@ const COMBINATIONS: usize = 150;
 
 type Facts = BTreeMap<String, String>;
 
-/// The facts on which nginx and Traefik agree. Without the same status, others mean little.
-fn agreed(lab: &Lab, case: &Case<'_>) -> Result<Facts> {
+/// The facts on which nginx and Traefik agree. Empty if even their statuses differ.
+fn agreed_facts(lab: &Lab, case: &Case<'_>) -> Result<Facts> {
     let mut facts = lab.exchange(Proxy::Nginx, case)?;
-    let others = lab.exchange(Proxy::Traefik, case)?;
-    facts.retain(|name, value| others.get(name) == Some(value));
+    let traefik_facts = lab.exchange(Proxy::Traefik, case)?;
+    facts.retain(|name, value| traefik_facts.get(name) == Some(value));
     Ok(if facts.contains_key("status") { facts } else { Facts::new() })
 }
 
@@ -52,7 +53,7 @@ pub fn record() -> Result<()> {
         let mut text =
             format!("# Written by `cargo xtask record --proxies` with {}\n", lab.versions);
         for case in &cases {
-            let facts = agreed(lab, case)?;
+            let facts = agreed_facts(lab, case)?;
             if !facts.is_empty() {
                 writeln!(text, "{case}\t{}", serde_json::to_string(&facts)?)?;
             }
@@ -65,7 +66,7 @@ pub fn record() -> Result<()> {
 pub fn replay() -> Result<usize> {
     let shapes = shape::read()?;
     let recording = files::read(RECORDING)?;
-    let mut unused: BTreeSet<&Shape> =
+    let mut unused_reasons: BTreeSet<&Shape> =
         shapes.iter().filter(|shape| shape.reason.is_some()).collect();
     let mut failures = String::new();
     let mut agreeing = 0;
@@ -77,7 +78,7 @@ pub fn replay() -> Result<usize> {
             if found.is_empty() {
                 agreeing += 1;
             } else if case.may_differ() {
-                unused.retain(|shape| !case.shapes.contains(shape));
+                unused_reasons.retain(|shape| !case.shapes.contains(shape));
             } else {
                 writeln!(failures, "{case}\n  {}", found.join("\n  "))?;
             }
@@ -85,7 +86,7 @@ pub fn replay() -> Result<usize> {
         Ok(())
     })?;
     ensure!(failures.is_empty(), "{failures}");
-    ensure!(unused.is_empty(), "these differences no longer exist: {unused:?}");
+    ensure!(unused_reasons.is_empty(), "these differences no longer exist: {unused_reasons:?}");
     Ok(agreeing)
 }
 
@@ -97,16 +98,17 @@ pub fn explore(seed: u64, duration: Duration) -> Result<()> {
     let mut kinds = BTreeSet::new();
     let mut count = 0;
     lab::with_peers(|lab| {
-        let compare = |case: &Case<'_>| differences(lab, case, &agreed(lab, case)?);
+        let compare = |case: &Case<'_>| differences(lab, case, &agreed_facts(lab, case)?);
         let start = Instant::now();
         while start.elapsed() < duration {
             let mut case = Case::random(&shapes, &mut random);
             count += 1;
             let mut found = compare(&case)?;
-            // On a busy machine, both peers can be too slow once.
+            // A difference must appear twice, because both peers can time out on a busy machine.
             if found.is_empty() || compare(&case)?.is_empty() {
                 continue;
             }
+            // Removes each shape without which the case still shows a difference.
             for index in (0..case.shapes.len()).rev() {
                 let mut smaller = case.clone();
                 smaller.shapes.remove(index);

@@ -44,7 +44,7 @@ fn record_suite(suite: &Suite) -> Result<()> {
         }
         recording.scenarios.push((scenario.name.clone(), outcomes));
     }
-    // The file helps to repair incomplete scenarios, and the tests refuse it.
+    // An incomplete recording is written too, because it shows where a scenario has stopped.
     std::fs::write(files::path(&files::recording_name(suite)), recording.to_string())?;
     ensure!(incomplete.is_empty(), "scenarios end early:{incomplete}");
     Ok(())

@@ -1,4 +1,4 @@
-//! The files with Docker's answers: each step behind its status, and its facts below it.
+//! The files with Docker's answers. A line `STATUS STEP` is followed by the step's indented facts.
 
 use std::fmt;
 
@@ -9,14 +9,16 @@ use crate::facts::Facts;
 /// The answer to one step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
+    /// The step, as one line.
     pub(crate) line: String,
+    /// The HTTP status of a call, or the exit code of a program.
     pub(crate) status: i32,
     pub(crate) facts: Facts,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Recording {
-    /// The programs that have answered.
+    /// The versions of the engine and the clients that were recorded.
     pub(crate) versions: String,
     pub(crate) scenarios: Vec<(String, Vec<Outcome>)>,
 }
@@ -40,11 +42,12 @@ impl Recording {
             self.scenarios.push((name.to_owned(), vec![]));
         } else if let Some(fact) = line.strip_prefix("    ") {
             let (path, value) = fact.split_once(": ")?;
-            let outcome = self.scenarios.last_mut()?.1.last_mut()?;
-            outcome.facts.insert(path.to_owned(), value.to_owned());
+            let (_, outcomes) = self.scenarios.last_mut()?;
+            outcomes.last_mut()?.facts.insert(path.to_owned(), value.to_owned());
         } else {
             let (status, line) = line.split_once(' ')?;
-            self.scenarios.last_mut()?.1.push(Outcome {
+            let (_, outcomes) = self.scenarios.last_mut()?;
+            outcomes.push(Outcome {
                 line: line.trim_start().to_owned(),
                 status: status.parse().ok()?,
                 facts: Facts::new(),

@@ -23,7 +23,7 @@ pub struct Report {
 }
 
 /// Replays the scenarios whose `FILE/NAME` starts with a pattern. The first scenario of their files
-/// runs too.
+/// runs too, because the others use the answers that it saves.
 pub fn replay(pattern: &str) -> Result<Report> {
     let accepted = files::accepted()?;
     let mut suites = files::suites(&[])?;
@@ -31,7 +31,7 @@ pub fn replay(pattern: &str) -> Result<Report> {
     let is_selected = |suite: &Suite, scenario: &Scenario| {
         matches(&pattern, &format!("{}/{}", suite.name, scenario.name))
     };
-    suites.retain(|suite| suite.scenarios.iter().any(|one| is_selected(suite, one)));
+    suites.retain(|suite| suite.scenarios.iter().any(|scenario| is_selected(suite, scenario)));
     ensure!(!suites.is_empty(), "no scenario matches {pattern}");
     let results = workers::for_each(&suites, |suite| {
         let start = Instant::now();
@@ -52,9 +52,12 @@ pub fn replay(pattern: &str) -> Result<Report> {
         used.extend(replay.used);
     }
     if pattern == "*" {
-        // The tests of the builder check the places of its own recordings.
-        let places = accepted.places().filter(|place| !place.scenario.starts_with("builds/"));
-        for Location { scenario, fact, .. } in places.filter(|place| !used.contains(place)) {
+        // After a complete run, an accepted difference that has not appeared is outdated. Those in
+        // `builds/` are checked by the tests of the builder instead.
+        let locations =
+            accepted.locations().filter(|location| !location.scenario.starts_with("builds/"));
+        for Location { scenario, fact, .. } in locations.filter(|location| !used.contains(location))
+        {
             let failure =
                 format!("differences.txt: remove `at {scenario}: {fact}`, which agrees\n");
             total.failures.push(failure);
@@ -79,7 +82,7 @@ impl Replay<'_> {
                 continue;
             }
             let recorded = recording.outcomes(&scenario.name).unwrap_or_default();
-            let count = self.report.failures.len();
+            let earlier_failures = self.report.failures.len();
             for (programs, suffix) in variants(scenario) {
                 let name = format!("{}/{}{suffix}", suite.name, scenario.name);
                 let mut differences = compare(recorded, &runner.run(scenario, *programs)?);
@@ -89,13 +92,13 @@ impl Replay<'_> {
                     self.report.failures.push(failure);
                 }
             }
-            self.report.agreeing += usize::from(self.report.failures.len() == count);
+            self.report.agreeing += usize::from(self.report.failures.len() == earlier_failures);
         }
         Ok(())
     }
 }
 
-/// The programs with which a scenario runs, and what they add to its name.
+/// The runs of a scenario: the programs behind `compose` and `other_compose`, and a name suffix.
 fn variants(scenario: &Scenario) -> &'static [([Compose; 2], &'static str)] {
     if scenario.runs("other_compose") {
         &[

@@ -10,6 +10,7 @@ use crate::facts::{MESSAGE, plain, unique};
 
 /// Longer output is recorded by its length and its number of lines.
 const TEXT_MAX: usize = 2000;
+const TAR_MAGIC_RANGE: std::ops::Range<usize> = 257..262;
 
 /// The status of HTTP or the exit code, and all else that a client sees.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ impl Answer {
             json!({ MESSAGE: error[MESSAGE].as_str().unwrap_or(&response.text()) })
         } else if target.contains("/events?") {
             events(&response.body)?
-        } else if response.body.get(257..262) == Some(b"ustar") {
+        } else if response.body.get(TAR_MAGIC_RANGE) == Some(b"ustar") {
             archive(&response.body)?
         } else if let Some([stdout, stderr]) = streams(&response.body) {
             output(&stdout, &stderr)
@@ -84,7 +85,8 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap_or_else(|_| bytes.escape_ascii().to_string())
 }
 
-/// Standard output and standard error, if the bytes are Docker's frames.
+/// Standard output and standard error, if the bytes are Docker's multiplexed stream. Each frame has
+/// its stream (1 output, 2 error, 3 engine error), three zeros, a 32-bit length, and the data.
 pub(crate) fn streams(mut bytes: &[u8]) -> Option<[Vec<u8>; 2]> {
     let mut streams = [vec![], vec![]];
     while !bytes.is_empty() {
@@ -129,11 +131,12 @@ fn events(bytes: &[u8]) -> Result<Value> {
             actor["Attributes"].as_object().into_iter().flatten().collect();
         attributes.sort_by_key(|(name, _)| *name);
         let described = attributes.into_iter().map(|(name, value)| match &**name {
+            // Its value differs between runs.
             "execDuration" => name.clone(),
             _ => format!("{name}={}", plain(value)),
         });
         let described: Vec<_> = [plain(&event["scope"])].into_iter().chain(described).collect();
-        // The command follows the name of some actions.
+        // Some actions include a command, as in `exec_start: sh`.
         let (name, detail) = action.split_once(": ").unwrap_or((&action, ""));
         let key = unique(name.to_owned(), |key| object.get(key).is_some());
         object[key] = format!("{} {detail}", described.join(" ")).trim_end().into();

@@ -14,7 +14,7 @@ use crate::recording::Outcome;
 use crate::response::Answer;
 use crate::scenario::{Scenario, Step};
 
-/// Timeout of a condition. It is reached whenever the engines differ in what the condition names.
+/// How long a step `ACTION ... TEXT` is repeated. If the text never appears, the scenario ends.
 const CONDITION_MAX: Duration = Duration::from_secs(45);
 const CONDITION_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -27,7 +27,7 @@ type Saved = HashMap<String, (Value, Facts)>;
 /// Runs the scenarios of one file.
 pub(crate) struct Runner {
     pub(crate) engine: Engine,
-    /// The answers of the first scenario.
+    /// The answers that the first scenario has saved, which all later scenarios can use.
     shared: Option<Saved>,
 }
 
@@ -36,14 +36,13 @@ struct Run<'a> {
     actions: Actions<'a>,
     normalizer: Normalizer,
     saved: Saved,
+    /// The time at which the scenario has started, for `${start}`.
     start: String,
 }
 
 impl Runner {
     pub(crate) fn start(daemon: Daemon) -> Result<Self> {
-        let engine = Engine::start(daemon)?;
-        let shared = None;
-        Ok(Self { engine, shared })
+        Ok(Self { engine: Engine::start(daemon)?, shared: None })
     }
 
     /// The outcomes of all steps, or of those until a preparation has failed.
@@ -82,13 +81,13 @@ impl Run<'_> {
     /// The outcome of a step, and whether the scenario can continue.
     fn step(&mut self, step: &Step) -> Result<(Outcome, bool)> {
         let start = Instant::now();
-        let (answer, all, is_late) = loop {
+        let (answer, all_facts, timed_out) = loop {
             let answer = self.actions.perform(&self.substitute(&step.action))?;
             let facts = self.facts(&answer, step)?;
             let condition = step.condition.as_deref();
-            let is_true = condition.is_none_or(|text| contains(&answer, &facts, text));
-            if is_true || start.elapsed() > CONDITION_MAX {
-                break (answer, facts, !is_true);
+            let is_met = condition.is_none_or(|text| contains(&answer, &facts, text));
+            if is_met || start.elapsed() > CONDITION_MAX {
+                break (answer, facts, !is_met);
             }
             std::thread::sleep(CONDITION_INTERVAL);
         };
@@ -97,7 +96,7 @@ impl Run<'_> {
             facts::select(&mut facts, &step.selection);
             facts
         };
-        let mut facts = selected(&all);
+        let mut facts = selected(&all_facts);
         if step.is_preparation {
             facts.retain(|path, _| path == MESSAGE);
         } else if !step.bases.is_empty() && !answer.is_failure {
@@ -106,23 +105,24 @@ impl Run<'_> {
                     self.saved.get(name).with_context(|| format!("no answer is named {name}"))?;
                 Ok(selected(facts))
             });
-            facts = facts::beyond(&facts, &bases.collect::<Result<Vec<_>>>()?);
+            facts = facts::changes_from(&facts, &bases.collect::<Result<Vec<_>>>()?);
         }
         if let Some(phrase) = &step.phrase {
             let has_phrase = answer.document.to_string().contains(phrase);
             facts.insert("phrase".to_owned(), has_phrase.to_string());
         }
-        if is_late {
+        if timed_out {
             facts.insert(TIMEOUT.to_owned(), true.to_string());
         }
         let has_failed = step.is_preparation && step.condition.is_none() && answer.is_failure;
         let outcome = Outcome { line: step.line.clone(), status: answer.status, facts };
         if let Some(name) = &step.name {
-            self.saved.insert(name.clone(), (answer.document, all));
+            self.saved.insert(name.clone(), (answer.document, all_facts));
         }
-        Ok((outcome, !has_failed && !is_late))
+        Ok((outcome, !has_failed && !timed_out))
     }
 
+    /// Normalizes an answer and lists its facts. A new ID is first looked up to get its name.
     fn facts(&mut self, answer: &Answer, step: &Step) -> Result<Facts> {
         let mut document = self.normalizer.document(&answer.document);
         if self.normalizer.take_new_id() {
@@ -168,6 +168,7 @@ impl Run<'_> {
             "start" => self.start.clone(),
             "now" => now(),
             _ => {
+                // The suffix `:12` selects the short form of an ID.
                 let short = name.strip_suffix(":12");
                 let (answer, path) = short.unwrap_or(name).split_once('.')?;
                 let (document, _) = self.saved.get(answer)?;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// Limit of definitions that use each other.
+/// Maximum nesting of definitions that use other definitions. It stops an endless recursion.
 const DEPTH_MAX: usize = 8;
 
 /// The scenarios of a file. The answers that the first one saves remain for the others.
@@ -24,7 +24,7 @@ pub(crate) struct Scenario {
 pub(crate) struct Step {
     /// The whole step in one line, which identifies it in recordings.
     pub(crate) line: String,
-    /// The call or command, without the parts below.
+    /// The call or command, without the modifiers that the following fields hold.
     pub(crate) action: String,
     /// `- ACTION`: only the status counts, and the scenario ends if it is a failure.
     pub(crate) is_preparation: bool,
@@ -72,13 +72,12 @@ impl Suite {
                 scenarios.push(Scenario { name, steps });
             }
         }
-        let name = name.to_owned();
-        Ok(Self { name, scenarios })
+        Ok(Self { name: name.to_owned(), scenarios })
     }
 }
 
 impl Scenario {
-    /// Whether a command of the shell contains this word.
+    /// Whether a shell step (`$ COMMAND`) contains the name of this program as a word.
     pub(crate) fn runs(&self, program: &str) -> bool {
         let mut commands =
             self.steps.iter().map(|step| &step.action).filter(|action| action.starts_with("$ "));
@@ -93,9 +92,7 @@ fn sections(text: &str) -> Result<Vec<Section>> {
             continue;
         }
         if line.starts_with("== ") || line.starts_with("define ") {
-            let heading = line.to_owned();
-            let lines = vec![];
-            sections.push(Section { heading, lines });
+            sections.push(Section { heading: line.to_owned(), lines: vec![] });
             continue;
         }
         let section =
@@ -121,6 +118,7 @@ fn variants(title: &str) -> Vec<(String, &str)> {
     }
 }
 
+/// Adds the step in `line` to `steps`, or all steps of the definition that its first word names.
 fn expand(
     line: &str,
     definitions: &HashMap<&str, &[String]>,
@@ -142,7 +140,7 @@ fn expand(
     Ok(())
 }
 
-/// Splits a text behind its first word.
+/// Splits a text into its first word and the rest.
 pub(crate) fn first_word(text: &str) -> (&str, &str) {
     text.split_once([' ', '\n']).unwrap_or((text, ""))
 }

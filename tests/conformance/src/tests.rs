@@ -7,10 +7,11 @@ use crate::engine::clients;
 use crate::{files, replay};
 
 const PAGE: &str = "../../docs/reference/compatibility.md";
+/// The markers around the generated tables in the page.
 const BEGIN: &str = "<!-- rows: written by `SWARM_WRITE_DOCS=1 cargo test -p swarm-conformance reference_page` -->\n";
 const END: &str = "<!-- end of the rows -->\n";
 
-/// `SCENARIO=FILE/NAME` selects the scenarios that start with this text.
+/// The variable `SCENARIO` limits the test to scenarios whose `FILE/NAME` starts with its value.
 #[test]
 fn swarmd_answers_as_docker_did() {
     if !HostOptions::default().is_testable() || !has_containers() {

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::scenario::Suite;
 
-/// Scenarios wait about as long as they compute, but each further daemon delays the others.
+/// Scenarios wait about as long as they compute, so there are more workers than cores. This limit
+/// exists because each worker runs a daemon, which delays the others.
 const WORKERS_MAX: usize = 6;
 
 /// Calls `work` for each file, and returns the results in the same order.

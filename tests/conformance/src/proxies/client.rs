@@ -1,4 +1,4 @@
-//! Sends the request of a case, and reads the final response. Interim ones are returned by their statuses.
+//! Sends the request of a case to a proxy over HTTP/1 or HTTP/2, and reads the final response.
 
 use std::io::{self, BufReader, Write as _};
 use std::net::TcpStream;
@@ -16,10 +16,11 @@ pub(super) fn has_no_body(method: &str, status: &str) -> bool {
     method == "HEAD" || ["204", "304"].contains(&status)
 }
 
+/// Returns the final response, and adds the statuses of 1xx responses to `interim`.
 pub(super) fn http1(
     port: u16,
     case: &Case<'_>,
-    limit: Duration,
+    timeout: Duration,
     interim: &mut Vec<String>,
 ) -> io::Result<Message> {
     let method = case.get("method", "GET");
@@ -32,21 +33,21 @@ pub(super) fn http1(
     );
     head.extend(case.headers("header").into_iter().map(|line| line + "\r\n"));
     let stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(limit))?;
-    stream.set_write_timeout(Some(limit))?;
-    // A proxy can refuse the request before its end.
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    // A proxy can refuse a request before its end. Then the write fails, but a response follows.
     drop((&stream).write_all(&[head.as_bytes(), b"\r\n", &body].concat()));
     let mut input = BufReader::new(stream);
     loop {
         let mut response = Message::read_head(&mut input)?;
-        if response.word(1).starts_with('1') {
-            interim.push(response.word(1).to_owned());
+        if response.status().starts_with('1') {
+            interim.push(response.status().to_owned());
             continue;
         }
-        if has_no_body(&method, response.word(1)) {
+        if has_no_body(&method, response.status()) {
             response.body = Some(vec![]);
         } else {
-            // The body is then missing.
+            // After an error, `response.body` stays `None`, which marks it as incomplete.
             drop(response.read_body(&mut input, u64::MAX));
         }
         return Ok(response);
@@ -54,7 +55,7 @@ pub(super) fn http1(
 }
 
 /// Fails also for the requests that HTTP/2 or its library cannot express.
-pub(super) async fn http2(port: u16, case: &Case<'_>, limit: Duration) -> Result<Message> {
+pub(super) async fn http2(port: u16, case: &Case<'_>, timeout: Duration) -> Result<Message> {
     let url = format!("http://{}{}", case.get("host", "a.test"), case.get("target", "/"));
     let mut request = http::Request::builder().method(&*case.get("method", "GET")).uri(url);
     for (name, value) in case.headers("header").iter().map(|line| message::split_header(line)) {
@@ -65,7 +66,7 @@ pub(super) async fn http2(port: u16, case: &Case<'_>, limit: Duration) -> Result
     let body = Full::new(Bytes::from(message::content(length.parse()?)));
     let body = match framing {
         "none" | "length" => body.boxed(),
-        // This hides the length.
+        // A mapped body has no known length, so hyper sends no `Content-Length`.
         _ => body.map_frame(|frame| frame).boxed(),
     };
     let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await?;
@@ -73,10 +74,10 @@ pub(super) async fn http2(port: u16, case: &Case<'_>, limit: Duration) -> Result
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     let _connection = tokio::task::JoinSet::from_iter([connection]);
-    let response = tokio::time::timeout(limit, sender.send_request(request.body(body)?));
+    let response = tokio::time::timeout(timeout, sender.send_request(request.body(body)?));
     let (head, body) = response.await??.into_parts();
     let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
-    let body = tokio::time::timeout(limit, body.collect()).await?;
+    let body = tokio::time::timeout(timeout, body.collect()).await?;
     Ok(Message {
         first_line: format!("HTTP/2 {}", head.status.as_str()),
         headers: head.headers.iter().map(|(name, value)| (name.to_string(), text(value))).collect(),

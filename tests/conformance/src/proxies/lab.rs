@@ -22,8 +22,10 @@ use super::shape::Case;
 use super::{Facts, client};
 
 const SERVER_PORT: u16 = 9000;
+/// nginx needs a separate port for HTTP/2 without TLS.
+const NGINX_HTTP2_PORT: u16 = 181;
 
-/// The settings that the manuals of applications give.
+/// The settings for a reverse proxy that the manuals of web applications usually recommend.
 const NGINX: &str = "daemon off; user root; pid nginx.pid; events {} http {
     access_log off; client_max_body_size 0;
     client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
@@ -35,7 +37,7 @@ const NGINX: &str = "daemon off; user root; pid nginx.pid; events {} http {
 const TRAEFIK: &str = r#"{"http": {"routers": {"a": {"rule": "Host(`a.test`)", "service": "a"}},
     "services": {"a": {"loadBalancer": {"servers": [{"url": "http://127.0.0.1:9000"}]}}}}}"#;
 
-/// The number is its port.
+/// The value of each variant is the port on which that proxy listens.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Proxy {
     Ours = 80,
@@ -59,13 +61,14 @@ pub(super) struct Lab {
 }
 
 pub(super) fn without_peers(work: impl FnOnce(&Lab) -> Result<()> + Send) -> Result<()> {
-    inside(|lab, _| work(lab))
+    with_lab(|lab, _| work(lab))
 }
 
+/// Runs `work` in a lab that also has the peers of our proxy: nginx and Traefik.
 pub(super) fn with_peers(work: impl FnOnce(&Lab) -> Result<()> + Send) -> Result<()> {
     let traefik = Client::Traefik.install().context("Traefik is missing")?;
     let packages = Debian::open(&clients::directory()?.join("debian"))?.packages(&["nginx"])?;
-    inside(|lab, dir| {
+    with_lab(|lab, dir| {
         for package in packages {
             run(Command::new("dpkg-deb").arg("-x").arg(package).arg(dir))?;
         }
@@ -90,7 +93,7 @@ pub(super) fn with_peers(work: impl FnOnce(&Lab) -> Result<()> + Send) -> Result
     })
 }
 
-fn inside(work: impl FnOnce(&mut Lab, &Path) -> Result<()> + Send) -> Result<()> {
+fn with_lab(work: impl FnOnce(&mut Lab, &Path) -> Result<()> + Send) -> Result<()> {
     let program = Programs::find()?.swarmd.with_file_name("swarm-proxy");
     let dir = tempfile::tempdir()?;
     Namespace::new()?.inside(|| {
@@ -110,10 +113,10 @@ fn inside(work: impl FnOnce(&mut Lab, &Path) -> Result<()> + Send) -> Result<()>
             socket: dir.path().join("proxy.sock"),
         });
         lab.runtime.spawn(service.run(CancellationToken::new()));
-        // On a busy machine, the process can start later.
+        // This fails if the proxy starts slowly on a busy machine, so `wait_for` decides.
         drop(lab.runtime.block_on(proxy.set_table(Some(table()))));
         let result = lab.wait_for(Proxy::Ours).and_then(|()| work(&mut lab, dir.path()));
-        // Without routes, the process ends.
+        // Removing the table makes the process of the proxy exit.
         drop(lab.runtime.block_on(proxy.set_table(None)));
         result
     })
@@ -147,7 +150,7 @@ fn serve(mut stream: &TcpStream, script: &Mutex<Script>) -> io::Result<()> {
     request.read_body(&mut input, 0)?;
     let mut script = script.lock();
     let mut response = script.head.clone().into_bytes();
-    if !client::has_no_body(request.word(0), &script.status) {
+    if !client::has_no_body(request.method(), &script.status) {
         response.extend(&script.body);
     }
     script.request = Some(request);
@@ -175,29 +178,30 @@ impl Lab {
         *script() =
             Script { head: head + "\r\n", body, status: status[..3].to_owned(), request: None };
 
-        // nginx waits for the end of some interim responses. A peer that is too slow only makes the case useless.
-        let limit = Duration::from_millis(if proxy == Proxy::Ours { 20_000 } else { 500 });
+        // nginx hangs on some interim responses, so the peers get a short timeout. A peer that
+        // exceeds it only makes the case useless.
+        let timeout = Duration::from_millis(if proxy == Proxy::Ours { 20_000 } else { 500 });
         let mut interim = vec![];
         let response = if case.get("version", "") == "2" {
-            let port = if proxy == Proxy::Nginx { 181 } else { proxy as u16 };
-            self.runtime.block_on(client::http2(port, case, limit)).ok()
+            let port = if proxy == Proxy::Nginx { NGINX_HTTP2_PORT } else { proxy as u16 };
+            self.runtime.block_on(client::http2(port, case, timeout)).ok()
         } else {
-            client::http1(proxy as u16, case, limit, &mut interim).ok()
+            client::http1(proxy as u16, case, timeout, &mut interim).ok()
         };
         let mut facts = Facts::new();
         // Whether the head of a response arrives before its connection ends depends on timing.
         let Some(response) = response.filter(|response| response.body.is_some()) else {
             return Ok([("status".to_owned(), "incomplete".to_owned())].into());
         };
-        facts.insert("status".to_owned(), response.word(1).to_owned());
+        facts.insert("status".to_owned(), response.status().to_owned());
         if let Some(request) = script().request.take() {
             // `100 Continue` is optional unless the client waits for it.
-            let asks = case.headers("header").iter().any(|line| line.starts_with("Expect"))
+            let awaits_100 = case.headers("header").iter().any(|line| line.starts_with("Expect"))
                 && case.get("version", "") != "1.0";
-            interim.retain(|status| status != "100" || asks && request.body != Some(vec![]));
+            interim.retain(|status| status != "100" || awaits_100 && request.body != Some(vec![]));
             interim.dedup();
             facts.insert("interim".to_owned(), interim.join(" "));
-            facts.insert("request".to_owned(), message::short(&request.first_line));
+            facts.insert("request".to_owned(), message::abbreviated(&request.first_line));
             facts.insert("request.host".to_owned(), request.header("host").unwrap_or_default());
             request.describe("request", &case.headers("header"), &mut facts);
             response.describe("response", &case.headers("response"), &mut facts);
@@ -205,7 +209,7 @@ impl Lab {
         if case.get("version", "") == "1.0"
             || client::has_no_body(&case.get("method", ""), &status[..3])
         {
-            // It announces trailers, which these responses cannot have.
+            // The header `Trailer` announces trailers, which these responses cannot have.
             facts.remove("response.trailer");
         }
         Ok(facts)

@@ -10,7 +10,7 @@ pub(super) struct Message {
     pub(super) first_line: String,
     /// With names in lower case.
     pub(super) headers: Vec<(String, String)>,
-    /// `None` if it has ended early.
+    /// `None` if the connection has ended before the body was complete.
     pub(super) body: Option<Vec<u8>>,
 }
 
@@ -19,7 +19,8 @@ pub(super) fn content(length: usize) -> Vec<u8> {
     (b' '..=b'~').cycle().take(length).collect()
 }
 
-/// The header that announces a body such as `chunked 100`, and its bytes on the wire.
+/// The framing header and the bytes on the wire for a body of the shape `FRAMING LENGTH`, such as
+/// `chunked 100`. The framings `short` and `cut` give a body that ends too early.
 pub(super) fn framed(shape: &str) -> (String, Vec<u8>) {
     let (framing, length) = shape.split_once(' ').unwrap_or((shape, ""));
     let length = length.parse().unwrap_or(0);
@@ -42,7 +43,7 @@ pub(super) fn framed(shape: &str) -> (String, Vec<u8>) {
     }
 }
 
-fn line(input: &mut impl BufRead) -> io::Result<String> {
+fn read_line(input: &mut impl BufRead) -> io::Result<String> {
     let mut bytes = vec![];
     input.read_until(b'\n', &mut bytes)?;
     let text = bytes.strip_suffix(b"\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
@@ -56,49 +57,56 @@ pub(super) fn split_header(line: &str) -> (String, String) {
 
 impl Message {
     pub(super) fn read_head(input: &mut impl BufRead) -> io::Result<Self> {
-        let mut message = Self { first_line: line(input)?, ..Self::default() };
+        let mut message = Self { first_line: read_line(input)?, ..Self::default() };
         loop {
-            match line(input)?.as_str() {
+            match read_line(input)?.as_str() {
                 "" => return Ok(message),
                 header => message.headers.push(split_header(header)),
             }
         }
     }
 
-    /// `unannounced` limits a body that neither has a length nor is chunked.
+    /// A body that neither has a length nor is chunked is read up to `unframed_max` bytes.
     pub(super) fn read_body(
         &mut self,
         input: &mut impl BufRead,
-        unannounced: u64,
+        unframed_max: u64,
     ) -> io::Result<()> {
         let mut body = vec![];
         if self.header("transfer-encoding").is_some() {
             loop {
-                let length = usize::from_str_radix(&line(input)?, 16).map_err(io::Error::other)?;
+                let length =
+                    usize::from_str_radix(&read_line(input)?, 16).map_err(io::Error::other)?;
                 if length == 0 {
                     break;
                 }
                 let start = body.len();
                 body.resize(start + length, 0);
                 input.read_exact(&mut body[start..])?;
-                line(input)?;
+                read_line(input)?;
             }
-            while !line(input)?.is_empty() {}
+            // Skips the trailers.
+            while !read_line(input)?.is_empty() {}
         } else if let Some(length) = self.header("content-length") {
             body.resize(length.parse().map_err(io::Error::other)?, 0);
             input.read_exact(&mut body)?;
         } else {
-            input.take(unannounced).read_to_end(&mut body)?;
+            input.take(unframed_max).read_to_end(&mut body)?;
         }
         self.body = Some(body);
         Ok(())
     }
 
-    pub(super) fn word(&self, index: usize) -> &str {
-        self.first_line.split(' ').nth(index).unwrap_or_default()
+    pub(super) fn method(&self) -> &str {
+        self.first_line.split(' ').next().unwrap_or_default()
     }
 
-    /// All values of a header. Only those of `Set-Cookie` mean something else when they are joined.
+    pub(super) fn status(&self) -> &str {
+        self.first_line.split(' ').nth(1).unwrap_or_default()
+    }
+
+    /// All values of a header, joined as HTTP allows. `Set-Cookie` must not be joined, so its
+    /// values stay on separate lines.
     pub(super) fn header(&self, name: &str) -> Option<String> {
         let all = self.headers.iter().filter(|(own, _)| own == name);
         let values: Vec<&str> = all.map(|(_, value)| value.as_str()).collect();
@@ -110,11 +118,11 @@ impl Message {
         (!values.is_empty()).then(|| values.join(separator))
     }
 
-    /// Adds its body, and the headers that were sent as these lines.
+    /// Adds facts named `SIDE.…`: how the body and each of the header lines in `sent` have arrived.
     pub(super) fn describe(&self, side: &str, sent: &[String], facts: &mut Facts) {
         for (name, _) in sent.iter().map(|line| split_header(line)) {
             let value = self.header(&name).unwrap_or_else(|| "(none)".to_owned());
-            facts.insert(format!("{side}.{name}"), short(&value));
+            facts.insert(format!("{side}.{name}"), abbreviated(&value));
         }
         let body = match &self.body {
             Some(body) if *body == content(body.len()) => format!("{} bytes", body.len()),
@@ -125,7 +133,7 @@ impl Message {
     }
 }
 
-pub(super) fn short(text: &str) -> String {
+pub(super) fn abbreviated(text: &str) -> String {
     match text.len() {
         ..200 => text.to_owned(),
         length => format!("{length} bytes"),

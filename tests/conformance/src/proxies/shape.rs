@@ -7,16 +7,16 @@ use harness::Random;
 
 use crate::files;
 
-/// The parts of which a case can have several.
+/// The parts of which a case can have several shapes: headers of the request and of the response.
 const REPEATABLE: [&str; 2] = ["header", "response"];
 const SEPARATOR: &str = " && ";
 
-/// A line such as `method PUT`.
+/// One property of a request or response: a line `PART VALUE`, such as `method PUT`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Shape {
     part: String,
     value: String,
-    /// Why our proxy differs from the peers.
+    /// Why our proxy differs from nginx and Traefik for this shape, if it does.
     pub(super) reason: Option<String>,
 }
 
@@ -40,7 +40,7 @@ pub(super) fn read() -> Result<Vec<Shape>> {
     Ok(shapes)
 }
 
-/// Each shape, in HTTP/1.1 and in HTTP/2.
+/// Cases that test each shape alone, in HTTP/1.1 and in HTTP/2.
 pub(super) fn each_alone(shapes: &[Shape]) -> Vec<Case<'_>> {
     let http2 = shapes.iter().find(|shape| shape.part == "version" && shape.value == "2");
     let mut cases: Vec<Case<'_>> =
@@ -52,7 +52,8 @@ pub(super) fn each_alone(shapes: &[Shape]) -> Vec<Case<'_>> {
 }
 
 impl<'a> Case<'a> {
-    /// Each part has a shape with a probability of one half.
+    /// Draws one shape for each part, or three if it is repeatable, and keeps each with a
+    /// probability of one half. Shapes with an accepted difference are never kept.
     pub(super) fn random(all: &'a [Shape], random: &mut Random) -> Self {
         let mut shapes = vec![];
         for part in all.chunk_by(|one, next| one.part == next.part) {
@@ -67,7 +68,7 @@ impl<'a> Case<'a> {
         Self { shapes }
     }
 
-    /// The reverse of its text.
+    /// Parses the text that `Display` writes for a case.
     pub(super) fn named(all: &'a [Shape], name: &str) -> Result<Self> {
         let find = |line: &str| {
             let found =

@@ -70,7 +70,7 @@ impl Planner for Rebalancer {
                 self.awaited_targets.remove(&service.id);
             }
             Object::Node(node) if exists && is_ready(node) => {
-                drop(self.newly_ready.insert(node.id))
+                self.newly_ready.insert(node.id);
             }
             Object::Node(node) => {
                 self.newly_ready.remove(&node.id);

@@ -65,7 +65,7 @@ impl ControlApi {
                 checked => checked.map_err(Error::from_check)?,
             }
             let action = Action::TaskConnect { task: task.id, attachment: attachment.clone() };
-            match self.proposer.propose_recorded(vec![action], self.record()).await {
+            match self.proposer.propose_recorded(vec![action], self.audit_record()).await {
                 Ok(_) => return Ok(attachment),
                 // Another task got the address first. The next try looks for a free one again.
                 Err(ProposeError::Refused(refusal)) if refusal.reason == RefusalReason::Stale => {

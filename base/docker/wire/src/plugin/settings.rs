@@ -85,7 +85,7 @@ impl Settings {
         let path = match target {
             Target::Variable => {
                 let prefix = format!("{name}=");
-                let variable = format!("{start}{value}");
+                let variable = format!("{prefix}{value}");
                 match self.env.iter_mut().find(|variable| variable.starts_with(&prefix)) {
                     Some(known) => *known = variable,
                     None => self.env.push(variable),

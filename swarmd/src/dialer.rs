@@ -86,7 +86,7 @@ impl worker::ManagerDialer for AgentDialer {
         let channel = connected.inspect_err(|error| self.report_rejection(error))?;
         // This RPC probes the connection. Only removed nodes are denied it, so `PermissionDenied`
         // means `Rejection::Node`, while a TLS error means `Rejection::Certificate`.
-        let mut client = CaClient::new(channel.clone());
+        let client = CaClient::new(channel.clone());
         let probe = client.get_root_certificate(GetRootCertificateRequest {});
         if let Err(status) = tokio::time::timeout(PROBE_TIMEOUT, probe).await? {
             self.report_rejection(&status);

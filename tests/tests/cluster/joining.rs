@@ -86,7 +86,7 @@ async fn join_with_invalid_token_leaves_no_state() {
 
     // After a rotation, only the new token is valid.
     let request = RotateJoinTokenRequest { role: objects::NodeRole::Worker.into() };
-    let mut control = manager.control().await.unwrap();
+    let control = manager.control().await.unwrap();
     let new_token = control.rotate_join_token(request).await.unwrap().token;
     joiner.join(&valid_token, &remote).await.unwrap_err();
     joiner.join(&new_token, &remote).await.unwrap();

@@ -15,7 +15,7 @@ use crate::security::caller::{as_client, client};
 async fn only_operators_see_join_tokens() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
-    let mut local = machine.control().await.unwrap();
+    let local = machine.control().await.unwrap();
     let request = CreateJoinTokenRequest { name: "batch".to_owned(), ..Default::default() };
     local.create_join_token(request).await.unwrap();
     for (role, is_privileged) in [(ClientRole::Reader, false), (ClientRole::Operator, true)] {

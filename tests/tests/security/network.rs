@@ -86,7 +86,7 @@ async fn join_token_is_not_sent_to_impostors() {
 async fn revoked_and_used_tokens_are_rejected() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
-    let mut control = machine.control().await.unwrap();
+    let control = machine.control().await.unwrap();
     let assert_refused = async |token: &str, expected_error: &str| {
         let status = try_join(machine, token).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{status}");

@@ -19,7 +19,7 @@ async fn demoted_manager_has_worker_permissions() {
     let leader = cluster.leader().await.unwrap();
     let manager = if leader == 2 { 0 } else { leader };
     let channel = as_node(&old_identity, &cluster.machines[manager]).await;
-    let mut raft = RaftClient::new(channel.clone());
+    let raft = RaftClient::new(channel.clone());
     raft.health(HealthRequest {}).await.unwrap();
     cluster.machines[manager].set_role(old_identity.node_id(), NodeRole::Worker).await.unwrap();
     eventually("the refusal", async || {
@@ -49,7 +49,7 @@ async fn demoted_manager_has_worker_permissions() {
         let renewed = cluster.machines[2].identity("")?;
         anyhow::ensure!(renewed.role() == NodeRole::Manager, "still a worker's");
         let machine = &cluster.machines[manager];
-        let mut raft = RaftClient::new(as_node(&renewed, machine).await);
+        let raft = RaftClient::new(as_node(&renewed, machine).await);
         raft.health(HealthRequest {}).await?;
         Ok(())
     })

@@ -116,7 +116,7 @@ impl Session {
         let register = wire::Register { description: Some(description), ..Default::default() };
         let message = agent_message::Message::Register(register);
         sender.send(wrap(message)).await.unwrap();
-        let mut client = DispatcherClient::new(channel.clone());
+        let client = DispatcherClient::new(channel.clone());
         let received = client.session(ReceiverStream::new(messages)).await;
         Self { sender, received: received.unwrap() }
     }
@@ -254,7 +254,7 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
         keys: vec!["web".to_owned()],
         options: Some(logs::LogOptions::default()),
     };
-    let mut control = machine.control().await.unwrap();
+    let control = machine.control().await.unwrap();
     let mut batches = control.service_logs(request).await.unwrap();
     while let Some(batch) = batches.message().await.unwrap() {
         assert!(batch.lines.iter().all(|line| line.line != b"forged"));

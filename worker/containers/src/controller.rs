@@ -500,7 +500,7 @@ impl Inner {
 
     /// The error for a container that another program has removed.
     fn missing_error(&self) -> Error {
-        Error::Fatal(missing_container_error(&self.id))
+        Error::Fatal(missing_container_error(self.id))
     }
 }
 

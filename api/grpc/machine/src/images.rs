@@ -310,7 +310,9 @@ async fn remove(state: &State, request: RemoveImageRequest) -> Reply<RemoveImage
 }
 
 /// Calls the API, and converts its error or panic.
-async fn call<T>(work: impl Future<Output = Result<T, worker_api::Error>>) -> Result<T, Status> {
+async fn call_api<T>(
+    work: impl Future<Output = Result<T, worker_api::Error>>,
+) -> Result<T, Status> {
     or_panicked(SUBJECT, work.map_err(status::of)).await
 }
 

@@ -172,7 +172,7 @@ async fn export(
 
 /// The key of the container for a request. A remote client must use the metadata, because the
 /// router has checked its permission for that key. A client of this machine can use `in_message`.
-fn selected<T>(request: &Request<T>, in_message: &str) -> Result<String, Status> {
+fn container_key<T>(request: &Request<T>, in_message: &str) -> Result<String, Status> {
     let is_local = request.extensions().get::<TasksOnly>().is_none();
     if is_local && !request.metadata().contains_key(CONTAINER_KEY) {
         return Ok(in_message.to_owned());

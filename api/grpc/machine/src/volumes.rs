@@ -69,7 +69,7 @@ async fn list(
         .list(request.with_sizes)
         .await
         .into_iter()
-        .map(|(summary, size_bytes)| wire::Volume { size_bytes, ..message(summary) })
+        .map(|(summary, size_bytes)| wire::Volume { size_bytes, ..volume_message(summary) })
         .collect();
     Ok(wire::ListVolumesResponse { volumes })
 }

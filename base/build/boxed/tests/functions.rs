@@ -48,7 +48,7 @@ impl Greeter for Polite {
 }
 
 /// Returns the result of a future that is ready at its first poll.
-fn now<T>(future: impl Future<Output = T> + Send) -> T {
+fn poll_once<T>(future: impl Future<Output = T> + Send) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
         Poll::Pending => panic!("the future waits"),

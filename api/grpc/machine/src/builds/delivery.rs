@@ -114,7 +114,7 @@ fn refused(error: worker_api::Error) -> Error {
 }
 
 /// Runs `work`, and reports its start and its end to the client like a step of the build.
-async fn step<T>(
+async fn run_as_step<T>(
     client: &RemoteClient,
     title: &str,
     work: impl Future<Output = Result<T, Error>>,

@@ -1,5 +1,5 @@
-//! Access to the cluster other than by the two permanent join tokens: additional join tokens,
-//! remote clients and demoted managers.
+//! Access to the cluster beyond its permanent join tokens for workers and managers: additional join
+//! tokens, remote clients, and the managers that have lost access. Also the logins for registries.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,8 +20,8 @@ pub struct Access {
     pub demoted: BTreeMap<NodeId, Timestamp>,
     /// Credentials for registries, by host and port.
     pub registries: BTreeMap<String, RegistryLogin>,
-    /// Time of the last recovery, in which a single manager replaced all others after a loss of
-    /// quorum or from a backup. Managers from before it are obsolete. Zero if there was none.
+    /// Time of the last recovery, in which one manager replaced all others after a loss of quorum
+    /// or from a backup; zero if there was none. The other managers from before it are obsolete.
     pub recovered_at: Timestamp,
 }
 
@@ -30,9 +30,8 @@ pub struct Access {
 pub struct RegistryLogin {
     /// Username, for listings.
     pub username: String,
-    /// The credentials, encrypted with the content key of the cluster.
+    /// The credentials, encrypted with the cluster's key for secrets (`Cluster::content_key`).
     pub credentials: SecretBytes,
-    /// Time of the last change.
     pub updated_at: Timestamp,
 }
 
@@ -150,7 +149,7 @@ mod tests {
             (token(None, Some(0), 0), Some("used up")),
         ] {
             assert_eq!(token.ended(now), expected, "{token:?}");
-            assert!(!format!("{token:?}").contains("secret"));
+            assert!(!format!("{token:?}").contains("secret"), "`Debug` must omit the token");
         }
     }
 }

@@ -80,8 +80,8 @@ pub fn conflict<'a>(
     })
 }
 
-/// Returns the first conflict of a network. `macvlan` and `ipvlan` networks have none: they use the
-/// addresses of a machine's network on purpose.
+/// Returns the first conflict of a network. `macvlan` and `ipvlan` networks have none, because they
+/// use a machine's subnet on purpose; nor has one that is only a template (`config_only`).
 pub fn network_conflict<'a>(
     network: &Network,
     nodes: impl IntoIterator<Item = &'a Node>,
@@ -93,10 +93,12 @@ pub fn network_conflict<'a>(
         | NetworkDriver::Host
         | NetworkDriver::None => false,
     };
+    if !needs_own_addresses {
+        return None;
+    }
     let requested = network.spec.pools.iter().map(|pool| pool.subnet);
     let allocated = network.subnets.iter().map(|subnet| subnet.subnet);
-    let subnets = requested.chain(allocated).filter(|_| needs_own_addresses);
-    conflict(&subnets.collect::<Vec<_>>(), nodes)
+    conflict(&requested.chain(allocated).collect::<Vec<_>>(), nodes)
 }
 
 #[cfg(test)]
@@ -141,9 +143,9 @@ mod tests {
             if let Some(found) = &found {
                 let mut ingress = network;
                 ingress.spec.ingress = true;
-                // The subnet of n3 is in class E, from which managers never move the network.
-                let moves = found.finding(&ingress).remedy.contains("managers move");
-                assert_eq!(moves, node != Some("n3"), "{subnet}");
+                // The subnet of n3 is in class E, where managers never assign another subnet.
+                let gets_new_subnet = found.finding(&ingress).remedy.contains("managers move");
+                assert_eq!(gets_new_subnet, node != Some("n3"), "{subnet}");
             }
         }
         let found = conflict(&["10.0.0.0/25".parse().unwrap()], &nodes).unwrap();

@@ -30,7 +30,7 @@ pub struct Autoscale {
 impl Autoscale {
     /// Parses `min=2,max=20,cpu=0.5,cooldown=5m`.
     pub fn parse(text: &str) -> Result<Self, String> {
-        const FORM: &str = "it must have max and cpu or rps, and can have min and cooldown, each once, such as \
+        const SYNTAX_ERROR: &str = "it must have max and cpu or rps, and can have min and cooldown, each once, such as \
                             min=2,max=20,cpu=0.5,cooldown=5m";
         let mut min = None;
         let mut max = None;
@@ -38,38 +38,41 @@ impl Autoscale {
         let mut rps = None;
         let mut cooldown = None;
         for option in text.split(',') {
-            let (key, value) = option.split_once('=').ok_or(FORM)?;
+            let (key, value) = option.split_once('=').ok_or(SYNTAX_ERROR)?;
             let setting = match key.trim() {
                 "min" => &mut min,
                 "max" => &mut max,
                 "cpu" => &mut cpu,
                 "rps" => &mut rps,
                 "cooldown" => &mut cooldown,
-                _ => return Err(FORM.to_owned()),
+                _ => return Err(SYNTAX_ERROR.to_owned()),
             };
             if setting.replace(value.trim()).is_some() {
-                return Err(FORM.to_owned());
+                return Err(SYNTAX_ERROR.to_owned());
             }
         }
-        let count = |key: &str, value: &str, lowest: u64| {
+        let parse_count = |key: &str, value: &str, lowest: u64| {
             let count = value.parse().ok().filter(|count| *count >= lowest);
             count.ok_or_else(|| format!("{key} must be a whole number of at least {lowest}"))
         };
-        let min = count("min", min.unwrap_or("1"), 1)?;
+        let min = parse_count("min", min.unwrap_or("1"), 1)?;
         let cooldown = cooldown.map_or(Ok(COOLDOWN_DEFAULT), duration::parse).ok();
-        cpu.or(rps).ok_or(FORM)?;
-        // Requests per second are stored in billionths too, so they use the parser for CPUs.
-        let target = |text: Option<&str>| match text {
+        if cpu.is_none() && rps.is_none() {
+            return Err(SYNTAX_ERROR.to_owned());
+        }
+        // A missing target is 0, and an invalid one `None`. Requests per second are stored in
+        // billionths too, so they use the parser for CPUs.
+        let parse_target = |text: Option<&str>| match text {
             None => Some(0),
             Some(text) => cpus::nano_cpus(text).ok().filter(|nanos| *nanos >= TARGET_MIN),
         };
         Ok(Self {
             min,
-            max: count("max", max.ok_or(FORM)?, min)?,
-            nano_rps: target(rps).ok_or(
+            max: parse_count("max", max.ok_or(SYNTAX_ERROR)?, min)?,
+            nano_rps: parse_target(rps).ok_or(
                 "rps must be a number of requests per second of at least 0.001, such as 200",
             )?,
-            nano_cpus: target(cpu)
+            nano_cpus: parse_target(cpu)
                 .ok_or("cpu must be a number of CPUs of at least 0.001, such as 0.5")?,
             cooldown: cooldown
                 .filter(|time| *time <= COOLDOWN_MAX)
@@ -84,7 +87,7 @@ impl Autoscale {
     }
 }
 
-/// The reason for the number of replicas.
+/// The explanation for users of why the autoscaler has chosen the present number of replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Scaling {

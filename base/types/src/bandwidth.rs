@@ -9,8 +9,9 @@ use crate::{Labels, size};
 pub const RECEIVE_LABEL: &str = "swarm.network-receive-bps";
 pub const SEND_LABEL: &str = "swarm.network-send-bps";
 
-/// Names of the `ifb` devices in a container, through which its traffic is redirected and limited.
-/// Statistics skip them, because the real interfaces count the same traffic.
+/// Names of the `ifb` devices (Linux's Intermediate Functional Block) through which the traffic of
+/// a container is limited. Statistics skip them, because the real interfaces count the same
+/// traffic.
 pub const RECEIVE_QUEUE: &str = "sw-receive";
 pub const SEND_QUEUE: &str = "sw-send";
 

@@ -1,4 +1,5 @@
-//! Certificates for the hosts of routes, which the leader orders from an ACME authority.
+//! HTTPS certificates for the host names of routes. The leader orders them from an ACME authority.
+//! Their private keys are stored encrypted with the content key, the cluster's key for secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -29,7 +30,7 @@ pub struct Issued {
     pub not_before: Timestamp,
     pub not_after: Timestamp,
     pub renew_at: Timestamp,
-    /// Time of the next request for the renewal window that the authority suggests (RFC 9773).
+    /// When to query the authority again for the renewal window that it suggests (RFC 9773).
     pub ask_at: Timestamp,
     /// The ACME directory URL of the authority that has issued it.
     pub directory: String,

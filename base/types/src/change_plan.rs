@@ -1,4 +1,4 @@
-//! The effects of a change that was planned but not made.
+//! The result of a dry run: the effects that a change would have.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ChangePlan {
-    /// The objects of the change, in its order.
+    /// The affected objects, in the order in which the change handles them.
     pub objects: Vec<ObjectPlan>,
     /// Tasks that would stop, start or wait, by name.
     pub tasks: Vec<TaskPlan>,
@@ -53,7 +53,7 @@ pub struct FieldChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskPlan {
-    /// Such as `web.1`.
+    /// Name of the task, such as `web.1`.
     pub name: String,
     pub effect: TaskEffect,
     /// Hostname of its node; empty if it has none.

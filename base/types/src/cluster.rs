@@ -22,7 +22,6 @@ pub struct Cluster {
     /// Cluster ID, the organization (O) in every certificate.
     pub id: ClusterId,
     pub meta: Meta,
-    /// Settings requested by the user.
     pub spec: ClusterSpec,
     /// State of the certificate authority.
     pub root_ca: RootCaState,
@@ -31,7 +30,7 @@ pub struct Cluster {
     /// Removed nodes whose certificates must be refused, each with the time after which its
     /// certificate has expired and the entry can be dropped.
     pub revoked: BTreeMap<NodeId, Timestamp>,
-    /// Gossip keys; the first is the one to encrypt with.
+    /// Keys for the gossip protocol between nodes. The first encrypts, and all of them decrypt.
     pub gossip_keys: Vec<SecretBytes>,
     /// Time of the last gossip key rotation.
     pub gossip_keys_at: Timestamp,
@@ -39,17 +38,17 @@ pub struct Cluster {
     pub access: Access,
     /// Key that encrypts secrets in the store; empty until the first secret is created.
     pub content_key: SecretBytes,
-    /// Features that the cluster can use, see [`crate::feature_level`].
+    /// The highest level of features that the cluster can use: see [`crate::feature_level`].
     pub feature_level: u32,
     /// Multiplies the timeouts of Raft on slow networks. 0 means 1.
     pub timeout_factor: u32,
-    /// Volumes of removed nodes that no user has given up yet with `node abandon`.
+    /// Volumes of removed nodes, until a user accepts their loss with `swarmctl node abandon`.
     pub lost_volumes: Vec<LostVolume>,
     /// Images whose last copy was on a removed node, oldest first.
     pub lost_images: Vec<LostImage>,
-    /// Moves of volumes in the order of their starts, as long as a node, a task or a client needs
-    /// them.
+    /// Moves of volumes, oldest first. Each is kept while a node, a task or a client needs it.
     pub volume_moves: Vec<VolumeMove>,
+    /// The account with which the leader orders the HTTPS certificates of routes.
     pub acme_account: Option<AcmeAccount>,
 }
 
@@ -79,7 +78,7 @@ pub fn abandon_command(node: NodeId, volumes: &[&str]) -> String {
     format!("swarmctl node abandon {node} {}", volumes.join(" "))
 }
 
-/// The ways to continue after a node has returned without a volume.
+/// Advice for users whose node has reconnected without a volume that it had before.
 #[must_use]
 pub fn missing_volume_remedy(node: &crate::Node, volume: &str) -> String {
     format!(
@@ -103,7 +102,7 @@ pub struct ClusterSpec {
     /// Interval between heartbeats of an agent.
     #[serde(with = "crate::duration")]
     pub heartbeat_period: Duration,
-    /// Time a node may be silent before it is marked down and its tasks are given up.
+    /// Time without contact after which a node is marked down and its tasks are given up.
     #[serde(with = "crate::duration")]
     pub disconnect_grace: Duration,
     /// Time a node may be unreachable before replacements of its tasks start; `None` means
@@ -115,8 +114,7 @@ pub struct ClusterSpec {
     /// Validity period of node certificates.
     #[serde(with = "crate::duration")]
     pub node_cert_expiry: Duration,
-    /// Whether managers require the unlock key after a restart, because their keys are encrypted on
-    /// disk.
+    /// Whether the keys of managers are encrypted on disk, so that a restart needs the unlock key.
     #[serde(rename = "AutoLockManagers")]
     pub autolock_managers: bool,
     /// Network settings, fixed when the cluster is created.
@@ -130,8 +128,8 @@ pub struct ClusterSpec {
     /// the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verify_local_images: Option<bool>,
-    /// Settings of proxies and certificates; `None` means the defaults. In a request, `None` keeps
-    /// the stored value.
+    /// Settings of the HTTP proxies and their certificates; `None` means the defaults. In a
+    /// request, `None` keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routes: Option<RouteSettings>,
 }
@@ -157,7 +155,6 @@ impl Default for ClusterNetworkSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SubnetPool {
-    /// Address range of the pool.
     pub base: IpNet,
     /// Prefix length of each subnet.
     pub size: u8,
@@ -202,8 +199,7 @@ pub struct ExternalCa {
     pub url: String,
     /// Protocol options, such as `profile`.
     pub options: BTreeMap<String, String>,
-    /// PEM certificate of the root CA for which it signs; empty means the cluster's current root
-    /// CA.
+    /// PEM certificate of the root CA for which it signs; empty means the current one.
     #[serde(rename = "CACert")]
     pub ca_cert_pem: String,
 }
@@ -264,8 +260,7 @@ impl fmt::Debug for ClusterLock {
     }
 }
 
-/// Root CA certificate and key, and the permanent join tokens. Never serialized as a whole for
-/// users.
+/// Root CA certificate and key, and the permanent join tokens. Users never receive it as a whole.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct RootCaState {
     /// PEM certificate of the root CA. Join tokens contain the digest of exactly these bytes.
@@ -273,9 +268,7 @@ pub struct RootCaState {
     pub cert_pem: String,
     /// PEM signing key; empty if only an external CA has it.
     pub key_pem: String,
-    /// Join token for workers.
     pub worker_token: String,
-    /// Join token for managers.
     pub manager_token: String,
     /// The root rotation in progress, if any.
     pub rotation: Option<RootRotation>,
@@ -286,8 +279,7 @@ pub struct RootCaState {
 }
 
 impl RootCaState {
-    /// PEM certificates of all trusted root CAs: the current one and, during a rotation, the new
-    /// one.
+    /// PEM certificates of all trusted root CAs: the current one, and the new one of a rotation.
     pub fn bundle_pem(&self) -> String {
         let new_root_pem = self.rotation.as_ref().map_or("", |rotation| &rotation.cert_pem);
         let mut bundle = self.cert_pem.clone();

@@ -11,8 +11,8 @@ use crate::text::{Text, Value};
 const NODE_LABEL_PREFIX: &str = "node.labels.";
 const ENGINE_LABEL_PREFIX: &str = "engine.labels.";
 
-/// Characters that a value may contain besides letters, digits and spaces. None has a special
-/// meaning, as in Swarm.
+/// Characters that a value may contain besides letters, digits and spaces. As in Swarm, they are
+/// compared literally, and are no wildcards.
 const VALUE_SYMBOLS: &str = ":-_.*()?+[]\\^$|/";
 
 /// A condition that a node must fulfill to run a task, such as `node.role==worker`. An invalid one
@@ -52,18 +52,15 @@ enum Operator {
 /// A syntax error in a constraint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConstraintError {
-    /// There is neither `==` nor `!=`.
     #[error(
         "constraint {constraint:?} has no operator: expected == or !=, as in node.role==worker"
     )]
     Operator { constraint: String },
-    /// The part before the operator is invalid.
     #[error(
         "key {key:?} in constraint {constraint:?} is invalid: expected at least two of letters, \
          digits, '-', '_' and '.', starting with a letter or '_'"
     )]
     Key { constraint: String, key: String },
-    /// The part after the operator is invalid.
     #[error(
         "value {value:?} in constraint {constraint:?} is invalid: expected at least one of \
          letters, digits, spaces and {VALUE_SYMBOLS}"
@@ -207,8 +204,10 @@ impl Condition {
         let (network, prefix_len) = self.value.split_once('/')?;
         let network: IpAddr = network.parse().ok()?;
         // `parse` alone would also accept a sign.
-        let prefix_len: u32 =
-            prefix_len.bytes().all(|b| b.is_ascii_digit()).then(|| prefix_len.parse().ok())??;
+        if !prefix_len.bytes().all(|b| b.is_ascii_digit()) {
+            return None;
+        }
+        let prefix_len: u32 = prefix_len.parse().ok()?;
         match (network, addr) {
             (IpAddr::V4(_), _) if prefix_len > 32 => None,
             (IpAddr::V6(_), _) if prefix_len > 128 => None,

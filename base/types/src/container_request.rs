@@ -1,4 +1,4 @@
-//! Requests of users to containers: what managers permit and nodes record.
+//! Requests such as `exec` from users to containers. Managers permit them, and nodes record them.
 
 use crate::{Author, TaskId};
 
@@ -12,11 +12,11 @@ pub struct ContainerRequest {
     pub method: String,
     /// `None` if the request is about several containers.
     pub task: Option<TaskId>,
-    /// The user, such as `client ci`.
+    /// The user, such as `client ci` for the remote client with the name `ci`.
     pub user: String,
     /// Address or name of the machine of the user.
     pub origin: String,
-    /// ID of the client certificate; empty for local users.
+    /// ID of the client certificate; empty for users of the local socket.
     pub certificate: String,
     /// The command, path or port. Never contains environment variables or input.
     pub subject: String,

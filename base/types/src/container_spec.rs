@@ -51,7 +51,6 @@ pub const DOMAIN_NAME: &str = "kernel.domainname";
 pub struct ContainerSpec {
     /// Image reference as entered by the user, or with an added digest.
     pub image: Text<ImageName>,
-    /// Labels of the container.
     pub labels: Labels,
     /// Replaces the image's entrypoint if not empty.
     pub command: Vec<String>,
@@ -72,19 +71,16 @@ pub struct ContainerSpec {
     /// Time between stop signal and kill; `None` means [`STOP_GRACE_DEFAULT`].
     #[serde(with = "optional_nanos")]
     pub stop_grace_period: Option<Duration>,
-    /// Time between removal from load balancing and DNS and the stop signal; `None` means as long
-    /// as other nodes and clients need to notice.
+    /// Time from the task's removal from load balancing and DNS until the stop signal; `None` means
+    /// as long as other nodes and clients need to notice the removal.
     #[serde(with = "optional_nanos")]
     pub stop_delay: Option<Duration>,
-    /// File systems to mount.
     pub mounts: Vec<Mount>,
-    /// Whether the root file system is read-only.
     pub read_only: bool,
     /// Capabilities to add to the default set, `CAP_…` or `ALL`.
     pub capability_add: BTreeSet<Text<Capability>>,
     /// Capabilities to remove from the default set, `CAP_…` or `ALL`.
     pub capability_drop: BTreeSet<Text<Capability>>,
-    /// Privileges that its processes have or may gain.
     pub privileges: Privileges,
     /// Resource limits of each process.
     pub ulimits: Vec<Ulimit>,
@@ -112,7 +108,7 @@ pub struct ContainerSpec {
     pub oom_score_adj: i32,
     /// Size of `/dev/shm` in bytes; zero means 64 MiB.
     pub shm_size_bytes: u64,
-    /// Devices of the node.
+    /// Devices of the node that appear in the container.
     pub devices: Vec<Device>,
     /// Further devices that it may access, such as `c 42:* rmw`.
     pub device_cgroup_rules: Vec<Text<DeviceRule>>,
@@ -160,7 +156,7 @@ pub struct Healthcheck {
     pub retries: u32,
 }
 
-/// Image manifests may contain `null` instead of an empty value.
+/// Reads `null` as the default value, because the health check of an image may contain it.
 fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: serde::Deserializer<'de>,

@@ -1,6 +1,6 @@
 //! Numbers of CPUs as text.
 
-/// Parses a decimal number of CPUs, such as `0.5`. Returns billionths.
+/// Parses a decimal number of CPUs, such as `0.5`. Returns billionths of a CPU.
 pub fn nano_cpus(text: &str) -> Result<u64, String> {
     const DECIMALS: usize = 9;
     let syntax_error = || "it must be a decimal number of CPUs like 0.5 or 2".to_owned();

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Dependency {
-    /// Name of the service.
+    /// Name of the service to wait for.
     pub service: String,
     pub condition: DependencyCondition,
     /// Whether an update of the service also replaces the tasks of the dependent one.
     pub restart: bool,
-    /// Whether to wait for a service that does not exist.
+    /// Whether tasks also wait while the service does not exist.
     pub required: bool,
 }
 

@@ -1,10 +1,10 @@
 //! Deployments: the numbered changes of a service or stack, to which a rollback can return.
 //!
-//! A service has two sides: its spec, and the previous one. Its [`Rollout`] says which of them has
-//! worked. While that is the previous spec, the deployment is in progress, and no write replaces
-//! that side with another version. For example, `web:1` works, `web:2` fails, and a user scales the
-//! service and deploys `web:3`: a rollback then returns to `web:1` with the new scale. [`TABLE`]
-//! has the effect of every command and event.
+//! A service stores two specs, its sides: the present and the previous one. Its [`Rollout`] says
+//! which of them has last run successfully ("worked"). While that is the previous spec, the
+//! deployment is in progress, and that spec stays the target of a rollback. For example, `web:1`
+//! works, `web:2` fails, and a user scales the service and deploys `web:3`: a rollback then returns
+//! to `web:1` with the new scale. [`TABLE`] has the effect of every command and event.
 
 mod table;
 
@@ -31,12 +31,12 @@ pub struct Deployment {
     pub replaced: Outcome,
     /// Whether the replaced deployment has failed because a user has rolled it back.
     pub rejects: bool,
-    /// For a stack, the encoded changes. The changes of a service are computed from its specs.
+    /// The encoded changes of a stack. Empty for a service, whose changes follow from its specs.
     pub changes: SecretBytes,
 }
 
 impl Deployment {
-    /// Placeholder for an object that an earlier version of swarmd has stored without a deployment.
+    /// Placeholder for an object that an older daemon has stored without a deployment.
     #[must_use]
     pub fn unrecorded(created_at: Timestamp) -> Self {
         Self { number: 1, created_at, ..Self::default() }
@@ -57,9 +57,9 @@ pub struct Rollout {
     pub working: Working,
     /// The number of the deployment that has introduced the previous spec; 0 if it is unknown.
     pub previous_number: u64,
-    /// Whether the next deployment counts the spec as the version that works: its tasks have
-    /// replaced all others and are only being monitored, or it is a rollback to a version that has
-    /// worked.
+    /// Whether the next deployment treats the present spec as working, although this one has not
+    /// ended: its tasks have replaced all others and are only being monitored, or it is a rollback
+    /// to a spec that has worked.
     pub has_taken_over: bool,
     /// Whether a failed version has started with a named volume or a writable bind mount. It may
     /// have migrated the data, so new slots then do not get the previous version.
@@ -114,6 +114,6 @@ pub struct DeploymentView {
     pub is_rejected: bool,
     /// The objects and fields that it has changed.
     pub changes: ChangePlan,
-    /// Step and share of its open trials; empty without one.
+    /// The progress of its running canary deployments, such as `step 1/2: 5%`; empty without one.
     pub trial: String,
 }

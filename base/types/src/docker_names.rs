@@ -10,5 +10,5 @@ pub const NODE_ID_LABEL: &str = "com.docker.swarm.node.id";
 
 /// Option of an overlay network with its VXLAN network identifiers, separated by commas.
 pub const VXLAN_IDS_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
-/// Option of a network with its MTU. Its short form is `mtu`.
+/// Option of a network with its MTU. Users can also write `mtu`.
 pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";

@@ -1,8 +1,9 @@
 //! Endpoint table: the records of networks, tasks, services and nodes that a node receives.
 //!
-//! Managers derive the records from the store. Each node receives only those of the networks that
-//! it uses. Its network configuration, load balancing and DNS follow from these records and its own
-//! tasks.
+//! Managers derive the records from the store, and send each node those of the networks that it
+//! uses. Its network configuration, load balancing and DNS follow from them and its own tasks.
+//!
+//! In a trial (a canary deployment), the tasks with a service's new spec are its candidates.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -34,11 +35,9 @@ pub struct EndpointTable {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskEndpoint {
     pub task: TaskId,
-    /// ID of its service.
     pub service: ServiceId,
     /// Slot number; 0 for global services.
     pub slot: u64,
-    /// The node on which it runs.
     pub node: NodeId,
     /// Name of the task, `service.slot` or `service.node`.
     pub name: String,
@@ -53,7 +52,7 @@ pub struct TaskEndpoint {
     pub weight: u16,
     /// Whether it has the new spec in a trial.
     pub is_candidate: bool,
-    /// See [`Service::other_routes`](crate::Service::other_routes).
+    /// The routes of its service for which it has another port or protocol, with its own values.
     pub other_routes: Vec<Route>,
 }
 
@@ -76,7 +75,7 @@ pub struct ServiceEndpoint {
     pub routing: Routing,
 }
 
-/// The settings of a service for proxies.
+/// The settings of a service for the HTTP proxies of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routing {
     pub routes: Vec<Route>,
@@ -84,7 +83,8 @@ pub struct Routing {
     pub shadow_share: u8,
     /// Requests that always reach the candidates.
     pub matches: Vec<Match>,
-    /// See [`Service::counted_since`](crate::Service::counted_since).
+    /// `Some` if proxies must count its requests: the start of the trial's step that they count
+    /// for, or zero if only the autoscaler needs the counts.
     pub counted_since: Option<Timestamp>,
 }
 
@@ -96,8 +96,7 @@ pub struct Peer {
     pub index: u32,
     /// Addresses for VXLAN and WireGuard packets; at most one per address family.
     pub data_path: Vec<IpAddr>,
-    /// WireGuard public keys; the first is the preferred one. Empty until the node has reported
-    /// one.
+    /// WireGuard public keys, the preferred one first. Empty until the node has reported one.
     pub wireguard_keys: Vec<[u8; 32]>,
     /// False if the managers consider the node down.
     pub alive: bool,
@@ -112,6 +111,6 @@ pub struct NetworkSettings {
     pub data_path_port: u16,
     /// Gossip keys: the first encrypts, all of them decrypt.
     pub gossip_keys: Vec<crate::secret_bytes::SecretBytes>,
-    /// Present if this node runs a proxy while routes exist.
+    /// Present if this node is one of those that run an HTTP proxy as soon as a route exists.
     pub proxy: Option<ProxySettings>,
 }

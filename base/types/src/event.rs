@@ -17,7 +17,7 @@ pub use filter::EventFilter;
 pub use index::EventIndex;
 pub use kind::EventKind;
 
-/// Approximate size of an event without its texts.
+/// Approximate size of an event without its texts, in bytes.
 const EVENT_BYTES: usize = 200;
 
 /// Something that happened to an object.
@@ -50,7 +50,7 @@ pub struct EventQuery {
     pub since: Option<Timestamp>,
     /// Time of the last event; `None` follows new events without an end.
     pub until: Option<Timestamp>,
-    /// Whether the user may see who has changed what: events of [`EventKind::Audit`].
+    /// Whether the user may see events of [`EventKind::Audit`], which name the authors of changes.
     pub with_audit: bool,
 }
 
@@ -148,8 +148,7 @@ impl Serialize for Event {
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:?} {}", self.kind, self.action, self.id)?;
-        let mut attributes = self.attributes.iter();
-        attributes.try_for_each(|(name, value)| write!(f, " {name}={value:?}"))
+        self.attributes.iter().try_for_each(|(name, value)| write!(f, " {name}={value:?}"))
     }
 }
 

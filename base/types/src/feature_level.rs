@@ -1,13 +1,12 @@
-//! Feature levels: managers and nodes of different versions in one cluster.
+//! Feature levels: daemons of different releases in one cluster.
 //!
 //! Managers apply the same changes, so all of them must know every field. The level of the cluster
 //! rises when an object needs it for the first time, and only if all managers support it. Until
-//! then, the previous version can be installed again. The level never falls: a manager that does
-//! not support it must not apply any changes. Tasks only run on nodes that support all of their
-//! options.
+//! then, the previous release can be installed again. The level never falls: a manager that does
+//! not support it must not apply any changes. Tasks only run on nodes that support their options.
 //!
-//! A hint is a stored field that needs no level: a manager of an earlier version drops it, and then
-//! just behaves as that version always does. These fields are hints:
+//! A hint is a stored field that needs no level: an older manager drops it, and then just behaves
+//! as its release always does. These fields are hints:
 //!
 //! * Cluster: the default of `replace_after`, `timeout_factor`, `lost_volumes` and `lost_images`.
 //! * Node: `is_unreachable`, `name`, `missing_volumes`, `volume_drivers`, `public_addresses`, and
@@ -23,7 +22,7 @@ use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};
 use crate::resources::{BlockIoKind, ResourceRequirements, Resources};
 use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 
-/// The highest feature level that this version supports. It increases once in every release that
+/// The highest feature level that this daemon supports. It increases once in every release that
 /// stores something new.
 ///
 /// | level | features |
@@ -39,7 +38,8 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 9 | services that exchange routes in one transaction, networks with a configuration of each node |
 pub const FEATURE_LEVEL: u32 = 9;
 
-/// The feature level of managers that check routes at the end of a transaction.
+/// The feature level of managers that check routes only at the end of a transaction, so that two
+/// services can exchange theirs.
 pub const ROUTE_EXCHANGE_LEVEL: u32 = 9;
 
 /// The feature level of managers that accept a network whose configuration only the nodes have.
@@ -51,8 +51,8 @@ pub const LOCAL_TRUST_LEVEL: u32 = 8;
 /// The feature level that managers and nodes need for routes.
 pub const ROUTE_LEVEL: u32 = 7;
 
-/// The feature level that managers need for trials, autoscaling and rebalancing. Nodes need it for
-/// trials and autoscaling.
+/// The feature level that managers need for trials (canary and blue-green deployments), autoscaling
+/// and rebalancing. Nodes need it for trials and autoscaling.
 pub const RELEASE_LEVEL: u32 = 6;
 
 /// The feature level of a new cluster: the one of the previous release.
@@ -64,12 +64,10 @@ pub const SERVICE_LABELS_LEVEL: u32 = 3;
 /// The feature level that leaders need to order copies of images, and nodes to keep them.
 pub const IMAGE_COPIES_LEVEL: u32 = 5;
 
-/// The feature level that managers need to store the move of a volume, and nodes to take part in
-/// it.
+/// The feature level that managers need to store the move of a volume, and nodes to carry it out.
 pub const VOLUME_MOVE_LEVEL: u32 = 5;
 
-/// The feature level that nodes need to accept requests for their images, volumes and disks from
-/// managers.
+/// The feature level at which nodes accept managers' requests for their images, volumes and disks.
 pub const MACHINE_REQUESTS_LEVEL: u32 = 5;
 
 /// The feature level that managers need to store jobs.
@@ -95,7 +93,7 @@ pub const REPLACE_AFTER_LEVEL: u32 = 4;
 /// service.
 pub const SHARED_SPEC_LEVEL: u32 = 4;
 
-/// The feature level of managers that follow the timeouts of their leader.
+/// The feature level of managers that adopt the Raft timeouts of their leader.
 pub const TIMEOUT_LEVEL: u32 = 4;
 
 /// The feature level that managers need to store the trace of a service.
@@ -195,6 +193,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
     } = &spec.container;
     let mut hosts = hosts.iter();
     let mut limits = spec.resources.block_io.limits.iter();
+    // The numbers are the levels in the table at `FEATURE_LEVEL`.
     highest([
         (2, !has_only_level_1_options(spec)),
         (3, hosts.any(|host| host.address == HostAddress::HostGateway)),
@@ -205,7 +204,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
     ])
 }
 
-/// The highest level of the features that are in use; 1 without any.
+/// The highest level whose flag is set because its feature is in use; 1 without any.
 fn highest(used: impl IntoIterator<Item = (u32, bool)>) -> u32 {
     let levels = used.into_iter().filter_map(|(level, is_used)| is_used.then_some(level));
     levels.max().unwrap_or(1)
@@ -261,7 +260,7 @@ fn level_1_mount(mount: &Mount) -> Mount {
     }
 }
 
-/// Fails if this version does not support a cluster with this level.
+/// Fails if this daemon does not support a cluster with this level.
 pub fn check_support(level: u32) -> Result<(), String> {
     if level <= FEATURE_LEVEL {
         return Ok(());

@@ -1,23 +1,20 @@
-//! Filters of lists, as in Docker: one value of each key must match, and all labels.
+//! Filters of lists, as in Docker: an object must match one value of each key, and every label.
 
 use std::str::FromStr;
 
 use crate::Labels;
 
-/// Keys of node filters.
+/// The valid keys in the filters for each kind of object.
 pub const NODE: &[&str] = &["id", "name", "role", "node.label", "label"];
-/// Keys of service filters.
 pub const SERVICE: &[&str] = &["id", "name", "label", "mode"];
-/// Keys of task filters.
 pub const TASK: &[&str] = &["id", "name", "node", "desired-state"];
-/// Keys of network filters.
 pub const NETWORK: &[&str] = &["id", "name", "driver", "label", "scope", "type", "dangling"];
 /// Keys of secret and config filters.
 pub const CONTENT: &[&str] = &["id", "name", "label"];
 
 /// Keys with a fixed set of values, so that any other value is an error. For the remaining keys, a
 /// value without a match just results in an empty list.
-const VALUES: [(&str, &[&str]); 7] = [
+const FIXED_VALUES: [(&str, &[&str]); 7] = [
     ("dangling", &["true", "false", "1", "0"]),
     ("enabled", &["true", "false", "1", "0"]),
     ("desired-state", &["accepted", "ready", "running", "complete", "shutdown", "remove"]),
@@ -61,7 +58,7 @@ impl FromStr for Filter {
 pub struct InvalidFilter {
     /// The key, or the key and the value.
     pub given: String,
-    /// The invalid part: `filters` or `values`.
+    /// The word for `known` in the message: `filters` for an invalid key, or else `values`.
     pub what: &'static str,
     /// The valid keys or values.
     pub known: Vec<String>,
@@ -83,7 +80,7 @@ impl<'a> Filters<'a> {
             if !known.contains(&key.as_str()) {
                 return Err(invalid(key.clone(), "filters", known));
             }
-            let fixed_values = VALUES.iter().find(|(name, _)| name == key);
+            let fixed_values = FIXED_VALUES.iter().find(|(name, _)| name == key);
             if let Some((_, values)) = fixed_values
                 && !values.iter().any(|known| known.eq_ignore_ascii_case(value))
             {

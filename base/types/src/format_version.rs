@@ -1,4 +1,4 @@
-//! The version of a file, so that later versions can change its format.
+//! The format version in a stored file, which lets later releases change the format.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 

@@ -65,7 +65,7 @@ pub struct BlockedPath {
     pub to: NodeId,
     /// Port and protocol, such as `4789/udp`.
     pub port: String,
-    /// Size of the packets, if smaller ones arrive; 0 if none arrive.
+    /// Size of the lost packets if smaller ones do arrive; 0 if packets of all sizes are lost.
     pub packet_bytes: u32,
 }
 
@@ -78,7 +78,7 @@ pub struct HostCheck {
     pub blocked: Vec<BlockedPath>,
     /// Time of the machine's clock.
     pub time: Timestamp,
-    /// Difference between the machine's clock and that of the leader, in milliseconds.
+    /// Difference between `time` and the clock of the leader, in milliseconds. The leader sets it.
     pub clock_offset_ms: i64,
     /// The firewall that is active on the machine.
     pub firewall: Option<Firewall>,

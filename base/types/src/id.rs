@@ -40,6 +40,7 @@ impl RandomSource for OsRandom {
     }
 }
 
+/// The bytes as a big-endian number in base 36, padded with zeros.
 fn encode(bytes: [u8; 16]) -> [u8; ID_LEN] {
     // 36^24 < 2^128 < 36^25, so every value fits into 25 digits.
     let mut value = u128::from_be_bytes(bytes);
@@ -149,7 +150,7 @@ id!(
     ConfigId
 );
 id!(
-    /// ID of the certificate of a host.
+    /// ID of the HTTPS certificate for the host name of a route.
     CertificateId
 );
 id!(

@@ -11,9 +11,9 @@ const DOMAIN_LEGACY: &str = "index.docker.io";
 /// Namespace of repositories with a single component (`web`) in the default registry.
 const NAMESPACE_DEFAULT: &str = "library";
 const TAG_DEFAULT: &str = "latest";
-/// Maximum length of `domain/path` in bytes (`NameTotalLengthMax` in distribution/reference).
+/// Maximum length of `domain/path` in bytes, as in Docker's Go package `distribution/reference`.
 const NAME_BYTES_MAX: usize = 255;
-/// Maximum length of a tag in bytes (distribution/reference: `[\w][\w.-]{0,127}`).
+/// Maximum length of a tag in bytes (in the same Go package: `[\w][\w.-]{0,127}`).
 const TAG_BYTES_MAX: usize = 128;
 
 /// The image of a container.
@@ -49,22 +49,17 @@ pub struct Reference {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReferenceError {
-    /// The text is empty.
     #[error("the name is empty")]
     Empty,
-    /// The repository contains uppercase letters.
     #[error("a repository name must be lower case")]
     Uppercase,
-    /// Name and domain together are longer than 255 bytes.
     #[error("a repository name has at most {NAME_BYTES_MAX} characters")]
     TooLong,
-    /// 64 hexadecimal digits are reserved for image IDs.
     #[error("64 hexadecimal digits are an image id, not a name")]
     LooksLikeId,
     /// The part before the first slash is not a hostname with an optional port.
     #[error("the registry must be a host name with an optional port")]
     BadDomain,
-    /// A path component is invalid.
     #[error(
         "a repository name is made of lower case letters and digits, \
          separated by `/`, `.`, `_`, `__` or dashes"
@@ -109,7 +104,6 @@ impl Reference {
         &self.path
     }
 
-    /// Tag, if the reference has one.
     pub fn tag(&self) -> Option<&str> {
         self.tag.as_deref()
     }
@@ -239,7 +233,7 @@ impl FromStr for Reference {
     }
 }
 
-/// Splits a name into domain and path, and adds the defaults.
+/// Splits a name into domain (the registry) and path (the repository), and adds the defaults.
 fn split_name(name: &str) -> Result<(String, String), ReferenceError> {
     let (domain, path) = match name.split_once('/') {
         Some((first_component, rest)) if is_domain(first_component) => (first_component, rest),
@@ -277,9 +271,8 @@ fn is_lower_hex(byte: u8) -> bool {
 
 fn check_domain(domain: &str) -> Result<(), ReferenceError> {
     // An IPv6 address in brackets is checked at once, and leaves no hostname to check.
-    let (host, port) = if domain.starts_with('[') {
-        let (host, rest) = domain.split_once(']').ok_or(ReferenceError::BadDomain)?;
-        let address = &host[1..];
+    let (host, port) = if let Some(bracketed) = domain.strip_prefix('[') {
+        let (address, rest) = bracketed.split_once(']').ok_or(ReferenceError::BadDomain)?;
         let is_address =
             !address.is_empty() && address.bytes().all(|b| b.is_ascii_hexdigit() || b == b':');
         if !is_address {

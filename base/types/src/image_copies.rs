@@ -1,4 +1,5 @@
-//! Copies of images that no registry has. The descriptions of the nodes say where they are.
+//! Copies of images that no registry has. Several nodes keep such an image, so that it survives the
+//! loss of one. Each node lists its images in its description, which it reports to managers.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,8 +19,8 @@ pub const NODE_COPIES_MAX: usize = NODE_IMAGES_MAX - 64;
 /// An image that a node must keep.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ImageCopy {
-    /// `REPOSITORY@DIGEST`, without a tag, because the tag may already name a newer image. The
-    /// exception is a copy for the move of a volume, if the node has no image with that tag.
+    /// `REPOSITORY@DIGEST`, without a tag, because the tag may already name a newer image. Only a
+    /// copy that follows a moved volume keeps its tag, if the node has no image with that tag.
     pub name: Reference,
     /// Nodes from which to download the image; empty if this node has it with all signatures.
     pub sources: Vec<(NodeId, IpAddr)>,
@@ -98,12 +99,12 @@ impl<'a> Holders<'a> {
         self.0.values().map(|(node, _)| *node)
     }
 
-    /// The holders whose copies count.
+    /// The holders that are connected, or probably so: see [`is_available`].
     pub fn available(&self) -> impl Iterator<Item = &'a Node> {
         self.nodes().filter(|node| is_available(node))
     }
 
-    /// Whether a node lacks the image, and can get a copy.
+    /// Whether a node lacks the image, and can get a copy from an available holder.
     #[must_use]
     pub fn can_supply(&self, node: &Node) -> bool {
         let mut available = self.available();
@@ -119,7 +120,7 @@ impl<'a> Holders<'a> {
 #[must_use]
 pub fn has_same_platform(node: &Node, other: &Node) -> bool {
     let descriptions = node.description.as_ref().zip(other.description.as_ref());
-    descriptions.is_some_and(|(one, other)| one.platform == other.platform)
+    descriptions.is_some_and(|(left, right)| left.platform == right.platform)
 }
 
 #[cfg(test)]

@@ -114,7 +114,6 @@ impl std::fmt::Display for Version {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Meta {
-    /// Store index of the last change.
     pub version: Version,
     /// Creation time, by the clock of the manager that proposed it.
     pub created_at: Timestamp,

@@ -1,4 +1,4 @@
-//! Containers that belong to a single node, as users request them.
+//! Specs of local containers: those that belong to a single node and not to a service.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -36,7 +36,7 @@ pub struct LocalSpec {
     pub port_ranges: Vec<PortRange>,
     /// Whether all exposed ports are published.
     pub publish_all: bool,
-    /// Such as `80/tcp`, in addition to those of the image.
+    /// Exposed ports such as `80/tcp`, in addition to those of the image.
     pub exposed_ports: Vec<String>,
     pub restart: RestartPolicy,
     /// Whether it is removed with its anonymous volumes when it ends.
@@ -46,7 +46,7 @@ pub struct LocalSpec {
     pub pid_mode: PidMode,
     pub ipc_mode: IpcMode,
     pub uts_mode: HostMode,
-    /// Containers whose mounts it receives when it is created, with `:ro` or `:rw`.
+    /// Containers whose mounts it receives when it is created, as `CONTAINER[:ro|:rw]`.
     pub volumes_from: Vec<String>,
     pub userns_mode: HostMode,
     /// Legacy links to other containers (`--link`), as `CONTAINER[:ALIAS]`.
@@ -64,6 +64,7 @@ pub struct LocalSpec {
     /// only a client that has attached before the start closes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin_once: Option<bool>,
+    /// The masked and read-only kernel paths; `None` means the defaults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub system_paths: Option<SystemPaths>,
     /// The period of its CPU quota; `None` means [`CPU_PERIOD_DEFAULT`].
@@ -96,7 +97,7 @@ pub fn cpu_quota_us(nano_cpus: u64, period_us: u64) -> u64 {
 }
 
 impl LocalSpec {
-    /// The keys of the containers whose namespaces it joins.
+    /// The names or IDs of the containers whose namespaces it joins.
     pub fn namespace_owners(&mut self) -> impl Iterator<Item = &mut String> {
         let mut keys = vec![];
         if let NetworkMode::Container(key) = &mut self.network_mode {
@@ -140,8 +141,8 @@ impl PortRange {
         let [first, .., last] = ports else {
             return None;
         };
-        (first.target_port == last.target_port)
-            .then(|| Self { port: first.clone(), last: last.published_port })
+        let range = Self { port: first.clone(), last: last.published_port };
+        (first.target_port == last.target_port).then_some(range)
     }
 }
 
@@ -149,14 +150,14 @@ impl PortRange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkEndpoint {
-    /// Name or ID.
+    /// Name or ID of the network.
     pub network: String,
     pub aliases: Vec<String>,
     /// Requested addresses.
     pub ips: Vec<IpAddr>,
     /// Additional addresses that are only valid on this network.
     pub link_local_ips: Vec<IpAddr>,
-    /// Requested MAC address; can be empty.
+    /// Requested MAC address; empty if the user has requested none.
     pub mac_address: String,
     /// Name and kernel parameters of the interface. As in Docker, unknown options have no effect.
     #[serde(skip_serializing_if = "Labels::is_empty")]
@@ -171,7 +172,7 @@ pub struct NetworkEndpoint {
 pub struct ConnectedContainer {
     pub id: TaskId,
     pub name: String,
-    /// Its networks of the swarm. All names of the container are aliases.
+    /// Its networks of the swarm. Their `aliases` include all names of the container.
     pub networks: Vec<NetworkEndpoint>,
 }
 

@@ -16,7 +16,7 @@ const DRIVERS: [&str; 5] = ["json-file", "local", "journald", "syslog", "none"];
 
 /// Options of the drivers that write files.
 const FILE_OPTIONS: [&str; 3] = ["max-size", "max-file", "compress"];
-/// The same options for the copy of logs that are sent elsewhere. `service logs` reads it.
+/// The same options for the cache: the local copy of logs that go to journald or syslog.
 const CACHE_OPTIONS: [&str; 3] = ["cache-max-size", "cache-max-file", "cache-compress"];
 const CACHE_DISABLED: &str = "cache-disabled";
 const COMMON_OPTIONS: [&str; 7] =
@@ -35,7 +35,6 @@ const FILES_MAX: u32 = 1000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct LogDriver {
-    /// Name of the driver.
     pub name: String,
     pub options: BTreeMap<String, String>,
 }
@@ -63,7 +62,7 @@ pub struct LogSettings {
     pub files: Option<LogFiles>,
     /// Where logs are sent in addition.
     pub receiver: Option<LogReceiver>,
-    /// Size in bytes of the buffer in non-blocking mode.
+    /// Size in bytes of the buffer in non-blocking mode; `None` in blocking mode.
     pub buffer_bytes: Option<u64>,
     /// Template for the name of the container in its logs.
     pub tag: Option<String>,
@@ -80,7 +79,7 @@ pub struct LogFiles {
     pub size_max: u64,
     /// Maximum number of files.
     pub count_max: u32,
-    /// Whether complete files are compressed.
+    /// Whether files are compressed after they have been rotated.
     pub compress: bool,
 }
 
@@ -101,7 +100,6 @@ pub enum LogReceiver {
         address: SyslogAddress,
         /// Number of the facility.
         facility: u8,
-        /// Format of the messages.
         format: SyslogFormat,
     },
 }
@@ -120,8 +118,7 @@ impl LogDriver {
             let is_tls = syslog::has_tls(&requested.options, &node.options);
             let options = node.options.iter();
             for (key, value) in options.filter(|(key, _)| is_tls || !syslog::is_tls_option(key)) {
-                let value = || value.clone();
-                driver.options.entry(key.clone()).or_insert_with(value);
+                driver.options.entry(key.clone()).or_insert_with(|| value.clone());
             }
         }
         driver
@@ -135,7 +132,7 @@ impl LogDriver {
 
     pub fn parse(&self) -> Result<LogSettings, LogDriverError> {
         let allowed = self.allowed_options()?;
-        if let Some(unknown) = self.options.keys().find(|key| !allowed.contains(&&***key)) {
+        if let Some(unknown) = self.options.keys().find(|key| !allowed.contains(&key.as_str())) {
             let problem = match &allowed[..] {
                 [] => format!("the log driver {} has no options", self.name),
                 allowed => format!(
@@ -155,7 +152,7 @@ impl LogDriver {
         Ok(LogSettings {
             files,
             receiver,
-            buffer_bytes: self.buffer()?,
+            buffer_bytes: self.buffer_bytes()?,
             tag: self.options.get("tag").cloned(),
             labels: DetailSelector::new(&self.options, "labels", "labels-regex")?,
             env: DetailSelector::new(&self.options, "env", "env-regex")?,
@@ -211,10 +208,11 @@ impl LogDriver {
     /// The local copy of logs that a driver sends elsewhere; `None` if it is disabled.
     fn cache(&self) -> Result<Option<LogFiles>, LogDriverError> {
         let files = self.files(CACHE_OPTIONS)?;
-        Ok((!boolean(&self.options, CACHE_DISABLED)?).then_some(files))
+        let is_disabled = boolean(&self.options, CACHE_DISABLED)?;
+        Ok(if is_disabled { None } else { Some(files) })
     }
 
-    fn buffer(&self) -> Result<Option<u64>, LogDriverError> {
+    fn buffer_bytes(&self) -> Result<Option<u64>, LogDriverError> {
         let is_blocking = match self.options.get("mode").map(String::as_str) {
             None | Some("blocking") => true,
             Some("non-blocking") => false,
@@ -228,10 +226,12 @@ impl LogDriver {
                 let problem = "it requires the option mode=non-blocking".to_owned();
                 Err(error("max-buffer-size", problem))
             }
-            size => Ok((!is_blocking).then(|| size.unwrap_or(BUFFER_DEFAULT))),
+            None if is_blocking => Ok(None),
+            size => Ok(Some(size.unwrap_or(BUFFER_DEFAULT))),
         }
     }
 
+    /// The value of a size option. `max` is `BUFFER_MAX`, which the error names, or `u64::MAX`.
     fn size(&self, key: &str, max: u64) -> Result<Option<u64>, LogDriverError> {
         let Some(text) = self.options.get(key) else {
             return Ok(None);

@@ -88,7 +88,7 @@ pub struct TaskLogLine {
 /// New lines, and errors about missing output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogBatch {
-    /// Ordered per task.
+    /// The lines of each task are in order; those of different tasks can be mixed.
     pub lines: Vec<TaskLogLine>,
     /// One error message for each task or node whose output is missing.
     pub incomplete: Vec<String>,

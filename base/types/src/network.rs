@@ -44,7 +44,7 @@ pub const PORTS_DYNAMIC: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 /// for longer than this, so that cached addresses still work.
 pub const TASK_DNS_TTL_SECS: u32 = 1;
 
-/// Option of the ingress network: the source address that tasks see in requests from proxies.
+/// Option of the ingress network: the source address of requests from the cluster's HTTP proxies.
 pub const PROXY_ADDRESS_OPTION: &str = "swarm.proxy-address";
 
 /// The value of [`PROXY_ADDRESS_OPTION`] in a new swarm. It is a private address, because by
@@ -69,7 +69,6 @@ pub struct Network {
     pub id: NetworkId,
     #[serde(flatten)]
     pub meta: Meta,
-    /// Settings requested by the user.
     pub spec: NetworkSpec,
     /// Allocated subnets; empty before allocation and for node-local drivers.
     pub subnets: Vec<Subnet>,
@@ -90,11 +89,11 @@ pub struct NetworkSpec {
     /// Whether tasks get IPv6 addresses.
     #[serde(rename = "EnableIPv6")]
     pub ipv6: bool,
-    /// Whether external access is restricted.
+    /// Whether its tasks are cut off from addresses outside of the network.
     pub internal: bool,
-    /// Whether tasks can be connected to it manually.
+    /// Whether containers without a service can be connected to it.
     pub attachable: bool,
-    /// Whether it is the routing mesh network. There is at most one.
+    /// Whether it carries the traffic of ports that all nodes publish. There is at most one.
     pub ingress: bool,
     /// Whether traffic between nodes is encrypted.
     pub encrypted: bool,
@@ -181,6 +180,7 @@ pub struct AddressPool {
     pub aux: std::collections::BTreeMap<String, IpAddr>,
 }
 
+/// A subnet that managers have allocated to a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Subnet {
@@ -232,7 +232,7 @@ pub fn endpoint_mac(address: IpAddr) -> Mac {
     }
 }
 
-/// MAC address of a node's bridge on the ingress network: `02:4e` and the node's index.
+/// MAC address of a node's bridge on the ingress network: `02:4e` and the node's unique number.
 #[must_use]
 pub fn node_mac(index: u32) -> Mac {
     let [a, b, c, d] = index.to_be_bytes();

@@ -1,4 +1,5 @@
-//! Results of `network verify`: differences between the network state of a node and the store.
+//! Results of `swarmctl network verify`. Managers compare the store with the records of networks,
+//! tasks, services and nodes that a node has received, and the node compares those with its kernel.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::host_check::HostCheck;
 use crate::{NetworkId, NodeId};
 
-/// Result of comparing a node's kernel state with the endpoint records that it received.
+/// Result of comparing a node's kernel state with the records that it has received.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkCheck {
@@ -25,16 +26,6 @@ pub struct NetworkCheck {
     pub repairs: BTreeMap<String, u64>,
     /// Number of changes that the kernel rejected since the daemon started.
     pub failed_changes: u64,
-}
-
-impl NodeCheck {
-    /// True if the node responded and its state matched the store.
-    pub fn is_good(&self) -> bool {
-        self.problem.is_empty()
-            && self.stale.is_empty()
-            && self.check.differences.is_empty()
-            && self.check.unrepaired.is_empty()
-    }
 }
 
 /// A difference between actual and desired state.
@@ -66,4 +57,14 @@ pub struct NodeCheck {
     pub check: NetworkCheck,
     /// Result of checking the machine, if requested.
     pub host: HostCheck,
+}
+
+impl NodeCheck {
+    /// True if the node responded and its state matched the store.
+    pub fn is_good(&self) -> bool {
+        self.problem.is_empty()
+            && self.stale.is_empty()
+            && self.check.differences.is_empty()
+            && self.check.unrepaired.is_empty()
+    }
 }

@@ -18,20 +18,17 @@ pub struct Node {
     pub id: NodeId,
     #[serde(flatten)]
     pub meta: Meta,
-    /// Settings requested by the user.
     pub spec: NodeSpec,
     /// Role in its current certificate.
     #[serde(rename = "ObservedRole")]
     pub role: NodeRole,
     /// Properties reported by the agent; `None` before its first registration.
     pub description: Option<NodeDescription>,
-    /// State as observed by the dispatcher.
     pub status: NodeStatus,
     /// Raft membership, if the node is a manager.
     pub manager_status: Option<ManagerStatus>,
-    /// Unique number from which data-path addresses are derived; 0 before allocation.
+    /// Unique number that determines its MAC address on the ingress network; 0 until allocated.
     pub network_index: u32,
-    /// State of its certificate.
     #[serde(skip)]
     pub certificate: NodeCertificate,
 }
@@ -74,7 +71,7 @@ pub struct NodeCertificate {
     /// the key with which it requested that certificate, in case the response was lost. With either
     /// key, the node can replace an expired certificate.
     pub keys: Vec<KeyDigest>,
-    /// Whether the node must renew immediately, because of a root rotation.
+    /// Whether the node must renew immediately, because the root CA is being replaced.
     pub renew_now: bool,
 }
 
@@ -104,11 +101,9 @@ pub struct NodeSpec {
     /// Labels for placement constraints and preferences.
     pub labels: Labels,
     pub role: NodeRole,
-    /// Availability for tasks.
     pub availability: Availability,
 }
 
-/// Role of a node.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -157,14 +152,12 @@ impl std::fmt::Display for Availability {
 pub struct NodeDescription {
     /// Hostname; not necessarily unique.
     pub hostname: String,
-    /// Operating system and architecture.
     pub platform: Platform,
     pub resources: Resources,
     /// Version of the daemon.
     pub engine_version: String,
     /// Labels from the daemon's command line.
     pub engine_labels: Labels,
-    /// Data-path addresses and keys.
     pub network: NodeNetwork,
     /// Trusted root CA and certificate issuer.
     #[serde(rename = "TLSInfo", skip_serializing_if = "Option::is_none")]
@@ -175,7 +168,7 @@ pub struct NodeDescription {
     /// Volumes on the node, at most [`NODE_VOLUMES_MAX`]. They determine where tasks can run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<NodeVolume>,
-    /// Drivers of volumes, including `local`. Empty from nodes of earlier releases.
+    /// Drivers of volumes, including `local`. Empty from nodes of older releases.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_drivers: Vec<String>,
     /// The volumes that users have removed most recently, so that managers do not count them as
@@ -190,7 +183,7 @@ pub struct NodeDescription {
     pub volume_moves: Vec<MoveReport>,
     /// Highest feature level that the daemon supports; 0 from the first releases.
     pub feature_level: u32,
-    /// Whether `service logs` cannot read the logs of the default log driver.
+    /// Whether its default log driver keeps no logs on the node for `service logs` to read.
     pub has_unreadable_logs: bool,
 }
 
@@ -229,7 +222,7 @@ pub struct NodeVolume {
     pub name: String,
     /// Whether other nodes reach the same data.
     pub is_shared: bool,
-    /// Time at which a user restored it from an archive; not set otherwise.
+    /// Time at which a user restored it from an archive; zero if it was not restored.
     #[serde(skip)]
     pub imported_at: Timestamp,
 }
@@ -249,7 +242,7 @@ pub struct NodeImage {
     pub signatures: u32,
 }
 
-/// Data-path addresses and keys of a node.
+/// Addresses and keys of a node for the traffic of containers, and the subnets of its machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeNetwork {
@@ -261,7 +254,7 @@ pub struct NodeNetwork {
     /// routes and DNS servers. See [`crate::address_conflict`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub machine_subnets: Vec<IpNet>,
-    /// Why its proxy does not serve all ports; empty without a problem.
+    /// Why its HTTP proxy for routes does not serve all ports; empty without a problem.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub proxy_problem: String,
     /// Addresses of the machine that are routed on the internet, IPv4 first. At most
@@ -271,7 +264,7 @@ pub struct NodeNetwork {
 }
 
 impl NodeNetwork {
-    /// Subnets that the machine uses. Nodes of older releases only report their data path.
+    /// Subnets that the machine uses. Nodes of older releases only report `data_path`.
     pub fn used_subnets(&self) -> impl Iterator<Item = IpNet> {
         let data_path = self.data_path.iter().copied().map(IpNet::from);
         self.machine_subnets.iter().copied().chain(data_path)
@@ -291,7 +284,7 @@ pub struct TlsInfo {
     pub cert_issuer_public_key: String,
 }
 
-/// State of a node as observed by the dispatcher.
+/// State of a node as observed by the dispatcher, the part of the leader that agents connect to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeStatus {
@@ -301,12 +294,11 @@ pub struct NodeStatus {
     /// Address of the node's last connection.
     pub addr: Option<IpAddr>,
     /// Whether its machine has not answered for [`crate::ClusterSpec::replace_after`]. Its state is
-    /// UNKNOWN until it returns or is down.
+    /// `Unknown` until it returns or is down.
     #[serde(skip)]
     pub is_unreachable: bool,
 }
 
-/// State of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
@@ -332,7 +324,7 @@ impl std::fmt::Display for NodeState {
     }
 }
 
-/// Raft membership of a manager. The leader and reachability are observed, not stored.
+/// Raft membership of a manager. Whether it leads or is reachable is not stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ManagerStatus {

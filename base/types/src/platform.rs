@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct Platform {
     /// `x86_64` or `aarch64` of a node, `amd64` or `arm64` of an image.
     pub architecture: String,
-    /// `linux`.
+    /// Operating system, such as `linux`.
     #[serde(rename = "OS")]
     pub os: String,
     /// Variant of an image's architecture, such as `v7`. Nodes and services have none.
@@ -60,16 +60,16 @@ impl Platform {
         if !other.os.is_empty() && !self.os.eq_ignore_ascii_case(&other.os) {
             return None;
         }
-        let (own, own_level) = self.normalized()?;
-        let (offered, level) = other.normalized()?;
-        let (level_max, bonus) = match (own.as_str(), offered.as_str()) {
+        let (own_arch, own_level) = self.normalized()?;
+        let (image_arch, image_level) = other.normalized()?;
+        let (level_max, bonus) = match (own_arch.as_str(), image_arch.as_str()) {
             (_, "") => return Some(NATIVE_BONUS),
-            (own, offered) if own == offered => (own_level, NATIVE_BONUS),
+            (own, image) if own == image => (own_level, NATIVE_BONUS),
             ("amd64", "386") => (own_level, 0),
             ("arm64", "arm") => (8, 0), // 32-bit variants up to v8.
             _other => return None,
         };
-        (level <= level_max).then_some(bonus + level)
+        (image_level <= level_max).then_some(bonus + image_level)
     }
 
     /// The architecture under its name in Go, and the level: the variant as a number, 7 for `v7`.
@@ -107,7 +107,7 @@ pub fn same_architecture(a: &str, b: &str) -> bool {
     a == b
 }
 
-/// Added to the level of images that need no compatibility mode.
+/// Added to the fit of images with the processor's own architecture, so that they beat 32-bit ones.
 const NATIVE_BONUS: u32 = 1000;
 
 impl fmt::Display for Platform {
@@ -168,13 +168,14 @@ mod tests {
             &["arm", "armhf", "arm/v7", "arm/7"],
             &["armel", "arm/v6"],
         ] {
+            // Two platforms are the same if each runs the other's images natively, with equal fit.
             for name in names {
                 let fit = linux(names[0]).fit(&linux(name));
                 assert_eq!(fit, linux(name).fit(&linux(names[0])), "{name}");
                 assert!(fit >= Some(NATIVE_BONUS), "{name}");
             }
         }
-        assert!(linux("amd64").can_run(&platform("")), "old archives have none");
+        assert!(linux("amd64").can_run(&platform("")), "an image without a platform runs");
     }
 
     #[test]

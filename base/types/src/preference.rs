@@ -62,6 +62,7 @@ mod tests {
     fn preferences_read_labels_and_keep_their_text() {
         let mut node = Node::new(NodeId::from_number(1));
         node.spec.labels.insert("zone".into(), "a".into());
+        // `Ok` has the value of the label on the node, and `Err` marks an invalid preference.
         for (text, expected) in [
             ("node.labels.zone", Ok("a")),
             ("node.labels.rack", Ok("")),

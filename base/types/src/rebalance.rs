@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NodeId, TaskId, Timestamp};
 
-/// The moves of a service's tasks.
+/// The state of rebalancing for one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Rebalancing {
-    /// Whether a user has requested it. The request ends when no move remains.
+    /// Whether a user has requested rebalancing. The request ends when no move remains.
     pub is_requested: bool,
     pub moves: Vec<TaskMove>,
     /// Why the last moves were given up; empty if they were not.

@@ -20,10 +20,8 @@ pub struct ResourceRequirements {
     pub swap_bytes: Option<i64>,
     /// Tendency to swap, from 0 to 100; `None` means the node's.
     pub memory_swappiness: Option<u8>,
-    /// Processors and their time.
     #[serde(rename = "CPU")]
     pub cpu: CpuOptions,
-    /// Limits for block devices.
     #[serde(rename = "BlockIO")]
     pub block_io: BlockIo,
 }
@@ -35,7 +33,6 @@ pub struct Limits {
     /// CPU time in units of 10⁻⁹ processors.
     #[serde(rename = "NanoCPUs")]
     pub nano_cpus: u64,
-    /// Memory in bytes.
     pub memory_bytes: u64,
     /// Number of processes and threads.
     pub pids: u64,
@@ -48,7 +45,6 @@ pub struct Resources {
     /// CPU time in units of 10⁻⁹ processors.
     #[serde(rename = "NanoCPUs")]
     pub nano_cpus: u64,
-    /// Memory in bytes.
     pub memory_bytes: u64,
     #[serde(rename = "GenericResources")]
     pub generic: GenericResources,
@@ -138,7 +134,6 @@ pub struct CpuOptions {
 pub struct BlockIo {
     /// Relative weight, from 10 to 1000.
     pub weight: u16,
-    /// Limits by device.
     pub limits: Vec<BlockIoLimit>,
 }
 
@@ -148,9 +143,8 @@ pub struct BlockIo {
 pub struct BlockIoLimit {
     /// Path of the device on the node.
     pub path: String,
-    /// Operations that it limits.
     pub kind: BlockIoKind,
-    /// Bytes or operations per second, or a weight.
+    /// Bytes or operations per second, or a weight, depending on `kind`.
     pub rate: u64,
 }
 

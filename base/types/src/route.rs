@@ -16,7 +16,7 @@ use crate::duration;
 /// Maximum number of routes of a service.
 const ROUTES_MAX: usize = 100;
 const HOST_BYTES_MAX: usize = 253;
-const LABEL_BYTES_MAX: usize = 63;
+const DNS_LABEL_BYTES_MAX: usize = 63;
 const PATH_BYTES_MAX: usize = 255;
 const PORT_DEFAULT: u16 = 80;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
@@ -27,7 +27,7 @@ const TIMEOUT_MAX: Duration = Duration::from_hours(24);
 pub struct Route {
     /// Host name in lower case. A leading `*` stands for one DNS label.
     pub host: String,
-    /// Empty, or a prefix of whole segments without a final slash.
+    /// Prefix of the request path, in whole segments without a final slash; empty for all paths.
     pub path: String,
     /// The port in the container.
     pub port: u16,
@@ -76,7 +76,7 @@ pub fn host_and_path(text: &str) -> Result<(String, String), String> {
     let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
     let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
     let is_label = |label: &str| {
-        (1..=LABEL_BYTES_MAX).contains(&label.len())
+        (1..=DNS_LABEL_BYTES_MAX).contains(&label.len())
             && label.trim_matches('-') == label
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
@@ -111,7 +111,7 @@ impl Route {
         self.host == other.host && self.path == other.path
     }
 
-    /// Whether both reach a task on the same port, with the same protocol.
+    /// Whether both have the same target: they reach a task on the same port and protocol.
     #[must_use]
     pub fn has_target_of(&self, other: &Self) -> bool {
         self.port == other.port && self.is_h2c == other.is_h2c
@@ -280,7 +280,7 @@ mod tests {
             ("*.example.com", "tls=off"),
             ("web.localhost", "tls=off"),
             ("10.0.0.1", "tls=off"),
-            ("true", "tls=off"),
+            ("true", "tls=off"), // A host name with a single label.
             ("a.example A.example/", "twice"),
             ("a.example a.example/b,tls=off", "same tls"),
             (&"a.example ".repeat(101), "at most 100"),

@@ -17,7 +17,7 @@ pub struct Schedule {
     pub timezone: String,
     /// Policy if the previous run has not ended.
     pub overlap: Overlap,
-    /// How late a run may start, for example after a time without a leader. A later run is skipped.
+    /// How late a run may start, for example after an outage of the leader, before it is skipped.
     #[serde(with = "crate::duration")]
     pub window: Duration,
 }

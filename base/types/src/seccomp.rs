@@ -67,7 +67,7 @@ pub struct SeccompRule {
     /// Names of the calls. Unknown ones have no effect.
     #[serde(default, deserialize_with = "null_as_default")]
     pub names: Vec<String>,
-    /// A single name, in profiles of old versions.
+    /// A single name, in profiles for old releases of Docker.
     #[serde(default)]
     pub name: String,
     pub action: SeccompAction,
@@ -111,7 +111,7 @@ pub struct SeccompArgument {
     /// Value for the comparison, or the mask for `SCMP_CMP_MASKED_EQ`.
     #[serde(default)]
     pub value: u64,
-    /// Value for `SCMP_CMP_MASKED_EQ`.
+    /// The value that the masked argument must have for `SCMP_CMP_MASKED_EQ`.
     #[serde(default)]
     pub value_two: u64,
     pub op: SeccompOperator,

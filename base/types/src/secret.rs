@@ -47,13 +47,12 @@ impl std::fmt::Display for ContentId {
     }
 }
 
-/// Identifies the content of one version of a secret or config.
+/// Identifies the data of one version of a secret or config. It is not a cryptographic key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ContentKey {
-    /// The secret or config.
     pub id: ContentId,
     pub version: u64,
-    /// The task for which the content was generated; `None` if all tasks share it.
+    /// The task for which a driver or template generated the data; `None` if all tasks share it.
     pub task: Option<TaskId>,
 }
 
@@ -68,17 +67,15 @@ impl ContentKey {
 /// A reference from a container spec to one version of a secret or config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ContentUse<'a> {
-    /// The secret or config.
     pub id: ContentId,
     /// Name at the time the reference was created.
     pub name: &'a str,
     pub version: u64,
-    /// File or environment variable.
     pub target: &'a ReferenceTarget,
 }
 
 impl<'a> ContentUse<'a> {
-    /// The key of the content that all tasks share.
+    /// Identifies the referenced data, in the form that all tasks share.
     pub fn key(&self) -> ContentKey {
         ContentKey { id: self.id, version: self.version, task: None }
     }
@@ -128,7 +125,6 @@ pub const CONFIG_BYTES_MAX: usize = 1_023_999;
 pub struct Content<Id> {
     pub id: Id,
     pub meta: Meta,
-    /// Settings requested by the user.
     pub spec: ContentSpec,
     /// Stored versions, oldest first; empty if a driver provides the content.
     pub versions: Vec<ContentVersion>,
@@ -151,7 +147,6 @@ impl<Id: Copy> Content<Id> {
         self.versions.iter().find(|version| version.number == number)
     }
 
-    /// Adds a version.
     pub fn push_version(&mut self, now: Timestamp, data: Vec<u8>) {
         let number = self.versions.last().map_or(0, |version| version.number) + 1;
         self.versions.push(ContentVersion {
@@ -161,7 +156,7 @@ impl<Id: Copy> Content<Id> {
         });
     }
 
-    /// A copy without the data of the versions. Updates omit data that is already stored.
+    /// A copy without the data of its versions. An update need not repeat the stored data.
     pub fn without_data(&self) -> Self {
         let emptied =
             |version: &ContentVersion| ContentVersion { data: SecretBytes::default(), ..*version };
@@ -215,7 +210,6 @@ pub struct SecretReference {
     /// Name at the time the reference was created.
     pub secret_name: String,
     pub version: u64,
-    /// File or environment variable.
     pub target: ReferenceTarget,
 }
 
@@ -228,7 +222,6 @@ pub struct ConfigReference {
     /// Name at the time the reference was created.
     pub config_name: String,
     pub version: u64,
-    /// File or environment variable.
     pub target: ReferenceTarget,
 }
 
@@ -252,5 +245,6 @@ pub struct FileTarget {
     /// Numeric group ID.
     #[serde(rename = "GID")]
     pub gid: String,
+    /// Permission bits, such as `0o444`.
     pub mode: u32,
 }

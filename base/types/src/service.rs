@@ -1,4 +1,7 @@
 //! Services: the desired state that users declare.
+//!
+//! In a trial (a canary or blue-green deployment), tasks with the new spec, the candidates, run
+//! beside the stable ones. Each step of the trial gives them a share of the traffic.
 
 mod change;
 pub mod labels;
@@ -32,22 +35,21 @@ pub struct Service {
     pub id: ServiceId,
     #[serde(flatten)]
     pub meta: Meta,
-    /// Current settings requested by the user.
     pub spec: ServiceSpec,
     /// Version of the spec. Tasks record the version from which they were created.
     pub spec_version: Version,
-    /// The target of a rollback: the version that works while a deployment is in progress, and
-    /// otherwise the settings before the last write.
+    /// The target of a rollback: during a deployment the last spec whose tasks have worked, and
+    /// otherwise the spec before the last write.
     pub previous_spec: Option<ServiceSpec>,
     /// Progress of the last update; `None` if no task had to change.
     pub update_status: Option<UpdateStatus>,
     /// Present if the service is a job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_status: Option<JobStatus>,
-    /// Present while the spec is tried beside the previous one.
+    /// Present while tasks with the spec run on trial beside those with the previous spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trial: Option<Trial>,
-    /// Present if the autoscaler owns the number of replicas.
+    /// The reason for the number of replicas, if the autoscaler sets that number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scaling: Option<Scaling>,
     #[serde(default, skip_serializing_if = "Rebalancing::is_unused")]
@@ -61,10 +63,10 @@ pub struct Service {
     /// The last request that created or updated the service, if it is traced.
     #[serde(skip)]
     pub trace: Option<TraceContext>,
-    /// The change that has led to the spec; `None` if an earlier version has stored the service.
+    /// The change that has led to the spec; `None` if an older daemon has stored the service.
     #[serde(skip)]
     pub deployment: Option<Deployment>,
-    /// `None` if an earlier version has stored the service: read it with [`Self::rollout`].
+    /// The state of that deployment. Older daemons store none, so read it with [`Self::rollout`].
     #[serde(skip)]
     pub rollout: Option<Rollout>,
 }
@@ -90,6 +92,7 @@ impl Service {
             scaling: None,
             rebalancing: Rebalancing::default(),
         };
+        // With autoscaling, this clamps the requested number of replicas to the limits.
         service.keep_scale(service.spec.mode, None);
         service
     }
@@ -118,14 +121,13 @@ impl Service {
         })
     }
 
-    /// The side of one of its tasks. Without a trial, all are stable.
+    /// The part that a task has in the trial. Without a trial, all tasks are stable.
     #[must_use]
     pub fn side(&self, task: &Task) -> Side {
         self.trial.map_or(Side::Stable, |trial| trial.side(task.spec_version))
     }
 
-    /// The percentage of new connections for the candidates; `None` if they count like stable
-    /// tasks.
+    /// The percentage of new connections for the candidates; `None` if all tasks are treated alike.
     #[must_use]
     pub fn candidate_share(&self) -> Option<u8> {
         // After a trial has passed, its stable tasks are stopped. If the candidates already had all
@@ -134,12 +136,13 @@ impl Service {
         self.trial.filter(applies_share).map(|trial| trial.share)
     }
 
-    /// The percentage of requests that proxies copy to the candidates.
+    /// The percentage of requests that the HTTP proxies copy to the candidates in the present step.
     #[must_use]
     pub fn shadow_share(&self) -> u8 {
-        let step =
-            |trial: Trial| self.spec.update_steps().get(usize::from(trial.passed_steps)).copied();
-        self.trial.filter(Trial::has_reached_step).and_then(step).map_or(0, |step| step.shadow)
+        let Some(trial) = self.trial.filter(Trial::has_reached_step) else {
+            return 0;
+        };
+        self.spec.update_steps().get(usize::from(trial.passed_steps)).map_or(0, |step| step.shadow)
     }
 
     /// `Some` if proxies must report the requests of the service. The time is the start of the step
@@ -194,8 +197,8 @@ impl Service {
         self.spec.schedule.is_some() && !status.last_execution.is_set()
     }
 
-    /// The active run of a job to which a task belongs: 0 for the last one, 1 for the one before,
-    /// and so on. Tasks of runs that are no longer active are attributed to the last one.
+    /// The age of the job's run to which a task belongs: 0 for the latest run, 1 for the one
+    /// before, and so on. It is also 0 for the tasks of runs that are no longer active.
     #[must_use]
     pub fn active_run(&self, task: &Task) -> u64 {
         let (Some(status), Some(run)) = (self.job_status, task.job_iteration) else {
@@ -224,7 +227,7 @@ impl Service {
 
     /// The trace to which work for this service belongs.
     pub fn trace_at(&self, now: Timestamp) -> Option<TraceContext> {
-        self.trace.filter(|_| now.since(self.meta.updated_at) < TRACE_PERIOD)
+        if now.since(self.meta.updated_at) < TRACE_PERIOD { self.trace } else { None }
     }
 
     /// Associated data (AEAD) that binds the encrypted [`Self::registry_auth`] to its service.
@@ -272,8 +275,8 @@ impl ServiceSpec {
 /// The JSON in which a client of Docker's API has written a spec, so that answers to these clients
 /// can repeat its notation.
 ///
-/// All spellings compare as equal, so that none counts as a change: managers of earlier versions
-/// drop this field, and must still come to the same decisions.
+/// All spellings compare as equal, so that none counts as a change: older managers drop this
+/// field, and must still come to the same decisions.
 #[derive(Clone, Debug, Default)]
 pub struct Spelling(pub String);
 

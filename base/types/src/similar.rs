@@ -12,11 +12,11 @@ pub fn similar<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
         .into_iter()
         .filter(|known| known.chars().count().abs_diff(length) <= DISTANCE_MAX)
         .map(|known| (distance(known), known));
-    // Two names of two characters are not similar if both characters differ.
-    let near = distances.filter(|(distance, known)| {
+    // Short names are not similar if all of their characters differ, unless they have only one.
+    let close_enough = distances.filter(|(distance, known)| {
         *distance <= DISTANCE_MAX && *distance < name.len().max(known.len()).max(2)
     });
-    near.min_by_key(|(distance, _)| *distance).map(|(_, known)| known)
+    close_enough.min_by_key(|(distance, _)| *distance).map(|(_, known)| known)
 }
 
 /// The end of an error message that proposes the most similar name; empty if there is none.

@@ -12,7 +12,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         "" | "b" => "",
         _ => unit.strip_suffix("ib").or_else(|| unit.strip_suffix('b')).unwrap_or(unit),
     };
-    let power_of_two = match letter {
+    let shift_bits = match letter {
         "" => 0,
         "k" => 10,
         "m" => 20,
@@ -25,12 +25,12 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     match number.split_once('.') {
         None => {
             let number: u64 = number.parse().map_err(|_| syntax_error())?;
-            number.checked_mul(1 << power_of_two).ok_or_else(too_large)
+            number.checked_mul(1 << shift_bits).ok_or_else(too_large)
         }
         Some(_) => {
             let number: f64 = number.parse().map_err(|_| syntax_error())?;
             #[expect(clippy::cast_precision_loss, reason = "a power of two is exact")]
-            let bytes = number * (1_u64 << power_of_two) as f64;
+            let bytes = number * (1_u64 << shift_bits) as f64;
             // Just below 2^63, so that the cast below is in range.
             if bytes >= 9e18 {
                 return Err(too_large());

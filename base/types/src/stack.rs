@@ -46,8 +46,7 @@ pub struct Stack {
     pub previous: Option<StackObjects>,
     /// Networks to remove as soon as no task uses them.
     pub leaving: Vec<NetworkId>,
-    /// The last deployment; `None` if the stack is being removed, or an earlier version has stored
-    /// it.
+    /// The last deployment; `None` if the stack is being removed, or an older daemon has stored it.
     pub deployment: Option<Deployment>,
 }
 
@@ -60,7 +59,7 @@ pub struct StackObjects {
     /// As for secrets, only removed configs have their data here.
     pub configs: Vec<Config>,
     pub services: Vec<ServiceSpec>,
-    /// The credentials of those services that had some.
+    /// The registry credentials of those services that had some.
     pub credentials: Vec<ServiceCredentials>,
     /// IDs of the objects that the following deployment removes. If one of them still exists, that
     /// deployment was interrupted.
@@ -71,8 +70,8 @@ pub struct StackObjects {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceCredentials {
     pub service_name: String,
-    /// The ID to which the encryption is bound.
+    /// The service's ID at that time, which decryption needs as associated data (AEAD).
     pub service_id: ServiceId,
-    /// The credentials, encrypted with the content key of the cluster.
+    /// The credentials, encrypted with the cluster's key for secrets (`Cluster::content_key`).
     pub sealed: SecretBytes,
 }

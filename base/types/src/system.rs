@@ -52,7 +52,7 @@ impl fmt::Debug for System {
     }
 }
 
-/// A random source with several users.
+/// A random source whose clones draw from the same sequence.
 #[derive(Clone)]
 pub struct SharedRandom(Arc<Mutex<dyn RandomSource + Send>>);
 

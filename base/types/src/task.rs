@@ -38,7 +38,7 @@ pub struct Task {
     pub service_id: ServiceId,
     /// Name of the service when the task was created.
     pub service_name: String,
-    /// Labels of the service when the task was created, if its placeholders need them.
+    /// Labels of the service when the task was created, if templates in its spec may need them.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub service_labels: Labels,
     /// Slot that the task fills, from 1 in a replicated service; 0 in a global service.
@@ -63,8 +63,8 @@ pub struct Task {
     /// Routes of the service when the task was created. The task keeps their ports and protocols.
     #[serde(skip)]
     pub routes: Vec<Route>,
-    /// Set for a task that a deployment starts: it fails unless it listens on all ports of its
-    /// routes within this time. Zero means unlimited.
+    /// Time within which it must listen on all ports of its routes, or else fails; zero means
+    /// unlimited. `None` unless a deployment has started the task.
     #[serde(skip)]
     pub listen_timeout: Option<Duration>,
 }
@@ -93,8 +93,8 @@ impl Task {
         }
     }
 
-    /// Whether it stands for a local container. Such a task has no service: `service_id` is `MIN`,
-    /// and `service_name` is the name of the container.
+    /// Whether it stands for a container without a service (`docker run`). `service_id` is then
+    /// `MIN`, and `service_name` is the name of the container.
     pub fn is_local(&self) -> bool {
         self.service_id == ServiceId::MIN
     }
@@ -149,12 +149,11 @@ pub struct TaskStatus {
     pub timestamp: Timestamp,
     /// The last step, such as "started".
     pub message: String,
-    /// The error, if the task failed.
+    /// The error; empty without one.
     pub err: String,
     /// State of the container, if it exists.
     pub container_status: Option<ContainerStatus>,
-    /// Time at which the manager stored the report, by its own clock. Restart windows use this
-    /// time.
+    /// Time at which the manager stored the report, by its own clock. Restart policies use it.
     pub applied_at: Timestamp,
 }
 
@@ -183,7 +182,6 @@ pub struct ContainerStatus {
 pub struct TaskSpec {
     #[serde(rename = "ContainerSpec")]
     pub container: ContainerSpec,
-    /// Resource limits and reservations.
     pub resources: ResourceRequirements,
     pub restart_policy: RestartPolicy,
     pub placement: Placement,
@@ -223,7 +221,7 @@ impl TaskSpec {
         self.force_update < other.force_update || self.later_secrets(other).next().is_some()
     }
 
-    /// True if it is behind `other`, and otherwise does the same work.
+    /// True if [`Self::is_behind`] applies, and nothing else differs except the placement.
     #[must_use]
     pub fn is_only_behind(&self, other: &Self) -> bool {
         if !self.is_behind(other) {
@@ -258,21 +256,18 @@ impl TaskSpec {
         })
     }
 
-    /// The texts with placeholders such as `{{.Task.Slot}}`, each after the path of its field.
+    /// The texts with placeholders such as `{{.Task.Slot}}`, as pairs of field path and text.
     pub fn templates(&self) -> impl Iterator<Item = (String, &str)> {
         let container = &self.container;
         let hostname = std::iter::once(("ContainerSpec.Hostname", &*container.hostname));
-        let options = self.log_driver.iter().map(|driver| &driver.options);
-        let tag =
-            options.filter_map(|options| Some(("LogDriver.Options.tag", &**options.get("tag")?)));
+        let tag = self.log_driver.as_ref().and_then(|driver| driver.options.get("tag"));
         let hostname_and_tag = hostname
-            .chain(tag)
+            .chain(tag.map(|tag| ("LogDriver.Options.tag", tag.as_str())))
             .filter(|(_, text)| text.contains("{{"))
             .map(|(field, text)| (field.to_owned(), text));
         let env = container.env.iter().enumerate().filter_map(|(index, variable)| {
             let (_, value) = variable.split_once('=')?;
-            let field = || (format!("ContainerSpec.Env[{index}]"), value);
-            value.contains("{{").then(field)
+            value.contains("{{").then(|| (format!("ContainerSpec.Env[{index}]"), value))
         });
         let mounts = container.mounts.iter().enumerate().flat_map(|(index, mount)| {
             let texts = [("Source", &*mount.source), ("Target", &*mount.target)]
@@ -285,8 +280,7 @@ impl TaskSpec {
 
     /// Whether a text with placeholders contains a label of the service.
     pub fn uses_service_labels(&self) -> bool {
-        let mut templates = self.templates();
-        templates.any(|(_, text)| text.contains(".Service.Labels"))
+        self.templates().any(|(_, text)| text.contains(".Service.Labels"))
     }
 
     /// Whether the container may need labels of the service: secrets and configs can be templates.
@@ -325,11 +319,9 @@ impl Default for RestartPolicy {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestartCondition {
-    /// Never.
     None,
     /// After an exit code other than 0.
     OnFailure,
-    /// Always.
     #[default]
     Any,
 }

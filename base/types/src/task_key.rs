@@ -1,5 +1,5 @@
-//! Selects the task whose container a user means: by ID, by name, by a service with one running
-//! task, or by a unique ID prefix.
+//! Selects the task whose container a user means by a key: a task's ID or name, the name of a
+//! service with one running task, or a unique ID prefix.
 
 use crate::{Task, TaskState};
 
@@ -10,8 +10,8 @@ const CANDIDATES_MAX: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Selected<'a> {
     pub task: &'a Task,
-    /// Whether no other node can have a better match: the key is the ID of the task, or its name
-    /// while it is the running task of its slot.
+    /// Whether no task outside of the searched list can match better: the key is the ID of the
+    /// task, or its name while it is the running task of its slot.
     pub is_exact: bool,
 }
 
@@ -30,8 +30,7 @@ pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>,
     let is_named = |task: &Task| task.name().eq_ignore_ascii_case(key);
     let is_of_service = |task: &Task| task.service_name.eq_ignore_ascii_case(key);
     let has_prefix = |task: &Task| !key.is_empty() && task.id.as_str().starts_with(key);
-    let mut all = tasks.iter().copied();
-    if let Some(task) = all.find(|task| task.id.as_str() == key) {
+    if let Some(task) = tasks.iter().copied().find(|task| task.id.as_str() == key) {
         return Ok(Some(Selected { task, is_exact: true }));
     }
     let named_tasks = matching(tasks, is_named);
@@ -41,7 +40,7 @@ pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>,
             only_running(&named_tasks, key, |task| task.id.to_string())?.or(newest_task.copied());
         return Ok(task.map(|task| Selected {
             task,
-            is_exact: task.is_local() || task.is_runnable() && has_container(task),
+            is_exact: task.is_local() || (task.is_runnable() && has_container(task)),
         }));
     }
     let task_of_service = only_running(&matching(tasks, is_of_service), key, Task::name)?;
@@ -56,8 +55,7 @@ pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>,
 }
 
 fn matching<'a>(tasks: &[&'a Task], is_match: impl Fn(&Task) -> bool) -> Vec<&'a Task> {
-    let tasks = tasks.iter().copied();
-    tasks.filter(|task| is_match(task)).collect()
+    tasks.iter().copied().filter(|task| is_match(task)).collect()
 }
 
 /// The only running task; an error if there are several, which `name` describes. If an update runs
@@ -83,7 +81,7 @@ fn only_running<'a>(
     }
 }
 
-/// Whether the container of a task runs.
+/// Whether the container of a task is starting or running.
 #[must_use]
 pub fn has_container(task: &Task) -> bool {
     (TaskState::Starting..=TaskState::Running).contains(&task.status.state)
@@ -123,21 +121,21 @@ mod tests {
             task(8, ("job", 1), Preparing, Running),
             task(9, ("job", 2), Failed, Shutdown),
         ];
-        let id = |index: usize| tasks[index].id.as_str();
-        let prefix = |index: usize| &id(index)[..12];
-        // A selection is the index in `tasks`, and whether the match is exact.
+        let id = |number: usize| tasks[number - 1].id.as_str();
+        let prefix = |number: usize| &id(number)[..12];
+        // A selection is the number of the task, and whether the match is exact.
         for (key, expected) in [
-            (id(0), Ok(Some((0, true)))),
-            ("web.2", Ok(Some((1, true)))),
-            ("WEB.2", Ok(Some((1, true)))),
-            ("db.1", Ok(Some((3, true)))),
-            ("db", Ok(Some((3, false)))),
-            ("api", Ok(Some((5, false)))),
-            ("api.1", Ok(Some((5, true)))),
-            (id(2), Ok(Some((2, true)))),
-            (prefix(2), Ok(Some((2, false)))),
-            ("job.1", Ok(Some((7, false)))),
-            ("job.2", Ok(Some((8, false)))),
+            (id(1), Ok(Some((1, true)))),
+            ("web.2", Ok(Some((2, true)))),
+            ("WEB.2", Ok(Some((2, true)))),
+            ("db.1", Ok(Some((4, true)))),
+            ("db", Ok(Some((4, false)))),
+            ("api", Ok(Some((6, false)))),
+            ("api.1", Ok(Some((6, true)))),
+            (id(3), Ok(Some((3, true)))),
+            (prefix(3), Ok(Some((3, false)))),
+            ("job.1", Ok(Some((8, false)))),
+            ("job.2", Ok(Some((9, false)))),
             ("job", Ok(None)),
             ("web.3", Ok(None)),
             ("", Ok(None)),
@@ -147,10 +145,9 @@ mod tests {
             let references: Vec<&Task> = tasks.iter().collect();
             let selected = select(&references, key)
                 .map(|found| {
-                    let position = |selected: Selected<'_>| {
-                        tasks.iter().position(|task| task == selected.task)
-                    };
-                    found.map(|selected| (position(selected).unwrap(), selected.is_exact))
+                    found.map(|Selected { task, is_exact }| {
+                        (tasks.iter().position(|other| other == task).unwrap() + 1, is_exact)
+                    })
                 })
                 .map_err(|error| error.to_string());
             assert_eq!(selected, expected.map_err(str::to_owned), "{key}");

@@ -18,7 +18,7 @@ pub enum TaskState {
     Accepted = 256,
     /// The agent prepares the image, networks and mounts.
     Preparing = 320,
-    /// Preparation is complete; waiting for a desired state beyond READY.
+    /// Preparation is complete; waiting for a desired state beyond `Ready`.
     Ready = 384,
     /// The container is starting.
     Starting = 448,
@@ -28,7 +28,7 @@ pub enum TaskState {
     Complete = 576,
     /// The container was stopped on request.
     Shutdown = 640,
-    /// The container failed in state STARTING or later.
+    /// The container failed in state `Starting` or later.
     Failed = 704,
     /// Preparation failed, or the node no longer meets the placement constraints.
     Rejected = 768,
@@ -70,8 +70,8 @@ impl TaskState {
         Self::Orphaned,
     ];
 
-    /// The component that sets this state. The constraint enforcer, which is part of the
-    /// orchestrator, also rejects tasks.
+    /// The component that sets this state. As an exception, the orchestrator also rejects a task
+    /// whose node no longer meets its constraints.
     #[must_use]
     pub fn owner(self) -> Owner {
         match self {

@@ -1,4 +1,4 @@
-//! Default objects for tests. Each test changes the fields that matter to it.
+//! Default objects for tests, which change the fields that matter to them. `number` sets the ID.
 
 use std::sync::Arc;
 

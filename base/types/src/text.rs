@@ -19,7 +19,7 @@ pub trait Value: FromStr<Err: Clone> + Clone {
 /// A text of the user with its value, which is parsed once.
 ///
 /// The control API rejects an invalid text. The store and messages can contain one nevertheless,
-/// for example from another version. It is kept, and only code that needs its value fails.
+/// for example from another release. It is kept, and only code that needs its value fails.
 #[derive(Clone)]
 pub struct Text<T: Value> {
     text: String,

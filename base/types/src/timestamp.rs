@@ -31,7 +31,7 @@ impl Timestamp {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// The time after a duration of `by`.
+    /// This time plus a duration, saturating at the maximum.
     #[must_use]
     pub fn plus(self, by: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
@@ -92,6 +92,7 @@ pub fn point(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if let Ok(at) = text.parse::<Timestamp>() {
         return Ok(at);
     }
+    // Tries to add the missing zone, the time and zone, or the seconds and zone.
     for completed in [format!("{text}Z"), format!("{text}T00:00:00Z"), format!("{text}:00Z")] {
         if let Ok(at) = completed.parse::<Timestamp>() {
             return Ok(at);

@@ -36,10 +36,10 @@ mod tests {
         let context = TraceContext { trace_id: [1; 16], span_id: [2; 8] };
         let bytes = context.to_bytes();
         assert_eq!(TraceContext::from_bytes(&bytes), Ok(context));
-        let without_span = [vec![1; 16], vec![0; 8]].concat();
-        let without_trace = [vec![0; 16], vec![1; 8]].concat();
-        let long = [&bytes[..], &[1]].concat();
-        for invalid in [&[], &bytes[..5], &bytes[..23], &long, &without_span, &without_trace] {
+        let zero_span = [vec![1; 16], vec![0; 8]].concat();
+        let zero_trace = [vec![0; 16], vec![1; 8]].concat();
+        let too_long = [&bytes[..], &[1]].concat();
+        for invalid in [&[], &bytes[..5], &bytes[..23], &too_long, &zero_span, &zero_trace] {
             assert!(TraceContext::from_bytes(invalid).is_err(), "{invalid:?}");
         }
     }

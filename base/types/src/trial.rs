@@ -1,5 +1,5 @@
-//! Trials: tasks with a new spec run beside all stable ones, and receive a share of the
-//! connections.
+//! Trials (canary and blue-green deployments): tasks with a new spec, the candidates, run beside
+//! all stable ones. Each step gives them a share of the connections.
 //!
 //! The spec version of a task determines its [`Side`]. With `stable_version` 7 and
 //! `withdrawn_version` 9:
@@ -29,7 +29,7 @@ pub struct Step {
     pub share: u8,
     /// Percentage of requests that are copied to the candidates. If it is set, `share` is 0.
     pub shadow: u8,
-    /// How long the step lasts; `None` waits for a promotion.
+    /// How long the step lasts; `None` waits for a promotion, a user's command to continue.
     pub duration: Option<Duration>,
 }
 
@@ -46,8 +46,8 @@ fn step(text: &str) -> Result<Step, String> {
         Some((share, time)) => (share, Some(time.trim())),
         None => (text, None),
     };
-    let shadow = share_text.trim().strip_prefix("shadow-");
-    let percentage = shadow
+    let shadow_text = share_text.trim().strip_prefix("shadow-");
+    let percentage = shadow_text
         .unwrap_or(share_text)
         .trim()
         .strip_suffix('%')
@@ -59,7 +59,7 @@ fn step(text: &str) -> Result<Step, String> {
         .map(duration::parse)
         .transpose()
         .map_err(|problem| format!("duration of step {share}%: {problem}"))?;
-    let (share, shadow) = if shadow.is_some() { (0, share) } else { (share, 0) };
+    let (share, shadow) = if shadow_text.is_some() { (0, share) } else { (share, 0) };
     Ok(Step { share, shadow, duration })
 }
 
@@ -99,7 +99,7 @@ pub struct Trial {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrialState {
-    /// The candidates of the step start. The share is still that of the step before.
+    /// The candidates for the step are starting. The share is still that of the step before.
     #[default]
     Starting,
     /// The candidates have their share, and the duration of the step has not elapsed yet.
@@ -112,7 +112,7 @@ pub enum TrialState {
     Passed,
     /// The service has the spec of the stable tasks again.
     RolledBack,
-    /// The service has a third spec, which needs no trial.
+    /// The service has a new spec, neither the stable nor the tried one, which needs no trial.
     Replaced,
 }
 

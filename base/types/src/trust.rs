@@ -27,7 +27,7 @@ impl TrustedKey {
             (Ok(scope), Ok(ImageName::Reference(name))) => scope.contains(&name),
             // An image ID belongs to no registry, so only the scope of all images contains it.
             (Ok(scope), _) => *scope == Scope::All,
-            // An invalid scope may come from a newer version. Unsigned images must not run then.
+            // An invalid scope may come from a newer daemon. Unsigned images must not run then.
             (Err(_), _) => true,
         }
     }
@@ -107,7 +107,7 @@ impl fmt::Display for Scope {
     }
 }
 
-/// A signature of an image, which may be invalid.
+/// A signature of an image, not yet verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signature {
     /// The signed text, which names the digest of a manifest or index.

@@ -18,10 +18,10 @@ pub const VOLUME_NAME_BYTES_MAX: usize = 255;
 const NETWORK_FILE_SYSTEMS: [&str; 8] =
     ["afs", "ceph", "cifs", "lustre", "nfs", "nfs3", "nfs4", "smb3"];
 
-/// Separates the name of an old copy from the ID of its move.
+/// Separates volume name and move ID in the name of an old copy: see [`old_copy_name`].
 const OLD_COPY_INFIX: &str = ".moved-";
 /// Length of the ID of a move in the name of an old copy.
-const ID_DIGITS: usize = 16;
+const MOVE_ID_DIGITS: usize = 16;
 
 /// Whether a volume can have this name.
 #[must_use]
@@ -44,7 +44,7 @@ pub fn plugin_name(driver: &str) -> Option<String> {
 /// The name under which the source node keeps its copy of a volume after the move with this ID.
 #[must_use]
 pub fn old_copy_name(volume: &str, id: u64) -> String {
-    let name_bytes_max = VOLUME_NAME_BYTES_MAX - OLD_COPY_INFIX.len() - ID_DIGITS;
+    let name_bytes_max = VOLUME_NAME_BYTES_MAX - OLD_COPY_INFIX.len() - MOVE_ID_DIGITS;
     let start = &volume[..volume.floor_char_boundary(name_bytes_max)];
     // The part that was cut off is hashed into the ID, so that long names with the same start stay
     // different.
@@ -57,7 +57,7 @@ pub fn old_copy_name(volume: &str, id: u64) -> String {
 #[must_use]
 pub fn is_old_copy_name(name: &str) -> bool {
     name.rsplit_once(OLD_COPY_INFIX).is_some_and(|(_, id)| {
-        id.len() == ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+        id.len() == MOVE_ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit())
     })
 }
 
@@ -90,7 +90,6 @@ pub struct ImageOptions {
 pub struct DriverConfig {
     /// Name of the driver; empty means [`LOCAL_DRIVER`].
     pub name: String,
-    /// Options of the driver.
     pub options: Labels,
 }
 
@@ -105,8 +104,8 @@ impl DriverConfig {
         self.is_local() && self.options.is_empty()
     }
 
-    /// Whether a volume of the built-in driver ties its tasks to a node, because only that node
-    /// reaches its data. A tmpfs has no lasting data. `None` for plugins, which report this.
+    /// Whether the volume ties its tasks to a node, because only that node reaches its data. A
+    /// tmpfs does not: it has no lasting data. `None` for plugins, which report this themselves.
     pub fn binds_to_node(&self) -> Option<bool> {
         let fs_type = self.options.get("type").map_or("", String::as_str);
         let is_independent_of_node = fs_type == "tmpfs" || NETWORK_FILE_SYSTEMS.contains(&fs_type);
@@ -140,8 +139,8 @@ impl DriverConfig {
     }
 }
 
-/// Whether the source of a mount can expand to this volume name. Placeholders match any text, but
-/// never the name of an old copy that a move has left.
+/// Whether the source of a mount can expand to this volume name. Placeholders such as
+/// `{{.Task.Slot}}` match any text, but never the name of an old copy that a move has left.
 #[must_use]
 pub fn can_name(source: &str, name: &str) -> bool {
     match source.split_once("{{").zip(source.rsplit_once("}}")) {
@@ -185,6 +184,7 @@ mod tests {
     #[test]
     fn old_copies_have_valid_and_different_names() {
         assert_eq!(old_copy_name("db", 0xa1), "db.moved-00000000000000a1");
+        // These names only differ in the part that is cut off.
         let long = ["a", "b"].map(|end| old_copy_name(&("x".repeat(254) + end), 1));
         assert_ne!(long[0], long[1]);
         assert!(long.iter().all(|name| is_valid_volume_name(name) && is_old_copy_name(name)));

@@ -8,13 +8,13 @@ use crate::{NodeId, TaskId, Timestamp};
 /// Volumes that move together, because tasks need them on the same node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeMove {
-    /// A random number.
+    /// A random number, which orders and reports repeat.
     pub id: u64,
     pub volumes: BTreeSet<String>,
     pub from: NodeId,
     pub to: NodeId,
     pub phase: MovePhase,
-    /// Those of `from` and `to` that have not yet confirmed the final phase.
+    /// Those of the source (`from`) and the target (`to`) that have not confirmed the final phase.
     pub pending: BTreeSet<NodeId>,
     /// The tasks that had the volumes on the source. They stop, and their successors follow the
     /// volumes.
@@ -39,7 +39,7 @@ pub enum MovePhase {
 }
 
 impl MovePhase {
-    /// Whether the valid copy is final.
+    /// Whether the phase is final, so that it is settled which copy is valid.
     #[must_use]
     pub fn is_decided(self) -> bool {
         matches!(self, Self::Switched | Self::Canceled)

@@ -31,6 +31,7 @@ fn node() -> Node {
 
 #[test]
 fn constraints_match_like_swarm() {
+    // Each row has a constraint, and whether `node()` fulfills it.
     let table = [
         ("node.id == 000000000000000000000000z", true),
         ("node.id==000000000000000000000000Z", true),

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use crate::text::Value;
 
-/// Names by number without the prefix `CAP_`, from `linux/capability.h`.
+/// The names in `linux/capability.h` without the prefix `CAP_`, ordered by number from 0.
 const NAMES: &str = "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP \
     LINUX_IMMUTABLE NET_BIND_SERVICE NET_BROADCAST NET_ADMIN NET_RAW IPC_LOCK IPC_OWNER SYS_MODULE \
     SYS_RAWIO SYS_CHROOT SYS_PTRACE SYS_PACCT SYS_ADMIN SYS_BOOT SYS_NICE SYS_RESOURCE SYS_TIME \

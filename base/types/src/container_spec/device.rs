@@ -35,7 +35,6 @@ impl Device {
     }
 }
 
-/// Type of a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeviceKind {
@@ -80,6 +79,9 @@ fn parse_rule(text: &str) -> Option<DeviceRule> {
         return None;
     };
     let (major, minor) = numbers.split_once(':')?;
+    if !is_access(access) {
+        return None;
+    }
     // The outer `None` is a syntax error, the inner one the wildcard.
     let number = |text: &str| match text {
         "*" => Some(None),
@@ -94,10 +96,11 @@ fn parse_rule(text: &str) -> Option<DeviceRule> {
         },
         major: number(major)?,
         minor: number(minor)?,
-        access: is_access(access).then(|| access.to_owned())?,
+        access: access.to_owned(),
     })
 }
 
+/// Whether a text has one or more of the letters `r`, `w` and `m`, and none of them twice.
 fn is_access(text: &str) -> bool {
     let occurs_once = |c: char| text.matches(c).count() == 1;
     !text.is_empty() && text.chars().all(|c| "rwm".contains(c) && occurs_once(c))

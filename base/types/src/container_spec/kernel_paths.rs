@@ -11,8 +11,8 @@ pub struct SystemPaths {
     pub readonly: Vec<String>,
 }
 
-/// Kernel paths that reveal or permit too much about the host: Docker's list, and the power
-/// readings that allow side-channel attacks (GHSA-7ww5-4wqc-m92c). `*` matches any directory.
+/// Kernel paths that containers cannot see: Docker's list, and the power readings that allow
+/// side-channel attacks (GHSA-7ww5-4wqc-m92c). `*` matches any directory.
 pub const MASKED_PATHS: [&str; 14] = [
     "/proc/acpi",
     "/proc/asound",

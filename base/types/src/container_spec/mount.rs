@@ -10,7 +10,6 @@ use crate::volume::{ImageOptions, VolumeOptions};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Mount {
-    /// Type of the mount.
     #[serde(rename = "Type")]
     pub kind: MountKind,
     /// Path on the node for a bind mount, or the name of a volume or an image. Empty for a tmpfs
@@ -18,24 +17,20 @@ pub struct Mount {
     pub source: String,
     /// Absolute path in the container.
     pub target: Text<MountTarget>,
-    /// Whether the mount is read-only.
     pub read_only: bool,
     /// Size limit of a tmpfs in bytes; zero means the kernel's default.
     pub tmpfs_size_bytes: u64,
     /// Permissions of a tmpfs's root directory; zero means 1777.
     pub tmpfs_mode: u32,
-    /// Options of a volume.
     #[serde(rename = "VolumeOptions", skip_serializing_if = "crate::is_default")]
     pub volume: VolumeOptions,
-    /// Options of an image mount.
     #[serde(rename = "ImageOptions", skip_serializing_if = "crate::is_default")]
     pub image: ImageOptions,
     /// Whether programs in a tmpfs can be executed.
     pub tmpfs_exec: bool,
-    /// Further options of `mount` for a tmpfs, such as `uid=1000`. Services cannot have them.
+    /// Further options of `mount` for a tmpfs, such as `uid=1000`; only outside of services.
     #[serde(rename = "TmpfsMountOptions", skip_serializing_if = "Vec::is_empty")]
     pub tmpfs_options: Vec<String>,
-    /// Options of a bind mount.
     #[serde(rename = "BindOptions")]
     pub bind: BindOptions,
 }
@@ -44,7 +39,7 @@ pub struct Mount {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BindOptions {
-    /// Whether later mounts below the source or the target appear on the other side.
+    /// Whether later mounts below the source appear in the container, and vice versa.
     pub propagation: Propagation,
     /// How mounts below the source are treated.
     pub recursive: BindRecursive,

@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn paths_must_be_absolute() {
-        for (path, target_or_error, is_absolute) in [
+        // The last column is whether the path is valid as a working directory and as a bind source.
+        for (path, target_or_error, is_valid_path) in [
             ("/a/b", "/a/b", true),
             ("//a/./b/", "/a/b", true),
             ("/", "the target cannot be \"/\"", true),
@@ -145,8 +146,8 @@ mod tests {
             let parsed = path.parse::<MountTarget>();
             let shown = parsed.map_or_else(|error| error.to_string(), |path| path.to_string());
             assert_eq!(shown, target_or_error);
-            assert_eq!(path.parse::<WorkingDirectory>().is_ok(), is_absolute);
-            assert_eq!(check_bind_source(path).is_ok(), is_absolute);
+            assert_eq!(path.parse::<WorkingDirectory>().is_ok(), is_valid_path);
+            assert_eq!(check_bind_source(path).is_ok(), is_valid_path);
         }
     }
 }

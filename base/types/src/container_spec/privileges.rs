@@ -13,13 +13,12 @@ const PROFILE_BYTES_MAX: usize = 255;
 pub struct Privileges {
     /// Set-user-ID programs and file capabilities have no effect.
     pub no_new_privileges: bool,
-    /// Filter for system calls.
     pub seccomp: SeccompOptions,
     #[serde(rename = "AppArmor")]
     pub apparmor: AppArmorOptions,
     #[serde(rename = "SELinuxContext")]
     pub selinux: SelinuxContext,
-    /// Whether the processes can change their cgroups. Services cannot have it.
+    /// Whether the processes can change their cgroups. Only containers without a service can.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub writable_cgroups: bool,
 }
@@ -61,7 +60,7 @@ pub enum SeccompMode {
 #[serde(rename_all = "PascalCase", default)]
 pub struct AppArmorOptions {
     pub mode: AppArmorMode,
-    /// A profile to use instead of the default one; empty for none. The node must have loaded it.
+    /// Name of a profile that the node has loaded; empty for the default profile.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub profile: String,
 }

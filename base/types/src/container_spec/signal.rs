@@ -10,7 +10,7 @@ const NAMES: [&str; 31] = [
     "PIPE", "ALRM", "TERM", "STKFLT", "CHLD", "CONT", "STOP", "TSTP", "TTIN", "TTOU", "URG",
     "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "IO", "PWR", "SYS",
 ];
-/// Other names, and the first and last real-time signal available to programs.
+/// Aliases of these signals, and the first and last real-time signal available to programs.
 const OTHER_NAMES: [(&str, u8); 5] =
     [("IOT", 6), ("CLD", 17), ("POLL", 29), ("RTMIN", RTMIN), ("RTMAX", RTMAX)];
 const RTMIN: u8 = 34;
@@ -57,15 +57,14 @@ impl FromStr for Signal {
                 names_with_numbers().find_map(|(known, number)| (known == name).then_some(number))
             })
             .or_else(|| parse_real_time(name));
-        let invalid = || SignalError(text.to_owned());
-        found.map(Self).ok_or_else(invalid)
+        found.map(Self).ok_or_else(|| SignalError(text.to_owned()))
     }
 }
 
 /// Parses digits only, because `parse` alone would also accept a sign.
 fn parse_digits(text: &str) -> Option<u8> {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| is_number)
+    if is_number { text.parse().ok() } else { None }
 }
 
 /// Parses `RTMIN+3` or `RTMAX-1`.

@@ -18,7 +18,7 @@ const NAMES: [&str; 10] = [
     "kernel.shmmni",
 ];
 
-/// A kernel parameter, such as `net.core.somaxconn`, by the namespace that it belongs to.
+/// The scope of a kernel parameter such as `net.core.somaxconn`, parsed from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sysctl {
     /// Every container has its own value.
@@ -45,13 +45,13 @@ impl FromStr for Sysctl {
 
     fn from_str(name: &str) -> Result<Self, SysctlError> {
         // The name becomes a path in `/proc/sys`, so it must not contain `/` or `..`.
-        let is_plain = name.split('.').all(|part| {
+        let is_safe_path = name.split('.').all(|part| {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
             !part.is_empty() && part.bytes().all(is_allowed)
         });
-        if is_plain && name.starts_with("net.") {
+        if is_safe_path && name.starts_with("net.") {
             Ok(Self::Network)
-        } else if is_plain && (name.starts_with("fs.mqueue.") || NAMES.contains(&name)) {
+        } else if is_safe_path && (name.starts_with("fs.mqueue.") || NAMES.contains(&name)) {
             Ok(Self::Own)
         } else {
             Err(SysctlError)

@@ -10,7 +10,6 @@ use crate::text::{Text, Value};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Ulimit {
-    /// Name of the limit.
     pub name: Text<UlimitName>,
     /// Soft limit; -1 means unlimited.
     pub soft: i64,
@@ -97,8 +96,7 @@ impl FromStr for UlimitName {
 
     fn from_str(text: &str) -> Result<Self, UlimitNameError> {
         let found = Self::ALL.into_iter().find(|(name, _)| *name == text);
-        let invalid = || UlimitNameError(text.to_owned());
-        found.map(|(_, name)| name).ok_or_else(invalid)
+        found.map(|(_, resource)| resource).ok_or_else(|| UlimitNameError(text.to_owned()))
     }
 }
 
@@ -126,6 +124,7 @@ mod tests {
                 (limits, _) => panic!("{soft}:{hard}: {limits:?}"),
             }
         }
+        // Linux has the limit `as` (address space), but Docker does not support it.
         for name in ["", "as", "NOFILE", "files"] {
             let error = name.parse::<UlimitName>().unwrap_err().to_string();
             assert!(error.contains("valid values are core, cpu"), "{error}");

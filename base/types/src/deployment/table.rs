@@ -1,7 +1,8 @@
 //! The states of a deployment, and the effect of each command and event in them.
 //!
-//! A command or observation is an [`Event`]. Its [`Effect`] depends on the [`Phase`] of the
-//! service:
+//! A service has its spec, and the previous spec to which a rollback returns. In a trial (a canary
+//! deployment), tasks with the new spec, the candidates, run beside the stable ones, and their
+//! share of the traffic grows in steps. The [`Effect`] of an [`Event`] depends on the [`Phase`]:
 //!
 //! ```text
 //! phase     event             effect    result
@@ -22,9 +23,9 @@ pub enum Phase {
     Paused,
     /// Candidates run beside the stable tasks.
     Trial,
-    /// Candidates have failed, and receive no visitors.
+    /// Candidates have failed, and receive no traffic.
     TrialPaused,
-    /// The new version has all visitors, but the deployment has not ended.
+    /// The new version has all traffic, but the deployment has not ended.
     Switched,
     /// Tasks are replaced with the version that works, in a rollback or a restart.
     Returning,
@@ -37,13 +38,14 @@ pub enum Event {
     Version,
     /// A write that changes how updates proceed.
     Settings,
-    /// A write without changes.
+    /// A write of an unchanged spec.
     Same,
     /// Any other write, such as a scale, a label, a route or a new version of a secret.
     Other,
     /// A dependency with the option `restart` was updated.
     Restart,
     Rollback,
+    /// A user lets a trial proceed to its next step.
     Promotion,
     /// More new tasks or requests have failed than the settings allow.
     Failure,
@@ -62,7 +64,7 @@ pub enum Effect {
     Replace,
     /// This deployment succeeds, and then another one begins.
     TakeOver,
-    /// Both sides get the change, and the deployment continues or stays paused.
+    /// Both specs get the change, and the deployment continues or stays paused.
     Share,
     /// The deployment uses the new settings from its present position.
     Adjust,
@@ -74,7 +76,7 @@ pub enum Effect {
     Reject,
     /// The step of the trial ends.
     Advance,
-    /// The failure action of the service applies.
+    /// The update pauses, continues or rolls back, as the failure action of the service specifies.
     Fail,
     Pause,
     Succeed,

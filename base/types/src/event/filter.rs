@@ -22,7 +22,7 @@ const KEYS: &[&str] = &[
     "volume",
 ];
 
-/// Filters with valid keys and values. One value of each key must match, and all labels.
+/// Filters with valid keys. An event must match one value of each key, and every `label` filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter(Vec<Filter>);
 
@@ -87,7 +87,7 @@ impl EventFilter {
                     && (event.id.starts_with(value) || event.attribute("name").starts_with(value))
             })
         };
-        // As in Docker, the action matches with and without its details.
+        // As in Docker, both `exec_start: ls` and `exec_start` match the action `exec_start: ls`.
         let bare_action = event.action.split_once(':').map_or("", |(name, _)| name);
         filters.any("event", |value| value == event.action || value == bare_action)
             && filters.any("type", |value| value == event.kind.name())
@@ -114,13 +114,13 @@ fn has_image(event: &Event, image: &str) -> bool {
         EventKind::Image => event.attribute("name"),
         _ => event.attribute("image"),
     };
-    let is_same = |name: &str| {
+    let names_image = |name: &str| {
         let tagged = name.split_once('@').map_or(name, |(tagged, _)| tagged);
         // A colon before a slash belongs to the port of a registry.
         let tag = tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
         name == image || tagged == image || tag.is_some_and(|(repository, _)| repository == image)
     };
-    is_same(name) || event.kind == EventKind::Image && is_same(&event.id)
+    names_image(name) || (event.kind == EventKind::Image && names_image(&event.id))
 }
 
 /// Whether an event is about a node, or about an object on this node.
@@ -187,14 +187,13 @@ mod tests {
     fn filters_without_a_possible_match_are_rejected() {
         for (text, expected) in [
             ("color=red", "valid filters are config, container"),
-            ("type=service ", ""), // Valid, because values are trimmed.
             ("type=stack", "valid values are audit, builder"),
             ("scope=global", "valid values are local, swarm"),
         ] {
-            let error = filter(&[text]).err().map(|error| error.to_string()).unwrap_or_default();
+            let error = filter(&[text]).unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
-            assert_eq!(error.is_empty(), expected.is_empty(), "{text}: {error}");
         }
+        assert!(filter(&["type=service "]).is_ok(), "values are trimmed");
         assert!(filter(&["type=audit"]).unwrap().requests(EventKind::Audit));
         assert!(!EventFilter::default().requests(EventKind::Audit));
     }

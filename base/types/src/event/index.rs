@@ -6,8 +6,8 @@ use std::str::FromStr;
 /// Position of an event. In a cluster, it is the same on all managers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EventIndex {
-    /// In a cluster, the index in the Raft log. Otherwise the time at which the daemon started, in
-    /// seconds.
+    /// In a cluster, the index of the Raft log entry that has the event. Outside of one, the time
+    /// at which the daemon started, in seconds.
     pub entry: u64,
     /// Number of the event in this entry.
     pub number: u32,

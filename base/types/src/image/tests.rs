@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::{ImageName, ImageNameError, Reference, ReferenceError};
 
-const HEX: &str = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
+const DIGEST_HEX: &str = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
 
 fn parse(text: &str) -> Result<Reference, ReferenceError> {
     text.parse()
@@ -12,8 +12,8 @@ fn parse(text: &str) -> Result<Reference, ReferenceError> {
 
 #[test]
 fn names_are_normalized_and_shown_short() {
-    let canonical_with_digest = format!("docker.io/library/web@sha256:{HEX}");
-    let with_digest = format!("web@sha256:{HEX}");
+    let canonical_with_digest = format!("docker.io/library/web@sha256:{DIGEST_HEX}");
+    let with_digest = format!("web@sha256:{DIGEST_HEX}");
     // (input, canonical, shown)
     let table = [
         ("web", "docker.io/library/web", "web"),
@@ -45,12 +45,12 @@ fn names_are_normalized_and_shown_short() {
 fn errors_explain_invalid_names() {
     let too_long = format!("{}/web", "a".repeat(260));
     let long_tag = format!("web:{}", "a".repeat(129));
-    let short_digest = format!("web@sha256:{}", &HEX[1..]);
-    let id = format!("sha256:{HEX}");
-    let upper_digest = format!("web@sha256:{}", HEX.to_uppercase());
+    let short_digest = format!("web@sha256:{}", &DIGEST_HEX[1..]);
+    let id = format!("sha256:{DIGEST_HEX}");
+    let upper_digest = format!("web@sha256:{}", DIGEST_HEX.to_uppercase());
     let table = [
         ("", ReferenceError::Empty),
-        (HEX, ReferenceError::LooksLikeId),
+        (DIGEST_HEX, ReferenceError::LooksLikeId),
         (&id, ReferenceError::LooksLikeId),
         ("Web", ReferenceError::Uppercase),
         ("team/Web", ReferenceError::Uppercase),
@@ -89,8 +89,8 @@ fn errors_explain_invalid_names() {
 
 #[test]
 fn images_have_names_or_ids() {
-    let id = format!("sha256:{HEX}");
-    for text in [HEX, &id] {
+    let id = format!("sha256:{DIGEST_HEX}");
+    for text in [DIGEST_HEX, &id] {
         assert_eq!(text.parse(), Ok(ImageName::Id(id.clone())));
     }
     let web = parse("web:1").map(ImageName::Reference);
@@ -103,7 +103,7 @@ fn images_have_names_or_ids() {
 
 #[test]
 fn only_a_bare_name_gets_the_default_tag() {
-    let digest = format!("web@sha256:{HEX}");
+    let digest = format!("web@sha256:{DIGEST_HEX}");
     let table = [("web", "web:latest"), ("web:1", "web:1"), (digest.as_str(), digest.as_str())];
     for (input, expected) in table {
         let shown = parse(input).map(|name| name.with_default_tag().to_string());
@@ -125,8 +125,9 @@ proptest! {
         digest in proptest::option::of("[0-9a-f]{64}"),
     ) {
         // A first component with a dot would be read as the registry.
-        let first = path.split('/').next().unwrap_or_default();
-        let is_read_as_domain = domain.is_empty() && path.contains('/') && first.contains('.');
+        let first_component = path.split('/').next().unwrap_or_default();
+        let is_read_as_domain =
+            domain.is_empty() && path.contains('/') && first_component.contains('.');
         let domain = if is_read_as_domain { "docker.io/".to_owned() } else { domain };
         let mut text = format!("{domain}{path}");
         if let Some(tag) = tag { text.push(':'); text.push_str(&tag); }

@@ -1,6 +1,7 @@
 //! The namespaces of a local container: its own, those of the node, or those of another container.
 //!
-//! Flags, compose files, Docker's API, messages and stored containers all have the same texts.
+//! Each mode has one text, the same in flags, compose files, Docker's API, gRPC and stored files.
+//! In `container:KEY`, the key is the name or ID of a container.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -16,15 +17,14 @@ const CONTAINER_PREFIX: &str = "container:";
 /// The network namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum NetworkMode {
-    /// The networks in [`LocalSpec::networks`](super::LocalSpec), or the default bridge without
-    /// any.
+    /// The networks that the container's spec lists, or the default bridge if it lists none.
     #[default]
     Listed,
     Bridge,
     Host,
     None,
     Container(String),
-    /// The first network, by name or ID.
+    /// A network by name or ID, which is the first of the container's networks.
     Named(String),
 }
 
@@ -40,8 +40,8 @@ pub enum PidMode {
 /// The IPC namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum IpcMode {
-    /// Creation replaces it with `Private`. Only containers that earlier versions have stored keep
-    /// this mode, and they are shareable.
+    /// Replaced with `Private` when a container is created. Only containers that older daemons have
+    /// stored keep this mode, and it means `Shareable` for them.
     #[default]
     Unset,
     /// A namespace of its own, which no other container can join.
@@ -57,7 +57,7 @@ pub enum IpcMode {
 /// `container:KEY`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HostMode {
-    /// Its own hostname or cgroups, or the users of the node's other containers.
+    /// Its own UTS or cgroup namespace. For users, the same mapping as the node's other containers.
     #[default]
     Isolated,
     Host,
@@ -71,6 +71,7 @@ pub struct ModeError(&'static str);
 impl NetworkMode {
     /// The mode for the name or ID of a network, or for `host`, `none` or `container:KEY`.
     pub fn new(text: &str) -> Self {
+        // `canonical_key` turns the ID of `bridge`, `host` or `none` into that name.
         match canonical_key(text) {
             "" => Self::Listed,
             "bridge" => Self::Bridge,
@@ -90,7 +91,6 @@ impl NetworkMode {
 }
 
 impl HostMode {
-    /// Whether it is the default.
     pub fn is_isolated(&self) -> bool {
         *self == Self::Isolated
     }
@@ -207,8 +207,8 @@ impl fmt::Display for HostMode {
     }
 }
 
-/// Stores modes as their texts. A container that another version has stored must still load, so an
-/// unknown text selects the mode after `=>`, which shares nothing.
+/// Stores modes as their texts. A container that another release has stored must still load, so an
+/// unknown text selects the mode after `=>`, which shares no namespace.
 macro_rules! stored_as_text {
     ($($mode:ty => $unknown:expr),+) => {$(
         impl Serialize for $mode {
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn unknown_stored_mode_shares_nothing() {
-        let stored = json!({"ipc_mode": "later", "pid_mode": "later", "uts_mode": "later"});
+        let stored = json!({"ipc_mode": "unknown", "pid_mode": "unknown", "uts_mode": "unknown"});
         let spec: LocalSpec = serde_json::from_value(stored).unwrap();
         assert_eq!(spec.ipc_mode, IpcMode::Private);
         assert_eq!(spec.pid_mode, PidMode::Own);

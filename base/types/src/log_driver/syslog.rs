@@ -47,14 +47,12 @@ const FACILITIES: [&str; 24] = [
     "local7",
 ];
 
-/// Address of a syslog server.
+/// Address of a syslog server: the path of a socket, or a host and a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SyslogAddress {
-    /// A socket on the node.
     Unix(String),
     Udp(String, u16),
     Tcp(String, u16),
-    /// Host, port and settings of TLS.
     Tls(String, u16, SyslogTls),
 }
 
@@ -74,9 +72,7 @@ pub struct SyslogTls {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SyslogFormat {
-    /// RFC 3164.
     Rfc3164,
-    /// RFC 5424.
     Rfc5424,
     /// RFC 5424 with microseconds.
     Rfc5424Micro,
@@ -120,14 +116,14 @@ pub(super) fn receiver(options: &BTreeMap<String, String>) -> Result<LogReceiver
             return Err(error(format_key, problem));
         }
     };
-    let server = text(address_key).unwrap_or("unix:///dev/log");
+    let address_text = text(address_key).unwrap_or("unix:///dev/log");
     let problem = || {
         format!(
-            "{server:?} is not an address: use udp://HOST[:PORT], tcp://HOST[:PORT], \
+            "{address_text:?} is not an address: use udp://HOST[:PORT], tcp://HOST[:PORT], \
              tcp+tls://HOST[:PORT], unix:///PATH or unixgram:///PATH"
         )
     };
-    let server = parse_address(server).ok_or_else(|| error(address_key, problem()))?;
+    let server = parse_address(address_text).ok_or_else(|| error(address_key, problem()))?;
     let tls_option = TLS_OPTIONS.iter().find(|key| options.contains_key(**key));
     let server = match (server, tls_option) {
         (SyslogAddress::Tls(host, port, _), _) => SyslogAddress::Tls(host, port, tls(options)?),
@@ -146,7 +142,7 @@ pub(super) fn receiver(options: &BTreeMap<String, String>) -> Result<LogReceiver
 }
 
 fn tls(options: &BTreeMap<String, String>) -> Result<SyslogTls, LogDriverError> {
-    let [ca, certificate, key, skip_verify] = TLS_OPTIONS;
+    let [ca_option, cert_option, key_option, skip_verify_option] = TLS_OPTIONS;
     let path = |name: &str| match options.get(name) {
         Some(path) if !path.starts_with('/') || path.contains('\0') => {
             let problem = format!("{path:?} is not an absolute path of a file on the node");
@@ -154,13 +150,17 @@ fn tls(options: &BTreeMap<String, String>) -> Result<SyslogTls, LogDriverError> 
         }
         path => Ok(path.cloned()),
     };
-    let client = match (path(certificate)?, path(key)?) {
+    let client = match (path(cert_option)?, path(key_option)?) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (None, None) => None,
-        (Some(_), None) => return Err(error(certificate, format!("it requires {key}"))),
-        (None, Some(_)) => return Err(error(key, format!("it requires {certificate}"))),
+        (Some(_), None) => return Err(error(cert_option, format!("it requires {key_option}"))),
+        (None, Some(_)) => return Err(error(key_option, format!("it requires {cert_option}"))),
     };
-    Ok(SyslogTls { ca: path(ca)?, client, skip_verify: boolean(options, skip_verify)? })
+    Ok(SyslogTls {
+        ca: path(ca_option)?,
+        client,
+        skip_verify: boolean(options, skip_verify_option)?,
+    })
 }
 
 fn parse_address(text: &str) -> Option<SyslogAddress> {
@@ -169,7 +169,7 @@ fn parse_address(text: &str) -> Option<SyslogAddress> {
         let is_path = rest.starts_with('/') && !rest.contains('\0');
         return is_path.then(|| SyslogAddress::Unix(rest.to_owned()));
     }
-    // IPv6 addresses have brackets.
+    // The colons of an IPv6 address are in brackets, and separate no port.
     let (host, port) = match rest.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => (host, port.parse().ok()?),
         _ => (rest, PORT_DEFAULT),

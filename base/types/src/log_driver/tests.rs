@@ -1,4 +1,4 @@
-//! Valid and invalid options.
+//! Valid and invalid options of log drivers.
 
 use super::*;
 
@@ -145,9 +145,10 @@ journald cache-disabled=1: "1" is not true or false"#;
 fn options_of_the_node_are_defaults_of_the_same_driver() {
     let node = driver("local max-size=1m max-file=2");
     assert_eq!(LogDriver::of_task(None, &node), node);
-    let same = driver("local max-file=9");
+    let same_driver = driver("local max-file=9");
     let merged = driver("local max-size=1m max-file=9");
-    assert_eq!(LogDriver::of_task(Some(&same), &node), merged);
+    assert_eq!(LogDriver::of_task(Some(&same_driver), &node), merged);
+    // A task that selects a server without TLS inherits no TLS options.
     let node = driver("syslog syslog-address=tcp+tls://a syslog-tls-ca-cert=/ca");
     for (task, merged) in [
         ("syslog", "syslog syslog-address=tcp+tls://a syslog-tls-ca-cert=/ca"),
@@ -155,6 +156,6 @@ fn options_of_the_node_are_defaults_of_the_same_driver() {
     ] {
         assert_eq!(LogDriver::of_task(Some(&driver(task)), &node), driver(merged));
     }
-    let other = driver("json-file");
-    assert_eq!(LogDriver::of_task(Some(&other), &node), other);
+    let other_driver = driver("json-file");
+    assert_eq!(LogDriver::of_task(Some(&other_driver), &node), other_driver);
 }

@@ -1,5 +1,5 @@
-//! The networks that exist on every node. Nodes and managers know them by name; only users see
-//! their IDs.
+//! The networks that exist on every node. Daemons refer to them by name. They only have IDs so
+//! that users can list and select them like other networks.
 
 use crate::NetworkId;
 use crate::id::{ID_LEN, SHORT_ID_LEN};
@@ -13,7 +13,7 @@ pub fn id(name: &str) -> Option<NetworkId> {
     digit.to_string().repeat(ID_LEN).parse().ok()
 }
 
-/// Replaces the ID or short ID of a predefined network with its name, and keeps other keys.
+/// The name of the predefined network whose ID or short ID is `key`; otherwise `key` itself.
 pub fn canonical_key(key: &str) -> &str {
     let is_id = |digit| {
         // A prefix below the length of a short ID does not count, because `1` can be a name.

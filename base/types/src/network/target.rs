@@ -37,11 +37,12 @@ impl NetworkTarget {
 
 impl From<String> for NetworkTarget {
     fn from(text: String) -> Self {
+        // `canonical_key` turns the ID of one of these three networks into its name.
         match super::predefined::canonical_key(&text) {
             "host" => Self::Host,
             "none" => Self::None,
             "bridge" => Self::Bridge,
-            id => id.parse().map_or_else(|_| Self::Unresolved(text), Self::Id),
+            key => key.parse().map_or_else(|_| Self::Unresolved(text), Self::Id),
         }
     }
 }

@@ -11,8 +11,8 @@ impl Cluster {
         self.spec.routes.as_ref().map(|settings| settings.proxy.clone()).unwrap_or_default()
     }
 
-    /// Whether a node runs a proxy while routes exist: the nodes that meet the constraints do, or
-    /// the managers if there are no constraints.
+    /// Whether a node runs an HTTP proxy as soon as a route exists: the nodes that meet the
+    /// constraints do, or the managers if there are no constraints.
     #[must_use]
     pub fn has_proxy(&self, node: &Node) -> bool {
         let constraints =

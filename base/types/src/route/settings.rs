@@ -1,4 +1,4 @@
-//! Settings of the cluster for its proxies and certificates.
+//! Settings of the cluster for the HTTP proxies that serve its routes, and for their certificates.
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub struct ProxySettings {
     pub http_port: u16,
     #[serde(rename = "HTTPSPort")]
     pub https_port: u16,
-    /// Addresses of upstream proxies, whose headers such as `X-Forwarded-For` are kept.
+    /// Addresses of outside load balancers, whose headers such as `X-Forwarded-For` are kept.
     pub trusted_proxies: Vec<IpNet>,
 }
 

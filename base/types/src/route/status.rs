@@ -18,7 +18,7 @@ pub struct RouteList {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouteStatus {
     pub route: Route,
-    /// Name of the service.
+    /// Name of the service to which it leads.
     pub service: String,
     pub running_tasks: u64,
     pub desired_tasks: u64,
@@ -27,9 +27,9 @@ pub struct RouteStatus {
     pub not_after: Timestamp,
     /// Time of the next order of a certificate; zero if it is unknown.
     pub next_order_at: Timestamp,
-    /// Why the certificate is missing or was not renewed.
+    /// Why the certificate is missing or was not renewed; empty without a problem.
     pub certificate_problem: String,
-    /// Why the host does not seem to lead to a proxy. Only checked on request.
+    /// Why the host does not seem to resolve to a proxy; empty if it does, or was not checked.
     pub dns_problem: String,
 }
 
@@ -52,8 +52,8 @@ pub struct ProxyStatus {
     pub problem: String,
 }
 
-/// Numbers of requests to the stable tasks and to the candidates of a service. An error is a
-/// request with the status 5xx or without a response.
+/// Numbers of requests to a service's stable tasks and to its candidates, the tasks with the new
+/// spec in a canary deployment. An error is a request with the status 5xx or without a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RequestCounts {
@@ -80,8 +80,9 @@ impl RequestCounts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestReport {
     pub service: ServiceId,
-    /// See [`Service::counted_since`](crate::Service::counted_since).
+    /// Start of the canary step for which the proxy has counted; zero if only for the autoscaler.
     pub counted_since: Timestamp,
+    /// Time since the previous report.
     pub elapsed: Duration,
     pub counts: RequestCounts,
 }

@@ -1,4 +1,8 @@
 //! The effects of commands on a service, as [`TABLE`](crate::deployment::TABLE) lists them.
+//!
+//! The working version is the last spec whose tasks have run successfully; `fallback` returns it
+//! while another one is being deployed. In a trial, tasks with the new spec (candidates) run beside
+//! the stable ones. Tasks of a spec that is no longer tried are withdrawn, and have to stop.
 
 use std::sync::Arc;
 
@@ -56,11 +60,13 @@ impl Service {
         for spec in std::iter::once(&mut changed.spec).chain(&mut changed.previous_spec) {
             Arc::make_mut(&mut spec.task).force_update = highest_counter.saturating_add(1);
         }
-        changed.update_status.take_if(|_| !self.is_changing());
+        if !self.is_changing() {
+            changed.update_status = None;
+        }
         changed
     }
 
-    /// The service with an earlier spec, which needs no trial.
+    /// The service after a rollback to the spec `earlier`, which starts no trial.
     #[must_use]
     pub fn rolled_back(&self, mut earlier: ServiceSpec, now: Timestamp) -> Self {
         if self.trial.is_some() {
@@ -83,7 +89,10 @@ impl Service {
         }
         changed.job_status = self.updated_job(&changed.spec, now);
         // A job gets no update status, because it starts again instead.
-        changed.with_status(self.job_status.is_none().then(|| UpdateStatus {
+        if self.job_status.is_some() {
+            return changed.with_status(None);
+        }
+        changed.with_status(Some(UpdateStatus {
             state: UpdateState::RollbackStarted,
             started_at: now,
             completed_at: Timestamp::default(),
@@ -114,6 +123,7 @@ impl Service {
         if rollout.outcome != Outcome::Succeeded {
             rollout.outcome = if self.is_paused() { Outcome::Failed } else { Outcome::Unfinished };
         }
+        // The new tasks only count as working in advance while their update proceeds.
         rollout.has_taken_over &= self.is_changing() && !self.is_paused();
         self.rollout = Some(rollout);
         self
@@ -122,9 +132,10 @@ impl Service {
     /// The service with another state of its trial. The status message is reset, because a client
     /// that waits must not see the message of the earlier state.
     fn with_trial(mut self, trial: Trial) -> Self {
-        if self.trial.replace(trial) == Some(trial) {
+        if self.trial == Some(trial) {
             return self;
         }
+        self.trial = Some(trial);
         let status = self.update_status.clone().map(|status| match trial.state {
             TrialState::Paused => status,
             _ => UpdateStatus {
@@ -161,13 +172,13 @@ impl Service {
         changed
     }
 
-    /// Whether this spec adds steps to a deployment that had none.
+    /// Whether `new` adds the steps of a trial to a deployment that had none.
     fn gains_trial(&self, new: &ServiceSpec) -> bool {
         self.spec.update_steps().is_empty()
             && self.fallback().is_some_and(|stable| needs_trial(stable, new))
     }
 
-    /// Keeps the present deployment, and gives the previous spec its part of the change.
+    /// Keeps the present deployment. The previous spec also gets changes such as a new scale.
     fn continued_with(&self, mut changed: Self) -> Self {
         if let Some(previous) = &mut changed.previous_spec {
             previous.share(&self.spec, &changed.spec);
@@ -178,7 +189,7 @@ impl Service {
         }
         match self.trial {
             Some(trial) => {
-                let trial = with_steps(trial, &self.spec, &changed.spec);
+                let trial = with_changed_steps(trial, &self.spec, &changed.spec);
                 changed.with_trial(trial)
             }
             None => changed,
@@ -248,7 +259,10 @@ impl Service {
     /// stored while present candidates have to be stopped.
     fn next_trial(&self, state: TrialState) -> Option<Trial> {
         let present = self.trial.filter(|trial| trial.state != TrialState::Passed);
-        (state == TrialState::Starting || present.is_some()).then(|| Trial {
+        if state != TrialState::Starting && present.is_none() {
+            return None;
+        }
+        Some(Trial {
             state,
             first_stable_version: present.unwrap_or_default().first_stable_version,
             stable_version: present.map_or(self.spec_version, |trial| trial.stable_version),
@@ -270,7 +284,7 @@ impl Service {
     }
 }
 
-/// Whether the steps of a spec apply to its deployment.
+/// Whether a deployment starts a trial if its spec has steps for one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Trials {
     Apply,
@@ -287,7 +301,7 @@ fn needs_trial(stable: &ServiceSpec, new: &ServiceSpec) -> bool {
 
 /// The trial after a change of the spec from `old` to `new`. Changed steps apply at the present
 /// position.
-fn with_steps(trial: Trial, old: &ServiceSpec, new: &ServiceSpec) -> Trial {
+fn with_changed_steps(trial: Trial, old: &ServiceSpec, new: &ServiceSpec) -> Trial {
     let steps = new.update_steps();
     let share = steps.get(usize::from(trial.passed_steps)).map(|step| step.share);
     let state = match trial.state {

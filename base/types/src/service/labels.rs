@@ -1,8 +1,8 @@
 //! Settings of a service that Docker has no field for. They are stored as labels, which every
 //! client writes and keeps.
 //!
-//! The control API rejects invalid values. But an earlier version, to which the label meant
-//! nothing, may have stored one. Such a value has no effect: it is read like a missing label.
+//! The control API rejects invalid values. But an older daemon, to which the label meant nothing,
+//! may have stored one. Such a value has no effect: it is read like a missing label.
 
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ impl ServiceSpec {
         }
     }
 
-    /// The steps of its trials; empty if updates have no trial.
+    /// The steps of its trials (canary deployments); empty if updates have no trial.
     #[must_use]
     pub fn update_steps(&self) -> Vec<Step> {
         self.setting(UPDATE_STEPS, trial::steps).unwrap_or_default()
@@ -112,15 +112,13 @@ impl ServiceSpec {
         self.setting(REBALANCE, parse_boolean) == Some(true)
     }
 
-    /// The conditions under which a request reaches the candidates of a trial, whatever their
-    /// share.
+    /// The cookies and headers with which a request always reaches the new tasks of a trial.
     #[must_use]
     pub fn update_matches(&self) -> Vec<Match> {
         self.setting(UPDATE_MATCH, trial::matches).unwrap_or_default()
     }
 
-    /// The limit for the error rate of candidates, in percentage points above that of the stable
-    /// tasks.
+    /// The percentage points by which the error rate of new tasks may exceed that of stable ones.
     #[must_use]
     pub fn max_error_rate(&self) -> Option<f64> {
         self.setting(UPDATE_MAX_ERROR_RATE, trial::error_rate)
@@ -147,7 +145,7 @@ impl ServiceSpec {
         !self.routes().is_empty()
     }
 
-    /// Whether its tasks need the ingress network, for the routing mesh or for proxies.
+    /// Whether its tasks need the ingress network, for published ports or for routes.
     #[must_use]
     pub fn needs_ingress(&self) -> bool {
         self.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)

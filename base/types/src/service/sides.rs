@@ -1,8 +1,9 @@
 //! The two sides of a service: which of them works, and which changes belong to both.
 //!
-//! During a deployment, one side is the spec and the other one the previous spec. A new image is a
-//! version, and only concerns the spec. A new scale, route or version of a secret is shared, so
-//! that a rollback does not undo it.
+//! During a deployment, one side is the spec, and the other one the previous spec, whose tasks have
+//! worked. A change that replaces tasks, such as a new image, is a new version and only concerns
+//! the spec. A new scale, route or rotated secret is shared, so that a rollback does not undo it.
+//! The target of a route is the port and protocol with which it reaches a task.
 
 use std::sync::Arc;
 
@@ -16,8 +17,8 @@ use crate::update::UpdateState;
 use crate::{Task, TaskSpec};
 
 impl Service {
-    /// The state of its deployment. Earlier versions do not store it, so for their services it is
-    /// derived from the trial and the update status.
+    /// The state of its deployment. Older daemons do not store it, so for their services it is
+    /// derived from the trial (canary deployment) and the update status.
     #[must_use]
     pub fn rollout(&self) -> Rollout {
         if let Some(stored) = self.rollout {
@@ -26,8 +27,7 @@ impl Service {
         let working = match (self.trial, self.update_state()) {
             (Some(trial), _) if trial.state == TrialState::RolledBack => Working::Spec,
             (Some(_), _) | (_, Some(UpdateState::Updating | UpdateState::Paused)) => {
-                let previous = self.previous_spec.as_ref();
-                previous.map_or(Working::Neither, |_| Working::Previous)
+                if self.previous_spec.is_some() { Working::Previous } else { Working::Neither }
             }
             (None, Some(_)) => Working::Spec,
             (None, None) => Working::Neither,
@@ -67,8 +67,8 @@ impl Service {
     /// The spec of the version that works, while another one is being deployed.
     #[must_use]
     pub fn fallback(&self) -> Option<&ServiceSpec> {
-        let previous = self.previous_spec.as_ref();
-        previous.filter(|_| self.rollout().working == Working::Previous)
+        let previous = self.previous_spec.as_ref()?;
+        (self.rollout().working == Working::Previous).then_some(previous)
     }
 
     /// The spec of the tasks that have passed their trial, or needed none.
@@ -91,16 +91,18 @@ impl Service {
         if task.spec_version == self.spec_version || !self.spec.labels.contains_key(ROUTE) {
             return vec![];
         }
-        // The task has not recorded routes that were added later, and none at all if an earlier
-        // swarmd has created it. The routes of the working version fill the gaps, unless their
-        // ports or protocols contradict those of the task.
-        let fallback = self
+        // The task has not recorded routes that were added later, and none at all if an older
+        // daemon has created it. The routes of the working version fill the gaps, unless their
+        // targets contradict those of the task.
+        let working_routes = self
             .fallback()
             .map(ServiceSpec::routes)
-            .filter(|routes| !has_other_target(routes, &task.routes));
-        let task_routes = || task.routes.iter().chain(fallback.iter().flatten());
+            .filter(|routes| !has_other_target(routes, &task.routes))
+            .unwrap_or_default();
         let routes = self.spec.routes();
-        let in_task = |route: &Route| task_routes().find(|own| own.has_name_of(route));
+        let in_task = |route: &Route| {
+            task.routes.iter().chain(&working_routes).find(|own| own.has_name_of(route))
+        };
         let with_task_target = |route: &Route| {
             // For an unknown route, the task uses the port of a known route with the same target.
             let mut siblings = routes.iter().filter(|other| other.has_target_of(route));
@@ -121,9 +123,9 @@ impl Service {
         let old = &self.spec;
         let mut old_with_new_secrets = old.clone();
         old_with_new_secrets.task = with_rotated_secrets(&old.task, &old.task, &new.task);
-        // A further version of a secret that is being deployed is not shared with the working
-        // version, which may be unable to use it.
-        let is_deployed_secret = self.fallback().is_some_and(|working| {
+        // If the deployment itself rotates a secret, a further rotation of it is not shared with
+        // the working version, which may be unable to use the new content.
+        let rotates_deployed_secret = self.fallback().is_some_and(|working| {
             let mut deployed = working.task.later_secrets(&old.task);
             deployed.any(|(id, _)| old.task.later_secrets(&new.task).any(|(other, _)| other == id))
         });
@@ -136,7 +138,7 @@ impl Service {
         };
         if new == old {
             Event::Same
-        } else if is_deployed_secret || is_version {
+        } else if rotates_deployed_secret || is_version {
             Event::Version
         } else if new.update_config != old.update_config
             || !update_labels(new).eq(update_labels(old))
@@ -152,7 +154,7 @@ impl ServiceSpec {
     /// Whether the tasks of this spec may have to be replaced for `new`.
     #[must_use]
     pub fn needs_other_tasks(&self, new: &Self) -> bool {
-        self.is_other_version(new) || new.needs_ingress() && !self.needs_ingress()
+        self.is_other_version(new) || (new.needs_ingress() && !self.needs_ingress())
     }
 
     fn is_other_version(&self, new: &Self) -> bool {
@@ -161,8 +163,8 @@ impl ServiceSpec {
             || !host_ports(self).eq(host_ports(new))
     }
 
-    /// Whether both specs serve visitors in the same way, so that a trial of one is valid for the
-    /// other. They may differ in placement and in restarts.
+    /// Whether both specs serve clients in the same way, so that a trial of one is valid for the
+    /// other. They may differ in placement and in `force_update`.
     #[must_use]
     pub fn is_same_release(&self, other: &Self) -> bool {
         let unforced =
@@ -181,12 +183,10 @@ impl ServiceSpec {
         self.task = with_rotated_secrets(&self.task, &old.task, &new.task);
         copy_if_changed(&mut self.mode, &old.mode, &new.mode);
         copy_if_changed(&mut self.depends_on, &old.depends_on, &new.depends_on);
-        let config = &mut self.rollback_config;
-        copy_if_changed(config, &old.rollback_config, &new.rollback_config);
+        copy_if_changed(&mut self.rollback_config, &old.rollback_config, &new.rollback_config);
         let endpoint = &mut self.endpoint;
         copy_if_changed(&mut endpoint.mode, &old.endpoint.mode, &new.endpoint.mode);
-        let affinity = &mut endpoint.affinity;
-        copy_if_changed(affinity, &old.endpoint.affinity, &new.endpoint.affinity);
+        copy_if_changed(&mut endpoint.affinity, &old.endpoint.affinity, &new.endpoint.affinity);
         share_ports(&mut endpoint.ports, &old.endpoint.ports, &new.endpoint.ports);
         for key in old.labels.keys().chain(new.labels.keys()) {
             match new.labels.get(key) {
@@ -255,7 +255,7 @@ fn with_rotated_secrets(own: &Arc<TaskSpec>, old: &TaskSpec, new: &TaskSpec) -> 
 }
 
 /// Applies to `own` the ports that were added or removed between `old` and `new`. A port that stays
-/// keeps its target in `own`.
+/// keeps its container port in `own`.
 fn share_ports(own: &mut Vec<PublishedPort>, old: &[PublishedPort], new: &[PublishedPort]) {
     let contains = |ports: &[PublishedPort], port: &PublishedPort| {
         ports.iter().any(|other| match port.published_port {

@@ -2,7 +2,7 @@
 //!
 //! The status of a task has no field for this cause. The node writes one of these texts into the
 //! error, and the orchestrator recognizes it there, so that a restart of a machine does not fail a
-//! deployment. Stored tasks and nodes of other versions have the same texts: they must not change.
+//! deployment. Stored tasks and nodes of other releases have the same texts: they must not change.
 
 use std::fmt::Display;
 
@@ -18,7 +18,7 @@ pub fn missing_container_error(container: impl Display) -> String {
     format!("{CONTAINER_MISSING}: {container}")
 }
 
-/// The error of a task whose shim has disappeared, and with it the container.
+/// The error of a task whose container has disappeared together with its parent process, the shim.
 #[must_use]
 pub fn lost_container_error(cause: impl Display) -> String {
     format!("{CONTAINER_LOST}: {cause}")

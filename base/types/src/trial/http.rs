@@ -1,5 +1,5 @@
-//! The settings of trials that need a route: requests that select the candidates, and their error
-//! rate.
+//! The HTTP settings of trials (canary deployments): the requests that always reach the candidates,
+//! which are the tasks with the new spec, and the limit for their error rate.
 
 use std::fmt;
 use std::str::FromStr;
@@ -33,17 +33,18 @@ impl FromStr for Match {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        const FORM: &str =
+        const SYNTAX_ERROR: &str =
             "it must be cookie:NAME=VALUE or header:NAME=VALUE, such as cookie:beta=1";
-        let (kind, rest) = text.split_once(':').ok_or(FORM)?;
-        let (name, value) = rest.split_once('=').ok_or(FORM)?;
+        let (kind, rest) = text.split_once(':').ok_or(SYNTAX_ERROR)?;
+        let (name, value) = rest.split_once('=').ok_or(SYNTAX_ERROR)?;
         let is_valid = matches!(kind, "cookie" | "header")
             && !name.is_empty()
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
             && value.bytes().all(|byte| byte.is_ascii_graphic() && byte != b';');
-        let parsed =
-            Self { is_cookie: kind == "cookie", name: name.to_owned(), value: value.to_owned() };
-        is_valid.then_some(parsed).ok_or_else(|| FORM.to_owned())
+        if !is_valid {
+            return Err(SYNTAX_ERROR.to_owned());
+        }
+        Ok(Self { is_cookie: kind == "cookie", name: name.to_owned(), value: value.to_owned() })
     }
 }
 
@@ -54,8 +55,7 @@ impl fmt::Display for Match {
     }
 }
 
-/// Parses the percentage points by which the candidates' error rate may exceed that of stable
-/// tasks.
+/// Parses the percentage points by which the candidates' error rate may exceed the stable tasks'.
 pub fn error_rate(text: &str) -> Result<f64, String> {
     let number = text.trim().strip_suffix('%').and_then(|rest| rest.trim_end().parse().ok());
     let rate = number.filter(|rate| (0.0..100.0).contains(rate));

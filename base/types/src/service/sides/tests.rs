@@ -1,4 +1,5 @@
-//! Tables of writes during a deployment, and the spec to which a rollback then returns.
+//! Writes during a deployment, and the spec to which a rollback then returns: the working version,
+//! which `Service::fallback` provides.
 
 use super::*;
 use crate::SecretId;
@@ -42,6 +43,7 @@ fn working_service() -> Service {
     service
 }
 
+/// The working service after `edit` has begun a deployment, which failures have paused.
 fn paused_after(edit: Edit) -> Service {
     write(&working_service(), edit)
         .with_status(Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() }))
@@ -88,6 +90,7 @@ fn changes_that_are_no_version_reach_both_sides_and_leave_the_pause() {
 
 #[test]
 fn further_attempts_keep_the_version_that_works() {
+    // The working service has deployment 1, and the paused one 2. A retry keeps that number.
     let table: [(Edit, Edit, u64); 5] = [
         (new_release, |_| {}, 2),
         (new_release, |spec| spec.update_config.parallelism = 2, 2),
@@ -119,31 +122,32 @@ fn without_a_deployment_the_previous_spec_is_that_before_the_last_write() {
 
 #[test]
 fn candidates_with_all_visitors_become_stable_before_the_next_trial() {
-    for (share, expected) in [(50, "v1"), (100, "v2")] {
+    for (share, stable_image) in [(50, "v1"), (100, "v2")] {
         let mut tried = write(&working_service(), |spec| {
             set_image(spec, "v2");
             set_label(spec, UPDATE_STEPS, "50%,100%");
         });
         tried.trial.as_mut().unwrap().share = share;
         let next = write(&tried, |spec| set_image(spec, "v3"));
-        assert_eq!(next.stable_spec().task.container.image, expected);
+        assert_eq!(next.stable_spec().task.container.image, stable_image);
     }
 }
 
 #[test]
 fn tasks_keep_the_ports_of_their_routes() {
-    let mut task = Task::new(crate::TaskId::MIN, &working_service(), 1);
+    let slot = 1;
+    let mut task = Task::new(crate::TaskId::MIN, &working_service(), slot);
     let mut service = paused_after(new_release);
-    service.spec_version.index += 1;
+    service.spec_version.index += 1; // The store does this for each new spec.
     let ports = |task: &Task| -> Vec<u16> {
         let routes = service.other_routes(task);
         routes.iter().map(|route| route.port).collect()
     };
-    assert_eq!(ports(&task), [80, 80], "it has recorded none");
+    assert_eq!(ports(&task), [80, 80], "without recorded routes, it has the working ports");
     task.routes = crate::route::list("a.example,port=79").unwrap();
-    assert_eq!(ports(&task), [79, 79], "the second route is newer");
+    assert_eq!(ports(&task), [79, 79], "the unrecorded route follows the recorded one");
     task.routes = service.spec.routes();
-    assert_eq!(ports(&task), [0u16; 0]);
+    assert_eq!(ports(&task), [0u16; 0], "no route differs from those of the service");
 }
 
 #[test]

@@ -25,8 +25,9 @@ mod volume_move;
 
 pub use event::{decode_event, encode_event};
 pub use task::{decode_task_with_spec, encode_task_without_spec};
-use types::Meta;
 pub use view::{MoveView, NodeView, ServiceView};
+
+use types::Meta;
 
 use crate::objects;
 use field::{Field, decode};
@@ -57,6 +58,7 @@ impl ConvertError {
     }
 }
 
+// Converts these fields both ways. An absent message decodes as the `default` value.
 messages! {
     default Meta = objects::Meta { version, created_at, updated_at }
 }

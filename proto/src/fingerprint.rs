@@ -1,12 +1,13 @@
-//! Fingerprints that show whether the dispatcher and an agent have the same endpoint table.
+//! Fingerprints that show whether the leader and an agent have the same endpoint table: the records
+//! of the tasks, services and peers that the agent's node must reach.
 
 use prost::Message as _;
 
 use crate::dispatcher::AssignmentChange;
 use crate::dispatcher::assignment_change::Change;
 
-/// Fingerprint of one record: FNV-1a of its encoding, mixed. It is equal on all machines and
-/// releases that know the same fields. The fingerprint of a set is the wrapping sum.
+/// Fingerprint of one record, given as the change that adds it. It is equal on all machines and
+/// releases that know the same fields. The fingerprint of a table is the wrapping sum.
 #[must_use]
 pub fn fingerprint(change: &Change) -> u64 {
     const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;

@@ -28,7 +28,7 @@ pub const AGE_KEY: &str = "swarm-age";
 /// Metadata key that selects the container of a request (see `containers.proto`).
 pub const CONTAINER_KEY: &str = "swarm-container";
 
-/// Metadata key with an exec ID that the client has chosen, for the events of that exec session.
+/// Metadata key with an ID that the client has chosen for an `exec`, which its events then carry.
 pub const EXEC_KEY: &str = "swarm-exec";
 
 /// Metadata key of responses with the PID that an executed program has on its node.
@@ -38,14 +38,14 @@ pub const PID_KEY: &str = "swarm-pid";
 /// volumes or networks.
 pub const NODE_KEY: &str = "swarm-node";
 
-/// Metadata key that selects the shell of a failed build (see `builds.proto`).
+/// Metadata key that selects the shell for debugging a failed build (see `builds.proto`).
 pub const SHELL_KEY: &str = "swarm-shell";
 
 /// Metadata key of errors from starting a container, with the exit code that the client should use:
 /// 126 or 127 if the program cannot be executed.
 pub const EXIT_CODE_KEY: &str = "swarm-exit-code";
 
-/// Metadata key with the permission for a request that a manager sends to the node of a container.
+/// Metadata key with the ID of the leader's permission, in a request to the node of a container.
 pub const PERMISSION_KEY: &str = "swarm-permission";
 
 /// Maximum time between two attempts of an agent to open a session with a manager. A new leader
@@ -55,8 +55,8 @@ pub const SESSION_RETRY_MAX: std::time::Duration = std::time::Duration::from_sec
 /// Maximum number of input bytes that a client may have in flight to a program in a container.
 pub const EXEC_INPUT_BYTES_MAX: usize = 1 << 20;
 
-/// The flow control credit that a log line uses up: its size in bytes, plus a fixed overhead.
-/// `logs.proto` describes the protocol.
+/// The share of a log stream's flow control window that a line uses up: the bytes of its text and
+/// of its labels (`details`), plus a fixed overhead.
 #[must_use]
 pub fn log_line_cost(text: &[u8], details: &types::Labels) -> usize {
     const OVERHEAD_BYTES: usize = 64;

@@ -18,7 +18,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The reason in the metadata of a status. `None` if this version does not know it.
+    /// The reason in the metadata of a status. `None` if it has none, or an unknown one.
     #[must_use]
     pub fn of(status: &Status) -> Option<Self> {
         let name = status.metadata().get(REASON_KEY)?.to_str().ok()?;

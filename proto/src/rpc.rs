@@ -44,7 +44,7 @@ impl<Request> Rpc<Request> {
     }
 }
 
-/// The maximum sizes of messages in bytes, as tonic enforces them.
+/// The maximum sizes of messages in bytes. The default is that of tonic, which enforces them.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
     received: usize,

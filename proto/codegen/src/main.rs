@@ -36,9 +36,10 @@ fn main() -> Result<()> {
 fn proto_crate() -> PathBuf {
     let is_run_by_cargo =
         std::env::var("CARGO_PKG_NAME").is_ok_and(|name| name == env!("CARGO_PKG_NAME"));
-    let codegen_dir = std::env::var_os("CARGO_MANIFEST_DIR")
-        .filter(|_| is_run_by_cargo)
-        .map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
+    let codegen_dir = match std::env::var_os("CARGO_MANIFEST_DIR") {
+        Some(dir) if is_run_by_cargo => PathBuf::from(dir),
+        Some(_) | None => PathBuf::from(env!("CARGO_MANIFEST_DIR")),
+    };
     codegen_dir.join("..")
 }
 

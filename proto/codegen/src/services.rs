@@ -3,8 +3,8 @@
 
 use prost_build::{Comments, Method, Service, ServiceGenerator};
 
-/// RPCs whose implementation encodes its responses itself. The dispatcher encodes the part of its
-/// messages that all agents receive only once.
+/// RPCs whose implementation encodes its responses itself. All agents receive mostly the same data
+/// from the dispatcher, which thus encodes it only once.
 const SELF_ENCODING: [&str; 1] = ["/swarm.dispatcher.v1.Dispatcher/Session"];
 
 /// Adds the modules `NAME_client` and `NAME_server` to the package of each service.
@@ -123,7 +123,8 @@ fn trait_method(service: &Service, method: &Method) -> String {
     )
 }
 
-/// The `match` arm of `Service::route` that calls the method of an RPC.
+/// The `match` arm of `Service::route` that calls the method of an RPC. `function` names the method
+/// of `Incoming` that reads the requests, and `convert` the function that boxes the responses.
 fn route(service: &Service, method: &Method) -> String {
     let function = if method.client_streaming { "stream" } else { "single" };
     let path = rpc_path(service, method);

@@ -9,8 +9,8 @@ enums! {
     ClientRole = objects::ClientRole { Reader, Operator }
 }
 
-// If absent, a `required` message is an error, and a `default` one decodes as the default. Renamed
-// fields are written `domain = wire`.
+// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
+// `default` gives the default. After `;`, fields are `domain = wire`.
 messages! {
     default Access = objects::Access { join_tokens, clients, demoted, registries, recovered_at }
     required NamedToken = objects::NamedToken {

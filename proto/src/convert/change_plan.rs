@@ -1,4 +1,4 @@
-//! Conversions of the plans of changes.
+//! Conversions of change plans, which show a user the effects of a change on objects and tasks.
 
 use types::change_plan::{ChangePlan, FieldChange, ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
 

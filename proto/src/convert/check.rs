@@ -11,8 +11,8 @@ use super::field::Field;
 use super::message::{messages, plain_messages};
 use crate::{control, dispatcher, objects};
 
-// If absent, a `required` message is an error, and a `default` one decodes as the default. Renamed
-// fields are written `domain = wire`.
+// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
+// `default` gives the default. After `;`, fields are `domain = wire`.
 messages! {
     default NetworkCheck = objects::NetworkCheck {
         networks, differences, unrepaired, passes, repairs, failed_changes;
@@ -41,6 +41,7 @@ messages! {
     }
 }
 
+// These have the same field types on both sides, so decoding cannot fail.
 plain_messages! {
     Finding = objects::Finding { is_error, check, problem, remedy }
     Filter = control::Filter { key, value }
@@ -57,7 +58,7 @@ impl Field<String> for Option<SocketAddr> {
     }
 }
 
-/// An unknown firewall decodes as `None`, because a later version may know more firewalls.
+/// An unknown firewall decodes as `None`, because a newer daemon may know more firewalls.
 impl Field<String> for Option<Firewall> {
     fn encode(&self) -> String {
         self.map(Firewall::name).unwrap_or_default().to_owned()

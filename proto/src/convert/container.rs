@@ -19,9 +19,9 @@ enums! {
     BindRecursive = objects::BindRecursive { Enabled, Disabled, Writable, Readonly }
 }
 
-// If absent, a `required` message is an error, and a `default` or `omitted` one decodes as the
-// default (`omitted`: the default is not sent). `+` adds a nested field, of which the message has
-// only the listed parts.
+// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
+// `default` and `omitted` give the default. `omitted` does not send a default value.
+// `+ field: Type { domain = wire }` flattens a nested struct into the message.
 messages! {
     required ContainerSpec = objects::ContainerSpec {
         image, labels, command, args, hostname, env, dir, user, groups, stop_signal,

@@ -11,9 +11,9 @@ use super::message::messages;
 use crate::objects;
 use crate::objects::content_reference::Target;
 
-// If absent, a `required` message is an error, and a `default` one decodes as the default. Renamed
-// fields are written `domain = wire`. `+` adds a nested field, of which the message has only the
-// listed parts.
+// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
+// `default` gives the default. After `;`, fields are `domain = wire`. `+ driver: Option {}` is a
+// field that is not sent, and decodes as its default.
 messages! {
     required Secret = objects::Secret { id, meta, spec, versions }
     required SecretSpec = objects::SecretSpec { name, labels, driver, templated }
@@ -44,6 +44,7 @@ impl Field<Option<Target>> for ReferenceTarget {
         match target {
             Some(Target::File(file)) => Ok(Self::File(file.try_into()?)),
             Some(Target::Env(name)) => Ok(Self::Env(name)),
+            // The caller adds the name of the field.
             None => Err(ConvertError::new("", "is missing")),
         }
     }

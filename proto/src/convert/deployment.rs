@@ -10,7 +10,7 @@ enums! {
     Working = objects::WorkingSide { Neither, Previous, Spec }
 }
 
-// If absent, a `required` message is an error.
+// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails.
 messages! {
     required Deployment = objects::Deployment {
         number, created_at, user, restores, is_automatic, replaced, changes, rejects,

@@ -1,4 +1,4 @@
-//! Conversions of the endpoint table.
+//! Conversions of the endpoint table: the tasks, services and peers that a node must reach.
 
 use types::NetworkId;
 use types::endpoint_table::{NetworkSettings, Peer, Routing, ServiceEndpoint, TaskEndpoint};

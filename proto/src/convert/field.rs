@@ -100,23 +100,10 @@ macro_rules! parsed_texts {
         }
     )+};
 }
-parsed_texts!(
-    ClientId,
-    ClusterId,
-    ConfigId,
-    NetworkId,
-    NodeId,
-    SecretId,
-    ServiceId,
-    StackId,
-    CertificateId,
-    Route,
-    Match,
-    TaskId,
-    IpAddr,
-    IpNet,
-    ExternalCaProtocol,
-);
+parsed_texts! {
+    CertificateId, ClientId, ClusterId, ConfigId, NetworkId, NodeId, SecretId, ServiceId, StackId,
+    TaskId, Route, Match, IpAddr, IpNet, ExternalCaProtocol,
+}
 
 /// Types that are sent as text, and decoded through `TryFrom<String>`.
 macro_rules! converted_texts {
@@ -134,7 +121,7 @@ macro_rules! converted_texts {
 }
 converted_texts!(NetworkTarget, HostAlias);
 
-/// Modes of namespaces. Their parse errors lack the invalid text, so decoding adds it.
+/// Namespace modes of containers. Their parse errors lack the invalid text, so decoding adds it.
 macro_rules! namespace_modes {
     ($($type:ty),+) => {$(
         impl Field<String> for $type {
@@ -150,6 +137,7 @@ macro_rules! namespace_modes {
 }
 namespace_modes!(NetworkMode, PidMode, IpcMode, HostMode);
 
+/// A `Text` keeps its text even if it is not a valid `T`, so decoding cannot fail.
 impl<T: Value> Field<String> for Text<T> {
     fn encode(&self) -> String {
         self.to_string()
@@ -160,6 +148,7 @@ impl<T: Value> Field<String> for Text<T> {
     }
 }
 
+/// Nanoseconds. A longer duration than they can express is sent as the maximum.
 impl Field<u64> for Duration {
     fn encode(&self) -> u64 {
         u64::try_from(self.as_nanos()).unwrap_or(u64::MAX)

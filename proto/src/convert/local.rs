@@ -13,8 +13,9 @@ enums! {
     RestartCondition = local::RestartCondition { No, OnFailure, Always, UnlessStopped }
 }
 
-// If absent, a `required` message is an error, and a `default` one decodes as the default. `+` adds
-// a nested field, of which the message has only the listed parts.
+// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
+// `default` gives the default. `+ requested: Requested {}` is a field that is not sent, and decodes
+// as its default.
 messages! {
     required LocalSpec = local::ContainerSpec {
         task, network_mode, networks, ports, publish_all, exposed_ports, restart, auto_remove,

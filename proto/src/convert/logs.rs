@@ -65,22 +65,24 @@ impl From<logs::LogOptions> for LogOptions {
 }
 
 impl From<TaskLogLine> for logs::LogLine {
-    fn from(line: TaskLogLine) -> Self {
+    fn from(task_line: TaskLogLine) -> Self {
+        let TaskLogLine { service_id, task_id, node_id, line } = task_line;
         Self {
-            service_id: line.service_id.to_string(),
-            task_id: line.task_id.to_string(),
-            node_id: line.node_id.to_string(),
-            timestamp: line.line.timestamp.0,
-            stream: logs::LogStream::from(line.line.stream).into(),
-            line: line.line.text,
-            is_partial: line.line.is_partial,
-            details: line.line.details,
+            service_id: service_id.to_string(),
+            task_id: task_id.to_string(),
+            node_id: node_id.to_string(),
+            timestamp: line.timestamp.0,
+            stream: logs::LogStream::from(line.stream).into(),
+            line: line.text,
+            is_partial: line.is_partial,
+            details: line.details,
         }
     }
 }
 
 impl TryFrom<logs::LogLine> for TaskLogLine {
     type Error = ConvertError;
+
     fn try_from(line: logs::LogLine) -> Result<Self, ConvertError> {
         let stream = line.stream().into();
         Ok(Self {

@@ -18,27 +18,27 @@
 /// - `+ image: ImageOptions { .. }` is a nested domain struct that is flattened in the message.
 ///   Fields that are not listed are not sent, and decode as their default.
 macro_rules! messages {
-    ($($absent:ident $ours:ident = $wire:ty {
-        $($same:ident),* $(,)? $(; $($name:ident = $theirs:ident),+ $(,)?)?
+    ($($absent:ident $domain:ident = $wire:ty {
+        $($same:ident),* $(,)? $(; $($domain_field:ident = $wire_field:ident),+ $(,)?)?
     } $(+ $part:ident: $type:ident { $($($inner:ident).+ = $flat:ident),* $(,)? })*)+) => {$(
-        impl From<&$ours> for $wire {
-            fn from(value: &$ours) -> Self {
+        impl From<&$domain> for $wire {
+            fn from(value: &$domain) -> Self {
                 Self {
                     $($same: $crate::convert::Field::encode(&value.$same),)*
-                    $($($theirs: $crate::convert::Field::encode(&value.$name),)+)?
+                    $($($wire_field: $crate::convert::Field::encode(&value.$domain_field),)+)?
                     $($($flat: $crate::convert::Field::encode(&value.$part.$($inner).+),)*)*
                 }
             }
         }
 
-        impl TryFrom<$wire> for $ours {
+        impl TryFrom<$wire> for $domain {
             type Error = $crate::ConvertError;
 
             fn try_from(message: $wire) -> Result<Self, $crate::ConvertError> {
                 Ok(Self {
                     $($same: $crate::convert::decode(stringify!($same), message.$same)?,)*
-                    $($($name:
-                        $crate::convert::decode(stringify!($theirs), message.$theirs)?,)+)?
+                    $($($domain_field:
+                        $crate::convert::decode(stringify!($wire_field), message.$wire_field)?,)+)?
                     $($part: {
                         #[allow(unused_mut, reason = "the message may have nothing of this part")]
                         let mut part = $type::default();
@@ -50,7 +50,7 @@ macro_rules! messages {
             }
         }
 
-        impl $crate::convert::Field<$wire> for $ours {
+        impl $crate::convert::Field<$wire> for $domain {
             fn encode(&self) -> $wire {
                 self.into()
             }
@@ -60,7 +60,7 @@ macro_rules! messages {
             }
         }
 
-        impl $crate::convert::Field<Option<$wire>> for $ours {
+        impl $crate::convert::Field<Option<$wire>> for $domain {
             $crate::convert::message::absent!($absent $wire);
         }
     )+};
@@ -101,20 +101,20 @@ macro_rules! absent {
 /// Implements the conversions of structs that have the same fields as their messages, with the same
 /// types. Decoding cannot fail.
 macro_rules! plain_messages {
-    ($($ours:ident = $wire:ty { $($field:ident),+ $(,)? })+) => {$(
-        impl From<&$ours> for $wire {
-            fn from(value: &$ours) -> Self {
+    ($($domain:ident = $wire:ty { $($field:ident),+ $(,)? })+) => {$(
+        impl From<&$domain> for $wire {
+            fn from(value: &$domain) -> Self {
                 Self { $($field: $crate::convert::Field::encode(&value.$field),)+ }
             }
         }
 
-        impl From<$wire> for $ours {
+        impl From<$wire> for $domain {
             fn from(message: $wire) -> Self {
                 Self { $($field: message.$field,)+ }
             }
         }
 
-        impl $crate::convert::Field<$wire> for $ours {
+        impl $crate::convert::Field<$wire> for $domain {
             fn encode(&self) -> $wire {
                 self.into()
             }
@@ -126,20 +126,20 @@ macro_rules! plain_messages {
     )+};
 }
 
-/// Implements both directions between enums and those of messages, whose variants have the same
-/// names.
+/// Implements `From` in both directions between a domain enum and a protobuf enum whose variants
+/// have the same names.
 #[macro_export]
 macro_rules! same_variants {
-    ($($ours:ident = $wire:ty { $($variant:ident),+ $(,)? })+) => {$(
-        impl From<$ours> for $wire {
-            fn from(value: $ours) -> Self {
+    ($($domain:ident = $wire:ty { $($variant:ident),+ $(,)? })+) => {$(
+        impl From<$domain> for $wire {
+            fn from(value: $domain) -> Self {
                 match value {
-                    $($ours::$variant => Self::$variant,)+
+                    $($domain::$variant => Self::$variant,)+
                 }
             }
         }
 
-        impl From<$wire> for $ours {
+        impl From<$wire> for $domain {
             fn from(value: $wire) -> Self {
                 match value {
                     $(<$wire>::$variant => Self::$variant,)+
@@ -149,12 +149,12 @@ macro_rules! same_variants {
     )+};
 }
 
-/// Implements the conversions of enums that are fields of messages.
+/// Like `same_variants`, and also converts to the number that a field of a message holds.
 macro_rules! enums {
-    ($($ours:ident = $wire:ty { $($variant:ident),+ $(,)? })+) => {$(
-        $crate::same_variants!($ours = $wire { $($variant),+ });
+    ($($domain:ident = $wire:ty { $($variant:ident),+ $(,)? })+) => {$(
+        $crate::same_variants!($domain = $wire { $($variant),+ });
 
-        impl $crate::convert::Field<i32> for $ours {
+        impl $crate::convert::Field<i32> for $domain {
             fn encode(&self) -> i32 {
                 <$wire>::from(*self).into()
             }

@@ -17,8 +17,8 @@ enums! {
     PublishMode = objects::PublishMode { Ingress, Host }
 }
 
-// If absent, a `required` message is an error, and a `default` one decodes as the default. Renamed
-// fields are written `domain = wire`.
+// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
+// `default` gives the default. After `;`, fields are `domain = wire`.
 messages! {
     required Network = objects::Network { id, meta, spec, subnets }
     required NetworkSpec = objects::NetworkSpec {

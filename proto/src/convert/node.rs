@@ -16,8 +16,9 @@ enums! {
     NodeState = objects::NodeState { Unknown, Down, Ready, Disconnected }
 }
 
-// If absent, a `required` message is an error, and a `default` one decodes as the default. `+` adds
-// a nested field, of which the message has only the listed parts.
+// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
+// `default` gives the default. `+ variant: String {}` is a field that is not sent, and decodes as
+// its default.
 messages! {
     required Node = objects::Node {
         id, meta, spec, role, description, status, manager_status, network_index, certificate,
@@ -40,6 +41,7 @@ messages! {
     default Resources = objects::Resources { nano_cpus, memory_bytes, generic }
 }
 
+// These have the same field types on both sides, so decoding cannot fail.
 plain_messages! {
     NodeImage = objects::NodeImage { names, digests, id, signatures }
     ManagerStatus = objects::ManagerStatus { raft_id, addr }

@@ -56,6 +56,7 @@ messages! {
     default UpdateStatus = objects::UpdateStatus { state, started_at, completed_at, message }
 }
 
+/// The JSON in which a client of Docker's API has written the spec. It is passed on unchanged.
 impl Field<String> for Spelling {
     fn encode(&self) -> String {
         self.0.clone()

@@ -18,7 +18,7 @@ messages! {
     required ServiceCredentials = objects::ServiceCredentials { service_name, service_id, sealed }
 }
 
-/// A secret of a stack, whose data is optional.
+/// A secret of a stack. Its data is encrypted (`sealed`), or absent if a driver provides it.
 impl Field<StackSecret> for StackContent {
     fn encode(&self) -> StackSecret {
         StackSecret { spec: Some((&self.spec).into()), sealed: self.data.encode() }

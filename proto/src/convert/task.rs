@@ -19,9 +19,9 @@ enums! {
     }
 }
 
-// If absent, a `required` message is an error, and a `default` or `omitted` one decodes as the
-// default (`omitted`: the default is not sent). `+` adds a nested field, of which the message has
-// only the listed parts.
+// `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
+// `default` and `omitted` give the default. `omitted` does not send a default value.
+// `+ field: Type { domain = wire }` flattens a nested struct into the message.
 messages! {
     required Task = objects::Task {
         id, meta, service_id, service_name, slot, node_id, spec, spec_version, status,
@@ -52,8 +52,8 @@ messages! {
     default Placement = objects::Placement { constraints, preferences, max_replicas, platforms }
 }
 
-/// Defines conversions of a task without its spec, for receivers that already have the spec, which
-/// is most of the size of a task. The arguments are all other fields.
+/// Defines conversions of a task without its spec, for receivers that already have it. The spec is
+/// most of the size of a task. The arguments are all other fields.
 macro_rules! without_spec {
     ($($field:ident),+ $(,)?) => {
         #[must_use]

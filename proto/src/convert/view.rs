@@ -1,4 +1,5 @@
-//! The responses of the control API as domain types, for its clients.
+//! The responses of the control API as domain types, for its clients. A view is an object together
+//! with data that the manager derives for it.
 
 use types::volume_move::{MoveReport, VolumeMove};
 use types::{ChangePlan, Config, Network, Node, Secret, Service, Task};
@@ -92,7 +93,8 @@ impl local::LocalNetwork {
     }
 }
 
-/// Gives each response a method that decodes its main field.
+/// Gives each response a method that decodes its main field. The method returns a `Result` of the
+/// type in `Response::method -> Type = decoder(field)`.
 macro_rules! responses {
     ($($response:ident::$method:ident -> $type:ty = $decode:ident($field:ident);)+) => {$(
         impl control::$response {

@@ -1,4 +1,4 @@
-//! Conversions of moves of volumes.
+//! Conversions of moves of volumes from one node to another.
 
 use types::volume_move::{MoveOrder, MovePhase, MoveReport, MoveStep, VolumeMove};
 

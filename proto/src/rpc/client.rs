@@ -42,7 +42,7 @@ impl From<tonic::transport::Channel> for Channel {
     }
 }
 
-/// The requests of one call.
+/// The request messages of one call. A single request is sent as a stream of one.
 pub(crate) struct Requests(Pin<Box<dyn Stream<Item = Box<dyn Encode>> + Send>>);
 
 impl Requests {
@@ -107,7 +107,7 @@ impl Client {
         Call { response: self.clone().response_stream(path, requests), decode }
     }
 
-    fn single_response(self, path: &'static str, requests: Requests) -> Pending<Bytes> {
+    fn single_response(self, path: &'static str, requests: Requests) -> PendingResponse<Bytes> {
         Box::pin(async move {
             let (mut grpc, request) = self.prepare(requests).await?;
             grpc.client_streaming(request, http::uri::PathAndQuery::from_static(path), AnyMessage)
@@ -119,7 +119,7 @@ impl Client {
         self,
         path: &'static str,
         requests: Requests,
-    ) -> Pending<tonic::Streaming<Bytes>> {
+    ) -> PendingResponse<tonic::Streaming<Bytes>> {
         Box::pin(async move {
             let (mut grpc, request) = self.prepare(requests).await?;
             grpc.streaming(request, http::uri::PathAndQuery::from_static(path), AnyMessage).await
@@ -156,12 +156,12 @@ impl Service<http::Request<Body>> for Channel {
 }
 
 /// A response that has not arrived yet.
-type Pending<Undecoded> = BoxFuture<Response<Undecoded>, Status>;
+type PendingResponse<Undecoded> = BoxFuture<Response<Undecoded>, Status>;
 
-/// A call of an RPC. As a future, it sends the request and returns the response `T`.
+/// A call of an RPC. As a future, it sends the request and decodes the `Undecoded` response to `T`.
 #[must_use = "nothing is sent until the call is awaited"]
 pub struct Call<T, Undecoded = Bytes> {
-    response: Pending<Undecoded>,
+    response: PendingResponse<Undecoded>,
     /// A function pointer, not a trait bound, so that callers do not compile the decoder again.
     decode: fn(Undecoded) -> Result<T, Status>,
 }

@@ -1,4 +1,4 @@
-//! The one codec that tonic uses for all RPCs, and the decoding of what it returns.
+//! The single codec that tonic uses for all RPCs, and the decoding of the bytes that it returns.
 
 use std::fmt;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! The answering side of an RPC: what all generated servers share.
+//! The answering side of an RPC: the code that all generated servers share.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -29,7 +29,7 @@ type Method<S, Q, R> =
         Request<Q>,
     ) -> Pin<Box<dyn Future<Output = Result<Response<R>, Status>> + Send + 'a>>;
 
-/// Decodes a request and calls its method.
+/// Decodes a request and calls its method. `Undecoded` is the bytes of a message, or their stream.
 type Handler<Undecoded> =
     Box<dyn FnOnce(Request<Undecoded>) -> BoxFuture<Response<BoxedResponses>, Status> + Send>;
 
@@ -128,7 +128,7 @@ impl Incoming {
         self.request.uri().path()
     }
 
-    /// Answers an RPC that has a single request.
+    /// Answers an RPC that has a single request. `convert` boxes the response, see [`one`].
     pub(crate) fn single<S, Q, R>(
         self,
         service: Arc<S>,
@@ -168,7 +168,7 @@ impl Incoming {
         }))
     }
 
-    /// Answers an RPC that the service does not have, such as one of a later version.
+    /// Answers an RPC that the service does not have, such as one that a newer client knows.
     pub(crate) fn unimplemented() -> Answer {
         Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http())))
     }

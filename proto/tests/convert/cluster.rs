@@ -1,4 +1,4 @@
-//! Round trips of nodes and the cluster.
+//! Round trips of nodes and the cluster. The values are arbitrary: each only has to arrive.
 
 use super::*;
 
@@ -92,13 +92,13 @@ fn node_and_cluster_roundtrip() {
             worker_token: "w".into(),
             manager_token: "m".into(),
             rotation: Some(RootRotation {
-                cert_pem: "next".into(),
-                key_pem: "next key".into(),
-                cross_signed_pem: "next by this".into(),
+                cert_pem: "new certificate".into(),
+                key_pem: "new key".into(),
+                cross_signed_pem: "new, signed by current".into(),
                 skip_unreachable: true,
                 started_at: Timestamp(9),
             }),
-            lineage: vec!["this by former".into()],
+            lineage: vec!["current, signed by former".into()],
         },
         lock: types::cluster::ClusterLock::default(),
         revoked: [(NodeId::from_number(8), Timestamp(5))].into(),

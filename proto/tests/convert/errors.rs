@@ -36,13 +36,15 @@ fn errors_name_the_invalid_field() {
     let mut invalid = valid;
     invalid.spec.as_mut().unwrap().task = None;
     assert_eq!(invalid_field(invalid), "spec.task");
-    let unknown = objects::TaskStatus { state: 1, ..objects::TaskStatus::default() };
+    let no_state = 1;
+    let unknown = objects::TaskStatus { state: no_state, ..objects::TaskStatus::default() };
     let error = TaskStatus::try_from(unknown).unwrap_err().to_string();
     assert_eq!(error, "state: 1 is not a task state");
 }
 
 #[test]
 fn stored_specs_with_unknown_placement_and_networks_remain_readable() {
+    // A newer daemon has stored an unknown operator (`~=`), preference and network target.
     let stored = objects::TaskSpec {
         placement: Some(objects::Placement {
             constraints: vec!["node.role~=worker".into(), "node.role==worker".into()],
@@ -55,7 +57,7 @@ fn stored_specs_with_unknown_placement_and_networks_remain_readable() {
         }],
         ..(&task_spec()).into()
     };
-    // Values that this version cannot parse are kept as text, and encoded again unchanged.
+    // Values that this daemon cannot parse are kept as text, and encoded again unchanged.
     let spec = TaskSpec::try_from(stored.clone()).unwrap();
     assert!(spec.placement.constraints[0].value().is_err());
     assert!(spec.placement.preferences[0].value().is_err());

@@ -1,4 +1,5 @@
-//! Round trips of complete objects, and errors for invalid fields.
+//! Round trips of complete objects, and errors for invalid fields. The values are arbitrary, and
+//! mostly differ from the defaults, so that a field that is lost fails the comparison.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cluster;

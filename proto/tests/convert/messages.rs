@@ -1,4 +1,4 @@
-//! Round trips of messages other than the objects of the store.
+//! Round trips of messages other than the objects of the store. The values are arbitrary.
 
 use swarm_proto::convert::{decode_event, encode_event};
 use swarm_proto::{control, dispatcher, logs, objects};
@@ -41,11 +41,11 @@ fn requests_and_events_roundtrip() {
         let message = dispatcher::ContainerRequest::from(&request);
         assert_eq!(ContainerRequest::try_from(message), Ok(request));
     }
-    let event = Event::local(Timestamp(7), EventKind::Container, "attach", "a");
+    let local = Event::local(Timestamp(7), EventKind::Container, "attach", "container-id");
     let event = Event {
         index: "9.3".parse().unwrap(),
         node: Some(NodeId::from_number(3)),
-        ..event.with("name", "web.1")
+        ..local.with("name", "web.1")
     };
     assert_eq!(decode_event(&encode_event(&event)), Ok(event));
 }

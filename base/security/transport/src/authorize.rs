@@ -32,7 +32,7 @@ use rates::Rates;
 /// Kinds of callers that a rule can allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Caller {
-    /// Any caller, with or without a certificate.
+    /// In a rule, any caller. As the kind of an actual caller, one without a certificate.
     Anyone,
     /// A node with a worker certificate of this cluster.
     Worker,
@@ -129,7 +129,7 @@ impl Origin {
 #[error("duplicate rule for {0}")]
 pub struct DuplicateRule(pub &'static str);
 
-/// A request that was refused.
+/// A denied request, as a [`DenialObserver`] receives it.
 pub struct Refused<'a> {
     /// Name of the operation.
     pub operation: &'a str,
@@ -144,10 +144,11 @@ pub struct Refused<'a> {
 pub type DenialObserver = Arc<dyn Fn(Refused<'_>) + Send + Sync>;
 
 /// Decides about requests by their rule, the status of the caller's certificate, and rate limits.
-/// Every front end calls it with the name of the operation.
+/// Every front end (gRPC, or Docker's API) calls it with the name of the operation.
 pub struct Policy {
     rules: HashMap<&'static str, &'static [Caller]>,
     tls: Tls,
+    /// Looks up whether the holder of a certificate was removed or demoted.
     registry: Registry,
     rates: Rates,
     observer: Option<DenialObserver>,
@@ -172,7 +173,7 @@ impl Policy {
         Ok(Self { rules: by_name, tls, registry, rates: Rates::default(), observer: None })
     }
 
-    /// Reports refused requests.
+    /// Sets the callback for denied requests.
     #[must_use]
     pub fn with_observer(mut self, observer: DenialObserver) -> Self {
         self.observer = Some(observer);
@@ -199,17 +200,18 @@ impl Policy {
             now: Timestamp::now(),
             registry: &*self.registry,
         };
-        let origin = access.decide(direct, forwarded.as_ref());
-        if let (Err(denial), Some(observer)) = (&origin, &self.observer) {
+        let decided = access.decide(direct, forwarded.as_ref());
+        if let (Err(denial), Some(observer)) = (&decided, &self.observer) {
             observer(Refused { operation, origin: &direct, denial, headers: request.headers() });
         }
-        let origin = origin?;
+        let origin = decided?;
         request.extensions_mut().insert(origin);
         Ok(())
     }
 }
 
-/// The origin according to the connection, before any header is evaluated.
+/// The origin according to the connection, before any header is evaluated. Also marks a TLS
+/// connection as used, so that it is not closed as idle.
 fn connection_origin(extensions: &http::Extensions) -> Result<Origin, Denial> {
     let direct = |peer, remote_addr| Origin { peer, remote_addr, forwarded_by: None };
     if let Some(conn) = extensions.get::<ConnInfo>() {
@@ -246,6 +248,7 @@ mod tests {
         assert_eq!(policy.authorize("ContainerList", &mut request), Ok(()));
         let origin: &Origin = request.extensions().get().unwrap();
         assert_eq!(origin.peer, CallerIdentity::Local(peer));
+        // The first operation is only for managers, and the second has no rule.
         for operation in ["SwarmUnlock", "ContainerCreate"] {
             let denial = policy.authorize(operation, &mut request).unwrap_err();
             assert!(matches!(denial, Denial::NotAllowed { .. }), "{denial}");

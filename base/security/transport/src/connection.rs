@@ -9,7 +9,7 @@ use tonic::transport::server::Connected;
 
 use crate::tls::ConnectionGuard;
 
-/// A connection of any transport. `I` describes its peer.
+/// A TLS connection, or one on the local socket. `S` is its stream, and `I` describes its peer.
 #[derive(Debug)]
 pub struct Connection<S, I> {
     pub(crate) stream: S,
@@ -20,7 +20,6 @@ pub struct Connection<S, I> {
 }
 
 impl<S, I> Connection<S, I> {
-    /// Information about the peer.
     pub fn info(&self) -> &I {
         &self.info
     }

@@ -14,7 +14,7 @@ use types::NodeRole;
 
 use crate::Tls;
 
-/// Timeout of a request, including the connection, as in SwarmKit.
+/// Timeout of a request, including the connection, as in SwarmKit (Docker's swarm mode).
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a response in bytes, as in SwarmKit. Certificate chains can be long.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
@@ -33,16 +33,11 @@ pub enum ExternalError {
         #[source]
         source: crate::tls::Error,
     },
-    /// The request failed.
     #[error("external CA {url}: {why}")]
     Request { url: String, why: String },
-    /// The CA responded without a certificate.
+    /// The CA responded without a certificate. `why` has the HTTP status and its error messages.
     #[error("external CA {url} rejected the request: {why}")]
-    Refused {
-        url: String,
-        /// The CA's error message.
-        why: String,
-    },
+    Refused { url: String, why: String },
     #[error("external CA {url} did not respond within {} s", REQUEST_TIMEOUT.as_secs())]
     Timeout { url: String },
 }
@@ -52,7 +47,7 @@ pub enum ExternalError {
 pub struct ExternalCa<'a> {
     /// `https://host[:port]/path`.
     pub url: &'a str,
-    /// Signing profile; empty means the CA's default.
+    /// Name of the CA's settings for signing. Empty means its default, as in cfssl's API.
     pub profile: &'a str,
     /// Trusted root CAs for its TLS certificate.
     pub roots: RootBundle,
@@ -63,6 +58,7 @@ struct SignRequest<'a> {
     certificate_request: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     profile: &'a str,
+    /// The DNS names that the certificate must contain.
     hosts: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     subject: Option<RequestedSubject>,
@@ -108,6 +104,7 @@ impl ExternalCa<'_> {
         csr_pem: &str,
         subject: &Subject,
     ) -> Result<String, ExternalError> {
+        // Peers verify the role and the node ID as DNS names. Only managers get `CA_NAME`.
         let unit = organizational_unit(subject.role);
         let node_id = subject.node_id.to_string();
         let mut hosts = vec![unit.to_owned(), node_id.clone()];
@@ -126,8 +123,8 @@ impl ExternalCa<'_> {
         self.post(tls, &sign_request).await
     }
 
-    /// Requests a cross-signed certificate for another root CA. `csr_pem` is the request of that
-    /// root CA.
+    /// Requests that this CA signs the key of another root CA, so that nodes that trust this one
+    /// accept the certificates of both. `csr_pem` is the signing request of the other root CA.
     pub async fn cross_sign(&self, tls: &Tls, csr_pem: &str) -> Result<String, ExternalError> {
         let sign_request = SignRequest {
             certificate_request: csr_pem,

@@ -1,8 +1,8 @@
 //! Authenticated connections: TLS between nodes, the local socket, limits for callers, and
 //! authorization. Independent of the store and of the protobuf messages.
 //!
-//! - [`Tls`] uses an identity for connections and replaces it without a restart.
-//! - [`authorize`] checks the permissions of the caller for every operation of every front end.
+//! - [`Tls`] holds the node's key and certificate, and replaces them without a restart.
+//! - [`authorize`] checks the caller's permissions for every operation of gRPC and Docker's API.
 //! - [`external_ca`] requests certificates from CAs outside the cluster.
 //!
 //! The streams returned by [`tls::incoming`] and [`unix::incoming`] contain one async task per open

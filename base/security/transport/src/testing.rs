@@ -29,7 +29,8 @@ where
         + 'static,
     S::Future: Send + 'static,
 {
-    let (client, server) = tokio::io::duplex(64 << 10);
+    let buffer_bytes = 64 << 10;
+    let (client, server) = tokio::io::duplex(buffer_bytes);
     let service = InterceptedService::new(service, move |mut request: Request<()>| {
         request.extensions_mut().insert(worker_origin(node_number));
         Ok(request)
@@ -37,6 +38,7 @@ where
     tasks.spawn(async move {
         let incoming = futures::stream::iter([Ok::<_, io::Error>(server)]);
         let served = Server::builder().add_service(service).serve_with_incoming(incoming);
+        // A failure of the server reaches the test as an error of its RPCs.
         drop(served.await);
     });
     let mut client = Some(TokioIo::new(client));
@@ -45,6 +47,7 @@ where
     ))
 }
 
+/// The caller that the authorization layer would determine from the certificate of this worker.
 fn worker_origin(node_number: u8) -> Origin {
     let identity = NodeIdentity {
         node_id: NodeId::from_number(node_number.into()),

@@ -1,5 +1,5 @@
-//! TLS for servers and clients. A shared handle replaces the identity and the trusted root CAs
-//! without a restart.
+//! TLS for servers and clients. A shared handle replaces the node's identity (its key, its
+//! certificate and the trusted root CAs) without a restart.
 //!
 //! TLS 1.3 only, implemented by rustls with ring. A replacement applies to new connections. Open
 //! connections are not affected, which is why [`crate::authorize`] checks each RPC.

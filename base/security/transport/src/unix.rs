@@ -26,7 +26,7 @@ pub struct Access {
 }
 
 impl Access {
-    /// Creates the rules for a daemon that runs as `own_uid`.
+    /// Creates the rules for a daemon that runs as `own_uid`. `gid` is the allowed group, if any.
     #[must_use]
     pub fn new(own_uid: u32, gid: Option<u32>) -> Self {
         Self { own_uid, gid }
@@ -74,12 +74,12 @@ impl UnixPeer {
 /// Creates the socket with mode 0600, or 0660 if there is a group. Replaces the socket of a
 /// previous daemon.
 ///
-/// The socket is only renamed to `path` after its mode is set. The lock on the state directory
-/// ensures that no other daemon is running.
+/// The socket is only renamed to `path` after its mode is set. The caller must hold the lock on the
+/// daemon's state directory, which ensures that no other daemon is running.
 pub fn bind(path: &Path, gid: Option<u32>) -> io::Result<UnixListener> {
     let temporary_path = path.with_added_extension("tmp");
     match std::fs::remove_file(&temporary_path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
     }
     let listener = UnixListener::bind(&temporary_path)?;
@@ -112,9 +112,7 @@ async fn accept(listener: &UnixListener, access: Access) -> UnixConn {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => match UnixPeer::of(&stream, access) {
-                Ok(info) => {
-                    return Connection { stream, info, guard: None };
-                }
+                Ok(info) => return Connection { stream, info, guard: None },
                 Err(error) => tracing::debug!(%error, "failed to identify local client"),
             },
             Err(error) => {

@@ -22,6 +22,7 @@ pub async fn dial(ips: &[IpAddr], port: u16) -> io::Result<TcpStream> {
     connect_to_any(ips.iter().map(|ip| (*ip, port).into()).collect()).await
 }
 
+/// Starts the next attempt when one fails, or after `NEXT_ADDRESS_DELAY`. Earlier ones continue.
 async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut untried = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();

@@ -1,8 +1,8 @@
 //! Work in the background, whose owner notices a panic.
 //!
-//! A [`TaskGroup`] owns the tasks that a component needs. [`joined`] passes panics on to the owner
-//! of a `JoinSet`, and [`caught`] stops a panic for an owner that must keep running. [`blocking`]
-//! and [`on_thread`] run blocking work, and [`dial()`] connects to a host with several addresses.
+//! A [`TaskGroup`] owns the async tasks of a component. [`joined`] passes panics on to the owner of
+//! a `JoinSet`, and [`caught`] stops a panic for an owner that must keep running. [`blocking`] and
+//! [`on_thread`] run blocking work, and [`dial()`] connects to a host with several addresses.
 
 mod dial;
 mod task_group;

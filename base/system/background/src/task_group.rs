@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Tasks that a component needs to work. The first one that panics or returns an error makes the
-/// whole group fail, and the owner of the component must restart it.
+/// The async tasks without which a component cannot work. The first one that panics or returns an
+/// error makes the whole group fail, and the owner of the component must restart it.
 #[derive(Debug)]
 pub struct TaskGroup {
     tasks: TaskTracker,
@@ -59,7 +59,7 @@ impl TaskGroup {
             let reason = match kill.run_until_cancelled_owned(task).await {
                 None | Some(Ok(Ok(()))) => return,
                 Some(Ok(Err(reason))) => format!("{name}: {reason}"),
-                // The message may contain a secret; the panic hook logs the location.
+                // The panic's message may contain a secret. The panic hook logs the location.
                 Some(Err(_)) => format!("{name} panicked"),
             };
             tracing::error!(reason, "background task failed");
@@ -154,10 +154,11 @@ mod tests {
         });
         group.spawn("stubborn", std::future::pending());
         let stopping = group.stopping();
+        // An endless task that ends while the group stops is not a failure.
         group.spawn_endless("dependent", async move { stopping.cancelled().await });
         let started = tokio::time::Instant::now();
         group.stop(HOUR).await;
-        assert_eq!(started.elapsed(), HOUR);
+        assert_eq!(started.elapsed(), HOUR, "the stubborn task is dropped at the timeout");
         assert_eq!(*group.failure.borrow(), None);
     }
 }

@@ -23,8 +23,7 @@ pub fn blocking<T: Send + 'static>(
 async fn run_boxed<T: 'static>(work: Work) -> T {
     match joined(tokio::task::spawn_blocking(work).await) {
         Some(value) => *value.downcast().expect("the work returns this type"),
-        // The runtime only cancels blocking work when it shuts down, and then drops the caller
-        // first.
+        // Only a runtime that shuts down cancels blocking work, and it drops this future as well.
         None => std::future::pending().await,
     }
 }
@@ -51,10 +50,10 @@ pub fn on_thread<T: Send + 'static>(
 /// The result of a task, or `None` if its owner has canceled it. A panic continues in the owner, so
 /// that no one waits for the task in vain.
 pub fn joined<T>(ended: Result<T, JoinError>) -> Option<T> {
-    match ended.map_err(JoinError::try_into_panic) {
+    match ended {
         Ok(value) => Some(value),
-        Err(Ok(panic)) => resume_unwind(panic),
-        Err(Err(_)) => None,
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        Err(_) => None,
     }
 }
 
@@ -74,9 +73,9 @@ mod tests {
     async fn panics_continue_in_the_owner() {
         let mut tasks = JoinSet::new();
         tasks.spawn(async { 7 });
-        assert_eq!(tasks.join_next().await.map(joined), Some(Some(7)));
+        assert_eq!(tasks.join_next().await.map(joined), Some(Some(7)), "finished");
         tasks.spawn(std::future::pending()).abort();
-        assert_eq!(tasks.join_next().await.map(joined), Some(None));
+        assert_eq!(tasks.join_next().await.map(joined), Some(None), "canceled");
         tasks.spawn(async { panic!("on purpose") });
         let owner = async { tasks.join_next().await.map(joined) };
         assert_eq!(caught(owner).await, None);

@@ -1,4 +1,4 @@
-//! Readers of a journal.
+//! Followers: the readers of a journal, which is a list of the latest events in memory.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -33,12 +33,13 @@ pub struct Batch {
 /// Batches of the events that match a query.
 pub type EventStream = Pin<Box<dyn Stream<Item = Batch> + Send>>;
 
-/// The position of a reader.
+/// A reader of a journal, with its position.
 #[derive(Debug)]
 pub struct Follower {
     shared: Arc<Shared>,
     /// Number of events that this reader has read or skipped since the journal was created.
     position: u64,
+    /// Number of events since the journal was created.
     event_count: watch::Receiver<u64>,
     /// Time of the next batch.
     ready_at: Instant,
@@ -50,9 +51,10 @@ impl Follower {
         Self { event_count: shared.count.subscribe(), position, ready_at: Instant::now(), shared }
     }
 
-    /// Returns the next events if there are any.
+    /// Returns the next events if there are any, even if their batch is not due yet.
     pub fn take(&mut self) -> Option<Batch> {
         let recent = self.shared.recent();
+        // `recent.dropped` is also the position of the oldest event that is still in memory.
         let missed = recent.dropped.saturating_sub(self.position);
         let start = self.position.max(recent.dropped) - recent.dropped;
         let start = usize::try_from(start).unwrap_or(usize::MAX);
@@ -112,6 +114,7 @@ impl Drop for Follower {
 struct FilteredFollower {
     follower: Follower,
     query: EventQuery,
+    /// The time `query.until` on the monotonic clock.
     end: Option<Instant>,
     is_past_end: bool,
 }
@@ -153,6 +156,7 @@ mod tests {
     use super::*;
     use crate::Journal;
 
+    /// Appends events. The number of each is both its ID and its time in seconds.
     fn report(journal: &Journal, ids: std::ops::Range<u64>) {
         for id in ids {
             let event = Event::local(Timestamp::from_secs(id), EventKind::Volume, "create", id);
@@ -188,7 +192,7 @@ mod tests {
         report(&journal, 0..1);
         assert_eq!(ids(&reader.next().await), ["0"], "the first event is not delayed");
         report(&journal, 1..2);
-        assert!(reader.changed().now_or_never().is_none());
+        assert!(reader.changed().now_or_never().is_none(), "the next batch is delayed");
         tokio::time::advance(DELAY_MAX).await;
         report(&journal, 2..4);
         assert_eq!(ids(&reader.next().await), ["1", "2", "3"]);
@@ -203,12 +207,14 @@ mod tests {
             until: Some(Timestamp::from_secs(4)),
             ..EventQuery::default()
         };
-        let past = journal.watch(query.clone(), Timestamp::from_secs(9)).unwrap();
+        let now = Timestamp::from_secs(9);
+        let past = journal.watch(query.clone(), now).unwrap();
         let batches: Vec<Batch> = past.collect().await;
         assert_eq!(batches.iter().flat_map(ids).collect::<Vec<_>>(), ["2", "3", "4"]);
 
         // `until` is one second away, so the stream also returns new events before it ends.
-        let mut present = journal.watch(query, Timestamp::from_secs(3)).unwrap();
+        let now = Timestamp::from_secs(3);
+        let mut present = journal.watch(query, now).unwrap();
         assert_eq!(ids(&present.next().await.unwrap()), ["2", "3", "4"]);
         report(&journal, 4..5);
         assert_eq!(ids(&present.next().await.unwrap()), ["4"]);

@@ -1,9 +1,11 @@
-//! The latest events of a machine or a cluster.
+//! The latest events of a machine or a cluster. The index of an event is `ENTRY.NUMBER`: the entry
+//! is that of the Raft log in a cluster, and the start time of the daemon on a machine.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use parking_lot::{Mutex, MutexGuard};
@@ -12,9 +14,9 @@ use types::{Event, EventIndex, EventQuery, Timestamp};
 
 use crate::{EventStream, Follower};
 
-/// Maximum number of events in memory, and the approximate size of their texts in bytes. Their
-/// memory is about three times this size.
+/// Maximum number of events in memory.
 const EVENTS_MAX: usize = 5_000;
+/// Maximum size of the texts of all events. The events take about three times as much memory.
 const BYTES_MAX: usize = 2 << 20;
 
 /// An event in a journal, which all readers share.
@@ -63,13 +65,14 @@ pub(crate) struct Shared {
     recent: Mutex<Recent>,
     /// Number of all events so far.
     pub(crate) count: watch::Sender<u64>,
+    /// Number of readers.
     pub(crate) followers: AtomicU32,
 }
 
 #[derive(Debug)]
 pub(crate) struct Recent {
     pub(crate) events: VecDeque<Arc<Recorded>>,
-    bytes: usize,
+    text_bytes: usize,
     /// Number of events that are no longer in memory.
     pub(crate) dropped: u64,
     last_dropped: EventIndex,
@@ -77,7 +80,7 @@ pub(crate) struct Recent {
 }
 
 impl Default for Journal {
-    /// An empty journal, for machines without a clock and for tests.
+    /// An empty journal whose indexes start at zero.
     fn default() -> Self {
         Self::after(EventIndex::default())
     }
@@ -88,14 +91,14 @@ impl Journal {
     /// seconds, so that they are greater than those before a restart.
     #[must_use]
     pub fn starting_at(now: Timestamp) -> Self {
-        Self::after(EventIndex { entry: now.0 / 1_000_000_000, number: 0 })
+        Self::after(EventIndex { entry: Duration::from_nanos(now.0).as_secs(), number: 0 })
     }
 
     /// Creates an empty journal. Events up to the index `last` count as no longer in memory.
     #[must_use]
     pub fn after(last: EventIndex) -> Self {
         let recent =
-            Recent { events: VecDeque::new(), bytes: 0, dropped: 0, last_dropped: last, last };
+            Recent { events: VecDeque::new(), text_bytes: 0, dropped: 0, last_dropped: last, last };
         Self {
             shared: Arc::new(Shared {
                 recent: Mutex::new(recent),
@@ -183,7 +186,6 @@ impl Shared {
         });
     }
 
-    /// Number of readers.
     pub(crate) fn followers(&self) -> u32 {
         self.followers.load(Ordering::Relaxed)
     }
@@ -196,13 +198,13 @@ impl Recent {
 
     fn push(&mut self, event: Event) {
         self.last = event.index;
-        self.bytes += event.bytes();
+        self.text_bytes += event.bytes();
         self.events.push_back(Arc::new(Recorded::new(event)));
-        while self.events.len() > EVENTS_MAX || self.bytes > BYTES_MAX {
+        while self.events.len() > EVENTS_MAX || self.text_bytes > BYTES_MAX {
             let Some(event) = self.events.pop_front() else {
                 return;
             };
-            self.bytes -= event.bytes();
+            self.text_bytes -= event.bytes();
             self.dropped += 1;
             self.last_dropped = event.index;
         }
@@ -226,11 +228,12 @@ mod tests {
         let recent = journal.shared.recent();
         assert_eq!((recent.events.len(), recent.dropped), (EVENTS_MAX, 10));
         drop(recent);
+        // With their other texts, only three of these events fit.
         let large = "x".repeat(BYTES_MAX / 4);
         (0..10).for_each(|id| journal.report(event(id).with("label", &large)));
         let recent = journal.shared.recent();
         assert_eq!((recent.events.len(), recent.count()), (3, EVENTS_MAX as u64 + 20));
-        assert!(recent.bytes <= BYTES_MAX);
+        assert!(recent.text_bytes <= BYTES_MAX);
     }
 
     #[test]

@@ -39,6 +39,7 @@ impl Backoff {
 
     /// The delay after another failure. `random` is a random number, see [`random`].
     pub fn next_delay(&mut self, random: u32) -> Duration {
+        // The exponent is limited so that the shift cannot overflow.
         let mean = self.min.saturating_mul(1 << self.failures.min(30));
         self.failures = self.failures.saturating_add(1);
         jittered(mean.min(self.max), random)
@@ -98,9 +99,9 @@ mod tests {
         for mean in means.map(Duration::from_millis) {
             let [low, high] = [0, u32::MAX].map(|random| backoff.clone().next_delay(random));
             assert_eq!((low, high), (mean / 2, mean * 3 / 2));
-            backoff.next_delay(0);
+            backoff.next_delay(0); // Counts the failure, which the clones above did not.
         }
         backoff.reset();
-        assert_eq!(backoff.next_delay(0), Duration::from_millis(50));
+        assert_eq!(backoff.next_delay(0), Duration::from_millis(50), "half of the minimum");
     }
 }

@@ -38,14 +38,15 @@ pub fn start_again(name: &str) -> io::Result<()> {
 /// connection to the daemon, which was its standard input.
 pub fn detach(name: &str, oom_score_adj: i16) -> io::Result<UnixStream> {
     setsid()?;
-    let connection = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
-    // Standard input becomes /dev/null. If it were closed, a later descriptor would take its
-    // number.
+    let first_after_stderr = 3;
+    let connection = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), first_after_stderr)?;
+    // Standard output is /dev/null, and standard input becomes a copy of it. If it were closed
+    // instead, a later descriptor would take its number.
     rustix::stdio::dup2_stdin(rustix::stdio::stdout())?;
     rustix::thread::set_name(&CString::new(name)?)?;
     // Lowering the score requires `CAP_SYS_RESOURCE`; without it the inherited score stays.
     let _ = std::fs::write("/proc/self/oom_score_adj", oom_score_adj.to_string());
-    // Protects the keys in memory. A failure is tolerable: the inherited limit disables core dumps.
+    // Keeps secret keys out of core dumps. If this fails, the inherited limit still disables them.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     // The usual soft limit of 1,024 is too low for a server.
     let mut limit = getrlimit(Resource::Nofile);

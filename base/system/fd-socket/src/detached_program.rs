@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Length of the digest that identifies a release, in bytes.
+/// Number of bytes of the SHA-256 of a program that identify its release.
 const RELEASE_BYTES: usize = 8;
 
 /// A program whose processes detach themselves from the daemon with [`crate::detach`].
@@ -22,12 +22,12 @@ pub struct DetachedProgram {
 }
 
 impl DetachedProgram {
-    /// Copies the program into sealed memory. Blocks for a few milliseconds.
+    /// Copies the program into memory that cannot be modified. Blocks for a few milliseconds.
     pub fn load(name: &'static str, path: &Path) -> io::Result<Self> {
         let copy = SealedProgram::copy(name, path)?;
         let mut release = String::new();
         for byte in &Sha256::digest(std::fs::read(copy.path())?)[..RELEASE_BYTES] {
-            let _ = write!(release, "{byte:02x}");
+            write!(release, "{byte:02x}").expect("writing to a string cannot fail");
         }
         Ok(Self { name, copy, release })
     }
@@ -46,6 +46,7 @@ impl DetachedProgram {
         command.arg0(self.name).arg("--socket").arg(socket);
         command.arg("--release").arg(&self.release);
         command.args(flags);
+        // The child starts the real process, passes its standard input on, and exits at once.
         let status = command
             .env_clear()
             .current_dir("/")

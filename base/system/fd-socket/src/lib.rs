@@ -21,8 +21,8 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
-/// Maximum number of descriptors that are sent at once: a namespace and two sockets, with room for
-/// more.
+/// Maximum number of descriptors that are sent at once. It leaves room beyond the three that are
+/// needed to pass a namespace and two sockets.
 pub const DESCRIPTORS_MAX: usize = 8;
 
 /// Sends bytes, with the descriptors attached to the first byte. Returns the number of bytes sent.

@@ -29,6 +29,7 @@ const READ_BYTES: usize = 32 << 10;
 #[derive(Debug)]
 pub struct Channel {
     stream: UnixStream,
+    /// Received bytes and descriptors that have not been returned as a frame yet.
     received: BytesMut,
     descriptors: VecDeque<OwnedFd>,
     is_eof: bool,
@@ -168,15 +169,14 @@ impl Channel {
 
 fn encode(message: &impl Message, descriptor_count: usize) -> io::Result<Vec<u8>> {
     let length = message.encoded_len();
-    let fits = length <= MESSAGE_BYTES_MAX && descriptor_count <= DESCRIPTORS_MAX;
-    let Some(count) = u8::try_from(descriptor_count).ok().filter(|_| fits) else {
+    if length > MESSAGE_BYTES_MAX || descriptor_count > DESCRIPTORS_MAX {
         let problem = format!("a message of {length} bytes with {descriptor_count} descriptors");
         return Err(io::Error::new(ErrorKind::InvalidInput, problem));
-    };
+    }
     let mut frame = Vec::with_capacity(HEADER_BYTES + length);
-    let length = u32::try_from(length).expect("just found below the limit");
+    let length = u32::try_from(length).expect("the length was checked above");
     frame.extend_from_slice(&length.to_be_bytes());
-    frame.push(count);
+    frame.push(u8::try_from(descriptor_count).expect("the count was checked above"));
     message.encode(&mut frame).expect("a vector grows");
     Ok(frame)
 }
@@ -227,6 +227,7 @@ mod tests {
             frames.iter().map(|frame| frame.descriptors.len()).collect::<Vec<_>>(),
             [0, 1, 0]
         );
+        // The received descriptor writes to the same pipe, which ends when both writers are closed.
         let mut copy = std::io::PipeWriter::from(frames[1].descriptors.remove(0));
         copy.write_all(b"!").unwrap();
         drop((copy, writer));
@@ -267,6 +268,7 @@ mod tests {
     #[tokio::test]
     async fn oversized_messages_are_not_sent() {
         let (mut ours, _theirs) = pair();
+        // The tag and the length of the field make the message exceed the limit.
         assert!(ours.send(&text(MESSAGE_BYTES_MAX), &[]).await.is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! The Unix socket on which a detached process waits for the daemon.
+//! The Unix socket on which a process that outlives the daemon waits for its connections.
 
 use rustix::fs::{CWD, Mode, OFlags, openat};
 use std::io;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// Connects to the process that listens on `socket`.
 pub fn connect(socket: &Path) -> io::Result<UnixStream> {
-    let (_dir, short) = short_path(socket)?;
+    let (_open_dir, short) = short_path(socket)?;
     let stream = UnixStream::connect(short)?;
     stream.set_nonblocking(true)?;
     Ok(stream)
@@ -21,7 +21,7 @@ pub fn is_not_listening(error: &io::Error) -> bool {
 
 /// Listens on `socket` and replaces an earlier listener. Only the owner can connect.
 pub fn bind(socket: &Path) -> io::Result<UnixListener> {
-    let (_dir, short) = short_path(socket)?;
+    let (_open_dir, short) = short_path(socket)?;
     // Created under another name and renamed, so that clients always find a listener.
     let temporary_path = short.with_extension("new");
     match std::fs::remove_file(&temporary_path) {

@@ -12,31 +12,33 @@ const FILE: &str = "format";
 /// that version. A directory without the file `format` has version 1. Migrate older files first,
 /// then call this before reading them.
 ///
+/// # Errors
 /// A newer daemon has written the files, or `format` is damaged. The caller must then leave the
 /// files unchanged.
 pub fn require_format(dir: &Path, version: u32) -> Result<(), FileError> {
     let path = dir.join(FILE);
-    let found = match std::fs::read(&path) {
+    let content = match std::fs::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => vec![],
         read => read.map_err(failed_to("read", &path))?,
     };
-    let found = String::from_utf8_lossy(&found);
-    let problem = match found.trim().parse::<u32>() {
+    let text = String::from_utf8_lossy(&content);
+    let problem = match text.trim().parse::<u32>() {
         Ok(found) if found == version => return Ok(()),
         Ok(found) if found > version => format!(
             "its files have format {found}, but this version of swarmd supports up to {version}: \
              install a newer version"
         ),
         // No release has written version 0.
-        Ok(0) | Err(_) if !found.trim().is_empty() => {
+        Ok(0) | Err(_) if !text.trim().is_empty() => {
             format!("the file {FILE} is damaged: it must contain a number from 1 to {version}")
         }
         // The file is missing or empty, or has an older version.
         Ok(_) | Err(_) => {
-            let written = crate::replace(&path, format!("{version}\n").as_bytes());
-            // Version 1 needs no file, so a daemon also starts on a full disk.
-            let written = written.or_else(|error| if version == 1 { Ok(()) } else { Err(error) });
-            return written.map_err(failed_to("write", &path));
+            return match crate::replace(&path, format!("{version}\n").as_bytes()) {
+                // Version 1 needs no file, so a daemon also starts on a full disk.
+                Err(_) if version == 1 => Ok(()),
+                written => written.map_err(failed_to("write", &path)),
+            };
         }
     };
     let problem = io::Error::new(ErrorKind::InvalidData, problem);
@@ -51,6 +53,7 @@ mod tests {
 
     #[test]
     fn files_of_a_newer_format_are_not_opened() {
+        // The file before version 2 is required, and then its new content or a part of the error.
         for (old_content, expected) in [
             (None, Ok("2\n")),
             (Some(""), Ok("2\n")),

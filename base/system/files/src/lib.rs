@@ -36,8 +36,8 @@ pub fn create_private_dir(dir: &Path) -> io::Result<()> {
 /// Replaces a file atomically, with mode 0600. The new content survives a crash of the machine.
 ///
 /// # Errors
-/// The file cannot be written. Unless only the directory could not be synced, the old content
-/// remains.
+/// The file cannot be written, and the old content remains. Or the directory cannot be synced, and
+/// the new content may not survive a crash.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = write_temporary(path, content, Durability::Synced)?;
     remove_on_error(&temporary, std::fs::rename(&temporary, path))?;
@@ -205,15 +205,15 @@ mod tests {
         replace(&path, b"new").unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"new");
         assert_eq!(mode(&path), 0o600);
-        assert_eq!(io::read_to_string(&mut reader).unwrap(), "old");
+        assert_eq!(io::read_to_string(&mut reader).unwrap(), "old", "an open file is unchanged");
         replace_volatile(&path, b"newer").unwrap();
         assert_eq!(create(&path, b"").unwrap_err().kind(), ErrorKind::AlreadyExists);
         assert_eq!(std::fs::read(&path).unwrap(), b"newer");
         remove(&path).unwrap();
-        remove(&path).unwrap();
+        remove(&path).expect("a missing file is not an error");
         create(&path, b"first").unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"first");
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "no temporary file remains");
     }
 
     #[test]
@@ -224,7 +224,7 @@ mod tests {
         replace(&path, b"x").unwrap_err();
         replace_volatile(&path, b"x").unwrap_err();
         create(&path, b"x").unwrap_err();
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "no temporary file remains");
     }
 
     #[test]

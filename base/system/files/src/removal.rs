@@ -42,11 +42,11 @@ pub fn remove_tree_at(dir: BorrowedFd<'_>, path: impl Arg + Copy) -> io::Result<
         Err(Errno::NOTDIR | Errno::LOOP) => return Ok(unlinkat(dir, path, AtFlags::empty())?),
         Err(errno) => return Err(errno.into()),
     };
-    let mut moved = 0;
+    let mut moved_count = 0;
     loop {
-        let mut pass = Pass { top: top.as_fd(), moved, has_progress: false, failure: None };
+        let mut pass = Pass { top: top.as_fd(), moved_count, has_progress: false, failure: None };
         pass.run()?;
-        moved = pass.moved;
+        moved_count = pass.moved_count;
         match unlinkat(dir, path, AtFlags::REMOVEDIR) {
             Ok(()) | Err(Errno::NOENT) => return Ok(()),
             Err(Errno::NOTEMPTY | Errno::EXIST) if pass.has_progress => {}
@@ -89,8 +89,9 @@ impl Drop for RemoveOnDrop {
 /// One traversal of the tree. Directories that it moves to the top are left for the next pass.
 struct Pass<'a> {
     top: BorrowedFd<'a>,
-    /// Number of directories moved to the top so far.
-    moved: u64,
+    /// Number of directories moved to the top in all passes, which makes their new names unique.
+    moved_count: u64,
+    /// Whether this pass has removed or moved an entry, so that another pass can get further.
     has_progress: bool,
     failure: Option<io::Error>,
 }
@@ -111,10 +112,7 @@ impl Pass<'_> {
                     if matches!(name.to_bytes(), b"." | b"..") {
                         continue;
                     }
-                    let is_deepest = levels.len() == DEPTH_MAX;
-                    if let Some(child) =
-                        self.remove_entry(&levels, name, entry.file_type(), is_deepest)
-                    {
+                    if let Some(child) = self.remove_entry(&levels, name, entry.file_type()) {
                         levels.push(Level { dir: Dir::new(child)?, name: name.to_owned() });
                     }
                 }
@@ -135,15 +133,9 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Removes one entry of the last level. If it is a directory above the depth limit, returns it
-    /// opened instead, so that the caller empties it first.
-    fn remove_entry(
-        &mut self,
-        levels: &[Level],
-        name: &CStr,
-        kind: FileType,
-        is_deepest: bool,
-    ) -> Option<OwnedFd> {
+    /// Removes one entry of the last level. If it is a directory and the depth limit allows another
+    /// level, returns it opened instead, so that the caller empties it first.
+    fn remove_entry(&mut self, levels: &[Level], name: &CStr, kind: FileType) -> Option<OwnedFd> {
         let dir = levels.last()?.dir.fd().ok()?;
         if kind != FileType::Directory {
             match unlink(dir, name, AtFlags::empty()) {
@@ -155,7 +147,7 @@ impl Pass<'_> {
                 }
             }
         }
-        if is_deepest {
+        if levels.len() == DEPTH_MAX {
             let removed = match unlink(dir, name, AtFlags::REMOVEDIR) {
                 Err(Errno::NOTEMPTY | Errno::EXIST) => self.move_to_top(dir, name),
                 removed => removed,
@@ -175,9 +167,9 @@ impl Pass<'_> {
 
     fn move_to_top(&mut self, dir: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
         loop {
-            self.moved += 1;
+            self.moved_count += 1;
             // The PID keeps the name unique if another process is removing the same tree.
-            let target = format!(".moved-{}-{}", std::process::id(), self.moved);
+            let target = format!(".moved-{}-{}", std::process::id(), self.moved_count);
             match with_flags_cleared(dir, name, || renameat(dir, name, self.top, target.as_str())) {
                 // The name is in use, so the loop tries the next number.
                 Err(Errno::EXIST | Errno::NOTEMPTY | Errno::NOTDIR) => {}

@@ -5,10 +5,10 @@ use std::path::Path;
 use rustix::fs::StatVfs;
 use types::host_check::Finding;
 
-/// A file system is nearly full if less than a twentieth of it, and less than 1 GiB, is free.
+/// A file system is nearly full if less than a twentieth of its space or inodes is free. On a large
+/// one, the two limits below replace that threshold.
 const THRESHOLD_DIVISOR: u64 = 20;
 const THRESHOLD_BYTES_MAX: u64 = 1 << 30;
-/// Upper limit of the threshold for free inodes.
 const THRESHOLD_INODES_MAX: u64 = 10_000;
 
 /// Describes the space or inodes that are left, if the file system of `dir` has too few for new
@@ -31,7 +31,7 @@ fn shortage_of(stat: &StatVfs) -> Option<String> {
     None
 }
 
-/// Checks the file system of the state directory.
+/// Checks the file system of the daemon's state directory.
 #[must_use]
 pub fn check(state_dir: &Path) -> Option<Finding> {
     // The directory is missing before the first start.
@@ -60,6 +60,7 @@ mod tests {
             stat.f_ffree = free_inodes;
             stat
         };
+        // The total and free MiB, then the total and free inodes.
         for (stat, expected) in [
             (stat(200, 10, 100, 5), None),
             (stat(200, 9, 100, 5), Some("9 MiB of 200 MiB left")),

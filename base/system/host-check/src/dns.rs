@@ -1,4 +1,4 @@
-//! DNS servers of the machine.
+//! Checks that at least one DNS server of the machine responds.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -9,6 +9,7 @@ use types::host_check::Finding;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of servers, as in the C library.
 const SERVERS_MAX: usize = 3;
+const DNS_PORT: u16 = 53;
 
 /// Query for the name servers of the root zone. Every server answers it.
 const QUERY: [u8; 17] = [
@@ -19,7 +20,7 @@ const QUERY: [u8; 17] = [
 pub(crate) fn check() -> Option<Finding> {
     let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let servers = servers(&text);
-    if servers.iter().any(|server| responds(SocketAddr::new(*server, 53))) {
+    if servers.iter().any(|server| responds(SocketAddr::new(*server, DNS_PORT))) {
         return None;
     }
     let problem = match servers.first() {
@@ -34,10 +35,9 @@ pub(crate) fn check() -> Option<Finding> {
 }
 
 fn servers(resolv_conf: &str) -> Vec<IpAddr> {
-    let lines = resolv_conf.lines();
-    let servers =
-        lines.filter_map(|line| line.trim().strip_prefix("nameserver")?.trim().parse().ok());
-    servers.take(SERVERS_MAX).collect()
+    let server_of =
+        |line: &str| line.trim().strip_prefix("nameserver")?.trim().parse::<IpAddr>().ok();
+    resolv_conf.lines().filter_map(server_of).take(SERVERS_MAX).collect()
 }
 
 fn responds(server: SocketAddr) -> bool {
@@ -58,7 +58,7 @@ fn responds(server: SocketAddr) -> bool {
                 received => break received?,
             }
         };
-        // Any response counts if it starts with the ID of the query.
+        // Any response counts if it starts with the two bytes of the query's ID.
         Ok(length > 2 && answer[..2] == QUERY[..2])
     };
     query().unwrap_or(false)

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use types::host_check::Finding;
 
-/// Name of the profile that installation loads for containers.
+/// Name of the AppArmor profile for containers, which the installer loads.
 const APPARMOR_PROFILE: &str = "swarmd-container";
 
 /// The required modules: the name, a kernel symbol that proves that the module is built in or
@@ -25,8 +25,8 @@ pub(crate) fn check() -> Vec<Finding> {
     let release = release.release().to_string_lossy();
     let mut findings: Vec<Finding> = check_version(&release).into_iter().collect();
     let modules = Modules::read(&release);
-    for (module, function, consequence) in MODULES {
-        if modules.has(module, function) {
+    for (module, symbol, consequence) in MODULES {
+        if modules.has(module, symbol) {
             continue;
         }
         // A node in a container cannot see the modules that its host would load on demand, so the
@@ -45,7 +45,8 @@ pub(crate) fn check() -> Vec<Finding> {
             )
         });
     }
-    findings.extend(check_cgroups(&read("/proc/cgroups"), &controllers_v2()));
+    let controllers_v2 = read("/sys/fs/cgroup/cgroup.controllers");
+    findings.extend(check_cgroups(&read("/proc/cgroups"), &controllers_v2));
     if !read("/proc/self/status").contains("\nSeccomp:") {
         findings.push(Finding::warning(
             "kernel",
@@ -60,6 +61,7 @@ pub(crate) fn check() -> Vec<Finding> {
     findings
 }
 
+/// The content of a file. One that cannot be read counts as empty, because it lists no feature.
 fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
@@ -67,8 +69,8 @@ fn read(path: &str) -> String {
 /// Whether a kernel release is older than `(major, minor)`. False if it cannot be parsed.
 pub(crate) fn is_older(release: &str, version: (u32, u32)) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
-    let mut next = || numbers.next()?.parse::<u32>().ok();
-    next().zip(next()).is_some_and(|found| found < version)
+    let mut next_number = || numbers.next()?.parse::<u32>().ok();
+    next_number().zip(next_number()).is_some_and(|found| found < version)
 }
 
 fn check_version(release: &str) -> Option<Finding> {
@@ -82,8 +84,9 @@ fn check_version(release: &str) -> Option<Finding> {
 /// The modules of the running kernel, whether they are loaded or not.
 struct Modules {
     /// Lists of the modules on disk, and of those that are part of the kernel.
-    files: String,
+    module_lists: String,
     file_systems: String,
+    /// The content of `/proc/kallsyms`, once it is needed.
     symbols: std::cell::OnceCell<String>,
 }
 
@@ -91,27 +94,23 @@ impl Modules {
     fn read(release: &str) -> Self {
         let list = |name: &str| read(&format!("/lib/modules/{release}/{name}"));
         Self {
-            files: list("modules.dep") + &list("modules.builtin"),
+            module_lists: list("modules.dep") + &list("modules.builtin"),
             file_systems: read("/proc/filesystems"),
             symbols: std::cell::OnceCell::new(),
         }
     }
 
-    fn has(&self, module: &str, function: &str) -> bool {
+    fn has(&self, module: &str, symbol: &str) -> bool {
         Path::new("/sys/module").join(module).exists()
             || self.file_systems.split_whitespace().any(|name| name == module)
-            || self.files.contains(&format!("/{module}.ko"))
+            || self.module_lists.contains(&format!("/{module}.ko"))
             // The list of symbols is large, so it is read last.
             || self
                 .symbols
                 .get_or_init(|| read("/proc/kallsyms"))
                 .split_whitespace()
-                .any(|name| name == function)
+                .any(|name| name == symbol)
     }
-}
-
-fn controllers_v2() -> String {
-    read("/sys/fs/cgroup/cgroup.controllers")
 }
 
 /// `v1` is the content of `/proc/cgroups`, and `v2` the controllers of the unified hierarchy.
@@ -157,6 +156,7 @@ mod tests {
 
     #[test]
     fn old_kernels_are_reported() {
+        // `Some(true)` is a finding that is an error, and `None` is no finding.
         for (release, expected) in [
             ("5.4.0-200-generic", Some(true)),
             ("5.10.0-36-amd64", None),
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn disabled_controllers_are_reported() {
         let v1 = "#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpu\t1\t9\t1\nmemory\t0\t9\t0\n";
-        let found: Vec<_> = check_cgroups(v1, "pids io").into_iter().collect();
+        let found = check_cgroups(v1, "pids io");
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].remedy.contains("cgroup_enable=memory"));
         assert!(check_cgroups("", "cpuset cpu io memory pids").is_empty());
@@ -181,13 +181,13 @@ mod tests {
     #[test]
     fn missing_apparmor_profile_is_reported() {
         let loaded = "/usr/bin/man (enforce)\nswarmd-container (enforce)\n";
-        for (enabled, profiles, expected) in [
+        for (enabled, profiles, is_reported) in [
             ("Y\n", loaded, false),
             ("Y\n", "/usr/bin/man (enforce)\n", true),
             ("N\n", "/usr/bin/man (enforce)\n", false),
             ("Y\n", "", false),
         ] {
-            assert_eq!(check_apparmor(enabled, profiles).is_some(), expected, "{profiles}");
+            assert_eq!(check_apparmor(enabled, profiles).is_some(), is_reported, "{profiles}");
         }
     }
 

@@ -31,7 +31,8 @@ pub fn check(state_dir: &Path, now: Timestamp) -> Vec<Finding> {
     findings
 }
 
-/// Checks that the ports of a node are free. A running daemon would count as another program.
+/// Checks that the ports of a node are free. This is not part of [`check`], because a running
+/// daemon occupies them itself.
 #[must_use]
 pub fn check_ports() -> Vec<Finding> {
     ports::check()
@@ -75,8 +76,8 @@ mod tests {
 
     #[test]
     fn unset_clocks_and_hostnames_are_reported() {
-        assert!(check_clock(Timestamp::from_secs(1_700_000_000)).is_some());
-        assert!(check_clock(Timestamp::from_secs(1_800_000_000)).is_none());
+        assert!(check_clock(Timestamp::from_secs(CLOCK_MIN_SECS - 1)).is_some());
+        assert!(check_clock(Timestamp::from_secs(CLOCK_MIN_SECS)).is_none());
         assert!(check_hostname("localhost").is_some());
         assert!(check_hostname("node-1").is_none());
     }

@@ -8,26 +8,36 @@ use types::network::{
     DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT, MANAGER_PORT_DEFAULT,
 };
 
+#[derive(Clone, Copy)]
+enum Protocol {
+    Tcp,
+    Udp,
+}
+
 pub(crate) fn check() -> Vec<Finding> {
-    let tcp = [MANAGER_PORT_DEFAULT, IMAGE_PORT].map(|port| (port, "tcp"));
-    let udp = [GOSSIP_PORT, DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT].map(|port| (port, "udp"));
-    let in_use = tcp.into_iter().chain(udp).filter(|(port, protocol)| is_in_use(*port, protocol));
+    let tcp = [MANAGER_PORT_DEFAULT, IMAGE_PORT].map(|port| (port, Protocol::Tcp));
+    let udp =
+        [GOSSIP_PORT, DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT].map(|port| (port, Protocol::Udp));
+    let in_use = tcp.into_iter().chain(udp).filter(|(port, protocol)| is_in_use(*port, *protocol));
     in_use.map(|(port, protocol)| finding(port, protocol)).collect()
 }
 
-fn is_in_use(port: u16, protocol: &str) -> bool {
+fn is_in_use(port: u16, protocol: Protocol) -> bool {
     let bound = match protocol {
-        "tcp" => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).map(drop),
-        _ => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map(drop),
+        Protocol::Tcp => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).map(drop),
+        Protocol::Udp => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map(drop),
     };
     bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
 
-fn finding(port: u16, protocol: &str) -> Finding {
-    let ss_options = if protocol == "tcp" { "-ltnp" } else { "-lunp" };
+fn finding(port: u16, protocol: Protocol) -> Finding {
+    let (name, ss_options) = match protocol {
+        Protocol::Tcp => ("tcp", "-ltnp"),
+        Protocol::Udp => ("udp", "-lunp"),
+    };
     Finding::error(
         "ports",
-        format!("{port}/{protocol} is already in use by another program, but a node needs it"),
+        format!("{port}/{name} is already in use by another program, but a node needs it"),
         format!("find the program with `ss {ss_options} 'sport = :{port}'` and stop it"),
     )
 }
@@ -42,9 +52,9 @@ mod tests {
         let udp = UdpSocket::bind("0.0.0.0:0").unwrap();
         let tcp_port = tcp.local_addr().unwrap().port();
         let udp_port = udp.local_addr().unwrap().port();
-        assert!(is_in_use(tcp_port, "tcp"));
-        assert!(is_in_use(udp_port, "udp"));
+        assert!(is_in_use(tcp_port, Protocol::Tcp));
+        assert!(is_in_use(udp_port, Protocol::Udp));
         drop((tcp, udp));
-        assert!(!is_in_use(udp_port, "udp"));
+        assert!(!is_in_use(udp_port, Protocol::Udp));
     }
 }

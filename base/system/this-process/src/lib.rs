@@ -17,7 +17,7 @@ pub fn set_version(version: &'static str) {
 }
 
 /// The version of the program, such as `0.3.0` for a release and `0.3.0+8942fe59` for another
-/// build.
+/// build. Before [`set_version`], it is the version of this crate.
 #[must_use]
 pub fn version() -> &'static str {
     VERSION.get().unwrap_or(&env!("CARGO_PKG_VERSION"))

@@ -1,4 +1,4 @@
-//! Keeps the C library from loading the host's NSS modules.
+//! Keeps the C library from loading the host's Name Service Switch (NSS) modules.
 //!
 //! A static glibc still loads the modules that `/etc/nsswitch.conf` names, such as `myhostname`,
 //! and with them the C library of the host. If that is another version, the program crashes.
@@ -21,8 +21,8 @@ pub fn use_builtin_name_services() {
             (c"passwd", c"files"),
             (c"group", c"files"),
         ] {
-            // SAFETY: both are C strings that are never freed. The call only fails for unknown
-            // databases and without memory.
+            // SAFETY: both are C strings that are never freed. The result is ignored, because the
+            // call only fails for an unknown database or if memory is exhausted.
             unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
         }
     }

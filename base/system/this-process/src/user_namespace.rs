@@ -1,7 +1,7 @@
 //! Detects a node in an unprivileged container, such as one of LXC.
 //!
-//! Root of such a node has its capabilities only in a user namespace. It cannot create devices,
-//! raise limits or use the attributes `trusted.*`, and usually has 65536 user and group IDs.
+//! The root user of such a node has its capabilities only in a user namespace. It cannot create
+//! devices, raise limits or use the extended attributes `trusted.*`, and usually has 65536 IDs.
 
 use std::sync::OnceLock;
 
@@ -25,7 +25,10 @@ fn last_id_of(map: &str) -> Option<u32> {
         let mut numbers = line.split_ascii_whitespace().map(str::parse::<u32>);
         let first = numbers.next()?.ok()?;
         let count = numbers.nth(1)?.ok()?;
-        (count != u32::MAX).then_some(first.checked_add(count)?.checked_sub(1)?)
+        if count == u32::MAX {
+            return None;
+        }
+        first.checked_add(count)?.checked_sub(1)
     };
     map.lines().filter_map(last_of_range).max()
 }

@@ -1,4 +1,4 @@
-//! Sends spans to a collector in the background.
+//! Sends spans in the background to a collector, a server that receives them by OTLP.
 
 use std::env;
 use std::sync::OnceLock;
@@ -64,28 +64,29 @@ pub fn start(service: &'static str) -> Result<(), Error> {
     let is_off = variable("OTEL_SDK_DISABLED")
         .is_some_and(|value| value.eq_ignore_ascii_case("true"))
         || variable("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
-    let Some(endpoint) = first_set(ENDPOINTS).filter(|_| !is_off) else {
-        return Ok(());
+    let endpoint = match first_set(ENDPOINTS) {
+        Some(endpoint) if !is_off => endpoint,
+        Some(_) | None => return Ok(()),
     };
     check(endpoint, first_set(PROTOCOLS))?;
     let exporter = SpanExporter::builder().with_tonic().build()?;
     let provider = SdkTracerProvider::builder()
         .with_resource(resource(service))
-        .with_batch_exporter(Exporter { inner: exporter, is_failing: AtomicBool::new(false) })
+        .with_batch_exporter(OutageLogger { inner: exporter, is_failing: AtomicBool::new(false) })
         .build();
     send_to(provider);
     Ok(())
 }
 
-/// A variable with its value.
+/// The name and the value of an environment variable.
 type Variable = (&'static str, String);
 
 /// Checks that the settings describe OTLP over plaintext gRPC, without contacting the collector.
 /// Port 4318 is the default for HTTP, so it is accepted only if the protocol is explicitly `grpc`.
 pub(crate) fn check(endpoint: Variable, protocol: Option<Variable>) -> Result<(), Error> {
     let (name, value) = endpoint;
-    let address = value.strip_prefix("http://").map(|rest| rest.split('/').next());
-    let has_http_port = address.flatten().is_some_and(|address| address.ends_with(":4318"));
+    let address = value.strip_prefix("http://").and_then(|rest| rest.split('/').next());
+    let has_http_port = address.is_some_and(|address| address.ends_with(":4318"));
     match protocol {
         Some((name, value)) if value != "grpc" => Err(Error::Protocol { name, value }),
         None if has_http_port => Err(Error::Endpoint { name, value }),
@@ -109,7 +110,7 @@ pub async fn finish() {
     }
 }
 
-/// The value of a variable that is not empty.
+/// The value of an environment variable. An empty one counts as not set.
 fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
@@ -136,14 +137,14 @@ fn resource(service: &'static str) -> Resource {
     Resource::builder().with_attributes(defaults).build()
 }
 
-/// Logs the beginning and the end of an outage of the collector.
+/// Exports spans, and logs the beginning and the end of an outage of the collector.
 #[derive(Debug)]
-struct Exporter {
+struct OutageLogger {
     inner: SpanExporter,
     is_failing: AtomicBool,
 }
 
-impl opentelemetry_sdk::trace::SpanExporter for Exporter {
+impl opentelemetry_sdk::trace::SpanExporter for OutageLogger {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let result = self.inner.export(batch).await;
         let was_failing = self.is_failing.swap(result.is_err(), Ordering::Relaxed);

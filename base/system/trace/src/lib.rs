@@ -8,7 +8,7 @@
 //! OpenTelemetry's libraries read the `OTEL_*` variables, and provide a bounded queue that never
 //! blocks. Only gRPC is supported, which shares `tonic` and `prost` with our services; HTTP would
 //! need another client. `tracing-opentelemetry` is not used because it exports log messages, which
-//! can contain names, and cannot follow a request into the leader loops.
+//! can contain names, and cannot link a request to the work that the leader later does for it.
 
 mod export;
 
@@ -30,7 +30,8 @@ pub use export::{Error, finish, is_enabled, start};
 /// Name of the request header that continues a trace, defined by the W3C.
 pub const HEADER: &str = "traceparent";
 
-/// Work that is part of a trace. Ends when it is dropped at the latest. Empty while traces are off.
+/// Work that is part of a trace. It ends when it is dropped at the latest. While traces are off, it
+/// is empty (`None`), and its methods record nothing.
 #[derive(Clone, Debug, Default)]
 #[must_use = "a span ends when it is dropped"]
 pub struct Span(Option<Context>);
@@ -54,12 +55,10 @@ impl Span {
 
     /// A child of the current span. Empty outside of a trace.
     pub fn child(name: &'static str) -> Self {
-        match current() {
-            None => Self::default(),
-            Some(_) => Self::begin(SpanKind::Internal, &Context::current(), |tracer| {
-                tracer.span_builder(name)
-            }),
+        if current().is_none() {
+            return Self::default();
         }
+        Self::begin(SpanKind::Internal, &Context::current(), |tracer| tracer.span_builder(name))
     }
 
     /// A span that began at `started_at`, as a child of a span in another process. Empty if
@@ -130,6 +129,7 @@ impl Span {
         result
     }
 
+    /// Ends the span. A failure is recorded without its text, which can contain secrets.
     pub fn end(self, is_successful: bool) {
         if let Some(context) = self.0 {
             let span = context.span();
@@ -144,7 +144,7 @@ impl Span {
 /// The trace ID and span ID of the current span. `None` outside of a recorded trace.
 #[must_use]
 pub fn current() -> Option<TraceContext> {
-    is_enabled().then(|| Context::map_current(position)).flatten()
+    if is_enabled() { Context::map_current(position) } else { None }
 }
 
 /// Wraps a future that will be spawned, so that it runs within the span that is current now.
@@ -154,7 +154,7 @@ pub fn inherit<T>(work: impl Future<Output = T>) -> impl Future<Output = T> {
 }
 
 /// The value of [`HEADER`] for requests that the current span sends. A trace that is not sampled
-/// has one too, whose flags keep the server from recording it.
+/// (selected for recording) has one too, whose flags keep the server from recording it.
 #[must_use]
 pub fn header() -> Option<String> {
     if !is_enabled() {

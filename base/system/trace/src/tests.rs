@@ -20,6 +20,7 @@ impl SpanExporter for Recorded {
 
 #[test]
 fn settings_for_other_protocols_are_reported() {
+    // The endpoint, the protocol, and a part of the expected error. Port 4318 is meant for HTTP.
     for (endpoint, protocol, problem) in [
         ("http://c:4317", None, None),
         ("http://c:4318", Some("grpc"), None),
@@ -47,6 +48,7 @@ async fn traces_continue_in_other_processes() {
     let recorded = Recorded::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(recorded.clone());
     export::send_to(provider.build());
+    // The client sends a header, the server responds, and a third process continues the trace.
     let command = Span::command(|| "command".to_owned());
     let sent = command.run(async { header().ok_or(()) }).await.unwrap();
     let response = Span::response(|| "response".to_owned(), Some(&sent));

@@ -15,21 +15,17 @@ pub enum Denial {
     /// No rule allows this caller.
     #[error("{caller} may not call {operation}")]
     NotAllowed { operation: String, caller: Caller },
-    /// The user may not use the local socket.
     #[error(
         "user {uid} (process {pid}) may not use the local socket: only root, the daemon's own user and its group may"
     )]
     LocalUser { uid: u32, pid: u32 },
-    /// The certificate belongs to another cluster.
     #[error("node {node_id} belongs to another cluster")]
     OtherCluster { node_id: NodeId },
-    /// The node was removed.
     #[error("node {node_id} has been removed from the cluster")]
     Removed { node_id: NodeId },
     /// The certificate expired after the connection was established.
     #[error("the certificate of node {node_id} has expired")]
     Expired { node_id: NodeId },
-    /// The client certificate belongs to another cluster.
     #[error("client {client_id} belongs to another cluster")]
     ClientOfOtherCluster { client_id: ClientId },
     /// The client was revoked or never existed.
@@ -59,12 +55,13 @@ pub(super) struct AccessRequest<'a> {
     /// `None` while this node is in no cluster, which denies all callers with a certificate.
     pub(super) own_cluster: Option<ClusterId>,
     pub(super) now: Timestamp,
+    /// Looks up whether the holder of a certificate was removed or demoted.
     pub(super) registry: &'a (dyn Fn(&PeerCertificate) -> CertificateStatus + Send + Sync),
 }
 
 impl AccessRequest<'_> {
     /// Returns the origin of the request if the caller is authorized. `direct` is the other end of
-    /// the connection, `forwarded` the identity that it forwards.
+    /// the connection. `forwarded` is the header in which a manager names the original caller.
     pub(super) fn decide(
         &self,
         direct: Origin,

@@ -9,6 +9,8 @@
 //! swarm-forwarded-for: local/UID/GID/PID/IS_ALLOWED
 //! swarm-forwarded-for: anonymous 10.0.0.9:33000
 //! ```
+//!
+//! The times are the certificate's validity in nanoseconds since 1970. `IS_ALLOWED` is 1 or 0.
 
 use std::net::SocketAddr;
 
@@ -35,7 +37,7 @@ pub fn forward(origin: &Origin, metadata: &mut MetadataMap) {
 }
 
 /// Decodes a forwarded identity. Fails unless `sender`, the other end of the connection, is a
-/// manager. Its certificate must already be checked.
+/// manager. The certificate of `sender` must already be checked.
 pub(super) fn restore(sender: &Origin, header: &HeaderValue) -> Result<Origin, Denial> {
     let forwarder = match &sender.peer {
         CallerIdentity::Node(node) if node.role == NodeRole::Manager => node,

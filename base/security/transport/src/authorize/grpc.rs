@@ -16,7 +16,7 @@ use crate::tls::{ConnInfo, Registry};
 /// Prefix of the gRPC metadata keys that this project defines.
 const METADATA_PREFIX: &str = "swarm-";
 
-/// The origin of a request.
+/// The caller of a request and its address. Fails if the server runs without [`Authorize`].
 pub fn origin<T>(request: &tonic::Request<T>) -> Result<&Origin, Status> {
     request
         .extensions()
@@ -58,7 +58,7 @@ impl Authorize {
 }
 
 impl From<Arc<Policy>> for Authorize {
-    /// Shares a policy and its rate limits with other front ends.
+    /// Shares a policy and its rate limits with other servers, such as that of Docker's API.
     fn from(policy: Arc<Policy>) -> Self {
         Self { policy }
     }
@@ -113,9 +113,8 @@ where
 /// their rights. It includes the `swarm-*` metadata, which names the objects that they tried to
 /// use.
 fn log_denial<B>(request: &http::Request<B>, path: &str, denial: &Denial) {
-    let connection = request.extensions().get::<ConnInfo>();
-    let Some((PeerCertificate::Client(client), connection)) =
-        connection.and_then(|connection| Some((connection.peer?, connection)))
+    let Some(ConnInfo { peer: Some(PeerCertificate::Client(client)), remote_addr: addr, .. }) =
+        request.extensions().get::<ConnInfo>()
     else {
         tracing::info!(path, %denial, "denied RPC");
         return;
@@ -126,7 +125,6 @@ fn log_denial<B>(request: &http::Request<B>, path: &str, denial: &Denial) {
         .map(|(_, value)| value)
         .collect();
     let client = client.client_id;
-    let addr = connection.remote_addr;
     tracing::warn!(path, %client, %addr, ?objects, %denial, "denied RPC");
 }
 

@@ -10,7 +10,7 @@ use types::{ClientId, NodeId, NodeRole};
 use super::{CallerIdentity, Origin};
 use crate::limits::{Bucket, subscriber};
 
-/// Maximum burst of requests without a certificate per address. Joining requires two.
+/// Maximum burst of requests without a certificate per address. A node needs two to join.
 const ANONYMOUS_BURST: u32 = 200;
 /// Requests per second without a certificate per address.
 const ANONYMOUS_PER_SECOND: u32 = 50;
@@ -23,6 +23,7 @@ const PEERS_MAX: usize = 16_384;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum PeerKey {
+    /// An IPv4 address, or the /64 network of an IPv6 address, as `subscriber` returns it.
     Address(IpAddr),
     Node(NodeId),
     Client(ClientId),
@@ -102,11 +103,12 @@ mod tests {
     async fn rate_limit_is_independent_per_peer() {
         let rates = Rates::default();
         let now = Instant::now();
-        let allowed = |origin: &Origin| (0..5000).filter(|_| rates.allow(origin, now)).count();
+        let sent = 5000;
+        let allowed = |origin: &Origin| (0..sent).filter(|_| rates.allow(origin, now)).count();
         assert_eq!(allowed(&anonymous([10, 0, 0, 1])), ANONYMOUS_BURST as usize);
         assert_eq!(allowed(&anonymous([10, 0, 0, 2])), ANONYMOUS_BURST as usize);
         assert_eq!(allowed(&node(NodeRole::Worker)), AUTHENTICATED_BURST as usize);
-        assert_eq!(allowed(&node(NodeRole::Manager)), 5000);
+        assert_eq!(allowed(&node(NodeRole::Manager)), sent);
         let later = now + std::time::Duration::from_secs(1);
         assert!(rates.allow(&anonymous([10, 0, 0, 1]), later));
     }
@@ -123,6 +125,7 @@ mod tests {
             assert!(rates.allow(&peer(number), now));
         }
         assert!(!rates.allow(&peer(PEERS_MAX), now));
+        // All buckets are full again by then, so the new peer evicts them.
         let later = now + std::time::Duration::from_secs(60);
         assert!(rates.allow(&peer(PEERS_MAX), later));
         assert_eq!(rates.buckets.lock().len(), 1);

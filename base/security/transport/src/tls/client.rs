@@ -22,8 +22,8 @@ use super::{Error, Tls, config, socket};
 /// Timeout for DNS, TCP and TLS of a connection together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Size of the read buffer and of the largest HTTP/2 frame of a bulk connection. Without the
-/// buffer, TLS reads 4 KiB at a time.
+/// Size of the read buffer and of the largest HTTP/2 frame of a connection for large transfers
+/// ([`DialOptions::is_bulk`]). Without the buffer, TLS reads 4 KiB at a time.
 pub const BULK_BYTES: u32 = 128 << 10;
 
 type Stream = TlsStream<BufReader<TcpStream>>;
@@ -83,7 +83,7 @@ pub struct DialOptions {
 }
 
 impl Default for DialOptions {
-    /// Detects a dead peer within six seconds, like the TCP options of every connection.
+    /// Detects a dead peer within six seconds, as the TCP keepalive of every connection does.
     fn default() -> Self {
         Self {
             keepalive_interval: Some(Duration::from_secs(3)),
@@ -148,22 +148,22 @@ impl Tls {
     }
 }
 
-/// Connects to an unauthenticated manager to fetch the cluster's root CA bundle.
+/// Connects to a manager without verifying it, to fetch the root CA bundle of the cluster to join.
 ///
 /// Accepts any certificate. Do not send secrets, and verify the bundle with
 /// [`identity::JoinToken::matches_bundle`]. Then continue with [`pinned_channel`].
 pub async fn bootstrap_channel(addr: &str) -> Result<Channel, Error> {
     let config = config::bootstrap_client().map_err(Error::Config)?;
-    anonymous_channel(addr, config).await
+    channel_with_config(addr, config, None).await
 }
 
 /// Connects to a manager that has a certificate of these root CAs, without a client certificate.
 pub async fn pinned_channel(addr: &str, roots: &RootBundle) -> Result<Channel, Error> {
     let config = config::pinned_client(roots).map_err(Error::Config)?;
-    anonymous_channel(addr, config).await
+    channel_with_config(addr, config, None).await
 }
 
-/// Connects to a manager of a remote client's cluster.
+/// Connects to a manager as a remote client: a user with a certificate of the manager's cluster.
 ///
 /// # Errors
 /// The address is unreachable, or is not a manager of that cluster. If the manager rejects the
@@ -176,10 +176,7 @@ pub async fn client_channel(addr: &str, credential: &ClientCredential) -> Result
     channel_with_config(addr, config, Some(credential.identity().cluster_id)).await
 }
 
-async fn anonymous_channel(addr: &str, config: Arc<ClientConfig>) -> Result<Channel, Error> {
-    channel_with_config(addr, config, None).await
-}
-
+/// Connects to a manager of the cluster `cluster_id`, or of any cluster if that is `None`.
 async fn channel_with_config(
     addr: &str,
     config: Arc<ClientConfig>,
@@ -272,8 +269,7 @@ impl Connector {
         let connecting = TcpStream::connect(&*self.addr);
         let stream = self.within(self.tcp_timeout, connecting).await?.map_err(connect_error)?;
         socket::tune(&stream).map_err(connect_error)?;
-        // A capacity of 1 turns the buffer off, because larger reads bypass it. A capacity of 0
-        // panics.
+        // A capacity of 1 turns the buffer off, because larger reads bypass it.
         let capacity = if self.is_bulk { BULK_BYTES } else { 1 };
         let stream = BufReader::with_capacity(capacity as usize, stream);
         // Roles and node IDs are DNS names in certificates, so verifying the name verifies them.

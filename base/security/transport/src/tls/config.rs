@@ -32,8 +32,8 @@ pub(super) fn server(identity: &Identity) -> Result<Arc<ServerConfig>, Error> {
     Ok(finish_server(config))
 }
 
-/// For [`super::NamedTls`], which serves HTTP/1.1: presents the credential, and requires a client
-/// certificate.
+/// For the HTTP/1.1 server of Docker's API, whose clients verify the host name: presents the
+/// credential, and requires a client certificate.
 pub(super) fn named_server(
     credential: &ServerCredential,
     roots: &RootBundle,
@@ -85,7 +85,7 @@ pub(super) fn bootstrap_client() -> Result<Arc<ClientConfig>, Error> {
     let config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyChain { provider: crypto_provider() }))
+        .with_custom_certificate_verifier(Arc::new(AcceptAny { provider: crypto_provider() }))
         .with_no_client_auth();
     Ok(finish_client(config))
 }
@@ -99,11 +99,11 @@ fn finish_client(mut config: ClientConfig) -> Arc<ClientConfig> {
 /// Accepts any certificate. Only used to fetch the root CA bundle, which is then verified with the
 /// join token.
 #[derive(Debug)]
-struct AnyChain {
+struct AcceptAny {
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for AnyChain {
+impl ServerCertVerifier for AcceptAny {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

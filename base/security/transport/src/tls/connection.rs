@@ -20,8 +20,9 @@ pub struct ConnInfo {
     pub remote_addr: SocketAddr,
     /// Identity in the verified certificate; `None` without a certificate.
     pub peer: Option<PeerCertificate>,
-    /// Digest of the certificate's public key.
+    /// Digest of the certificate's public key; `None` without a certificate.
     pub key: Option<KeyDigest>,
+    /// Shared with the entry in [`Connections`], which closes unused connections.
     state: Arc<ConnectionState>,
 }
 

@@ -47,7 +47,7 @@ struct OpenConnections {
 }
 
 struct Entry {
-    owner: ConnectionOwner,
+    peer: Peer,
     certificate: Option<PeerCertificate>,
     /// Status of the certificate when the connection was established.
     initial_status: CertificateStatus,
@@ -55,9 +55,10 @@ struct Entry {
     state: Arc<ConnectionState>,
 }
 
-/// Owner of a connection. Limits apply per owner.
+/// The peer of a connection, as the limits count it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ConnectionOwner {
+enum Peer {
+    /// An IPv4 address, or the /64 network of an IPv6 address, as `subscriber` returns it.
     Anonymous(IpAddr),
     Worker(NodeId),
     Manager(NodeId),
@@ -69,6 +70,7 @@ enum ConnectionOwner {
 pub(crate) struct ConnectionState {
     is_closed: AtomicBool,
     has_request: AtomicBool,
+    /// Wakes the pending read, so that it fails when the connection is closed.
     reader: AtomicWaker,
 }
 
@@ -145,7 +147,7 @@ impl Connections {
         remote_ip: IpAddr,
         now: Instant,
     ) -> ConnectionGuard {
-        let owner = owner(certificate.as_ref(), remote_ip);
+        let peer = peer_of(certificate.as_ref(), remote_ip);
         // Connections with a rejected certificate are accepted, so that each request returns the
         // reason.
         let initial_status = certificate
@@ -153,11 +155,11 @@ impl Connections {
             .map_or(CertificateStatus::Good, |identity| (self.registry)(identity));
         let state = Arc::<ConnectionState>::default();
         let mut open = self.open.lock();
-        open.make_room(owner, self.manager_max);
+        open.make_room(peer, self.manager_max);
         open.last_number += 1;
         let number = open.last_number;
         let entry =
-            Entry { owner, certificate, initial_status, opened_at: now, state: Arc::clone(&state) };
+            Entry { peer, certificate, initial_status, opened_at: now, state: Arc::clone(&state) };
         open.by_age.insert(number, entry);
         ConnectionGuard { number, open: Arc::clone(&self.open), state }
     }
@@ -172,14 +174,14 @@ impl Connections {
             };
             let verdict = (self.registry)(certificate);
             if verdict != CertificateStatus::Good && verdict != entry.initial_status {
-                tracing::info!(peer = ?entry.owner, ?verdict, "closing connection: certificate is no longer accepted");
+                tracing::info!(peer = ?entry.peer, ?verdict, "closing connection: certificate is no longer accepted");
                 entry.state.close();
             }
         }
     }
 
-    /// Closes all connections. For a server that stops: without [`Self::recheck`], open streams
-    /// would outlive the removal of their peer.
+    /// Closes all connections. A server that stops no longer calls [`Self::recheck`], so its open
+    /// streams would continue even after the removal of their peer.
     pub fn close_all(&self) {
         for entry in self.open.lock().by_age.values() {
             entry.state.close();
@@ -193,20 +195,20 @@ impl Connections {
         let open = self.open.lock();
         for entry in open.by_age.values() {
             let age = now.saturating_duration_since(entry.opened_at);
-            let is_expired = match entry.owner {
-                ConnectionOwner::Anonymous(_) => {
+            let is_expired = match entry.peer {
+                Peer::Anonymous(_) => {
                     age >= ANONYMOUS_LIFE_MAX || entry.first_request_is_overdue(age)
                 }
-                ConnectionOwner::Worker(_) => entry.first_request_is_overdue(age),
-                ConnectionOwner::Client(_) => {
+                Peer::Worker(_) => entry.first_request_is_overdue(age),
+                Peer::Client(_) => {
                     let not_after = entry.certificate.as_ref().map(PeerCertificate::not_after);
                     entry.first_request_is_overdue(age)
                         || not_after.is_some_and(|not_after| wall_clock >= not_after)
                 }
-                ConnectionOwner::Manager(_) => false,
+                Peer::Manager(_) => false,
             };
             if is_expired {
-                tracing::debug!(peer = ?entry.owner, "closing connection: idle or expired");
+                tracing::debug!(peer = ?entry.peer, "closing connection: idle or expired");
                 entry.state.close();
             }
         }
@@ -220,27 +222,24 @@ impl Entry {
 }
 
 impl OpenConnections {
-    fn make_room(&mut self, owner: ConnectionOwner, manager_max: usize) {
-        let max = match owner {
-            ConnectionOwner::Anonymous(_) => ANONYMOUS_PER_ADDRESS_MAX,
-            ConnectionOwner::Worker(_) | ConnectionOwner::Client(_) => PER_PEER_MAX,
-            ConnectionOwner::Manager(_) => manager_max,
+    fn make_room(&mut self, peer: Peer, manager_max: usize) {
+        let max = match peer {
+            Peer::Anonymous(_) => ANONYMOUS_PER_ADDRESS_MAX,
+            Peer::Worker(_) | Peer::Client(_) => PER_PEER_MAX,
+            Peer::Manager(_) => manager_max,
         };
-        self.close_oldest(max, |other| other == owner);
-        if let ConnectionOwner::Anonymous(_) = owner {
-            self.close_oldest(ANONYMOUS_MAX, |other| {
-                matches!(other, ConnectionOwner::Anonymous(_))
-            });
+        self.close_oldest(max, |other| other == peer);
+        if let Peer::Anonymous(_) = peer {
+            self.close_oldest(ANONYMOUS_MAX, |other| matches!(other, Peer::Anonymous(_)));
         }
     }
 
     /// Closes the oldest connection selected by `is_counted` if there are `max` or more.
-    fn close_oldest(&mut self, max: usize, is_counted: impl Fn(ConnectionOwner) -> bool) {
-        let counted = |entry: &Entry| is_counted(entry.owner);
-        if self.by_age.values().filter(|connection| counted(connection)).count() < max {
+    fn close_oldest(&mut self, max: usize, is_counted: impl Fn(Peer) -> bool) {
+        if self.by_age.values().filter(|entry| is_counted(entry.peer)).count() < max {
             return;
         }
-        let oldest = self.by_age.iter().find(|(_, connection)| counted(connection));
+        let oldest = self.by_age.iter().find(|(_, entry)| is_counted(entry.peer));
         if let Some(number) = oldest.map(|(number, _)| *number)
             && let Some(entry) = self.by_age.remove(&number)
         {
@@ -249,14 +248,14 @@ impl OpenConnections {
     }
 }
 
-fn owner(certificate: Option<&PeerCertificate>, remote_ip: IpAddr) -> ConnectionOwner {
+fn peer_of(certificate: Option<&PeerCertificate>, remote_ip: IpAddr) -> Peer {
     match certificate {
-        None => ConnectionOwner::Anonymous(subscriber(remote_ip)),
+        None => Peer::Anonymous(subscriber(remote_ip)),
         Some(PeerCertificate::Node(node)) => match node.role {
-            NodeRole::Worker => ConnectionOwner::Worker(node.node_id),
-            NodeRole::Manager => ConnectionOwner::Manager(node.node_id),
+            NodeRole::Worker => Peer::Worker(node.node_id),
+            NodeRole::Manager => Peer::Manager(node.node_id),
         },
-        Some(PeerCertificate::Client(client)) => ConnectionOwner::Client(client.client_id),
+        Some(PeerCertificate::Client(client)) => Peer::Client(client.client_id),
     }
 }
 

@@ -50,12 +50,7 @@ pub enum Error {
     },
     /// The peer has a valid certificate, but is another node or belongs to another cluster.
     #[error("{addr} is {} {} of cluster {}, not the expected {expected}", found.role, found.node_id, found.cluster_id)]
-    WrongPeer {
-        addr: String,
-        /// The peer that responded.
-        found: Box<NodeIdentity>,
-        expected: ExpectRole,
-    },
+    WrongPeer { addr: String, found: Box<NodeIdentity>, expected: ExpectRole },
     /// The first connection of a channel failed.
     #[error("failed to reach {addr}")]
     Unreachable {
@@ -93,8 +88,8 @@ pub fn refusal(error: &(dyn StdError + 'static)) -> Option<CertificateRejection>
     None
 }
 
-/// Whether the peer's certificate is not valid at the time of this machine. The certificate
-/// expired, or a clock is wrong.
+/// Whether the peer's certificate has expired or is not valid yet, according to the clock of this
+/// machine. The cause can also be a wrong clock.
 #[must_use]
 pub fn is_outside_validity(error: &(dyn StdError + 'static)) -> bool {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};

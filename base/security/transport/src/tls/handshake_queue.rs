@@ -12,7 +12,7 @@ pub(super) const WAITING_MAX: usize = 1024;
 /// Maximum number per address. Beyond it the address's oldest connection is closed.
 pub(super) const WAITING_PER_ADDRESS_MAX: usize = 64;
 /// Consecutive turns of manager addresses before another address gets one.
-const PREFERRED_TURNS: u32 = 3;
+const MANAGER_TURNS_MAX: u32 = 3;
 
 /// Whether a connection comes from the address of a manager.
 #[derive(Clone, Copy, Debug)]
@@ -24,8 +24,7 @@ pub(super) enum Priority {
 /// The queue. `T` is an accepted connection.
 #[derive(Debug)]
 pub(super) struct HandshakeQueue<T> {
-    /// Connections from the addresses of managers.
-    preferred: FairQueue<T>,
+    managers: FairQueue<T>,
     others: FairQueue<T>,
     /// Number of consecutive turns that managers have had.
     streak: u32,
@@ -36,6 +35,7 @@ struct FairQueue<T> {
     fifos: BTreeMap<IpAddr, VecDeque<T>>,
     /// Addresses with waiting connections, in the order in which they are served.
     turns: VecDeque<IpAddr>,
+    /// Number of connections in all FIFOs.
     len: usize,
 }
 
@@ -47,19 +47,19 @@ impl<T> Default for FairQueue<T> {
 
 impl<T> Default for HandshakeQueue<T> {
     fn default() -> Self {
-        Self { preferred: FairQueue::default(), others: FairQueue::default(), streak: 0 }
+        Self { managers: FairQueue::default(), others: FairQueue::default(), streak: 0 }
     }
 }
 
 impl<T> HandshakeQueue<T> {
     pub(super) fn is_empty(&self) -> bool {
-        self.preferred.len + self.others.len == 0
+        self.managers.len + self.others.len == 0
     }
 
     /// Adds a connection to the FIFO of its address.
     pub(super) fn push(&mut self, addr: IpAddr, priority: Priority, connection: T) {
         let queue = match priority {
-            Priority::Manager => &mut self.preferred,
+            Priority::Manager => &mut self.managers,
             Priority::Normal => &mut self.others,
         };
         queue.push(addr, connection);
@@ -67,13 +67,13 @@ impl<T> HandshakeQueue<T> {
 
     /// Removes the next connection to serve.
     pub(super) fn pop(&mut self) -> Option<T> {
-        let is_managers_turn = self.streak < PREFERRED_TURNS || self.others.len == 0;
-        if is_managers_turn && let Some(next) = self.preferred.pop() {
+        let is_managers_turn = self.streak < MANAGER_TURNS_MAX || self.others.len == 0;
+        if is_managers_turn && let Some(next) = self.managers.pop() {
             self.streak += 1;
             return Some(next);
         }
         self.streak = 0;
-        self.others.pop().or_else(|| self.preferred.pop())
+        self.others.pop().or_else(|| self.managers.pop())
     }
 }
 
@@ -136,10 +136,11 @@ mod tests {
         for number in 0..5000 {
             waiting.push(addr(1), Priority::Normal, number);
         }
-        waiting.push(addr(2), Priority::Normal, 7777);
+        let from_other_address = 7777;
+        waiting.push(addr(2), Priority::Normal, from_other_address);
         let served: Vec<_> = std::iter::from_fn(|| waiting.pop()).collect();
         assert_eq!(served.len(), WAITING_PER_ADDRESS_MAX + 1);
-        assert_eq!(served[1], 7777, "the other address is served second at the latest");
+        assert_eq!(served[1], from_other_address, "the addresses take turns");
         assert_eq!(served[0], 5000 - WAITING_PER_ADDRESS_MAX, "the oldest were dropped");
         assert!(waiting.is_empty());
     }
@@ -165,7 +166,7 @@ mod tests {
             waiting.push(addr(1), Priority::Manager, "manager");
         }
         waiting.push(addr(2), Priority::Normal, "joiner");
-        let turns: Vec<_> = (0..4).filter_map(|_| waiting.pop()).collect();
+        let turns: Vec<_> = (0..=MANAGER_TURNS_MAX).filter_map(|_| waiting.pop()).collect();
         assert!(turns.contains(&"joiner"), "{turns:?}");
     }
 }

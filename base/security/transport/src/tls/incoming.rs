@@ -44,7 +44,7 @@ pub const HANDSHAKES_MAX: usize = 256;
 /// Maximum time to wait until a rejected client closes the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of bytes to read and discard from a rejected client.
-const CLOSE_LEN_MAX: u64 = 256 * 1024;
+const DISCARDED_BYTES_MAX: u64 = 256 * 1024;
 /// Delay after a failed `accept`, usually because file descriptors are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
@@ -58,12 +58,11 @@ const HANDSHAKES_PER_ADDRESS_MAX: usize = 64;
 /// Interval between checks for expired connections.
 const EXPIRE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Cluster state that a listener needs to accept connections.
+/// The settings and the cluster state with which a listener accepts connections.
 #[derive(Clone)]
 pub struct AcceptPolicy {
     /// Whether to use a larger read buffer, which saves system calls for large requests.
     pub is_bulk: bool,
-    /// List of open connections.
     pub connections: Connections,
     /// Returns true for addresses of managers, whose connections have priority.
     pub is_manager: Arc<dyn Fn(IpAddr) -> bool + Send + Sync>,
@@ -108,8 +107,9 @@ struct AcceptLoop<T> {
     bucket: Bucket,
     handshakes: JoinSet<Result<TlsConn, (SocketAddr, Error)>>,
     rejections: RejectionLog,
-    /// Address and cancellation handle of each handshake, oldest first. Finished handshakes are
-    /// removed when the next one starts.
+    /// The network of the peer (a single IPv4 address, or an IPv6 /64, which all limits count as
+    /// one address) and the cancellation handle of each handshake, oldest first. Finished
+    /// handshakes are removed when the next one starts.
     by_age: VecDeque<(IpAddr, AbortHandle)>,
     expiry: Interval,
 }
@@ -134,6 +134,7 @@ impl<T: ServerTls> AcceptLoop<T> {
                         sleep(ACCEPT_RETRY).await;
                     }
                 },
+                // The next iteration starts the handshake for which there is a token by then.
                 () = sleep(until_token), if !self.waiting.is_empty() => {}
                 _ = self.expiry.tick() => {
                     let connections = &self.policy.connections;
@@ -144,10 +145,10 @@ impl<T: ServerTls> AcceptLoop<T> {
     }
 
     fn enqueue(&mut self, stream: TcpStream, remote_addr: SocketAddr) {
-        let addr = subscriber(remote_addr.ip());
+        let network = subscriber(remote_addr.ip());
         let is_manager = (self.policy.is_manager)(remote_addr.ip().to_canonical());
         let priority = if is_manager { Priority::Manager } else { Priority::Normal };
-        self.waiting.push(addr, priority, (stream, remote_addr));
+        self.waiting.push(network, priority, (stream, remote_addr));
     }
 
     fn start_handshakes(&mut self) {
@@ -159,11 +160,11 @@ impl<T: ServerTls> AcceptLoop<T> {
     }
 
     fn start_handshake(&mut self, stream: TcpStream, remote_addr: SocketAddr) {
-        let addr = subscriber(remote_addr.ip());
+        let network = subscriber(remote_addr.ip());
         self.by_age.retain(|(_, handle)| !handle.is_finished());
-        let of_same_address = self.by_age.iter().filter(|(other, _)| *other == addr);
-        if of_same_address.count() >= HANDSHAKES_PER_ADDRESS_MAX {
-            self.abort_oldest(|other| other == addr);
+        let of_same_network = self.by_age.iter().filter(|(other, _)| *other == network);
+        if of_same_network.count() >= HANDSHAKES_PER_ADDRESS_MAX {
+            self.abort_oldest(|other| other == network);
         } else if self.by_age.len() >= HANDSHAKES_MAX {
             self.abort_oldest(|_| true);
         }
@@ -176,7 +177,7 @@ impl<T: ServerTls> AcceptLoop<T> {
             let result = handshake(stream, remote_addr, &tls, &connections).await;
             result.map_err(|error| (remote_addr, error))
         });
-        self.by_age.push_back((addr, handle));
+        self.by_age.push_back((network, handle));
     }
 
     /// Logs a rejected certificate as a warning, at a limited rate. Other failures, such as a
@@ -193,7 +194,7 @@ impl<T: ServerTls> AcceptLoop<T> {
     }
 
     fn abort_oldest(&mut self, is_candidate: impl Fn(IpAddr) -> bool) {
-        let oldest = self.by_age.iter().position(|(addr, _)| is_candidate(*addr));
+        let oldest = self.by_age.iter().position(|(network, _)| is_candidate(*network));
         if let Some((_, handle)) = oldest.and_then(|index| self.by_age.remove(index)) {
             handle.abort();
         }
@@ -207,8 +208,8 @@ async fn handshake(
     connections: &Connections,
 ) -> Result<TlsConn, Error> {
     let addr = remote_addr.to_string();
-    let acceptor = match socket::tune(stream.get_ref()).and_then(|()| stream.get_ref().local_addr())
-    {
+    let tcp = stream.get_ref();
+    let acceptor = match socket::tune(tcp).and_then(|()| tcp.local_addr()) {
         Ok(local) => tls.acceptor_at(local.ip().to_canonical())?,
         Err(source) => return Err(Error::Connect { addr, source }),
     };
@@ -216,8 +217,7 @@ async fn handshake(
         Ok(Ok(stream)) => TlsConn::new(stream, remote_addr, connections)
             .map_err(|source| Error::Certificate { addr, source }),
         Ok(Err((source, stream))) => {
-            // The result of the graceful shutdown does not matter, because the handshake has
-            // already failed.
+            // The handshake has already failed, so an error while closing does not matter.
             let _ = timeout(CLOSE_TIMEOUT, close_gracefully(stream.into_inner())).await;
             Err(Error::Handshake { addr, source })
         }
@@ -232,7 +232,7 @@ async fn handshake(
 /// data.
 async fn close_gracefully(mut stream: TcpStream) -> io::Result<()> {
     stream.shutdown().await?;
-    let mut unread = stream.take(CLOSE_LEN_MAX);
+    let mut unread = stream.take(DISCARDED_BYTES_MAX);
     tokio::io::copy(&mut unread, &mut tokio::io::sink()).await?;
     Ok(())
 }

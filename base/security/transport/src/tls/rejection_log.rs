@@ -11,7 +11,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct RejectionLog {
     logged_at: Option<Instant>,
-    unlogged: u64,
+    suppressed: u64,
 }
 
 impl RejectionLog {
@@ -22,9 +22,9 @@ impl RejectionLog {
             self.logged_at.is_none_or(|logged_at| now.duration_since(logged_at) >= INTERVAL);
         if is_due {
             self.logged_at = Some(now);
-            return Some(std::mem::take(&mut self.unlogged));
+            return Some(std::mem::take(&mut self.suppressed));
         }
-        self.unlogged += 1;
+        self.suppressed += 1;
         None
     }
 }

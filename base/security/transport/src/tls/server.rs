@@ -24,9 +24,9 @@ impl ServerTls for Tls {
 /// contain neither, so this presents a separate certificate. All clients need a certificate.
 #[derive(Clone)]
 pub struct NamedTls {
-    /// Provides the trusted root CAs.
+    /// The node's own TLS settings, of which only the trusted root CAs are used.
     pub node: Tls,
-    /// Issues a server certificate for the local address at which a connection arrived.
+    /// Issues a certificate for the local address of a connection. `None` rejects the connection.
     pub issue: Arc<dyn Fn(IpAddr) -> Option<ServerCredential> + Send + Sync>,
 }
 

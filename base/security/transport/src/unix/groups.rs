@@ -6,7 +6,7 @@ use std::io;
 use std::mem::size_of;
 use std::os::fd::{AsFd, AsRawFd};
 
-/// Initial buffer size in groups. The kernel allows 65536 and reports the required size.
+/// Number of groups that the first buffer holds. If there are more, the kernel reports the size.
 const INITIAL_GROUP_COUNT: usize = 64;
 
 /// Supplementary groups of the peer at the time of the connection.

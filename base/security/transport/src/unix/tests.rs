@@ -7,16 +7,17 @@ use super::*;
 #[test]
 fn root_own_user_and_group_have_access() {
     let own_uid = 500;
+    let other_uid = 501;
     let group = 600;
     // The socket's group, the caller's user ID, the caller's groups, and whether it has access.
     let cases: &[(Option<u32>, u32, &[u32], bool)] = &[
         (None, 0, &[0], true),
         (None, own_uid, &[own_uid], true),
-        (None, 501, &[501], false),
-        (None, 501, &[501, group], false),
-        (Some(group), 501, &[501, group], true),
-        (Some(group), 501, &[501, 0], false),
-        (Some(group), 501, &[], false),
+        (None, other_uid, &[other_uid], false),
+        (None, other_uid, &[other_uid, group], false),
+        (Some(group), other_uid, &[other_uid, group], true),
+        (Some(group), other_uid, &[other_uid, 0], false),
+        (Some(group), other_uid, &[], false),
     ];
     for (gid, uid, gids, expected) in cases {
         let is_allowed = Access::new(own_uid, *gid).allows(*uid, gids);
@@ -28,6 +29,7 @@ fn root_own_user_and_group_have_access() {
 async fn socket_has_restricted_mode_and_replaces_old_one() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("swarmd.sock");
+    // The socket of a previous daemon: its file remains when the listener is closed.
     drop(bind(&path, None).unwrap());
     // The leftover of a daemon that crashed between creating and renaming the socket.
     std::fs::write(dir.path().join("swarmd.sock.tmp"), "").unwrap();
@@ -44,6 +46,7 @@ async fn socket_has_restricted_mode_and_replaces_old_one() {
     assert_eq!(peer.gid, rustix::process::getegid().as_raw());
     assert_eq!(peer.pid, std::process::id());
     assert!(peer.is_allowed);
+    // With a group, its members can use the socket too.
     drop(bind(&path, Some(peer.gid)).unwrap());
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o660);
 }

@@ -1,4 +1,6 @@
-//! Authorization of RPCs by role and by node, on open connections, and through a follower.
+//! Authorization of RPCs by role and by node, on open connections, and through a follower (a
+//! manager that is not the leader). Each RPC is named after the callers that it allows, and
+//! responds with the identity of its caller. The number in `manager(1)` is a node ID.
 
 use std::sync::Arc;
 
@@ -9,12 +11,12 @@ use transport::authorize::{Authorize, DuplicateRule, FORWARD_KEY};
 use transport::tls::{CertificateStatus, pinned_channel};
 use types::NodeId;
 
-use crate::echo::{ANYONE, LOCAL, MANAGERS, NO_RULE, NODES, RELAY, RULES, call, send};
+use crate::echo::{ANYONE, Echo, LOCAL, MANAGERS, NO_RULE, NODES, RELAY, RULES, call, send};
 use crate::fixture::{Cluster, TIMEOUT, TestServer, dial, tls};
 
 #[tokio::test]
 async fn roles_reach_only_allowed_rpcs() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let worker = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
     let manager = dial(&tls(cluster.manager(3)), server.addr).await.unwrap();
@@ -28,41 +30,41 @@ async fn roles_reach_only_allowed_rpcs() {
         (&manager, LOCAL, false),
         (&manager, NO_RULE, false),
     ] {
-        let response = call(channel, path, "").await;
+        let response = call(channel, path).await;
         assert_eq!(response.is_ok(), is_allowed, "{path}: {response:?}");
         if let Err(status) = response {
             assert_eq!(status.code(), Code::PermissionDenied);
             assert!(status.message().contains(path), "{status}");
         }
     }
-    let status = call(&worker, MANAGERS, "").await.unwrap_err();
+    let status = call(&worker, MANAGERS).await.unwrap_err();
     assert_eq!(status.message(), "a worker may not call /test.Echo/Managers");
 }
 
 #[tokio::test]
 async fn removed_node_is_denied_on_open_connection() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let removed = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
-    let other = dial(&tls(cluster.worker(3)), server.addr).await.unwrap();
-    call(&removed, NODES, "").await.unwrap();
+    let remaining = dial(&tls(cluster.worker(3)), server.addr).await.unwrap();
+    call(&removed, NODES).await.unwrap();
     server.remove_node(2);
     for path in [NODES, ANYONE] {
-        let status = call(&removed, path, "").await.unwrap_err();
+        let status = call(&removed, path).await.unwrap_err();
         assert_eq!(status.code(), Code::PermissionDenied);
         assert!(status.message().contains("has been removed"), "{status}");
     }
-    call(&other, NODES, "").await.unwrap();
+    call(&remaining, NODES).await.unwrap();
 }
 
 #[tokio::test]
 async fn recheck_closes_connections_of_removed_nodes() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let removed = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
-    let other = dial(&tls(cluster.worker(3)), server.addr).await.unwrap();
-    call(&removed, NODES, "").await.unwrap();
-    call(&other, NODES, "").await.unwrap();
+    let remaining = dial(&tls(cluster.worker(3)), server.addr).await.unwrap();
+    call(&removed, NODES).await.unwrap();
+    call(&remaining, NODES).await.unwrap();
     assert_eq!(server.connections.count(), 2);
     server.remove_node(2);
     server.connections.recheck();
@@ -75,7 +77,7 @@ async fn recheck_closes_connections_of_removed_nodes() {
     // The client reconnects automatically, and receives the reason for the denial.
     let refused = async {
         loop {
-            let status = call(&removed, NODES, "").await.unwrap_err();
+            let status = call(&removed, NODES).await.unwrap_err();
             if status.code() == Code::PermissionDenied {
                 return status;
             }
@@ -83,37 +85,34 @@ async fn recheck_closes_connections_of_removed_nodes() {
     };
     let status = tokio::time::timeout(TIMEOUT, refused).await.unwrap();
     assert!(status.message().contains("has been removed"), "{status}");
-    call(&other, NODES, "").await.unwrap();
+    call(&remaining, NODES).await.unwrap();
 }
 
 #[tokio::test]
 async fn follower_forwards_original_caller() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let leader = TestServer::start(cluster.manager(1)).await;
     let to_leader = dial(&tls(cluster.manager(2)), leader.addr).await.unwrap();
-    let echo_only = Arc::new(|_: &str| None);
-    let follower =
-        TestServer::start_with(cluster.manager(2), "127.0.0.1:0", echo_only, Some(to_leader)).await;
+    // The follower forwards each call of `RELAY` to the leader's RPC `NODES`.
+    let relaying = Echo { leader: Some(to_leader), ..Echo::default() };
+    let follower = TestServer::start_with(cluster.manager(2), "127.0.0.1:0", relaying).await;
     let worker = dial(&tls(cluster.worker(3)), follower.addr).await.unwrap();
     let node = NodeId::from_number;
-    assert_eq!(
-        call(&worker, RELAY, "").await.unwrap(),
-        format!("worker {} via {}", node(3), node(2))
-    );
+    assert_eq!(call(&worker, RELAY).await.unwrap(), format!("worker {} via {}", node(3), node(2)));
     // A caller without a certificate does not inherit the follower's permissions.
     let anonymous = pinned_channel(&follower.addr.to_string(), &cluster.roots()).await.unwrap();
-    let status = call(&anonymous, RELAY, "").await.unwrap_err();
+    let status = call(&anonymous, RELAY).await.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied);
     assert!(status.message().contains("without a certificate"), "{status}");
     // The leader knows about a removal that the follower has not applied yet.
     leader.remove_node(3);
-    let status = call(&worker, RELAY, "").await.unwrap_err();
+    let status = call(&worker, RELAY).await.unwrap_err();
     assert!(status.message().contains("has been removed"), "{status}");
 }
 
 #[tokio::test]
 async fn worker_cannot_forge_forwarded_identity() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let forged_request = || {
         let mut request = Request::new(String::new());
@@ -139,5 +138,5 @@ fn duplicate_rules_are_rejected() {
     let tls = Tls::new(None).unwrap();
     let with_duplicate = RULES.iter().chain(&RULES[..1]).copied();
     let error = Authorize::new(with_duplicate, tls, Arc::new(|_| CertificateStatus::Good)).err();
-    assert_eq!(error, Some(DuplicateRule(ANYONE)));
+    assert_eq!(error, Some(DuplicateRule(ANYONE)), "the repeated first rule is named");
 }

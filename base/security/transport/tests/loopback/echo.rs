@@ -1,4 +1,5 @@
-//! A gRPC service without protobuf. It receives a text and returns the caller's identity as text.
+//! A gRPC service without protobuf. By default, each RPC responds with the caller's identity, such
+//! as `worker ID` or `worker ID via FORWARDER`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -33,13 +34,12 @@ pub(crate) const RULES: &[Rule] = &[
     (RELAY, &[Caller::Anyone]),
 ];
 
-/// Maps the text of a request to its response. If it returns `None`, the response is the caller's
-/// identity, such as `worker ID` or `worker ID via FORWARDER`.
-pub(crate) type EchoResponse = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
+/// Maps the text of a request to its response. `None` selects the default response.
+pub(crate) type Responder = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Echo {
-    pub(crate) response: EchoResponse,
+    pub(crate) responder: Option<Responder>,
     /// The server to which [`RELAY`] forwards requests.
     pub(crate) leader: Option<Channel>,
 }
@@ -57,7 +57,9 @@ impl Echo {
             authorize::forward(&origin, forwarded.metadata_mut());
             return send(leader, NODES, forwarded).await;
         }
-        if let Some(response) = (self.response)(request.get_ref()) {
+        if let Some(responder) = &self.responder
+            && let Some(response) = responder(request.get_ref())
+        {
             return Ok(Response::new(response));
         }
         let name = match origin.peer {
@@ -67,6 +69,7 @@ impl Echo {
             CallerIdentity::Client(client) => format!("{} {}", client.role, client.client_id),
         };
         let via = origin.forwarded_by.map(|node| format!(" via {node}")).unwrap_or_default();
+        // Every call also checks that the shortcut `authorize::caller` agrees with the origin.
         assert_eq!(authorize::caller(&request)?, origin.peer.caller());
         Ok(Response::new(format!("{name}{via}")))
     }
@@ -105,8 +108,12 @@ impl UnaryService<String> for Handler {
     }
 }
 
-/// Calls an RPC with a text.
-pub(crate) async fn call(
+/// Calls an RPC with an empty text.
+pub(crate) async fn call(channel: &Channel, path: &'static str) -> Result<String, Status> {
+    call_with_text(channel, path, "").await
+}
+
+pub(crate) async fn call_with_text(
     channel: &Channel,
     path: &'static str,
     text: &str,
@@ -121,7 +128,7 @@ pub(crate) async fn send(
     request: Request<String>,
 ) -> Result<Response<String>, Status> {
     let mut client = tonic::client::Grpc::new(channel);
-    // Like generated clients, preserves the cause for `transport::tls::refusal`.
+    // Keeps the cause of the error, in which tests look for a rejected certificate.
     client.ready().await.map_err(|e| Status::from_error(Box::new(e)))?;
     client.unary(request, PathAndQuery::from_static(path), TextCodec).await
 }

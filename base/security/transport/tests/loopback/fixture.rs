@@ -18,7 +18,7 @@ use transport::tls::{
 };
 use types::{ClusterId, NodeId, NodeRole, Timestamp};
 
-use crate::echo::{Echo, EchoResponse, RULES};
+use crate::echo::{Echo, RULES};
 
 /// Timeout for all expected events.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,16 +29,17 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster with the ID `number` and a new root CA, even if another cluster has that ID.
-    pub(crate) fn new(number: u128) -> Self {
+    /// A cluster with a new root CA. All have the same ID, so that only their root CAs differ.
+    pub(crate) fn generate() -> Self {
         let root = RootCa::generate(Timestamp::now()).unwrap();
-        Self { root, id: ClusterId::from_number(number) }
+        Self { root, id: ClusterId::from_number(1) }
     }
 
     pub(crate) fn roots(&self) -> RootBundle {
         self.root.bundle().clone()
     }
 
+    /// A new key and certificate for the manager whose node ID is `number`.
     pub(crate) fn manager(&self, number: u128) -> Identity {
         self.issue(NodeRole::Manager, number, Timestamp::now())
     }
@@ -63,8 +64,8 @@ impl Cluster {
 }
 
 /// A bundle with the root CAs of both clusters.
-pub(crate) fn combined_roots(one: &Cluster, other: &Cluster) -> RootBundle {
-    RootBundle::from_pem([one.roots().pem(), other.roots().pem()].concat()).unwrap()
+pub(crate) fn combined_roots(first: &Cluster, second: &Cluster) -> RootBundle {
+    RootBundle::from_pem([first.roots().pem(), second.roots().pem()].concat()).unwrap()
 }
 
 pub(crate) fn tls(identity: Identity) -> Tls {
@@ -83,23 +84,17 @@ pub(crate) struct TestServer {
 
 impl TestServer {
     pub(crate) async fn start(identity: Identity) -> Self {
-        Self::start_with(identity, "127.0.0.1:0", Arc::new(|_| None), None).await
+        Self::start_with(identity, "127.0.0.1:0", Echo::default()).await
     }
 
-    /// Serves [`Echo`] at `addr`. `leader` is the server to which it forwards `RELAY` requests.
-    pub(crate) async fn start_with(
-        identity: Identity,
-        addr: &str,
-        response: EchoResponse,
-        leader: Option<Channel>,
-    ) -> Self {
+    pub(crate) async fn start_with(identity: Identity, addr: &str, echo: Echo) -> Self {
         let listener = TcpListener::bind(addr).await.unwrap();
         let addr = listener.local_addr().unwrap();
         let tls = tls(identity);
         let removed = Arc::<Mutex<HashSet<NodeId>>>::default();
-        let revoked = Arc::clone(&removed);
+        let removed_in_registry = Arc::clone(&removed);
         let registry: Registry = Arc::new(move |peer| match peer {
-            PeerCertificate::Node(node) if revoked.lock().contains(&node.node_id) => {
+            PeerCertificate::Node(node) if removed_in_registry.lock().contains(&node.node_id) => {
                 CertificateStatus::Removed
             }
             PeerCertificate::Node(_) | PeerCertificate::Client(_) => CertificateStatus::Good,
@@ -109,7 +104,7 @@ impl TestServer {
         let stop = CancellationToken::new();
         let accept_policy = accept_policy(connections.clone());
         let incoming = transport::tls::incoming(listener, tls.clone(), accept_policy, stop.clone());
-        let served = Server::builder().layer(layer).add_service(Echo { response, leader });
+        let served = Server::builder().layer(layer).add_service(echo);
         let stopped = stop.clone().cancelled_owned();
         let mut serving = JoinSet::new();
         serving.spawn(async move {
@@ -118,6 +113,7 @@ impl TestServer {
         Self { addr, tls, connections, removed, stop, serving }
     }
 
+    /// Makes the server treat the node whose ID is `number` as removed from the cluster.
     pub(crate) fn remove_node(&self, number: u128) {
         self.removed.lock().insert(NodeId::from_number(number));
     }
@@ -135,7 +131,7 @@ pub(crate) fn accept_policy(connections: Connections) -> AcceptPolicy {
     AcceptPolicy { is_bulk: false, connections, is_manager: Arc::new(|_| false) }
 }
 
-/// Connects to a server like a node.
+/// Connects as a node that expects a manager at `addr`.
 pub(crate) async fn dial(tls: &Tls, addr: SocketAddr) -> Result<Channel, transport::tls::Error> {
     tls.connect(&addr.to_string(), ExpectRole::Manager, &DialOptions::default()).await
 }

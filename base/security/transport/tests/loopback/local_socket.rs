@@ -1,4 +1,5 @@
-//! The local socket: authentication by the kernel, authorization by the layer.
+//! The local socket: the kernel identifies the caller, and the layer `Authorize` checks it. Each
+//! RPC is named after the callers that it allows, and responds with the identity of its caller.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,9 @@ struct Daemon {
     _dir: tempfile::TempDir,
 }
 
-fn start(access: Access) -> Daemon {
+/// Serves a socket without a group, so that only root and the user of this process have access.
+fn start() -> Daemon {
+    let access = Access::of_this_process(None);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("swarmd.sock");
     let listener = unix::bind(&path, None).unwrap();
@@ -35,8 +38,7 @@ fn start(access: Access) -> Daemon {
     let tls = Tls::new(None).unwrap();
     let layer =
         Authorize::new(RULES.iter().copied(), tls, Arc::new(|_| CertificateStatus::Good)).unwrap();
-    let echo = Echo { response: Arc::new(|_| None), leader: None };
-    let served = Server::builder().layer(layer).add_service(echo);
+    let served = Server::builder().layer(layer).add_service(Echo::default());
     let mut serving = JoinSet::new();
     serving.spawn(async move { served.serve_with_incoming(incoming).await.unwrap() });
     Daemon { path, _serving: serving, _dir: dir }
@@ -59,11 +61,11 @@ async fn channel_over(stream: UnixStream) -> Channel {
 
 #[tokio::test]
 async fn own_user_is_a_local_user() {
-    let daemon = start(Access::of_this_process(None));
+    let daemon = start();
     let channel = dial(&daemon.path).await;
     let uid = rustix::process::geteuid().as_raw();
-    assert_eq!(call(&channel, LOCAL, "").await.unwrap(), format!("local {uid}"));
-    let status = call(&channel, NODES, "").await.unwrap_err();
+    assert_eq!(call(&channel, LOCAL).await.unwrap(), format!("local {uid}"));
+    let status = call(&channel, NODES).await.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied);
     assert!(status.message().contains("a local user may not call"), "{status}");
 }
@@ -75,7 +77,7 @@ async fn other_users_are_denied_with_reason() {
         return;
     }
     // Simulates an operator who changed the mode of the socket.
-    let daemon = start(Access::of_this_process(None));
+    let daemon = start();
     let world_writable = std::fs::Permissions::from_mode(0o777);
     std::fs::set_permissions(daemon.path.parent().unwrap(), world_writable.clone()).unwrap();
     std::fs::set_permissions(&daemon.path, world_writable).unwrap();
@@ -83,9 +85,9 @@ async fn other_users_are_denied_with_reason() {
     let stream = tokio::task::spawn_blocking(move || connect_as(OTHER_UID, &path)).await.unwrap();
     let channel = channel_over(UnixStream::from_std(stream).unwrap()).await;
     for rpc in [LOCAL, ANYONE] {
-        let status = call(&channel, rpc, "").await.unwrap_err();
+        let status = call(&channel, rpc).await.unwrap_err();
         assert_eq!(status.code(), Code::PermissionDenied);
-        assert!(status.message().contains("user 65534"), "{status}");
+        assert!(status.message().contains(&format!("user {OTHER_UID}")), "{status}");
     }
 }
 

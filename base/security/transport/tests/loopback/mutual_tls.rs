@@ -1,4 +1,7 @@
-//! Mutual authentication of clients and servers.
+//! Mutual authentication of clients and servers. Each RPC is named after the callers that it
+//! allows, and responds with the identity of its caller. `pinned_channel` presents no certificate.
+//! Generated clusters have different root CAs, but the same ID. The number in `manager(1)` is a
+//! node ID.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -26,31 +29,31 @@ fn rejects_server_certificate(error: &(dyn std::error::Error + 'static)) -> bool
 
 #[tokio::test]
 async fn handler_receives_caller_identity() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     for (identity, expected) in [(cluster.worker(2), "worker"), (cluster.manager(3), "manager")] {
         let node_id = identity.node_id();
         let channel = dial(&tls(identity), server.addr).await.unwrap();
-        assert_eq!(call(&channel, NODES, "").await.unwrap(), format!("{expected} {node_id}"));
+        assert_eq!(call(&channel, NODES).await.unwrap(), format!("{expected} {node_id}"));
     }
 }
 
 #[tokio::test]
 async fn anonymous_callers_reach_only_public_rpcs() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let channel = pinned_channel(&server.addr.to_string(), &cluster.roots()).await.unwrap();
-    assert_eq!(call(&channel, ANYONE, "").await.unwrap(), "anonymous");
+    assert_eq!(call(&channel, ANYONE).await.unwrap(), "anonymous");
     for path in [NODES, MANAGERS] {
-        let status = call(&channel, path, "").await.unwrap_err();
+        let status = call(&channel, path).await.unwrap_err();
         assert_eq!(status.code(), Code::PermissionDenied, "{status}");
     }
 }
 
 #[tokio::test]
 async fn server_with_untrusted_root_is_rejected() {
-    let ours = Cluster::new(1);
-    let theirs = Cluster::new(1);
+    let ours = Cluster::generate();
+    let theirs = Cluster::generate();
     let server = TestServer::start(theirs.manager(1)).await;
     let error = dial(&tls(ours.worker(2)), server.addr).await.unwrap_err();
     assert!(rejects_server_certificate(&error), "{}", chain(&error));
@@ -60,8 +63,8 @@ async fn server_with_untrusted_root_is_rejected() {
 
 #[tokio::test]
 async fn client_with_untrusted_root_is_rejected() {
-    let ours = Cluster::new(1);
-    let theirs = Cluster::new(1);
+    let ours = Cluster::generate();
+    let theirs = Cluster::generate();
     let server = TestServer::start(ours.manager(1)).await;
     // The client trusts the server, so that only the server has a reason to reject the connection.
     let trusting = theirs.manager(2).with_roots(combined_roots(&ours, &theirs)).unwrap();
@@ -74,13 +77,13 @@ async fn client_with_untrusted_root_is_rejected() {
 async fn first_rpc_error(tls: &Tls, server: &TestServer) -> Box<dyn std::error::Error> {
     match dial(tls, server.addr).await {
         Err(error) => error.into(),
-        Ok(channel) => call(&channel, ANYONE, "").await.unwrap_err().into(),
+        Ok(channel) => call(&channel, ANYONE).await.unwrap_err().into(),
     }
 }
 
 #[tokio::test]
 async fn expired_certificates_are_rejected() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     for role in [NodeRole::Worker, NodeRole::Manager] {
         let error = first_rpc_error(&tls(cluster.expired(role, 2)), &server).await;
@@ -94,15 +97,16 @@ async fn expired_certificates_are_rejected() {
     let server = TestServer::start(cluster.expired(NodeRole::Manager, 1)).await;
     let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
     assert!(rejects_server_certificate(&error), "{}", chain(&error));
-    assert!(chain(&error).contains("xpired"), "{}", chain(&error));
+    assert!(chain(&error).to_lowercase().contains("expired"), "{}", chain(&error));
 }
 
 #[tokio::test]
 async fn worker_cannot_impersonate_manager() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.worker(1)).await;
     let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
     assert!(rejects_server_certificate(&error), "{}", chain(&error));
+    // The error names the DNS name that only certificates of managers contain.
     assert!(chain(&error).contains("swarm-manager"), "{}", chain(&error));
     let pinned = pinned_channel(&server.addr.to_string(), &cluster.roots()).await;
     assert!(rejects_server_certificate(&pinned.unwrap_err()));
@@ -110,14 +114,14 @@ async fn worker_cannot_impersonate_manager() {
 
 #[tokio::test]
 async fn certificate_for_another_cluster_is_rejected() {
-    let ours = Cluster::new(1);
+    let ours = Cluster::generate();
     let same_root = Cluster { id: types::ClusterId::from_number(2), root: copy_root_ca(&ours) };
     let server = TestServer::start(ours.manager(1)).await;
     let error = dial(&tls(same_root.manager(2)), server.addr).await.unwrap_err();
     assert!(chain(&error).contains("not the expected manager"), "{}", chain(&error));
     // A client that does not check the cluster is denied by the server.
     let channel = lenient_channel(&same_root, &server).await;
-    let status = call(&channel, ANYONE, "").await.unwrap_err();
+    let status = call(&channel, ANYONE).await.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied);
     assert!(status.message().contains("another cluster"), "{status}");
 }
@@ -163,24 +167,25 @@ async fn lenient_channel(cluster: &Cluster, server: &TestServer) -> tonic::trans
 
 #[tokio::test]
 async fn manager_cannot_impersonate_another_manager() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let client = tls(cluster.manager(2));
     let addr = server.addr.to_string();
     let options = DialOptions::default();
     let actual_node = ExpectRole::ManagerNode(NodeId::from_number(1));
     client.connect(&addr, actual_node, &options).await.unwrap();
-    let other = ExpectRole::ManagerNode(NodeId::from_number(7));
-    let error = client.connect(&addr, other, &options).await.unwrap_err();
+    let other_node = ExpectRole::ManagerNode(NodeId::from_number(7));
+    let error = client.connect(&addr, other_node, &options).await.unwrap_err();
     assert!(chain(&error).contains("not the expected manager"), "{}", chain(&error));
 }
 
 #[tokio::test]
 async fn connections_require_an_identity() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let without_identity = Tls::new(None).unwrap();
     assert!(matches!(dial(&without_identity, server.addr).await, Err(Error::NoIdentity)));
+    // A server without an identity rejects all connections until it has one again.
     server.tls.clear();
     let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{}", chain(&error));
@@ -190,7 +195,7 @@ async fn connections_require_an_identity() {
 
 #[tokio::test]
 async fn invalid_addresses_are_rejected() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let client = tls(cluster.worker(1));
     for addr in ["", "a b", "http://x:1", ":", "10.0.0.1:99999"] {
         let channel = client.connect(addr, ExpectRole::Manager, &DialOptions::default()).await;
@@ -224,19 +229,19 @@ fn client_hello_tls12() -> Vec<u8> {
 
 #[tokio::test]
 async fn tls_1_2_is_rejected_with_alert() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let mut stream = TcpStream::connect(server.addr).await.unwrap();
     stream.write_all(&client_hello_tls12()).await.unwrap();
     let mut reply = Vec::new();
     tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut reply)).await.unwrap().unwrap();
-    // An alert record (21), fatal (2), protocol_version (70).
+    // The 5-byte header of an alert record (21), then fatal (2) and protocol_version (70).
     assert_eq!((reply[0], &reply[5..]), (21, &[2, 70][..]), "{reply:?}");
 }
 
 #[tokio::test]
 async fn rejected_client_receives_alert_while_sending() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let mut stream = TcpStream::connect(server.addr).await.unwrap();
     // More than the server reads before it rejects the client. Closing immediately would reset the
@@ -257,7 +262,7 @@ async fn openssl_connects_only_with_tls_1_3() {
         eprintln!("missing: openssl is not installed");
         return;
     }
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let dir = tempfile::tempdir().unwrap();
     let roots = dir.path().join("roots.pem");
@@ -285,7 +290,7 @@ async fn openssl_connects_only_with_tls_1_3() {
 
 #[tokio::test]
 async fn silent_connections_do_not_block_others() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let mut silent = Vec::new();
     for _ in 0..HANDSHAKES_MAX + 50 {
@@ -293,14 +298,14 @@ async fn silent_connections_do_not_block_others() {
     }
     let started = Instant::now();
     let channel = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
-    call(&channel, NODES, "").await.unwrap();
+    call(&channel, NODES).await.unwrap();
     let elapsed = started.elapsed();
     assert!(elapsed < transport::tls::HANDSHAKE_TIMEOUT / 2, "{elapsed:?}");
     // More connections than allowed were opened, so the oldest must already be closed.
     let mut byte = [0];
     let closed =
         tokio::time::timeout(transport::tls::HANDSHAKE_TIMEOUT / 2, silent[0].read(&mut byte));
-    assert!(!matches!(closed.await.unwrap(), Ok(1..)), "the oldest is still open");
+    assert!(matches!(closed.await.unwrap(), Ok(0) | Err(_)), "the oldest is closed or reset");
 }
 
 #[tokio::test(start_paused = true)]
@@ -311,7 +316,7 @@ async fn handshake_times_out() {
     let stop = CancellationToken::new();
     let incoming = transport::tls::incoming(
         listener,
-        tls(Cluster::new(1).manager(1)),
+        tls(Cluster::generate().manager(1)),
         accept_policy(Connections::new(Arc::new(|_| CertificateStatus::Good))),
         stop.clone(),
     );
@@ -330,7 +335,7 @@ async fn handshake_times_out() {
 
 #[tokio::test]
 async fn garbage_does_not_affect_server() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     // HTTP, zeros, the header of an oversized TLS record, and a truncated header.
     for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 1000], &[22, 3, 1, 0xff, 0xff], b"\x16"] {
@@ -342,13 +347,13 @@ async fn garbage_does_not_affect_server() {
         let _ = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut reply)).await.unwrap();
     }
     let channel = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
-    call(&channel, NODES, "").await.unwrap();
+    call(&channel, NODES).await.unwrap();
 }
 
 #[tokio::test]
 async fn connection_provides_peer_identity() {
     use futures::StreamExt as _;
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::generate();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let connections = Connections::new(Arc::new(|_| CertificateStatus::Good));
@@ -365,7 +370,7 @@ async fn connection_provides_peer_identity() {
     let options = DialOptions::default();
     let connecting = client.connect(&addr, ExpectRole::Manager, &options);
     let (channel, accepted) = tokio::join!(connecting, server.next());
-    let _channel = channel.unwrap();
+    let _open_channel = channel.unwrap();
     let conn = accepted.unwrap().unwrap();
     assert_eq!(conn.info().peer, Some(PeerCertificate::Node(expected)));
     assert!(conn.info().remote_addr.ip().is_loopback());

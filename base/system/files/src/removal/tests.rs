@@ -13,7 +13,7 @@ fn tmpfs_dir() -> tempfile::TempDir {
 }
 
 /// Creates `levels` directories, each in the one before, with a file in every hundredth.
-fn make_deep(top: &Path, levels: usize) {
+fn create_deep_tree(top: &Path, levels: usize) {
     let mut dir = open(top, OPEN_DIRECTORY, Mode::empty()).unwrap();
     for level in 0..levels {
         if level % 100 == 0 {
@@ -31,7 +31,7 @@ fn deep_tree_is_removed_with_a_small_stack() {
     let dir = tmpfs_dir();
     let tree = dir.path().join("tree");
     create_dir(&tree).unwrap();
-    make_deep(&tree, 50_000);
+    create_deep_tree(&tree, 50_000);
     let removal = std::thread::Builder::new().stack_size(64 << 10).spawn({
         let tree = tree.clone();
         move || remove_tree(&tree)
@@ -50,11 +50,11 @@ fn links_are_removed_and_not_followed() {
     symlink(&outside, tree.join("a/link")).unwrap();
     symlink("/nowhere", tree.join("a/b/dangling")).unwrap();
     write(tree.join("a/new\nline"), "x").unwrap();
-    symlink(&outside, dir.path().join("top")).unwrap();
+    symlink(&outside, dir.path().join("top_link")).unwrap();
     remove_tree(&tree).unwrap();
-    remove_tree(&dir.path().join("top")).unwrap();
+    remove_tree(&dir.path().join("top_link")).unwrap();
     remove_tree(&dir.path().join("missing")).unwrap();
-    assert!(!tree.exists() && !dir.path().join("top").exists());
+    assert!(!tree.exists() && !dir.path().join("top_link").exists());
     assert!(outside.join("kept").exists());
 }
 

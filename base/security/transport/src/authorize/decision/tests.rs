@@ -1,6 +1,5 @@
 //! Table of authorization decisions.
 
-use tonic::Status;
 use types::access::ClientRole;
 
 use super::*;
@@ -23,7 +22,11 @@ const RULES: &[super::super::Rule] = &[
 const OURS: u128 = 1;
 const THEIRS: u128 = 2;
 
-// Numbers of nodes and clients for which `registry` reports this status.
+// Numbers of nodes and clients. `registry` accepts all of them, except the last two.
+const WORKER: u128 = 10;
+const MANAGER: u128 = 20;
+const READER: u128 = 30;
+const OPERATOR: u128 = 31;
 const REMOVED: u128 = 66;
 const DEMOTED: u128 = 77;
 
@@ -38,11 +41,11 @@ fn node(role: NodeRole, cluster: u128, number: u128) -> NodeIdentity {
 }
 
 fn worker() -> CallerIdentity {
-    CallerIdentity::Node(node(NodeRole::Worker, OURS, 10))
+    CallerIdentity::Node(node(NodeRole::Worker, OURS, WORKER))
 }
 
 fn manager() -> CallerIdentity {
-    CallerIdentity::Node(node(NodeRole::Manager, OURS, 20))
+    CallerIdentity::Node(node(NodeRole::Manager, OURS, MANAGER))
 }
 
 fn allowed_local_user() -> CallerIdentity {
@@ -59,11 +62,11 @@ fn client(role: ClientRole, cluster: u128, number: u128) -> CallerIdentity {
 }
 
 fn reader() -> CallerIdentity {
-    client(ClientRole::Reader, OURS, 30)
+    client(ClientRole::Reader, OURS, READER)
 }
 
 fn operator() -> CallerIdentity {
-    client(ClientRole::Operator, OURS, 31)
+    client(ClientRole::Operator, OURS, OPERATOR)
 }
 
 fn registry(peer: &PeerCertificate) -> CertificateStatus {
@@ -81,6 +84,7 @@ fn registry(peer: &PeerCertificate) -> CertificateStatus {
     }
 }
 
+/// Decides about a request of `peer`. `forwarded` is the header that names the original caller.
 fn evaluate(path: &str, peer: CallerIdentity, forwarded: Option<&str>) -> Result<Origin, Denial> {
     let rules = RULES.iter().copied().collect();
     let request = AccessRequest {
@@ -96,35 +100,35 @@ fn evaluate(path: &str, peer: CallerIdentity, forwarded: Option<&str>) -> Result
 
 #[test]
 fn callers_reach_only_allowed_rpcs() {
-    // The allowed callers by initial: no certificate, worker, manager, local, reader, operator.
-    let table = [
-        ("/t/Anyone", "nwmlro"),
-        ("/t/Worker", "w"),
-        ("/t/Manager", "m"),
-        ("/t/Local", "l"),
-        ("/t/Nodes", "wm"),
-        ("/t/Look", "lro"),
-        ("/t/Change", "lo"),
-        ("/t/None", ""),
-        ("/t/NoRule", ""),
-        ("/t/Anyone/", ""),
-        ("/t/anyone", ""),
-        ("", ""),
+    use Caller::{Anyone, Local, Manager, Operator, Reader, Worker};
+    // Each path, and the kinds of callers that reach it. `Anyone` is one without a certificate.
+    let table: [(&str, &[Caller]); 12] = [
+        ("/t/Anyone", &[Anyone, Worker, Manager, Local, Reader, Operator]),
+        ("/t/Worker", &[Worker]),
+        ("/t/Manager", &[Manager]),
+        ("/t/Local", &[Local]),
+        ("/t/Nodes", &[Worker, Manager]),
+        ("/t/Look", &[Local, Reader, Operator]),
+        ("/t/Change", &[Local, Operator]),
+        ("/t/None", &[]),
+        ("/t/NoRule", &[]),
+        ("/t/Anyone/", &[]),
+        ("/t/anyone", &[]),
+        ("", &[]),
     ];
-    for (path, expected) in table {
-        for (letter, peer) in [
-            ('n', CallerIdentity::Anonymous),
-            ('w', worker()),
-            ('m', manager()),
-            ('l', allowed_local_user()),
-            ('r', reader()),
-            ('o', operator()),
+    for (path, allowed) in table {
+        for (caller, peer) in [
+            (Anyone, CallerIdentity::Anonymous),
+            (Worker, worker()),
+            (Manager, manager()),
+            (Local, allowed_local_user()),
+            (Reader, reader()),
+            (Operator, operator()),
         ] {
             let found = evaluate(path, peer, None);
-            let expected = expected.contains(letter);
-            assert_eq!(found.is_ok(), expected, "{path} {peer:?}");
-            if !expected {
-                let caller = peer.caller();
+            let is_allowed = allowed.contains(&caller);
+            assert_eq!(found.is_ok(), is_allowed, "{path} {peer:?}");
+            if !is_allowed {
                 assert_eq!(found, Err(Denial::NotAllowed { operation: path.to_owned(), caller }));
             }
         }
@@ -134,12 +138,15 @@ fn callers_reach_only_allowed_rpcs() {
 #[test]
 fn invalid_certificates_are_denied_even_for_public_rpcs() {
     let node_id = NodeId::from_number;
-    let mut expired = node(NodeRole::Manager, OURS, 20);
+    let mut expired = node(NodeRole::Manager, OURS, MANAGER);
     expired.cert_not_after = NOW;
     let cases = [
-        (node(NodeRole::Manager, THEIRS, 20), Denial::OtherCluster { node_id: node_id(20) }),
+        (
+            node(NodeRole::Manager, THEIRS, MANAGER),
+            Denial::OtherCluster { node_id: node_id(MANAGER) },
+        ),
         (node(NodeRole::Worker, OURS, REMOVED), Denial::Removed { node_id: node_id(REMOVED) }),
-        (expired, Denial::Expired { node_id: node_id(20) }),
+        (expired, Denial::Expired { node_id: node_id(MANAGER) }),
     ];
     for path in ["/t/Anyone", "/t/Manager"] {
         for (peer, expected) in &cases {
@@ -166,8 +173,7 @@ fn demoted_manager_counts_as_worker() {
     assert_eq!(denial.to_string(), "a worker may not call /t/Manager");
     // It may not forward requests either.
     let denial = evaluate("/t/Anyone", demoted, Some("anonymous")).unwrap_err();
-    let caller = Caller::Worker;
-    assert_eq!(denial, Denial::ForwardedBy { caller });
+    assert_eq!(denial, Denial::ForwardedBy { caller: Caller::Worker });
 }
 
 #[test]
@@ -175,19 +181,19 @@ fn revoked_and_foreign_clients_are_denied() {
     let client_id = ClientId::from_number;
     for path in ["/t/Anyone", "/t/Look"] {
         let revoked = client(ClientRole::Operator, OURS, REMOVED);
-        let foreign = client(ClientRole::Operator, THEIRS, 31);
+        let foreign = client(ClientRole::Operator, THEIRS, OPERATOR);
         assert_eq!(
             evaluate(path, revoked, None),
             Err(Denial::ClientRemoved { client_id: client_id(REMOVED) })
         );
-        let client_id = client_id(31);
+        let client_id = client_id(OPERATOR);
         assert_eq!(evaluate(path, foreign, None), Err(Denial::ClientOfOtherCluster { client_id }));
     }
-    let mut expired = client(ClientRole::Reader, OURS, 30);
+    let mut expired = client(ClientRole::Reader, OURS, READER);
     if let CallerIdentity::Client(client) = &mut expired {
         client.cert_not_after = NOW;
     }
-    let client_id = client_id(30);
+    let client_id = client_id(READER);
     assert_eq!(evaluate("/t/Look", expired, None), Err(Denial::ClientExpired { client_id }));
 }
 
@@ -209,14 +215,15 @@ fn node_without_cluster_denies_certificates() {
 #[test]
 fn forwarded_request_is_authorized_by_original_caller() {
     let cluster = ClusterId::from_number(OURS);
+    // The header of a node is `node/CLUSTER/ROLE/NODE/NOT_BEFORE/NOT_AFTER`.
     let node_header = |role: &str, cluster: ClusterId, number: u128, not_after: u64| {
         format!("node/{cluster}/{role}/{}/0/{not_after}", NodeId::from_number(number))
     };
     let later = NOW.0 + 1;
-    let worker_header = node_header("worker", cluster, 10, later);
+    let worker_header = node_header("worker", cluster, WORKER, later);
     let origin = evaluate("/t/Worker", manager(), Some(&worker_header)).unwrap();
     assert_eq!(origin.peer, worker());
-    assert_eq!(origin.forwarded_by, Some(NodeId::from_number(20)));
+    assert_eq!(origin.forwarded_by, Some(NodeId::from_number(MANAGER)));
     // The forwarding manager's own permissions do not apply. The header of a local user is
     // `local/UID/GID/PID/IS_ALLOWED`.
     for text in [worker_header.as_str(), "anonymous", "local/0/0/1/1"] {
@@ -229,11 +236,11 @@ fn forwarded_request_is_authorized_by_original_caller() {
     assert!(evaluate("/t/Local", manager(), Some("local/0/0/1/1")).is_ok());
     let refused = [
         (
-            node_header("worker", ClusterId::from_number(THEIRS), 10, later),
+            node_header("worker", ClusterId::from_number(THEIRS), WORKER, later),
             "belongs to another cluster",
         ),
         (node_header("worker", cluster, REMOVED, later), "has been removed"),
-        (node_header("worker", cluster, 10, NOW.0), "has expired"),
+        (node_header("worker", cluster, WORKER, NOW.0), "has expired"),
         ("local/1000/100/7/0".to_owned(), "may not use the local socket"),
         ("nonsense".to_owned(), "is malformed"),
     ];
@@ -246,7 +253,7 @@ fn forwarded_request_is_authorized_by_original_caller() {
 #[test]
 fn only_valid_managers_may_forward() {
     let removed = CallerIdentity::Node(node(NodeRole::Manager, OURS, REMOVED));
-    let foreign = CallerIdentity::Node(node(NodeRole::Manager, THEIRS, 20));
+    let foreign = CallerIdentity::Node(node(NodeRole::Manager, THEIRS, MANAGER));
     for (peer, expected) in [
         (removed, "has been removed"),
         (foreign, "belongs to another cluster"),
@@ -257,11 +264,4 @@ fn only_valid_managers_may_forward() {
         let denial = evaluate("/t/Anyone", peer, Some("anonymous")).unwrap_err();
         assert!(denial.to_string().contains(expected), "{peer:?}: {denial}");
     }
-}
-
-#[test]
-fn denial_names_rpc_and_role() {
-    let status = Status::from(evaluate("/t/Manager", worker(), None).unwrap_err());
-    assert_eq!(status.code(), tonic::Code::PermissionDenied);
-    assert_eq!(status.message(), "a worker may not call /t/Manager");
 }

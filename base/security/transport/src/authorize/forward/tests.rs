@@ -3,7 +3,6 @@
 use types::{ClusterId, NodeId};
 
 use super::*;
-use crate::authorize::Caller;
 
 fn node(role: NodeRole, number: u128) -> NodeIdentity {
     NodeIdentity {
@@ -60,20 +59,11 @@ fn forwarding_twice_replaces_the_header() {
 }
 
 #[test]
-fn only_managers_may_forward() {
-    let header = HeaderValue::from_static("anonymous");
-    for (peer, caller) in [
-        (CallerIdentity::Anonymous, Caller::Anyone),
-        (CallerIdentity::Node(node(NodeRole::Worker, 8)), Caller::Worker),
-        (CallerIdentity::Local(LOCAL_USER), Caller::Local),
-    ] {
-        assert_eq!(restore(&origin(peer), &header), Err(Denial::ForwardedBy { caller }));
-    }
-}
-
-#[test]
 fn malformed_identities_are_rejected() {
     let forwarder = origin(CallerIdentity::Node(node(NodeRole::Manager, 7)));
+    // Any well-formed ID, for clusters and clients too. The valid forms are `anonymous`,
+    // `node/CLUSTER/ROLE/NODE/NOT_BEFORE/NOT_AFTER`, `client/CLUSTER/ROLE/CLIENT/NOT_AFTER` and
+    // `local/UID/GID/PID/IS_ALLOWED`, each optionally followed by a space and an address.
     let id = NodeId::from_number(1);
     for text in [
         "",

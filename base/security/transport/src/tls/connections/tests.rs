@@ -8,6 +8,7 @@ use identity::NodeIdentity;
 
 const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
+/// The certificate of a node, as `register` takes it. `None` there is an anonymous connection.
 fn node(role: NodeRole, number: u128) -> Option<PeerCertificate> {
     Some(PeerCertificate::Node(NodeIdentity {
         node_id: NodeId::from_number(number),
@@ -40,7 +41,7 @@ async fn exceeding_the_limit_closes_the_peers_oldest_connection() {
     assert!(is_closed(&oldest));
     assert!(!rest.iter().chain([&newest, &other_peer]).any(is_closed));
     drop((oldest, rest, newest, other_peer));
-    assert_eq!(connections.count(), 0);
+    assert_eq!(connections.count(), 0, "dropping a guard unregisters its connection");
 }
 
 #[tokio::test(start_paused = true)]
@@ -65,17 +66,17 @@ async fn anonymous_limit_does_not_affect_nodes() {
 async fn idle_and_anonymous_connections_expire() {
     let connections = accepting_all_certificates();
     let now = Instant::now();
-    let clock = Timestamp::default();
+    let wall_clock = Timestamp::default();
     let idle = connections.register(node(NodeRole::Worker, 1), LOCALHOST, now);
     let active = connections.register(node(NodeRole::Worker, 1), LOCALHOST, now);
     let anonymous = connections.register(None, LOCALHOST, now);
     let manager = connections.register(node(NodeRole::Manager, 2), LOCALHOST, now);
     active.state().note_request();
     anonymous.state().note_request();
-    connections.expire(now + FIRST_REQUEST_MAX, clock);
+    connections.expire(now + FIRST_REQUEST_MAX, wall_clock);
     assert!(is_closed(&idle));
     assert!(!is_closed(&active) && !is_closed(&anonymous) && !is_closed(&manager));
-    connections.expire(now + ANONYMOUS_LIFE_MAX, clock);
+    connections.expire(now + ANONYMOUS_LIFE_MAX, wall_clock);
     assert!(is_closed(&anonymous));
     assert!(!is_closed(&active) && !is_closed(&manager));
 }

@@ -1,4 +1,5 @@
-//! The request that creates a container.
+//! Converts the body of `POST /containers/create` to a spec. A *description* is the answer of
+//! `docker inspect`, which clients copy into this request when they recreate a container.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -83,7 +84,7 @@ impl NewContainer {
         let exposed = parse_each("ExposedPorts", self.exposed_ports.keys(), syntax::port::exposed)?;
         let (network_mode, networks) = self.networks();
         let host = &self.host_config;
-        host.check()?;
+        host.check_runtime_and_isolation()?;
         let endpoints = self.networking_config.endpoints_config.values();
         let links: BTreeSet<String> = endpoints
             .flat_map(|settings| &settings.links)
@@ -103,11 +104,11 @@ impl NewContainer {
             restart: host.restart()?.unwrap_or_default(),
             auto_remove: host.auto_remove,
             privileged: host.privileged,
-            pid_mode: HostConfig::mode("PidMode", &host.pid_mode)?,
-            ipc_mode: HostConfig::mode("IpcMode", &host.ipc_mode)?,
-            uts_mode: HostConfig::mode("UTSMode", &host.uts_mode)?,
+            pid_mode: HostConfig::namespace_mode("PidMode", &host.pid_mode)?,
+            ipc_mode: HostConfig::namespace_mode("IpcMode", &host.ipc_mode)?,
+            uts_mode: HostConfig::namespace_mode("UTSMode", &host.uts_mode)?,
             volumes_from: host.volumes_from.clone(),
-            userns_mode: HostConfig::mode("UsernsMode", &host.userns_mode)?,
+            userns_mode: HostConfig::namespace_mode("UsernsMode", &host.userns_mode)?,
             cgroupns_mode: HostMode::of_cgroups(&host.cgroupns_mode).map_err(|error| {
                 let problem = format!("{:?} is not supported: {error}", host.cgroupns_mode);
                 Error::field("HostConfig.CgroupnsMode", problem)
@@ -126,7 +127,7 @@ impl NewContainer {
                 .map(|[rows, columns]| ConsoleSize { rows, columns }),
             requested: Requested::new(),
         };
-        host.publish(&mut spec)?;
+        host.add_ports_to(&mut spec)?;
         if !self.domainname.is_empty() {
             let sysctls = &mut self.host_config.sysctls;
             sysctls.entry(DOMAIN_NAME.to_owned()).or_insert_with(|| self.domainname.clone());
@@ -213,7 +214,8 @@ impl NewContainer {
         Ok(mounts)
     }
 
-    /// The networks as `swarmctl` has them: a mode, or endpoints with the primary one first.
+    /// The networks as a spec stores them: a mode alone, or `Listed` with endpoints. The first
+    /// endpoint is the primary one, whose network `HostConfig.NetworkMode` names.
     fn networks(&self) -> (NetworkMode, Vec<NetworkEndpoint>) {
         let mode_of = |network: &str| match network {
             "" | "default" => NetworkMode::Bridge,
@@ -231,8 +233,8 @@ impl NewContainer {
             None if mode.is_exclusive() || networks.is_empty() => {
                 networks.insert(0, primary.clone())
             }
-            // The request can copy a container that was disconnected from the network of its mode.
-            // As in Docker, it then only joins the listed endpoints.
+            // The request can copy a container that was disconnected from its primary network. As
+            // in Docker, the new container then only gets the listed endpoints.
             None => {}
         }
         if networks[0].mac_address.is_empty() {
@@ -240,7 +242,7 @@ impl NewContainer {
         }
         let is_plain_bridge = mode == NetworkMode::Bridge && networks == [primary.clone()];
         if mode.is_exclusive() || is_plain_bridge {
-            // With an exclusive mode, the worker rejects the request if further endpoints remain.
+            // With `host`, `none` or `container:`, the worker rejects any endpoints that remain.
             networks.retain(|endpoint| *endpoint != primary);
             return (mode, networks);
         }

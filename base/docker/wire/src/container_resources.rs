@@ -1,4 +1,5 @@
-//! The settings of a container that an update can change. Zero leaves a setting as it is.
+//! The resources and the restart policy of a container, which an update can change. In a request,
+//! zero leaves a setting as it is. A *description* is the answer of `docker inspect`.
 
 use types::local::{
     CPU_PERIOD_DEFAULT, CPU_PERIODS, LocalSpec, Requested, RestartPolicy, cpu_quota_us,
@@ -7,11 +8,12 @@ use types::resources::{
     BlockIo, BlockIoKind, BlockIoLimit, CpuOptions, Limits, MEMORY_LIMIT_MIN, ResourceRequirements,
 };
 
-use crate::Error;
 use crate::host_config::{DeviceLimit, HostConfig};
-use crate::is_default;
+use crate::{Error, is_default};
 
-/// Replaces a stored setting, unless the new value is zero or empty.
+/// The value of `MemorySwap`, and of `swap_bytes` in a spec, that sets no limit.
+const UNLIMITED_SWAP: i64 = -1;
+
 fn set_unless_zero<T: Default + PartialEq>(stored: &mut T, new: T) {
     if !is_default(&new) {
         *stored = new;
@@ -35,11 +37,12 @@ impl HostConfig {
 
     /// Changes the resources that the request sets. The caller validates the result.
     pub fn apply_resources(&self, stored: &mut ResourceRequirements) -> Result<(), Error> {
-        if let Some(nano_cpus) = self.cpu_time()? {
+        if let Some(nano_cpus) = self.nano_cpus_limit()? {
             stored.limits.nano_cpus = nano_cpus;
         }
-        self.apply_to_memory(stored)?;
+        self.apply_memory(stored)?;
         if let Some(pids) = self.pids_limit {
+            // A negative value becomes 0, which means no limit in a spec.
             stored.limits.pids = u64::try_from(pids).unwrap_or_default();
         }
         set_unless_zero(&mut stored.cpu.shares, self.cpu_shares);
@@ -84,12 +87,12 @@ impl HostConfig {
                 self.cpu_quota = i64::try_from(quota).unwrap_or(i64::MAX);
             }
         }
-        // Without a memory limit, a spec cannot store unlimited swap, so only `requested` records
-        // it. It must take effect if this update adds a memory limit.
+        // Unlimited swap without a memory limit is only recorded in `stored.requested`, the fields
+        // as the client wrote them. It must take effect if this update adds a memory limit.
         let had_memory_limit = stored.task.resources.limits.memory_bytes > 0;
         if self.memory_swap == 0 && !had_memory_limit && stored.requested.contains_key("MemorySwap")
         {
-            self.memory_swap = -1;
+            self.memory_swap = UNLIMITED_SWAP;
         }
         let mut requested = self.requested_quota();
         if self.pids_limit.is_some_and(|limit| limit <= 0) {
@@ -127,7 +130,7 @@ impl HostConfig {
         // Without a limit of its own, the swap is as large as the memory.
         let swap = swap_bytes.map_or(Some(*memory_bytes), |swap| u64::try_from(swap).ok());
         let total = swap.and_then(|swap| i64::try_from(memory_bytes.saturating_add(swap)).ok());
-        self.memory_swap = total.unwrap_or(-1);
+        self.memory_swap = total.unwrap_or(UNLIMITED_SWAP);
         self.memory_swappiness = memory_swappiness.map(Into::into);
         self.cpu_shares = *shares;
         self.cpuset_cpus.clone_from(cpuset_cpus);
@@ -152,7 +155,7 @@ impl HostConfig {
 
     /// The new CPU limit in billionths of a CPU, or `None` if the request leaves it unchanged. A
     /// negative quota removes the limit, which gives 0.
-    pub(crate) fn cpu_time(&self) -> Result<Option<u64>, Error> {
+    pub(crate) fn nano_cpus_limit(&self) -> Result<Option<u64>, Error> {
         let period = match self.cpu_period {
             0 => CPU_PERIOD_DEFAULT,
             period if CPU_PERIODS.contains(&period) => period,
@@ -176,7 +179,7 @@ impl HostConfig {
         }
     }
 
-    fn apply_to_memory(&self, stored: &mut ResourceRequirements) -> Result<(), Error> {
+    fn apply_memory(&self, stored: &mut ResourceRequirements) -> Result<(), Error> {
         if (1..MEMORY_LIMIT_MIN).contains(&self.memory) {
             return Err(Error::invalid("Minimum memory limit allowed is 6MB"));
         }
@@ -186,7 +189,7 @@ impl HostConfig {
         match self.memory_swap {
             0 => {}
             // A negative value means unlimited swap, which is only stored with a memory limit.
-            ..0 => stored.swap_bytes = (memory > 0).then_some(-1),
+            ..0 => stored.swap_bytes = (memory > 0).then_some(UNLIMITED_SWAP),
             total if memory > 0 && total >= memory => stored.swap_bytes = Some(total - memory),
             total => {
                 let problem = format!("{total} includes the memory: set Memory to at most this");

@@ -1,4 +1,4 @@
-//! The container settings of a service.
+//! The container settings of a service in Docker's JSON, converted to and from the stored spec.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,9 +13,8 @@ use types::container_spec::{
 use types::secret::{ConfigReference, FileTarget, ReferenceTarget, SecretReference};
 use types::{ContainerSpec as StoredSpec, Labels};
 
-use crate::Error;
 use crate::mount::Mount;
-use crate::{is_default, keep_if_unset, non_default, to_strings};
+use crate::{Error, is_default, keep_if_unset, non_default, to_strings};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -140,8 +139,8 @@ impl ContainerSpec {
             .enumerate()
             .map(|(index, mount)| mount.into_stored(&format!("Mounts[{index}]")));
         let grace = self.stop_grace_period.map(Duration::from_nanos);
-        // Clients read a service with `insertDefaults`, and send the default grace period back in
-        // their update. Storing it would count as a change, and replace the tasks.
+        // Clients that read a service with the query `insertDefaults` send the default grace period
+        // back in their update. Storing it would count as a change, and replace the tasks.
         let is_inserted_default =
             |grace: &Duration| stored.stop_grace_period.is_none() && *grace == STOP_GRACE_DEFAULT;
         let mut privileges = self.privileges.unwrap_or_default().into_stored()?;
@@ -184,6 +183,7 @@ impl ContainerSpec {
             devices: stored.devices,
             device_cgroup_rules: stored.device_cgroup_rules,
         };
+        // Docker's mounts lack the option to relabel for SELinux, so an update keeps it too.
         for mount in &mut spec.mounts {
             if let Some(old) = stored.mounts.iter().find(|old| old.target == mount.target) {
                 keep_if_unset(&mut mount.bind.relabel, old.bind.relabel);
@@ -265,7 +265,7 @@ fn file_target(target: &ReferenceTarget) -> Option<FileTarget> {
 }
 
 impl Secret {
-    /// Converts the reference. If the service already uses the secret, it keeps its version.
+    /// Converts the reference. A secret in `stored` keeps its version; others get 0, the newest.
     fn resolve(self, stored: &[SecretReference]) -> Result<SecretReference, Error> {
         let id = self
             .secret_id

@@ -1,4 +1,4 @@
-//! Secrets and configs.
+//! Secrets and configs in Docker's API. Both have the same form, and *content* means either.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,11 +6,10 @@ use serde::{Deserialize, Serialize};
 use types::secret::{Content, ContentSpec, Driver};
 use types::{Labels, Meta};
 
-use crate::Error;
-use crate::is_default;
+use crate::{Error, is_default};
 
-/// The only templating driver: Go templates.
-const TEMPLATING: &str = "golang";
+/// The only supported one: Go templates.
+const TEMPLATING_DRIVER: &str = "golang";
 
 /// A secret or a config in an answer.
 #[derive(Debug, Serialize)]
@@ -28,17 +27,18 @@ pub struct Object {
 pub struct Spec {
     name: String,
     labels: Labels,
-    /// The content in base64. Answers contain it for configs, but never for secrets.
+    /// In base64. Answers contain it for configs, but never for secrets.
     #[serde(skip_serializing_if = "is_default")]
     data: String,
     #[serde(skip_serializing_if = "is_default")]
     driver: Option<Driver>,
+    /// Set if the data is a template.
     #[serde(skip_serializing_if = "is_default")]
     templating: Option<Driver>,
 }
 
 impl Object {
-    /// Describes the object. `data` is the newest content of a config, and empty for a secret.
+    /// Describes the object. `data` is the newest value of a config, and empty for a secret.
     pub fn new<Id: ToString>(content: &Content<Id>, data: &[u8]) -> Self {
         let spec = &content.spec;
         Self {
@@ -51,7 +51,7 @@ impl Object {
                 driver: spec.driver.clone(),
                 templating: spec
                     .templated
-                    .then(|| Driver { name: TEMPLATING.to_owned(), ..Driver::default() }),
+                    .then(|| Driver { name: TEMPLATING_DRIVER.to_owned(), ..Driver::default() }),
             },
         }
     }
@@ -61,8 +61,9 @@ impl Spec {
     /// Returns the settings, and the decoded data unless it is empty.
     pub fn into_parts(self) -> Result<(ContentSpec, Option<Vec<u8>>), Error> {
         let templating = self.templating.unwrap_or_default();
-        if !matches!(templating.name.as_str(), "" | TEMPLATING) {
-            let problem = format!("{:?} is not supported: use {TEMPLATING}", templating.name);
+        if !matches!(templating.name.as_str(), "" | TEMPLATING_DRIVER) {
+            let problem =
+                format!("{:?} is not supported: use {TEMPLATING_DRIVER}", templating.name);
             return Err(Error::field("Templating.Name", problem));
         }
         let data = STANDARD.decode(&self.data).map_err(|error| {

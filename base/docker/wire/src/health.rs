@@ -1,4 +1,4 @@
-//! The health status and the results of health checks in the description of a container.
+//! The health status and the results of health checks that `docker inspect` shows.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -35,7 +35,6 @@ impl fmt::Display for HealthStatus {
     }
 }
 
-/// Result of a health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HealthResult {

@@ -26,7 +26,7 @@ pub struct HostConfig {
     #[serde(rename = "ContainerIDFile")]
     pub container_id_file: String,
     pub log_config: LogConfig,
-    /// `host`, `none`, `container:KEY`, or the name of a network.
+    /// `host`, `none`, `container:NAME_OR_ID`, or the name of a network.
     pub network_mode: String,
     pub port_bindings: PortMap,
     pub restart_policy: RestartPolicy,
@@ -89,9 +89,11 @@ pub struct HostConfig {
     pub memory_reservation: u64,
     /// Limit of memory and swap together, in bytes. -1 means no limit.
     pub memory_swap: i64,
+    /// From 0 to 100. Requests can also have -1 for "not set".
     pub memory_swappiness: Option<i64>,
     /// Never true in answers: the daemon discards it.
     pub oom_kill_disable: Option<bool>,
+    /// Zero or less removes the limit. `None` leaves it unchanged in an update.
     pub pids_limit: Option<i64>,
     #[serde(serialize_with = "null_if_empty")]
     pub ulimits: Vec<Ulimit>,
@@ -103,8 +105,8 @@ pub struct HostConfig {
     #[serde(skip_serializing_if = "is_default")]
     pub init: Option<bool>,
 
-    // The following fields are only read from requests. Descriptions show them through
-    // `ContainerDocument::requested`.
+    // The following fields are only read from requests. Answers repeat them from a record of the
+    // create request (`ContainerDocument::requested`).
     #[serde(skip_serializing)]
     pub volume_driver: String,
     /// Rows and columns.
@@ -177,7 +179,7 @@ pub struct DeviceRequest {
     count: i64,
     #[serde(rename = "DeviceIDs", serialize_with = "null_if_empty")]
     ids: Vec<String>,
-    // The following fields have no effect, but descriptions repeat them.
+    // The following fields have no effect, but answers repeat them.
     capabilities: Option<Vec<Vec<String>>>,
     options: Option<Labels>,
 }

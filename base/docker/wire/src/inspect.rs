@@ -1,5 +1,4 @@
 //! The description of a container in the format of Docker's API: `GET /containers/{id}/json`.
-//!
 //! Fields that do not apply to a container have the value with which Docker means "not set".
 
 use std::collections::BTreeMap;
@@ -20,7 +19,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use complete::{BLOCK_LIMITS, STREAMS};
+pub(crate) use complete::{ATTACH_FIELDS, BLOCK_IO_FIELDS};
 pub use networks::keep_network_mode;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -30,7 +29,7 @@ pub struct ContainerDocument {
     pub id: String,
     #[serde(serialize_with = "time", deserialize_with = "read_time")]
     pub created: Timestamp,
-    /// The program.
+    /// The program that the container runs.
     pub path: String,
     pub args: Vec<String>,
     pub state: State,
@@ -44,6 +43,7 @@ pub struct ContainerDocument {
     /// Name with a leading `/`.
     pub name: String,
     pub restart_count: u32,
+    /// The storage driver.
     pub driver: String,
     pub platform: String,
     pub mount_label: String,
@@ -61,7 +61,7 @@ pub struct ContainerDocument {
     pub mounts: Vec<MountPoint>,
     pub config: Config,
     pub network_settings: NetworkSettings,
-    /// Fields as the client wrote them. [`Self::to_json`] prefers them to those from the spec.
+    /// Fields as the client wrote them at creation. In [`Self::to_json`], they replace those above.
     #[serde(skip)]
     pub requested: Requested,
 }
@@ -146,6 +146,7 @@ pub struct MountPoint {
     pub destination: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub driver: String,
+    /// The options of its entry in `HostConfig.Binds`, such as `ro,z`.
     pub mode: String,
     #[serde(rename = "RW")]
     pub is_writable: bool,

@@ -1,7 +1,5 @@
 //! Decodes JSON as Docker does: keys in any case, `null` for every empty value, unknown keys
-//! ignored.
-//!
-//! Errors name the path of the field.
+//! ignored. Errors name the path of the field.
 
 use std::fmt;
 
@@ -161,7 +159,7 @@ impl IntoDeserializer<'_, Mismatch> for GoValue {
     }
 }
 
-/// The elements of a list.
+/// The remaining elements of a list, and the index of the next one.
 struct Elements {
     values: std::vec::IntoIter<Value>,
     index: usize,
@@ -184,16 +182,17 @@ impl<'de> SeqAccess<'de> for Elements {
     }
 }
 
-/// The fields of a struct, or the entries of a map, which has no `fields`.
+/// The remaining entries of a JSON object that is decoded as a struct or a map.
 struct Entries {
     entries: serde_json::map::IntoIter,
+    /// The field names of the struct; empty for a map.
     fields: &'static [&'static str],
-    current: Option<(String, Value)>,
+    pending: Option<(String, Value)>,
 }
 
 impl Entries {
     fn new(entries: Map<String, Value>, fields: &'static [&'static str]) -> Self {
-        Self { entries: entries.into_iter(), fields, current: None }
+        Self { entries: entries.into_iter(), fields, pending: None }
     }
 
     /// The struct's spelling of a key, or the key itself if no field matches it.
@@ -220,19 +219,19 @@ impl<'de> MapAccess<'de> for Entries {
             return Ok(None);
         };
         let key = self.field_name(key);
-        self.current = Some((key.clone(), value));
+        self.pending = Some((key.clone(), value));
         let key: StringDeserializer<Mismatch> = key.into_deserializer();
         seed.deserialize(key).map(Some)
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Mismatch> {
-        let (key, value) = self.current.take().unwrap_or_default();
+        let (key, value) = self.pending.take().unwrap_or_default();
         let value = seed.deserialize(GoValue(value));
         value.map_err(|error| error.within(key))
     }
 }
 
-/// An enum whose variants have no fields.
+/// The name of an enum variant. Variants with fields are not supported.
 struct Variant(String);
 
 impl<'de> EnumAccess<'de> for Variant {

@@ -1,8 +1,8 @@
 //! Structs with the fields of Docker's API, one module for each kind of object, and their
 //! conversions to and from domain types. No I/O: the daemon and `swarmctl` both use them.
 //!
-//! Types of the crate `types` are used where their JSON form is that of Docker. Read JSON with
-//! [`json`], which accepts what Docker accepts.
+//! Where a domain type (crate `types`) already has Docker's JSON form, it is used directly. Decode
+//! requests with [`json`], which is as lenient as Docker.
 
 pub mod container;
 mod container_resources;
@@ -28,9 +28,10 @@ pub mod volume;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use types::Timestamp;
+pub use types::is_default;
 
 /// Go's zero time, which Docker shows for a time that is not set.
-const NEVER: &str = "0001-01-01T00:00:00Z";
+const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
 /// A request cannot be converted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,17 +58,15 @@ impl Error {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Empty {}
 
-pub use types::is_default;
-
 /// Serializes a time, and an unset one as Go's zero time.
 pub fn time<S: Serializer>(at: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
-    if at.is_set() { serializer.collect_str(at) } else { serializer.serialize_str(NEVER) }
+    if at.is_set() { serializer.collect_str(at) } else { serializer.serialize_str(ZERO_TIME) }
 }
 
 /// The reverse of [`time`].
 fn read_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
     match String::deserialize(deserializer)?.as_str() {
-        NEVER => Ok(Timestamp::default()),
+        ZERO_TIME => Ok(Timestamp::default()),
         text => text.parse().map_err(serde::de::Error::custom),
     }
 }

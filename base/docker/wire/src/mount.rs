@@ -1,14 +1,14 @@
-//! Mounts of containers and services.
+//! Mounts of containers and services in Docker's JSON, converted to and from stored mounts.
 
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 use types::container_spec::{
-    BindOptions as Bind, BindRecursive, Mount as StoredMount, MountKind, Propagation, Relabel,
+    BindOptions as StoredBindOptions, BindRecursive, Mount as StoredMount, MountKind, Propagation,
+    Relabel,
 };
 use types::volume::{ImageOptions, VolumeOptions};
 
-use crate::Error;
-use crate::{is_default, non_default};
+use crate::{Error, is_default, non_default};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -46,7 +46,7 @@ struct BindOptions {
     read_only_non_recursive: bool,
     #[serde(skip_serializing_if = "is_default")]
     read_only_force_recursive: bool,
-    /// Docker lacks this field. It is read because clients copy it from a container's description.
+    /// Relabeling for SELinux. Docker lacks this field, but clients copy it from our answers.
     #[serde(skip_serializing)]
     relabel: Relabel,
 }
@@ -99,7 +99,7 @@ impl Mount {
             image: self.image_options.unwrap_or_default(),
             tmpfs_exec: is_executable,
             tmpfs_options,
-            bind: Bind {
+            bind: StoredBindOptions {
                 propagation: bind.propagation.unwrap_or_default(),
                 recursive: if bind.non_recursive {
                     BindRecursive::Disabled
@@ -151,8 +151,8 @@ impl From<&StoredMount> for Mount {
     }
 }
 
-/// Serializes each mount with Docker's fields, merged with those of the stored mount, which
-/// `swarmctl service inspect` shows too.
+/// Serializes each mount with Docker's fields and, in addition, the fields of its stored form, so
+/// that a container shows the same fields as `swarmctl service inspect`.
 pub(crate) fn with_stored_fields<S: Serializer>(
     mounts: &[Mount],
     serializer: S,

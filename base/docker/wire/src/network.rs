@@ -1,4 +1,4 @@
-//! Networks in Docker's API: descriptions, the create request, and their form in tasks.
+//! Networks in Docker's API: answers, the create request, and their form in tasks.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,8 +9,7 @@ use types::docker_names::VXLAN_IDS_OPTION;
 use types::network::{AddressPool, NetworkDriver};
 use types::{Labels, Meta, Network as StoredNetwork, NetworkSpec, Timestamp};
 
-use crate::Error;
-use crate::{is_default, non_default, time};
+use crate::{Error, is_default, non_default, time};
 
 mod endpoint;
 
@@ -40,6 +39,7 @@ pub struct Network {
     pub ingress: bool,
     pub config_from: ConfigFrom,
     pub config_only: bool,
+    /// By container ID.
     pub containers: BTreeMap<String, Endpoint>,
     pub options: Labels,
     pub labels: Labels,
@@ -100,6 +100,7 @@ pub struct Endpoint {
     pub ipv6_address: String,
 }
 
+/// A node on a network of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Peer {
     #[serde(rename = "Name")]
@@ -117,6 +118,7 @@ pub struct Service {
     #[serde(rename = "VIP")]
     pub vip: String,
     pub ports: Vec<String>,
+    /// The index in Docker's load balancer; always 0 here.
     #[serde(rename = "LocalLBIndex")]
     pub local_lb_index: u32,
     pub tasks: Vec<ServiceTask>,
@@ -141,7 +143,7 @@ impl Network {
         let pools = if network.subnets.is_empty() {
             spec.pools.iter().map(Into::into).collect()
         } else {
-            subnets(network)
+            allocated_pools(network)
         };
         let mut options = spec.options.clone();
         if spec.driver == NetworkDriver::Overlay {
@@ -188,8 +190,7 @@ pub fn driver_name(driver: NetworkDriver) -> &'static str {
     }
 }
 
-/// The allocated subnets of a network.
-fn subnets(network: &StoredNetwork) -> Vec<Pool> {
+fn allocated_pools(network: &StoredNetwork) -> Vec<Pool> {
     let subnets = network.subnets.iter().map(|subnet| {
         let mut pools = network.spec.pools.iter();
         let requested = pools.find(|pool| pool.subnet == subnet.subnet);
@@ -275,7 +276,7 @@ impl NewNetwork {
             "null" | "none" => NetworkDriver::None,
             other => return Err(Error::NotFound(format!("plugin \"{other}\" not found"))),
         };
-        let is_global = match self.scope.as_str() {
+        let is_swarm_scope = match self.scope.as_str() {
             "" => driver.is_global() || self.ingress,
             "swarm" => true,
             "local" if driver.is_global() => {
@@ -298,8 +299,8 @@ impl NewNetwork {
         }
         let mut options = self.options;
         let encrypted = options.contains_key(ENCRYPTED);
-        // The spec has a field for encryption. The option only stays if it has a value, which has
-        // no effect, but which clients compare with the answer.
+        // The spec has its own field for encryption, so the option is dropped, unless it has a
+        // value. That value has no effect, but clients expect it back in answers.
         options.retain(|key, value| key != ENCRYPTED || !value.is_empty());
         let pools =
             ipam.config.unwrap_or_default().into_iter().filter(|pool| *pool != Pool::default());
@@ -319,11 +320,11 @@ impl NewNetwork {
             config_from: config_from.filter(|name| !name.is_empty()),
             config_only: self.config_only,
         };
-        Ok((spec, is_global))
+        Ok((spec, is_swarm_scope))
     }
 }
 
-/// A network as tasks show it, in the format of Swarm.
+/// A network in the `NetworksAttachments` of a task, for which Docker has another format.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AttachedNetwork {
@@ -391,7 +392,7 @@ impl From<&StoredNetwork> for AttachedNetwork {
             driver_state: driver(wire.options.clone()),
             ipam: AttachedIpam {
                 driver: DriverState { name: "default".to_owned(), options: Labels::new() },
-                configs: subnets(network),
+                configs: allocated_pools(network),
             },
         }
     }
@@ -408,7 +409,7 @@ mod tests {
         for value in ["", "true"] {
             let body = json!({"Driver": "overlay", "Options": {"encrypted": value}});
             let new: NewNetwork = crate::json::convert(body).unwrap();
-            let (spec, _is_global) = new.into_spec().unwrap();
+            let (spec, _is_swarm_scope) = new.into_spec().unwrap();
             let network = StoredNetwork {
                 id: types::NetworkId::MAX,
                 meta: Meta::default(),

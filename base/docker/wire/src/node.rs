@@ -1,13 +1,12 @@
-//! Nodes of the cluster.
+//! Nodes of the cluster in Docker's API, and the conversion of their settings.
 
 use serde::{Deserialize, Serialize};
 use types::node::{Availability, NodeState};
 use types::resources::Resources;
 use types::{Labels, Meta, NodeId, NodeRole, NodeSpec as StoredSpec};
 
-use crate::Error;
-use crate::is_default;
 use crate::swarm::TlsInfo;
+use crate::{Error, is_default};
 
 /// The built-in drivers, which Docker lists as plugins, by plugin type.
 const PLUGINS: [(&str, &[&str]); 3] = [
@@ -96,6 +95,7 @@ struct ManagerStatus {
 }
 
 impl Node {
+    /// Converts a stored node. `is_leader` and `is_reachable` are only shown for a manager.
     pub fn new(node: &types::Node, is_leader: bool, is_reachable: bool, tls: TlsInfo) -> Self {
         let description = node.description.clone().unwrap_or_default();
         let plugins =

@@ -1,7 +1,5 @@
-//! Serializers that omit blank fields, like `omitempty` in Docker's Go types. The types of the
-//! crate `types` serialize all their fields.
-//!
-//! Clients compare such objects with their requests, and take each additional field for a change.
+//! Serializers that omit blank fields, like `omitempty` in Docker's Go types. Our domain types
+//! serialize all their fields, but clients take any field that they have not sent for a change.
 
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -21,9 +19,13 @@ pub(crate) fn is_blank(value: &Value) -> bool {
     }
 }
 
-/// Removes the blank fields of the object at a JSON pointer. Those in `kept` only count as blank if
-/// they are `null`.
-pub(crate) fn omit_blank(value: &mut Value, pointer: &str, kept: &[&str]) {
+/// Removes the blank fields of the object at a JSON pointer, which is `""` for `value` itself.
+pub(crate) fn omit_blank(value: &mut Value, pointer: &str) {
+    omit_blank_except(value, pointer, &[]);
+}
+
+/// Like [`omit_blank`], but the fields in `kept` are only removed if they are `null`.
+fn omit_blank_except(value: &mut Value, pointer: &str, kept: &[&str]) {
     if let Some(Value::Object(fields)) = value.pointer_mut(pointer) {
         fields.retain(|name, field| {
             !is_blank(field) || (kept.contains(&name.as_str()) && !field.is_null())
@@ -37,7 +39,7 @@ pub(crate) fn compact<T: Serialize, S: Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     let mut shown = json!(object);
-    omit_blank(&mut shown, "", &[]);
+    omit_blank(&mut shown, "");
     shown.serialize(serializer)
 }
 
@@ -46,8 +48,8 @@ pub(crate) fn volume_options<S: Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     let mut shown = json!(options);
-    omit_blank(&mut shown, "/DriverConfig", &[]);
-    omit_blank(&mut shown, "", &[]);
+    omit_blank(&mut shown, "/DriverConfig");
+    omit_blank(&mut shown, "");
     shown.serialize(serializer)
 }
 
@@ -57,10 +59,10 @@ pub(crate) fn resources<S: Serializer>(
 ) -> Result<S::Ok, S::Error> {
     let mut shown = json!(resources);
     for part in ["/Limits", "/Reservations", "/CPU", "/BlockIO"] {
-        omit_blank(&mut shown, part, &[]);
+        omit_blank(&mut shown, part);
     }
     // For these two fields, zero is a setting that differs from the default.
-    omit_blank(&mut shown, "", &["SwapBytes", "MemorySwappiness"]);
+    omit_blank_except(&mut shown, "", &["SwapBytes", "MemorySwappiness"]);
     shown.serialize(serializer)
 }
 
@@ -74,9 +76,8 @@ pub(crate) fn update_config<S: Serializer>(
         let ratio = config.max_failure_ratio.to_string().parse();
         shown["MaxFailureRatio"] = ratio.map_or_else(|_| json!(0), Value::Number);
     }
-    // These three stay even if they are zero, because an update without them would get the
-    // defaults.
-    omit_blank(&mut shown, "", &["Parallelism", "Monitor", "MaxFailureRatio"]);
+    // These stay even if they are zero: an update without them would get the defaults.
+    omit_blank_except(&mut shown, "", &["Parallelism", "Monitor", "MaxFailureRatio"]);
     shown.serialize(serializer)
 }
 
@@ -85,7 +86,7 @@ pub(crate) fn job_status<T: Serialize, S: Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     let mut shown = json!(status);
-    omit_blank(&mut shown, "/JobIteration", &[]);
+    omit_blank(&mut shown, "/JobIteration");
     shown.serialize(serializer)
 }
 
@@ -93,22 +94,22 @@ pub(crate) fn endpoint<T: Serialize, S: Serializer>(
     endpoint: &T,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    short_endpoint(endpoint).serialize(serializer)
+    compact_endpoint(endpoint).serialize(serializer)
 }
 
 /// The endpoint of a service, or its spec, without blank fields. The default `Affinity` is omitted
 /// too, because Docker lacks that field.
-pub(crate) fn short_endpoint(endpoint: &impl Serialize) -> Value {
+pub(crate) fn compact_endpoint(endpoint: &impl Serialize) -> Value {
     let mut shown = json!(endpoint);
     for pointer in ["/Spec", ""] {
         if let Some(Value::Object(fields)) = shown.pointer_mut(pointer) {
             fields.retain(|name, value| name != "Affinity" || *value != "none");
             let ports = fields.get_mut("Ports").and_then(Value::as_array_mut);
             for port in ports.into_iter().flatten() {
-                omit_blank(port, "", &[]);
+                omit_blank(port, "");
             }
         }
-        omit_blank(&mut shown, pointer, &[]);
+        omit_blank(&mut shown, pointer);
     }
     shown
 }

@@ -1,5 +1,4 @@
-//! Managed plugins: the configuration that their authors write, and the privileges that follow from
-//! it.
+//! Plugins of `docker plugin install`: their configuration, and the privileges that it requires.
 
 mod settings;
 
@@ -33,6 +32,7 @@ pub struct Plugin {
 }
 
 impl Plugin {
+    /// Whether the plugin passes the filters of a list. All installed plugins are volume drivers.
     pub fn matches(&self, filters: &Filters<'_>) -> bool {
         filters.flag("enabled", self.enabled)
             && filters.any("capability", |value| value == "volumedriver")
@@ -138,7 +138,7 @@ impl Config {
     /// Reads the configuration of a volume plugin.
     ///
     /// # Errors
-    /// Why it is invalid or cannot be used, such as another kind of plugin.
+    /// If the configuration is invalid or unsupported, such as that of another kind of plugin.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         let invalid = |error: &dyn ToString| {
             format!("invalid configuration: {}", escape::value(&error.to_string()))
@@ -211,7 +211,9 @@ impl Config {
                 });
             }
         };
-        let only_if = |is_set: bool, value: &str| Vec::from_iter(is_set.then(|| value.to_owned()));
+        // `add` skips a privilege without values.
+        let only_if =
+            |is_set: bool, value: &str| if is_set { vec![value.to_owned()] } else { vec![] };
         let network = only_if(self.has_host_network(), "host");
         add("network", "the network of the node", network);
         let ipc = only_if(self.ipc_host, "true");

@@ -3,8 +3,8 @@
 /// The newest version of Docker's API that is served.
 pub const API_VERSION: &str = "1.51";
 
-/// The release of Docker that introduced [`API_VERSION`], with a release of swarm as build
-/// metadata, which comparisons ignore.
+/// The release of Docker that introduced [`API_VERSION`], followed by this daemon's `release` as
+/// SemVer build metadata, which comparisons ignore.
 #[must_use]
 pub fn engine_version(release: &str) -> String {
     format!("28.3.0+swarm-{release}")

@@ -104,8 +104,8 @@ impl Service {
     /// The service as in Docker's answers.
     pub fn new(service: &types::Service, service_status: Option<ServiceStatus>) -> Self {
         let previous = service.previous_spec.as_ref();
-        let spec = spelling::shown(&service.spec, Defaults::Omitted);
-        let mut endpoint = crate::omitted::short_endpoint(&service.endpoint);
+        let spec = spelling::as_written(&service.spec, Defaults::Omitted);
+        let mut endpoint = crate::omitted::compact_endpoint(&service.endpoint);
         // If the client has sent no endpoint spec, its copy in the endpoint is empty too.
         if spec.get("EndpointSpec").is_none() {
             endpoint["Spec"] = json!({});
@@ -114,7 +114,7 @@ impl Service {
             id: service.id,
             meta: service.meta,
             spec,
-            previous_spec: previous.map(|spec| spelling::shown(spec, Defaults::Omitted)),
+            previous_spec: previous.map(|spec| spelling::as_written(spec, Defaults::Omitted)),
             endpoint,
             update_status: service.update_status.as_ref().map(Into::into),
             service_status,
@@ -122,10 +122,10 @@ impl Service {
         }
     }
 
-    /// The answer to `insertDefaults`: it has the defaults of the settings that the client omitted.
+    /// The answer with the query `insertDefaults`: omitted settings are shown with their defaults.
     pub fn with_defaults(service: &types::Service) -> Self {
         Self {
-            spec: spelling::shown(&service.spec, Defaults::Inserted),
+            spec: spelling::as_written(&service.spec, Defaults::Inserted),
             ..Self::new(service, None)
         }
     }
@@ -249,6 +249,7 @@ mod tests {
         let mut stored = StoredSpec { name: "web".to_owned(), ..StoredSpec::default() };
         stored.endpoint.affinity = Affinity::SourceIp;
         let task = Arc::make_mut(&mut stored.task);
+        // Docker lacks the affinity, the stop delay and CPU shares, which must survive the update.
         task.container.image = "web:1".into();
         task.container.stop_delay = Some(Duration::from_secs(2));
         task.container.capability_add = ["CAP_NET_ADMIN".into()].into();

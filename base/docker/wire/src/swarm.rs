@@ -13,7 +13,7 @@ use crate::{Error, is_default};
 const NAME: &str = "default";
 /// Docker's default heartbeat period in nanoseconds. Its clients always send it, so it counts as
 /// unset and selects this daemon's default.
-const HEARTBEAT_OF_DOCKER: u64 = 5_000_000_000;
+const DOCKER_HEARTBEAT_NANOS: u64 = 5_000_000_000;
 // Docker's defaults of the Raft settings that cannot be changed here.
 const CATCH_UP_ENTRIES: u64 = 500;
 const ELECTION_TICK: u64 = 10;
@@ -55,12 +55,14 @@ struct Raft {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Dispatcher {
+    /// In nanoseconds.
     heartbeat_period: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CaConfig {
+    /// In nanoseconds.
     #[serde(skip_serializing_if = "is_default")]
     node_cert_expiry: u64,
     #[serde(rename = "ExternalCAs", skip_serializing_if = "is_default")]
@@ -85,21 +87,21 @@ struct Encryption {
 }
 
 impl SwarmSpec {
-    /// Replaces the settings that Docker has. Zero means the default.
+    /// Replaces the settings in `spec` that Docker's API has. Zero selects a setting's default.
     pub fn apply(self, spec: &mut ClusterSpec) -> Result<(), Error> {
         let default = ClusterSpec::default();
         if !matches!(self.name.as_str(), "" | NAME) {
             return Err(Error::invalid("swarm spec must be named \"default\""));
         }
         let raft = self.raft;
-        for (field, value, only) in [
+        for (field, value, supported) in [
             ("KeepOldSnapshots", raft.keep_old_snapshots.unwrap_or(0), 0),
             ("LogEntriesForSlowFollowers", raft.log_entries_for_slow_followers, CATCH_UP_ENTRIES),
             ("ElectionTick", raft.election_tick, ELECTION_TICK),
             ("HeartbeatTick", raft.heartbeat_tick, HEARTBEAT_TICK),
         ] {
-            if value != 0 && value != only {
-                let problem = format!("{value} is not supported: the only value is {only}");
+            if value != 0 && value != supported {
+                let problem = format!("{value} is not supported: the only value is {supported}");
                 return Err(Error::field(&format!("Raft.{field}"), problem));
             }
         }
@@ -108,7 +110,7 @@ impl SwarmSpec {
             nanos => Duration::from_nanos(nanos),
         };
         let heartbeat = match self.dispatcher.heartbeat_period {
-            HEARTBEAT_OF_DOCKER => 0,
+            DOCKER_HEARTBEAT_NANOS => 0,
             nanos => nanos,
         };
         spec.labels = self.labels;
@@ -154,8 +156,8 @@ impl From<&ClusterSpec> for SwarmSpec {
     }
 }
 
-/// Trusted root CA and issuer of certificates. Equal values of node and swarm mean that the node
-/// has completed a root rotation.
+/// The trusted root CA and the issuer of certificates. A node whose values equal those of the swarm
+/// has completed the rotation of the root CA.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TlsInfo {

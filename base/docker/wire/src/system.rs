@@ -1,4 +1,5 @@
-//! The answer of `GET /info`, which describes the daemon and its machine.
+//! The answer of `GET /info`, which describes the daemon and its machine. Fields that only have a
+//! meaning in Docker's own daemon, such as `NGoroutines`, keep their zero value.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -20,6 +21,7 @@ pub struct Info {
     /// Pairs of a label and its value.
     pub driver_status: Vec<[String; 2]>,
     pub plugins: Plugins,
+    // From here to `pids_limit`: whether containers can have this kind of limit.
     pub memory_limit: bool,
     pub swap_limit: bool,
     pub cpu_cfs_period: bool,

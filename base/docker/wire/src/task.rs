@@ -100,7 +100,7 @@ impl Task {
             labels: Labels::new(),
             spec,
             service_id: task.service_id,
-            // Docker counts the slots of a job from 0, and its CLI waits for each of them.
+            // Stored slots count from 1. Docker's CLI waits for those of a job, counted from 0.
             slot: task.slot.saturating_sub(u64::from(task.job_iteration.is_some())),
             node_id: task.node_id,
             status: TaskStatus {
@@ -115,6 +115,7 @@ impl Task {
                 }),
                 port_status: PortStatus { ports: host_ports.cloned().collect() },
             },
+            // Docker gives the task of a job this desired state, unless it is stopped or fails.
             desired_state: if task.is_meant_to_complete() {
                 TaskState::Complete
             } else {

@@ -1,4 +1,4 @@
-//! The template for the tasks of a service.
+//! The template for the tasks of a service in Docker's JSON, converted to and from the stored spec.
 
 use std::sync::Arc;
 
@@ -8,9 +8,8 @@ use types::resources::ResourceRequirements;
 use types::task::{Placement as StoredPlacement, RestartPolicy};
 use types::{Labels, LogDriver, Platform, TaskSpec as StoredSpec};
 
-use crate::Error;
 use crate::container_spec::ContainerSpec;
-use crate::{is_default, keep_if_unset};
+use crate::{Error, is_default, keep_if_unset};
 
 /// The only runtime of tasks.
 const RUNTIME: &str = "container";
@@ -30,6 +29,7 @@ pub struct TaskSpec {
     pub networks: Vec<Network>,
     #[serde(skip_serializing_if = "is_default")]
     log_driver: Option<LogDriver>,
+    /// A counter whose change replaces the tasks.
     force_update: u64,
     /// Answers have it in services, but not in tasks.
     #[serde(skip_serializing_if = "is_default")]
@@ -109,7 +109,9 @@ fn merged(mut new: ResourceRequirements, stored: ResourceRequirements) -> Resour
         block_io,
     } = stored;
     // An update that removes the memory limit also removes the swap limit, which requires it.
-    keep_if_unset(&mut new.swap_bytes, swap_bytes.filter(|_| new.limits.memory_bytes > 0));
+    if new.limits.memory_bytes > 0 {
+        keep_if_unset(&mut new.swap_bytes, swap_bytes);
+    }
     keep_if_unset(&mut new.memory_swappiness, memory_swappiness);
     keep_if_unset(&mut new.cpu, cpu);
     keep_if_unset(&mut new.block_io, block_io);

@@ -15,7 +15,7 @@ pub struct Volume {
     pub scope: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage_data: Option<Usage>,
-    /// The tasks that use it. Only `swarmctl` shows them.
+    /// The tasks that use the volume. Docker lacks this field, and only `swarmctl` sets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tasks: Option<Vec<String>>,
 }

@@ -6,7 +6,6 @@ pub(crate) const DEPTH_MAX: usize = 256;
 /// Maximum length of a component in bytes (the kernel's NAME_MAX).
 const NAME_BYTES_MAX: usize = 255;
 
-/// The reason why a path is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadPath {
     Outside,
@@ -42,10 +41,8 @@ fn split(path: &[u8], above_root: Result<(), BadPath>) -> Result<Vec<&[u8]>, Bad
     for name in path.split(|&byte| byte == b'/') {
         match name {
             b"" | b"." => {}
-            b".." => match names.pop() {
-                Some(_) => {}
-                None => above_root?,
-            },
+            b".." if names.is_empty() => above_root?,
+            b".." => names.truncate(names.len() - 1),
             _ if names.len() == DEPTH_MAX => return Err(BadPath::TooDeep),
             name if name.len() > NAME_BYTES_MAX => return Err(BadPath::NameTooLong),
             name => names.push(name),
@@ -78,7 +75,7 @@ mod tests {
         for (path, expected) in table {
             for split in [components, confined] {
                 let names = split(path.as_bytes());
-                assert_eq!(names.as_deref().map_err(|&e| e), expected, "{path}");
+                assert_eq!(names.as_deref().map_err(|&error| error), expected, "{path}");
             }
         }
     }

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 /// An error of reading or extracting an archive. `what` is the name of the archive in messages.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The stream being read failed.
     #[error("could not read {what}")]
     Read {
         what: String,
@@ -25,15 +24,14 @@ pub enum Error {
         /// The limit, with its unit.
         limit: String,
     },
-    /// An entry cannot be created.
     #[error("the entry `{entry}` of {what} {reason}")]
     BadEntry {
         what: String,
         /// Path of the entry.
         entry: String,
+        /// The rest of the sentence, such as "is a hard link to a directory".
         reason: String,
     },
-    /// A file operation failed.
     #[error("could not {doing} {}", path.display())]
     File {
         /// The operation, such as "open" or "create a file in".
@@ -45,7 +43,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// Creates the error of a failed file operation.
     pub(crate) fn file(doing: &'static str, path: &Path, source: impl Into<io::Error>) -> Self {
         Self::File { doing, path: path.to_owned(), source: source.into() }
     }

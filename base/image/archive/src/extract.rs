@@ -1,4 +1,5 @@
-//! Extracts an archive into a directory that other programs may use at the same time.
+//! Extracts an archive into a directory that other programs may use at the same time. The
+//! exception is an *exact* [`Tree`]: a new, unused directory that gets all metadata of the archive.
 
 use std::fs::File;
 use std::io::{Read, Seek as _, SeekFrom, Write as _};
@@ -10,7 +11,6 @@ use crate::entry_path::components;
 use crate::reader::{Entry, Kind, TarReader};
 use crate::{Error, Tree, xattrs};
 
-/// Size of the buffer in bytes.
 const BUFFER_BYTES: usize = 256 << 10;
 /// Bits that let a program run with the rights of its owner.
 const SET_ID_BITS: u32 = 0o6000;
@@ -48,7 +48,7 @@ impl<R: Read> Extraction<'_, R> {
             let keeps_owners = self.tree.keeps_owners();
             let is_file_or_dir = matches!(entry.kind, Kind::File | Kind::Directory);
             let is_exact = self.tree.is_exact();
-            // Only exact archives escape attribute names, as GNU tar does. Those of Docker do not.
+            // Archives for an exact tree escape attribute names as GNU tar does. Docker's do not.
             if is_exact {
                 entry.xattrs = std::mem::take(&mut entry.xattrs)
                     .into_iter()
@@ -56,9 +56,10 @@ impl<R: Read> Extraction<'_, R> {
                     .collect();
             }
             entry.xattrs.retain(|name, _| {
-                let is_copied = name.starts_with(b"user.") || is_exact && xattrs::is_of_file(name);
+                let is_copied =
+                    name.starts_with(b"user.") || (is_exact && xattrs::is_portable(name));
                 let is_capability = entry.kind == Kind::File && name == b"security.capability";
-                is_file_or_dir && is_copied || keeps_owners && is_capability
+                (is_file_or_dir && is_copied) || (keeps_owners && is_capability)
             });
             if !keeps_owners && entry.kind == Kind::File {
                 entry.mode &= !SET_ID_BITS;
@@ -103,7 +104,7 @@ impl<R: Read> Extraction<'_, R> {
         written
     }
 
-    /// Writes the content of the current entry, without its holes.
+    /// Writes the content of the current entry. The holes of a sparse file stay holes.
     fn write_content(&mut self, mut file: &File) -> Result<(), Error> {
         let failed = |error| Error::file("write a file of", Path::new(self.what), error);
         let mut size = 0;

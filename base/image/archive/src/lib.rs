@@ -1,9 +1,9 @@
 //! Tar archives of files that containers, images and users control.
 //!
 //! [`TarReader`] reads an archive with bounded memory, and [`Tree`] creates its entries below a
-//! directory, which they cannot leave. [`extract`] does both for a copy. [`Packer`] writes files to
-//! an archive: links are never followed, and special files never opened. [`mirror`] copies a
-//! directory that changes.
+//! directory, which they cannot leave. [`extract`] combines the two. [`Packer`] writes files to an
+//! archive: links are never followed, and special files never opened. [`mirror`] copies a directory
+//! while programs change it.
 
 mod entry_path;
 mod error;

@@ -33,8 +33,7 @@ use crate::entry_path::DEPTH_MAX;
 pub use receiver::Receiver;
 pub use sender::Sender;
 
-/// A digest of the names, types, modes, owners, sizes and times of all files in a directory, except
-/// sockets.
+/// Hashes the name, type, mode, owner, size and time of each file in a directory, except sockets.
 pub fn fingerprint(directory: &Path) -> io::Result<[u8; 32]> {
     let mut digest = Sha256::new();
     hash_tree(&mut digest, CWD, directory.as_os_str().as_encoded_bytes(), 0)?;
@@ -51,13 +50,13 @@ fn hash_tree(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) 
     if depth > 0 {
         digest.update(name);
     }
+    // No name contains a NUL, so this byte marks its end.
     digest.update([0_u8]);
     digest.update((depth as u64).to_le_bytes());
     for number in [stat.st_mode, stat.st_uid, stat.st_gid] {
         digest.update(number.to_le_bytes());
     }
-    // File systems differ in the fractions of seconds that they keep, and in the sizes of
-    // directories.
+    // Fractions of seconds and sizes of directories are left out: they depend on the file system.
     digest.update(stat.st_mtime.to_le_bytes());
     if kind != FileType::Directory {
         digest.update(stat.st_size.to_le_bytes());
@@ -71,8 +70,7 @@ fn hash_tree(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) 
     Ok(())
 }
 
-/// Whether files of this type are copied. A socket is useless without the program that listens on
-/// it.
+/// Whether files of this type are copied. A socket is useless without its listening program.
 fn is_copied(kind: FileType) -> bool {
     !matches!(kind, FileType::Socket | FileType::Unknown)
 }

@@ -9,7 +9,7 @@ use rustix::path::Arg;
 
 /// Memory limit for the names of a directory.
 pub(crate) const NAMES_BYTES_MAX: usize = 64 << 20;
-/// Magic numbers from `linux/magic.h`.
+/// The file systems that show state of the kernel, by their numbers in `linux/magic.h`.
 const KERNEL_FILE_SYSTEMS: [u64; 10] = [
     0x9fa0,      // procfs
     0x6265_6572, // sysfs
@@ -33,12 +33,11 @@ impl Descriptors {
     /// If `/proc` is not mounted.
     pub fn open() -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let opened = openat(CWD, "/proc/self/fd", flags, Mode::empty());
-        Ok(Self(opened?))
+        Ok(Self(openat(CWD, "/proc/self/fd", flags, Mode::empty())?))
     }
 }
 
-/// An `O_PATH` handle of a file of any type, with its metadata.
+/// A node of a file system (not of the cluster): an `O_PATH` handle of any file, with its metadata.
 #[derive(Debug)]
 pub struct Node {
     fd: OwnedFd,
@@ -81,13 +80,12 @@ impl Node {
         Ok(openat(&descriptors.0, name, flags, Mode::empty())?.into())
     }
 
-    /// Opens a directory for reading.
     pub fn open_directory(&self) -> io::Result<OwnedFd> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         Ok(openat(&self.fd, c".", flags, Mode::empty())?)
     }
 
-    /// All names in a directory, in a fixed order.
+    /// All names in a directory, sorted by their bytes.
     pub fn names(&self) -> io::Result<Vec<Vec<u8>>> {
         let mut dir = Dir::new(self.open_directory()?)?;
         let names = Self::next_names(&mut dir, NAMES_BYTES_MAX)?;

@@ -21,8 +21,9 @@ use crate::links::Links;
 use crate::node::NAMES_BYTES_MAX;
 use crate::{Descriptors, Ids, Node};
 use attributes::{attributes, exact_attributes, is_opaque, record};
+use header::NO_LINK;
 
-/// Size of a tar block in bytes.
+/// Size of a tar block, and the unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 /// Content of larger files is not copied to the buffer.
 const SMALL_BYTES: u64 = 64 << 10;
@@ -31,12 +32,11 @@ const SMALL_BYTES: u64 = 64 << 10;
 const HOLES_BYTES_MIN: u64 = 16 << 20;
 /// Replaces [`HOLES_BYTES_MIN`] in an exact archive: one block of most file systems.
 const EXACT_HOLES_BYTES_MIN: u64 = 4096;
-/// Hides a file of lower layers in the archive of a layer.
-const WHITEOUT: &[u8] = b".wh.";
-/// Hides the content of its directory in lower layers.
-const OPAQUE: &[u8] = b".wh..wh..opq";
+/// In the archive of an image layer, this prefix of a name hides that file in lower layers.
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
+/// An empty file with this name hides the content of its directory in lower layers.
+const OPAQUE_MARKER: &[u8] = b".wh..wh..opq";
 
-/// Writes an archive.
 pub struct Packer<W: Write> {
     out: BufWriter<W>,
     descriptors: Descriptors,
@@ -44,8 +44,8 @@ pub struct Packer<W: Write> {
     links: Links,
     /// The memory in bytes that the names read from the current directory and its parents use.
     names_bytes: usize,
-    /// Whether whiteouts of overlayfs are converted. The archive of a layer has no sparse files,
-    /// because their holes depend on the file system, and its digest must not.
+    /// Whether the archive is an image layer. Then whiteouts of overlayfs become marker files, and
+    /// no file is sparse, because holes depend on the file system, and the layer's digest must not.
     is_layer: bool,
     /// Whether the archive is exact: it has all attributes, all holes and the nanoseconds of times.
     is_exact: bool,
@@ -91,7 +91,7 @@ impl<W: Write> Packer<W> {
     pub fn layer(mut self, files: &Node, is_opaque: bool) -> io::Result<Packed> {
         self.is_layer = true;
         if is_opaque {
-            self.write_marker(OPAQUE)?;
+            self.write_marker(OPAQUE_MARKER)?;
         }
         self.tree(b".", files)?;
         let packed = self.packed;
@@ -99,8 +99,7 @@ impl<W: Write> Packer<W> {
         Ok(packed)
     }
 
-    /// Writes the archive of a directory from which [`Tree::exact`](crate::Tree::exact) restores
-    /// it.
+    /// Writes a directory with all metadata, so that [`crate::Tree::exact`] can restore it.
     pub fn exact(mut self, directory: &Node) -> io::Result<W> {
         self.is_exact = true;
         self.tree(b".", directory)?;
@@ -140,6 +139,7 @@ impl<W: Write> Packer<W> {
             let bytes: usize = names.iter().map(|name| size_of_val(name) + name.len()).sum();
             self.names_bytes += bytes;
             for names in names.chunks(small::FILES_MAX) {
+                // A layer's small files are read ahead. The result has `None` for other names.
                 let mut small_files = if self.is_layer && depth <= small::DEPTH_MAX {
                     small::read(directory, names, self.ids).into_iter()
                 } else {
@@ -147,9 +147,9 @@ impl<W: Write> Packer<W> {
                 };
                 for name in names {
                     let path = child_path(path, name);
-                    match small_files.next().flatten() {
-                        Some(file) => self.write_small_file(&path, &file)?,
-                        None => self.write_child(&path, name, directory, depth)?,
+                    match small_files.next() {
+                        Some(Some(file)) => self.write_small_file(&path, &file)?,
+                        Some(None) | None => self.write_child(&path, name, directory, depth)?,
                     }
                 }
             }
@@ -184,7 +184,7 @@ impl<W: Write> Packer<W> {
             return Ok(());
         }
         if self.is_layer && is_opaque(&node.open_directory()?)? {
-            self.write_marker(&child_path(path, OPAQUE))?;
+            self.write_marker(&child_path(path, OPAQUE_MARKER))?;
         }
         self.write_children(path, &node, depth + 1)
     }
@@ -194,9 +194,9 @@ impl<W: Write> Packer<W> {
     pub fn entry(&mut self, path: &[u8], node: &Node) -> io::Result<()> {
         let stat = node.stat();
         if !node.is_directory()
-            && let Some(first_path) = self.links.find(stat, path)
+            && let Some(first_path) = self.links.earlier_path(stat, path)
         {
-            return self.write_header(path, EntryType::Link, stat, &first_path, 0);
+            return self.write_empty(path, EntryType::Link, stat, &first_path);
         }
         // Files and directories get their time record below, together with their attributes.
         let kind = node.kind();
@@ -214,15 +214,16 @@ impl<W: Write> Packer<W> {
             FileType::Directory => {
                 let directory = node.open_directory().map_err(|e| with_path(path, e))?;
                 self.write_records(&self.records(&directory, stat)?)?;
-                self.write_header(&child_path(path, b""), EntryType::Directory, stat, b"", 0)
+                let path_with_slash = child_path(path, b"");
+                self.write_empty(&path_with_slash, EntryType::Directory, stat, NO_LINK)
             }
             FileType::Symlink => {
                 let target = readlinkat(node, c"", Vec::new())?;
-                self.write_header(path, EntryType::Symlink, stat, target.as_bytes(), 0)
+                self.write_empty(path, EntryType::Symlink, stat, target.as_bytes())
             }
-            FileType::Fifo => self.write_header(path, EntryType::Fifo, stat, b"", 0),
-            FileType::CharacterDevice => self.write_header(path, EntryType::Char, stat, b"", 0),
-            FileType::BlockDevice => self.write_header(path, EntryType::Block, stat, b"", 0),
+            FileType::Fifo => self.write_empty(path, EntryType::Fifo, stat, NO_LINK),
+            FileType::CharacterDevice => self.write_empty(path, EntryType::Char, stat, NO_LINK),
+            FileType::BlockDevice => self.write_empty(path, EntryType::Block, stat, NO_LINK),
             FileType::Socket | FileType::Unknown => Ok(()),
         }
     }
@@ -257,11 +258,11 @@ impl<W: Write> Packer<W> {
         let holes_min = if self.is_exact { EXACT_HOLES_BYTES_MIN } else { HOLES_BYTES_MIN };
         if self.is_layer || size.saturating_sub(allocated) < holes_min {
             self.write_records(&records)?;
-            self.write_header(path, EntryType::Regular, stat, b"", size)?;
+            self.write_regular(path, stat, size)?;
             self.copy_content(&mut file, size)?;
             return self.pad(size);
         }
-        // Version 1.0 of the format of GNU tar: the parts with data are listed before them.
+        // GNU tar's sparse format 1.0: a map of the parts that have data, and then these parts.
         let parts = data_parts(&file, size)?;
         let mut map = format!("{}\n", parts.len());
         for (offset, bytes) in &parts {
@@ -301,9 +302,9 @@ impl<W: Write> Packer<W> {
 
     /// Hides a file of lower layers, in the archive of a layer.
     pub fn whiteout(&mut self, path: &[u8]) -> io::Result<()> {
-        let parent = path.iter().rposition(|byte| *byte == b'/');
-        let (parent, name) = path.split_at(parent.map_or(0, |slash| slash + 1));
-        self.write_marker(&[parent, WHITEOUT, name].concat())
+        let last_slash = path.iter().rposition(|byte| *byte == b'/');
+        let (parent, name) = path.split_at(last_slash.map_or(0, |slash| slash + 1));
+        self.write_marker(&[parent, WHITEOUT_PREFIX, name].concat())
     }
 
     /// Fills the last block of content that has `size` bytes with zeroes.
@@ -346,7 +347,6 @@ pub(crate) fn is_gone(error: &io::Error) -> bool {
     gone.iter().any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-/// Adds the path to an error.
 pub(crate) fn with_path(path: &[u8], error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", printable(path)))
 }
@@ -358,7 +358,7 @@ fn is_of_kernel(parent: &Node, node: &Node, name: &[u8]) -> io::Result<bool> {
     if parent.stat().st_dev == node.stat().st_dev {
         return Ok(false);
     }
-    Ok(node.is_of_kernel()? || name == b"dev" && node.file_system()? == TMPFS)
+    Ok(node.is_of_kernel()? || (name == b"dev" && node.file_system()? == TMPFS))
 }
 
 /// Offsets and sizes of the parts of a sparse file that have data.
@@ -371,7 +371,7 @@ fn data_parts(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
             Ok(_) | Err(Errno::NXIO) => break,
             Err(errno) => return Err(errno.into()),
         };
-        // Near the limit of the reader, one last part covers the rest, including its holes.
+        // Near our reader's limit of parts, a last one covers the rest, including its holes.
         end = if parts.len() + 2 < crate::reader::SPARSE_PARTS_MAX {
             rustix::fs::seek(file, rustix::fs::SeekFrom::Hole(start))?.min(size)
         } else {

@@ -21,9 +21,8 @@ use fields::{checksum_is_right, decimal_time, next_record, signed_number, until_
 pub(crate) use sparse::PARTS_MAX as SPARSE_PARTS_MAX;
 use sparse::{Part, Sparse};
 
-/// Size of a tar block, in bytes.
 const BLOCK_BYTES: usize = 512;
-/// Size of the buffer in bytes. Larger reads of content bypass it.
+/// Larger reads of content bypass the buffer.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Maximum size of an extended header or long name in bytes: several attributes of 64 KiB (the
 /// kernel's XATTR_SIZE_MAX).
@@ -37,9 +36,10 @@ const PATH_BYTES_MAX: usize = 4095;
 /// Reads a tar archive. `Read` returns the content of the current entry.
 pub struct TarReader<R> {
     inner: BufReader<R>,
+    /// The name of the archive in error messages.
     what: String,
-    /// Unread bytes of the current entry in the archive, and of the padding that follows them.
-    left: u64,
+    /// Unread bytes of the current entry without its holes, and of the padding that follows them.
+    stored_left: u64,
     padding: u64,
     /// Set if the current entry is a sparse file.
     sparse: Option<Sparse>,
@@ -61,7 +61,7 @@ impl<R: Read> TarReader<R> {
         Self {
             inner: BufReader::with_capacity(BUFFER_BYTES, inner),
             what: what.to_owned(),
-            left: 0,
+            stored_left: 0,
             padding: 0,
             sparse: None,
             holes: 0,
@@ -88,7 +88,7 @@ impl<R: Read> TarReader<R> {
         self
     }
 
-    /// Gives all entries to this user and group.
+    /// Reports this user and group as the owner of all entries.
     #[must_use]
     pub fn with_owner(mut self, uid: u32, gid: u32) -> Self {
         self.owner = Some((uid, gid));
@@ -97,20 +97,21 @@ impl<R: Read> TarReader<R> {
 
     /// Skips the rest of the current entry and returns the next one.
     pub fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
+        // Extension headers precede their entry, and this collects their values.
         let mut pending = Pending::default();
         loop {
-            self.skip(self.left)?;
+            self.skip(self.stored_left)?;
             // Docker's CLI omits the padding of the last file, which Go accepts.
             let mut padding = self.inner.by_ref().take(self.padding);
             io::copy(&mut padding, &mut io::sink()).map_err(|e| self.read_error(e))?;
-            self.left = 0;
+            self.stored_left = 0;
             self.padding = 0;
             self.sparse = None;
             let Some(header) = self.read_header()? else {
                 return if pending.is_empty() { Ok(None) } else { Err(self.truncated()) };
             };
             let size = self.number(&header.as_old().size, "size")?;
-            self.expect_data(size);
+            self.begin_content(size);
             match header.entry_type().as_byte() {
                 // Global headers contain comments (git). Docker ignores them, too.
                 b'g' => {}
@@ -131,9 +132,9 @@ impl<R: Read> TarReader<R> {
         }
     }
 
-    /// Number of unread bytes of the current entry.
+    /// Number of unread bytes of the current entry, including the holes of a sparse file.
     pub fn left(&self) -> u64 {
-        self.sparse.as_ref().map_or(self.left, Sparse::left)
+        self.sparse.as_ref().map_or(self.stored_left, Sparse::left)
     }
 
     /// Skips a hole of a sparse file at the current position. Returns its size.
@@ -141,7 +142,7 @@ impl<R: Read> TarReader<R> {
         let Some(sparse) = &mut self.sparse else {
             return 0;
         };
-        match sparse.next() {
+        match sparse.next_part() {
             Part::Data(_) => 0,
             Part::Hole(bytes) => {
                 sparse.advance(bytes);
@@ -219,12 +220,12 @@ impl<R: Read> TarReader<R> {
         let kind = self.kind(header, &path, target)?;
         if kind == Kind::File {
             if let Some(text) = pending.records.get(&b"size"[..]) {
-                self.expect_data(self.decimal(text, "size")?);
+                self.begin_content(self.decimal(text, "size")?);
             }
             self.sparse = self.read_sparse_map(header, &pending)?;
         } else {
             // Other kinds have no content, whatever their size field contains (as in Go's reader).
-            self.expect_data(0);
+            self.begin_content(0);
         }
         if self.reads_acls {
             pending.convert_acls().map_err(|reason| self.bad_entry(&path, &reason))?;
@@ -249,8 +250,8 @@ impl<R: Read> TarReader<R> {
         };
         let ustar = header.as_ustar();
         let gnu = header.as_gnu();
-        let major = ustar.map(|h| h.dev_major).or(gnu.map(|h| h.dev_major));
-        let minor = ustar.map(|h| h.dev_minor).or(gnu.map(|h| h.dev_minor));
+        let major = ustar.map(|ustar| ustar.dev_major).or(gnu.map(|gnu| gnu.dev_major));
+        let minor = ustar.map(|ustar| ustar.dev_minor).or(gnu.map(|gnu| gnu.dev_minor));
         Ok(match header.entry_type().as_byte() {
             // Archives before POSIX mark directories only with a trailing slash.
             b'0' | 0 | b'7' if path.ends_with(b"/") => Kind::Directory,
@@ -270,13 +271,13 @@ impl<R: Read> TarReader<R> {
         })
     }
 
-    fn expect_data(&mut self, size: u64) {
+    fn begin_content(&mut self, size: u64) {
         let block = BLOCK_BYTES as u64;
-        self.left = size;
+        self.stored_left = size;
         self.padding = (block - size % block) % block;
     }
 
-    /// Reads an extended header completely.
+    /// Reads the content of an extended header or long name.
     fn read_extension(&mut self, size: u64) -> Result<Vec<u8>, Error> {
         if size > EXTENSION_BYTES_MAX {
             return Err(Error::TooLarge {
@@ -318,7 +319,7 @@ impl<R: Read> TarReader<R> {
     /// Parses a non-negative number: octal digits, or binary if the top bit is set.
     fn number(&self, field: &[u8], name: &str) -> Result<u64, Error> {
         signed_number(field)
-            .and_then(|n| u64::try_from(n).ok())
+            .and_then(|number| u64::try_from(number).ok())
             .ok_or_else(|| self.bad_header(&format!("its {name} is not a valid number")))
     }
 
@@ -379,8 +380,8 @@ fn read_error(what: &str, source: io::Error) -> Error {
 impl<R: Read> Read for TarReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let part = match &mut self.sparse {
-            Some(sparse) => sparse.next(),
-            None => Part::Data(self.left),
+            Some(sparse) => sparse.next_part(),
+            None => Part::Data(self.stored_left),
         };
         let (Part::Data(bytes) | Part::Hole(bytes)) = part;
         let limit = buf.len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
@@ -396,7 +397,7 @@ impl<R: Read> Read for TarReader<R> {
             if count == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            self.left -= count as u64;
+            self.stored_left -= count as u64;
             count
         };
         if let Some(sparse) = &mut self.sparse {

@@ -3,6 +3,9 @@
 //! Every system call is relative to an open directory, uses a single path component, and follows no
 //! symbolic link. Links in the parent path of an entry are resolved here, so that they never leave
 //! the root. Other programs may change the files at the same time.
+//!
+//! In an image layer, a *whiteout* (the character device 0:0) hides a file of lower layers, and an
+//! *opaque* directory hides their content of that directory.
 
 mod entries;
 mod metadata;
@@ -31,8 +34,10 @@ const STEPS_MAX: usize = 1024;
 const IMPLIED_DIRECTORY_MODE: u32 = 0o755;
 
 const NO_FOLLOW: AtFlags = AtFlags::SYMLINK_NOFOLLOW;
+const DIRECTORY_FLAGS: OFlags =
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// The directory that receives the entries, and the current directory below it.
+/// The destination of an extraction, and the current directory below it.
 pub struct Tree {
     /// The path of the root in error messages, which call the archive `what`.
     path: PathBuf,
@@ -44,9 +49,9 @@ pub struct Tree {
     /// Maps the owners of entries to IDs on disk. If `None`, all belong to this process's user.
     owners: Option<Ids>,
     replaced: Replaced,
-    /// Whether files and directories have exactly the attributes of their entries.
+    /// Whether files and directories lose the extended attributes that their entries lack.
     is_exact: bool,
-    /// Number of directories in the trash. Each is named after its number.
+    /// Number of directories in the trash of [`Replaced::Moved`]. Each is named after its number.
     trashed: u64,
     /// The open directories from the root to the current one, with their names.
     open: Vec<(Vec<u8>, OwnedFd)>,
@@ -93,7 +98,7 @@ impl Tree {
     /// replaced directories.
     pub fn new(path: &Path, trash: &Path, what: &str) -> Result<Self, Error> {
         let open = |path: &Path| {
-            rustix::fs::open(path, DIRECTORY, Mode::empty())
+            rustix::fs::open(path, DIRECTORY_FLAGS, Mode::empty())
                 .map_err(|e| Error::file("open", path, e))
         };
         let replaced = Replaced::Moved(open(trash)?);
@@ -142,7 +147,7 @@ impl Tree {
         self.owners.is_some()
     }
 
-    /// Extracts to a directory below the root. Returns false if it does not exist.
+    /// Makes the directory `names` below the root receive the entries. False if it does not exist.
     pub fn start_at(&mut self, names: &[&[u8]]) -> Result<bool, Error> {
         let exists = self.walk(names, Missing::Stop)?;
         self.start = self.open.iter().map(|(name, _)| name.clone()).collect();
@@ -179,13 +184,12 @@ impl Tree {
         self.walk(&names, missing)
     }
 
-    /// Changes to the directory `names` below the root. Returns false if it does not exist and must
-    /// not be created.
+    /// Changes to the directory `names` below the root. Returns false if it is still missing.
     fn walk(&mut self, names: &[&[u8]], missing: Missing) -> Result<bool, Error> {
         let common = self.leave(names);
         // A stack with the next name on top, so that the names of a link's target can be pushed.
         let mut remaining: Vec<Cow<'_, [u8]>> =
-            names[common..].iter().rev().map(|&n| n.into()).collect();
+            names[common..].iter().rev().map(|&name| name.into()).collect();
         let mut steps = 0;
         while let Some(name) = remaining.pop() {
             steps += 1;
@@ -236,8 +240,7 @@ impl Tree {
         Ok(true)
     }
 
-    /// Leaves the directories that are not on the way to `names`. Returns the number of directories
-    /// that stay open.
+    /// Leaves the directories that are not on the way to `names`. Returns how many stay open.
     fn leave(&mut self, names: &[&[u8]]) -> usize {
         let open = self.open.iter().zip(names);
         let common = open.take_while(|((open, _), name)| open == *name).count();
@@ -249,13 +252,13 @@ impl Tree {
     /// program has removed or replaced it.
     fn return_to(&mut self, names: &[&[u8]]) -> bool {
         let common = self.leave(names);
-        names[common..].iter().all(|name| {
-            let opened = self.open_directory(name);
-            opened.is_ok_and(|fd| {
-                self.open.push((name.to_vec(), fd));
-                true
-            })
-        })
+        for name in &names[common..] {
+            match self.open_directory(name) {
+                Ok(fd) => self.open.push((name.to_vec(), fd)),
+                Err(_) => return false,
+            }
+        }
+        true
     }
 
     /// Determines why a name is not a directory.
@@ -309,7 +312,7 @@ impl Tree {
     }
 
     fn open_directory(&self, name: &[u8]) -> Result<OwnedFd, Errno> {
-        rustix::fs::openat(self.current(), name, DIRECTORY, Mode::empty())
+        rustix::fs::openat(self.current(), name, DIRECTORY_FLAGS, Mode::empty())
     }
 
     fn new_directory(&self, name: &[u8]) -> Result<OwnedFd, Errno> {
@@ -331,6 +334,7 @@ impl Tree {
         Ok(fd)
     }
 
+    /// Records the mode and time that [`Tree::finish`] gives a directory. The root's path is empty.
     fn finish_later(
         &mut self,
         path: Vec<u8>,
@@ -355,7 +359,7 @@ impl Tree {
         // `0` follows `/` in ASCII, so this range contains all paths below.
         let below = [path, b"/"].concat()..[path, b"0"].concat();
         let mut gone: Vec<Vec<u8>> =
-            self.directories.range(below).map(|(p, _)| p.clone()).collect();
+            self.directories.range(below).map(|(path, _)| path.clone()).collect();
         gone.push(path.to_vec());
         for path in gone {
             if self.directories.remove(&path).is_some() {
@@ -376,10 +380,6 @@ impl Tree {
         }
     }
 }
-
-/// Flags for opening directories without following symbolic links.
-const DIRECTORY: OFlags =
-    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 fn is_whiteout(stat: &rustix::fs::Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice && stat.st_rdev == 0

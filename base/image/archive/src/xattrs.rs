@@ -1,4 +1,4 @@
-//! Reads extended attributes, and selects those that an exact copy of a file has.
+//! Reads extended attributes, and selects those that a complete copy of a file must keep.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,9 +21,9 @@ pub fn opaque_attribute() -> &'static str {
     }
 }
 
-/// Whether an exact copy keeps an attribute. Labels of security modules such as SELinux are not
-/// copied, because they depend on the policy of the node.
-pub(crate) fn is_of_file(name: &[u8]) -> bool {
+/// Whether a complete copy keeps an attribute. Labels of security modules such as SELinux are not
+/// copied, because they depend on the policy of the machine.
+pub(crate) fn is_portable(name: &[u8]) -> bool {
     let kept_prefixes: [&[u8]; 4] = [b"user.", b"trusted.", b"system.posix_acl_", b"security."];
     let labels: [&[u8]; 4] = [b"selinux", b"apparmor", b"ima", b"evm"];
     let is_label = name
@@ -32,7 +32,6 @@ pub(crate) fn is_of_file(name: &[u8]) -> bool {
     !is_label && kept_prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// The names of all attributes of a file.
 pub(crate) fn names(file: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
     let mut small_buffer = [0; 1024];
     let mut large_buffer = Vec::new();
@@ -50,7 +49,6 @@ pub(crate) fn names(file: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
     Ok(names.filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
 }
 
-/// The value of an attribute, if the file has it.
 pub(crate) fn value(file: impl AsFd, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
     let mut value = vec![0; XATTR_BYTES_MAX];
     match fgetxattr(file, name, &mut value) {
@@ -63,11 +61,11 @@ pub(crate) fn value(file: impl AsFd, name: &[u8]) -> io::Result<Option<Vec<u8>>>
     }
 }
 
-/// The attributes that [`is_of_file`] selects, with their values.
+/// The attributes that [`is_portable`] selects, with their values.
 pub(crate) fn of_file(file: impl AsFd) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let mut attributes = BTreeMap::new();
     for name in names(&file)? {
-        if is_of_file(&name)
+        if is_portable(&name)
             && let Some(value) = value(&file, &name)?
         {
             attributes.insert(name, value);

@@ -1,4 +1,4 @@
-//! Content digests.
+//! SHA-256 digests, which identify images and their parts.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +12,6 @@ use crate::printable;
 /// Prefix of the text format. Images only use SHA-256 in practice.
 const PREFIX: &str = "sha256:";
 
-/// A text is not a SHA-256 digest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a digest of the form `sha256:<64 hexadecimal digits>`")]
 pub struct InvalidDigest(String);
@@ -22,7 +21,6 @@ pub struct InvalidDigest(String);
 pub struct Digest([u8; 32]);
 
 impl Digest {
-    /// The digest of `bytes`.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
@@ -41,7 +39,7 @@ impl Digest {
 
     /// The 64 hexadecimal digits without prefix.
     pub fn hex(&self) -> String {
-        // Builds call this for each file, and `format!` is much slower than this loop.
+        // Image builds call this for each file, and `format!` is much slower than this loop.
         let mut text = String::with_capacity(2 * self.0.len());
         for byte in self.0 {
             for digit in [byte >> 4, byte & 0xf] {
@@ -97,14 +95,14 @@ impl FromStr for Digest {
 }
 
 impl Serialize for Digest {
-    fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        s.collect_str(self)
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 
 impl<'de> Deserialize<'de> for Digest {
-    fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let text = <std::borrow::Cow<'_, str>>::deserialize(d)?;
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = <std::borrow::Cow<'_, str>>::deserialize(deserializer)?;
         text.parse().map_err(serde::de::Error::custom)
     }
 }
@@ -141,7 +139,7 @@ impl FromStr for ImageId {
     }
 }
 
-/// Computes digest and size of data in several parts.
+/// Computes the digest and the size of data that arrives in several parts.
 #[derive(Clone, Default)]
 pub struct Hasher {
     hasher: Sha256,
@@ -149,7 +147,6 @@ pub struct Hasher {
 }
 
 impl Hasher {
-    /// Adds the next part.
     pub fn update(&mut self, bytes: &[u8]) {
         self.hasher.update(bytes);
         self.bytes += bytes.len() as u64;

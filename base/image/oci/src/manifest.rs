@@ -8,15 +8,12 @@ use types::Platform;
 
 use crate::{Digest, printable};
 
-/// Media type of OCI manifests.
+// Media types of documents.
 pub const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-/// Media type of OCI indexes.
 pub const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
-/// Media type of Docker manifests, schema 2.
 pub const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
-/// Media type of Docker manifest lists.
+/// A manifest list, which is Docker's form of an index.
 pub const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
-/// Media type of OCI image configurations.
 pub const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 
 /// A manifest or index cannot be used. `what` is the name of the document in messages.
@@ -30,13 +27,11 @@ pub enum Error {
         #[source]
         source: serde_json::Error,
     },
-    /// The media type of an image or layer is not supported.
     #[error("{what} has the unsupported media type `{media_type}`")]
     UnsupportedMediaType { what: String, media_type: String },
     /// The document has the fields of a manifest and of an index.
     #[error("{what} is both a manifest and an index")]
     Ambiguous { what: String },
-    /// The index has no image for this platform.
     #[error("there is no image for {wanted}, only for {found}")]
     NoMatchingPlatform {
         /// The platform of the node.
@@ -72,9 +67,9 @@ pub struct Descriptor {
 #[serde(default)]
 pub struct PlatformFields {
     pub os: String,
-    /// Architecture in Go's notation.
+    /// Architecture in Go's notation, such as `amd64`.
     pub architecture: String,
-    /// Variant of the architecture.
+    /// Variant of the architecture, such as `v7` for `arm`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub variant: String,
 }
@@ -92,7 +87,6 @@ pub struct Index {
     /// Always 2.
     #[serde(default)]
     pub schema_version: u32,
-    /// The type of this document.
     #[serde(default, deserialize_with = "null_as_default")]
     pub media_type: String,
     /// The images, without those whose digests have another algorithm than SHA-256.
@@ -107,7 +101,6 @@ pub struct Manifest {
     /// Always 2.
     #[serde(default)]
     pub schema_version: u32,
-    /// The type of this document.
     #[serde(default, deserialize_with = "null_as_default")]
     pub media_type: String,
     pub config: Descriptor,
@@ -116,11 +109,9 @@ pub struct Manifest {
     pub layers: Vec<Descriptor>,
 }
 
-/// A manifest or an index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Document {
     Manifest(Manifest),
-    /// Images of several platforms.
     Index(Index),
 }
 
@@ -128,7 +119,6 @@ pub enum Document {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Manifest,
-    /// An index of manifests.
     Index,
     /// The media type is missing. The fields of the document decide.
     Unknown,
@@ -149,11 +139,10 @@ impl Kind {
 }
 
 impl Document {
-    /// Parses a manifest or index. Without a media type, the fields decide.
+    /// Parses a manifest or index. With an empty `media_type`, the fields decide which.
     ///
     /// # Errors
-    /// If the document is invalid, has fields of both kinds, or is of another kind than
-    /// `media_type`.
+    /// If the document is invalid, has fields of both kinds, or does not match `media_type`.
     pub fn parse(bytes: &[u8], media_type: &str, what: &str) -> Result<Self, Error> {
         if Kind::of(media_type) == Kind::Other {
             return Err(unsupported(what, media_type));
@@ -191,8 +180,7 @@ struct Fields {
 }
 
 impl Index {
-    /// The entry that fits `platform` best. The first of several equal entries wins, as in
-    /// containerd.
+    /// The entry that fits `platform` best. Of equal entries, the first wins, as in containerd.
     pub fn best(&self, platform: &Platform) -> Result<&Descriptor, Error> {
         let mut best: Option<(u32, &Descriptor)> = None;
         for entry in self.images() {
@@ -216,7 +204,7 @@ impl Index {
     }
 }
 
-/// Platforms for messages.
+/// The platforms, separated by commas, for an error message.
 fn platform_list(platforms: impl Iterator<Item = Platform>) -> String {
     let names: Vec<String> = platforms.map(|platform| platform.to_string()).collect();
     if names.is_empty() { "no platform".to_owned() } else { printable(names.join(", ").as_bytes()) }
@@ -241,7 +229,6 @@ impl Manifest {
 }
 
 impl Descriptor {
-    /// Creates a descriptor without platform and annotations.
     #[must_use]
     pub fn new(media_type: &str, digest: Digest, size: u64) -> Self {
         Self {
@@ -263,10 +250,10 @@ impl Descriptor {
         let platform = self.platform();
         let kind = self.annotations.get("vnd.docker.reference.type");
         kind.is_some_and(|kind| kind == "attestation-manifest")
-            || platform.os == "unknown" && platform.architecture == "unknown"
+            || (platform.os == "unknown" && platform.architecture == "unknown")
     }
 
-    /// Whether the media type denotes a tar archive. Its content reveals its compression.
+    /// Whether the media type denotes a tar archive. Readers detect the compression from the data.
     fn is_layer(&self) -> bool {
         let (kind, compression) = self.media_type.split_once('+').unwrap_or((&self.media_type, ""));
         match kind {
@@ -305,17 +292,19 @@ fn unsupported(what: &str, media_type: &str) -> Error {
 }
 
 /// Reads `null`, which Go writes for empty lists and maps.
-fn null_as_default<'de, T, D>(d: D) -> Result<T, D::Error>
+fn null_as_default<'de, T, D>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de> + Default,
 {
-    Option::deserialize(d).map(Option::unwrap_or_default)
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Reads the entries of an index. Those without a SHA-256 digest are skipped, and are no error.
-fn with_known_digests<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Descriptor>, D::Error> {
-    let entries: Vec<serde_json::Value> = null_as_default(d)?;
+fn with_known_digests<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<Descriptor>, D::Error> {
+    let entries: Vec<serde_json::Value> = null_as_default(deserializer)?;
     let has_other_algorithm = |entry: &serde_json::Value| {
         let algorithm = entry["digest"].as_str().and_then(|text| text.split_once(':'));
         algorithm.is_some_and(|(algorithm, _)| algorithm != "sha256")

@@ -17,17 +17,17 @@ pub fn printable(bytes: &[u8]) -> String {
 /// control characters escaped. Quotes and backslashes stay as they are.
 #[must_use]
 pub fn explanation(bytes: &[u8]) -> String {
-    const LEN_MAX: usize = 1024;
-    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(LEN_MAX)]);
+    const BYTES_MAX: usize = 1024;
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(BYTES_MAX)]);
     let words: Vec<&str> = text.split_whitespace().collect();
     let mut shown = String::new();
-    for char in words.join(" ").chars() {
+    for character in words.join(" ").chars() {
         let previous_len = shown.len();
-        match char {
-            '"' | '\'' | '\\' => shown.push(char),
+        match character {
+            '"' | '\'' | '\\' => shown.push(character),
             other => shown.extend(other.escape_debug()),
         }
-        if shown.len() > LEN_MAX {
+        if shown.len() > BYTES_MAX {
             shown.truncate(previous_len);
             break;
         }

@@ -1,4 +1,5 @@
-//! Records the fields of a create request as the client wrote them, for later descriptions.
+//! Records the fields of a create request as the client wrote them, so that the container's
+//! *description*, the answer of `docker inspect`, can repeat them.
 //!
 //! Several forms give the same spec: a volume in `Binds` or in `Mounts`, a capability with or
 //! without `CAP_`. Clients recreate a container if its description differs from their request.
@@ -7,7 +8,7 @@ use serde_json::{Map, Value, json};
 use types::local::{NetworkMode, Requested};
 
 use super::NewContainer;
-use crate::inspect::{BLOCK_LIMITS, STREAMS};
+use crate::inspect::{ATTACH_FIELDS, BLOCK_IO_FIELDS};
 use crate::json::get;
 use crate::{Empty, mount};
 
@@ -18,29 +19,28 @@ impl NewContainer {
         let host = &self.host_config;
         let no_fields = Map::new();
         let host_json = get(request, "HostConfig").and_then(Value::as_object).unwrap_or(&no_fields);
-        let oom_kill = get(host_json, "OomKillDisable");
         let sent_field = |name: &str| get(host_json, name).filter(|value| !value.is_null());
         let mut requested = host.requested_quota();
         let mut record = |name: &str, value: Value| {
             requested.insert(name.to_owned(), value);
         };
-        for (name, value) in self.host_fields() {
-            record(name, sent_field(name).map_or(Value::Null, |_| value));
+        for (name, value) in self.fixed_host_fields() {
+            record(name, if sent_field(name).is_some() { value } else { Value::Null });
         }
         for (name, value) in self.ineffective_host_fields() {
             record(name, value);
         }
         // The OOM killer is never disabled, so descriptions show `false`. An explicit `null` stays:
         // it comes from a client that copies a container which `swarmctl` has created.
-        if oom_kill != Some(&Value::Null) {
+        if get(host_json, "OomKillDisable") != Some(&Value::Null) {
             record("OomKillDisable", json!(false));
         }
-        for name in BLOCK_LIMITS.into_iter().filter(|name| sent_field(name).is_none()) {
+        for name in BLOCK_IO_FIELDS.into_iter().filter(|name| sent_field(name).is_none()) {
             record(name, Value::Null);
         }
         let described = mount::with_stored_fields(&host.mounts, serde_json::value::Serializer);
         if let Some(mounts) = described.ok().filter(|json| sent_field("Mounts") == Some(json)) {
-            // The client has copied these mounts from a description, so their extra fields stay.
+            // The mounts are copied from a description, so they keep the fields that Docker lacks.
             record("Mounts", mounts);
         }
         // Docker shows SELinux labels as disabled for a container with such access to its node.
@@ -52,11 +52,12 @@ impl NewContainer {
         match NetworkMode::new(&host.network_mode) {
             // Descriptions show the ID of the other container, even if the request has its name.
             NetworkMode::Container(_) => {}
+            // The request has no mode.
             NetworkMode::Listed => record("NetworkMode", json!("bridge")),
             _ if host.network_mode == "default" => record("NetworkMode", json!("bridge")),
             _ => record("NetworkMode", json!(host.network_mode)),
         }
-        for name in STREAMS {
+        for name in ATTACH_FIELDS {
             record(name, json!(get(request, name) == Some(&Value::Bool(true))));
         }
         let volumes = self.volumes.keys().map(|path| (path.clone(), json!(Empty {})));
@@ -89,7 +90,7 @@ impl NewContainer {
 
     /// The fields of `HostConfig` that no update changes. They are encoded again, which drops
     /// unknown keys and gives the other keys Docker's capitalization.
-    fn host_fields(&self) -> [(&'static str, Value); 25] {
+    fn fixed_host_fields(&self) -> [(&'static str, Value); 25] {
         let host = &self.host_config;
         [
             ("Binds", json!(host.binds)),

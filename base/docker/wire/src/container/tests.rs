@@ -1,4 +1,4 @@
-//! Tests for the specs that requests produce.
+//! Tests for the specs that requests to create or update a container produce.
 
 use serde_json::Value;
 use types::resources::ResourceRequirements;
@@ -13,17 +13,18 @@ fn try_spec(mut body: Value) -> Result<LocalSpec, Error> {
 
 #[test]
 fn primary_network_is_the_first() {
-    // An empty expected mode is `NetworkMode::Listed`. The last column has the networks in order.
+    // The text form of `NetworkMode::Listed`, with which a container joins `spec.networks`.
+    const LISTED: &str = "";
     for (mode, endpoints, expected_mode, expected_networks) in [
         ("", json!(null), "bridge", ""),
         ("default", json!({"default": {}}), "bridge", ""),
         ("host", json!({"host": {}}), "host", ""),
         ("container:db", json!({}), "container:db", ""),
-        ("bridge", json!({"bridge": {"MacAddress": "02:00:00:00:00:01"}}), "", "bridge"),
-        ("b", json!(null), "", "b"),
-        ("c", json!({"a": {}, "b": null, "c": {}}), "", "c a b"),
-        ("", json!({"a": {}}), "", "a"),
-        ("bridge", json!({"a": {}}), "", "a"),
+        ("bridge", json!({"bridge": {"MacAddress": "02:00:00:00:00:01"}}), LISTED, "bridge"),
+        ("b", json!(null), LISTED, "b"),
+        ("c", json!({"a": {}, "b": null, "c": {}}), LISTED, "c a b"),
+        ("", json!({"a": {}}), LISTED, "a"),
+        ("bridge", json!({"a": {}}), LISTED, "a"),
     ] {
         let body = json!({"HostConfig": {"NetworkMode": mode}, "NetworkingConfig": {"EndpointsConfig": endpoints}});
         let spec = try_spec(body).unwrap();
@@ -64,6 +65,7 @@ fn ports_and_mounts_have_several_forms() {
         .iter()
         .map(|port| (port.target_port, port.published_port, port.host_ip))
         .collect();
+    // The published port 0 stands for any free one. Port 80 has a range, which is stored apart.
     assert_eq!(ports, [(53, 0, "::1".parse().ok()), (81, 0, None)]);
     assert_eq!(spec.port_ranges[0].last, 8010);
 }
@@ -94,8 +96,8 @@ fn zero_keeps_a_limit() {
         json!({"Memory": 64 << 20, "CpuQuota": 50_000, "PidsLimit": 9, "MemorySwappiness": -1}),
         json!({"Memory": 0, "MemorySwap": 96 << 20, "NanoCpus": 0, "PidsLimit": null}),
     ] {
-        let new: HostConfig = convert(body).unwrap();
-        new.apply_resources(&mut stored).unwrap();
+        let update: HostConfig = convert(body).unwrap();
+        update.apply_resources(&mut stored).unwrap();
     }
     // The quota is half of the default period, and `MemorySwap` includes the 64 MiB of memory.
     let limits = stored.limits;

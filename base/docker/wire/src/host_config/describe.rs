@@ -1,5 +1,5 @@
-//! Derives the `HostConfig` of an existing container from its spec. Clients copy it when they
-//! recreate the container.
+//! Derives the `HostConfig` of an existing container from its spec, for `docker inspect`. Its
+//! section `Config` has the other settings. Clients copy both when they recreate the container.
 
 use types::container_spec::{
     AppArmorMode, BindRecursive, DOMAIN_NAME, Mount, MountKind, Privileges, Propagation, Relabel,
@@ -34,7 +34,7 @@ impl HostConfig {
         config
     }
 
-    /// Shows all mounts and `Init`, as Docker does for the tasks of services.
+    /// Lists all mounts in `Mounts` and always sets `Init`, as Docker does for tasks of services.
     pub fn add_service(&mut self, spec: &ContainerSpec) {
         self.binds.clear();
         self.mounts = spec.mounts.iter().map(Into::into).collect();
@@ -58,7 +58,7 @@ impl HostConfig {
             shm_size_bytes,
             devices,
             device_cgroup_rules,
-            // Descriptions show these fields in `Config`.
+            // `Config` shows these fields.
             image: _,
             labels: _,
             command: _,
@@ -106,7 +106,7 @@ impl HostConfig {
         }
     }
 
-    /// Adds the settings that only local containers have.
+    /// Adds the settings that only containers without a service have.
     pub(crate) fn add_local(&mut self, spec: &LocalSpec) {
         let LocalSpec {
             port_ranges,
@@ -128,7 +128,7 @@ impl HostConfig {
             // `of_task` has added these fields.
             task: _,
             ports: _,
-            // Descriptions show these fields in `Config`.
+            // `Config` shows these fields.
             exposed_ports: _,
             stdin_once: _,
             // Only requests have these.
@@ -155,6 +155,7 @@ impl HostConfig {
             self.readonly_paths = Some(paths.readonly);
         }
         if let Some(period) = *cpu_period_us {
+            // The limit was requested as a quota, which is shown instead of `NanoCpus`.
             let quota = cpu_quota_us(std::mem::take(&mut self.nano_cpus), period);
             self.cpu_period = period;
             self.cpu_quota = i64::try_from(quota).unwrap_or(i64::MAX);
@@ -241,20 +242,20 @@ fn as_bind(mount: &Mount) -> Option<String> {
 
 fn security_options(privileges: &Privileges) -> Vec<String> {
     let seccomp = &privileges.seccomp;
-    let label = &privileges.selinux;
-    let profile = &privileges.apparmor.profile;
+    let selinux = &privileges.selinux;
+    let apparmor_profile = &privileges.apparmor.profile;
     let options = [
         (privileges.no_new_privileges, "no-new-privileges", ""),
         (seccomp.mode == SeccompMode::Unconfined, "seccomp=unconfined", ""),
         (seccomp.mode == SeccompMode::Custom, "seccomp=", &*seccomp.profile),
         (privileges.apparmor.mode == AppArmorMode::Disabled, "apparmor=unconfined", ""),
-        (!profile.is_empty(), "apparmor=", profile),
+        (!apparmor_profile.is_empty(), "apparmor=", apparmor_profile),
         (privileges.writable_cgroups, "writable-cgroups=true", ""),
-        (label.disable, "label=disable", ""),
-        (!label.user.is_empty(), "label=user:", &label.user),
-        (!label.role.is_empty(), "label=role:", &label.role),
-        (!label.kind.is_empty(), "label=type:", &label.kind),
-        (!label.level.is_empty(), "label=level:", &label.level),
+        (selinux.disable, "label=disable", ""),
+        (!selinux.user.is_empty(), "label=user:", &selinux.user),
+        (!selinux.role.is_empty(), "label=role:", &selinux.role),
+        (!selinux.kind.is_empty(), "label=type:", &selinux.kind),
+        (!selinux.level.is_empty(), "label=level:", &selinux.level),
     ];
     let enabled = options.into_iter().filter(|(is_set, ..)| *is_set);
     enabled.map(|(_, name, value)| format!("{name}{value}")).collect()

@@ -12,7 +12,7 @@ use types::local::{LocalSpec, ModeError};
 use super::{DeviceRequest, HostConfig, LogConfig, PortBinding, Ulimit};
 use crate::Error;
 
-/// Parses each text of a field.
+/// Parses each text of a field. An error names the field and quotes the invalid text.
 pub(crate) fn parse_each<T>(
     field: &str,
     texts: impl IntoIterator<Item = impl AsRef<str>>,
@@ -28,8 +28,10 @@ pub(crate) fn parse_each<T>(
 }
 
 impl HostConfig {
-    /// Parses the mode of a namespace.
-    pub(crate) fn mode<T: FromStr<Err = ModeError>>(field: &str, text: &str) -> Result<T, Error> {
+    pub(crate) fn namespace_mode<T: FromStr<Err = ModeError>>(
+        field: &str,
+        text: &str,
+    ) -> Result<T, Error> {
         text.parse().map_err(|error| {
             Error::field(
                 &format!("HostConfig.{field}"),
@@ -38,8 +40,8 @@ impl HostConfig {
         })
     }
 
-    /// Checks `Runtime` and `Isolation`. A spec lacks both, because only the default is supported.
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    /// Accepts only the defaults of these two fields, which is why a spec stores neither.
+    pub(crate) fn check_runtime_and_isolation(&self) -> Result<(), Error> {
         for (field, value, allowed) in [
             ("Runtime", &self.runtime, &["runc", "io.containerd.runc.v2"][..]),
             ("Isolation", &self.isolation, &["default"]),
@@ -68,11 +70,11 @@ impl HostConfig {
     }
 
     /// Adds the port bindings to `spec`. A port without a binding gets a free port of the host.
-    pub(crate) fn publish(&self, spec: &mut LocalSpec) -> Result<(), Error> {
+    pub(crate) fn add_ports_to(&self, spec: &mut LocalSpec) -> Result<(), Error> {
         let free_port = [PortBinding::default()];
         let texts = self.port_bindings.iter().flat_map(|(target, bindings)| {
             let bindings = bindings.as_deref().filter(|bindings| !bindings.is_empty());
-            bindings.unwrap_or(&free_port).iter().map(move |binding| binding.text(target))
+            bindings.unwrap_or(&free_port).iter().map(move |binding| binding.as_flag(target))
         });
         for ports in parse_each("HostConfig.PortBindings", texts, syntax::port::ports)? {
             spec.publish(ports);
@@ -80,6 +82,7 @@ impl HostConfig {
         Ok(())
     }
 
+    /// The size limit from `StorageOpt`, or 0 for no limit.
     pub(crate) fn storage_bytes(&self) -> Result<u64, Error> {
         let options = self.storage_opt.iter().map(|(name, value)| format!("{name}={value}"));
         let sizes = parse_each("HostConfig.StorageOpt", options, syntax::storage_size)?;
@@ -89,7 +92,7 @@ impl HostConfig {
     pub(crate) fn log_driver(&self) -> Result<Option<LogDriver>, Error> {
         let LogConfig { driver, mut options } = self.log_config.clone();
         if driver == "none" {
-            // As in Docker, the options of this driver only appear in descriptions.
+            // As in Docker, the options of this driver only appear in `docker inspect`.
             options.clear();
         }
         let name = match (driver.is_empty(), options.is_empty()) {
@@ -118,8 +121,8 @@ impl HostConfig {
     pub(crate) fn privileges(&self) -> Result<Privileges, Error> {
         let mut privileges = Privileges::default();
         // Clients send the content of a seccomp profile, so no file has to be read.
-        let option = |text: &str| security_option(text, |profile| Ok(profile.to_owned()));
-        for option in parse_each("HostConfig.SecurityOpt", &self.security_opt, option)? {
+        let parse = |text: &str| security_option(text, |profile| Ok(profile.to_owned()));
+        for option in parse_each("HostConfig.SecurityOpt", &self.security_opt, parse)? {
             option.apply(&mut privileges);
         }
         Ok(privileges)
@@ -156,8 +159,8 @@ fn parse_bind(text: &str, volume_driver: &str) -> Result<Mount, String> {
 }
 
 impl PortBinding {
-    /// The binding as in `--publish`.
-    fn text(&self, target: &str) -> String {
+    /// The binding as a value of `--publish`. `target` is the container's port, such as `80/tcp`.
+    fn as_flag(&self, target: &str) -> String {
         let port = if self.host_port == "0" { "" } else { &self.host_port };
         match (self.host_ip.as_str(), port) {
             ("", "") => target.to_owned(),

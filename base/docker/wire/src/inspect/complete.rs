@@ -1,5 +1,5 @@
-//! Completes the JSON of a description with the fields as the client wrote them, and with Docker's
-//! fields that are constant here. Format templates of clients fail on a missing field.
+//! Completes the answer of `docker inspect` with the fields of the create request as the client
+//! wrote them, and with Docker's fields that are constant here: `--format` fails on a missing one.
 
 use serde_json::{Value, json};
 
@@ -8,10 +8,11 @@ use crate::host_config::HostConfig;
 use crate::omitted::{is_blank, omit_blank};
 
 /// The fields of `Config` that tell how the client has attached.
-pub(crate) const STREAMS: [&str; 4] = ["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce"];
+pub(crate) const ATTACH_FIELDS: [&str; 4] =
+    ["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce"];
 
-/// The limits of block devices. If a request omits one, descriptions show `null` instead of `[]`.
-pub(crate) const BLOCK_LIMITS: [&str; 5] = [
+/// The limits of block devices. If a request omits one, answers show `null` instead of `[]`.
+pub(crate) const BLOCK_IO_FIELDS: [&str; 5] = [
     "BlkioWeightDevice",
     "BlkioDeviceReadBps",
     "BlkioDeviceWriteBps",
@@ -29,13 +30,13 @@ impl ContainerDocument {
                 // image. `show_quota` handles the quota, which an update can have replaced.
                 "Volumes" | "CpuPeriod" | "CpuQuota" => continue,
                 "Domainname" | "OnBuild" => ("Config", true),
-                name if STREAMS.contains(&name) => ("Config", true),
+                name if ATTACH_FIELDS.contains(&name) => ("Config", true),
                 "NetworkDisabled" | "MacAddress" | "ArgsEscaped" | "Shell" => {
                     ("Config", !is_blank(value))
                 }
                 // The requested value is outdated if an update has set a limit since the creation.
                 "MemorySwap" => ("HostConfig", self.host_config.memory == 0),
-                name if name == "PidsLimit" || BLOCK_LIMITS.contains(&name) => {
+                name if name == "PidsLimit" || BLOCK_IO_FIELDS.contains(&name) => {
                     ("HostConfig", is_blank(&document["HostConfig"][name]))
                 }
                 _ => ("HostConfig", true),
@@ -44,10 +45,10 @@ impl ContainerDocument {
                 document[section][name] = value.clone();
             }
         }
-        // Only containers from Docker's clients have `AttachStdin` recorded, and omit blank values
-        // as Docker does. Those from `swarmctl` keep all fields, because templates rely on them.
-        if self.requested.contains_key("AttachStdin") {
-            omit_blank(&mut document, "/Config/Healthcheck", &[]);
+        // Containers from `swarmctl` keep zero and empty values, because templates rely on them.
+        let is_from_docker_client = self.requested.contains_key("AttachStdin");
+        if is_from_docker_client {
+            omit_blank(&mut document, "/Config/Healthcheck");
             if self.config.env.is_empty() {
                 document["Config"]["Env"] = Value::Null;
             }
@@ -73,8 +74,8 @@ impl ContainerDocument {
             cpu_quota: field("CpuQuota").and_then(Value::as_i64).unwrap_or(0),
             ..HostConfig::default()
         };
-        let limit = quota.cpu_time().ok().flatten().unwrap_or(0);
-        if limit == self.host_config.nano_cpus && self.host_config.cpu_quota == 0 {
+        let requested_nano_cpus = quota.nano_cpus_limit().ok().flatten().unwrap_or(0);
+        if requested_nano_cpus == self.host_config.nano_cpus && self.host_config.cpu_quota == 0 {
             host["NanoCpus"] = json!(0);
             host["CpuPeriod"] = json!(quota.cpu_period);
             host["CpuQuota"] = json!(quota.cpu_quota);
@@ -82,7 +83,7 @@ impl ContainerDocument {
     }
 }
 
-fn constant_fields(driver: &str) -> Value {
+fn constant_fields(storage_driver: &str) -> Value {
     json!({
         "HostConfig": {
             "ContainerIDFile": "", "VolumeDriver": "", "ConsoleSize": [0, 0], "Cgroup": "",
@@ -91,7 +92,7 @@ fn constant_fields(driver: &str) -> Value {
             "OomKillDisable": null, "CpuCount": 0, "CpuPercent": 0, "IOMaximumIOps": 0,
             "IOMaximumBandwidth": 0,
         },
-        "GraphDriver": {"Data": null, "Name": driver},
+        "GraphDriver": {"Data": null, "Name": storage_driver},
         "Config": {"StdinOnce": false, "OnBuild": null},
         "NetworkSettings": {
             "Bridge": "", "HairpinMode": false, "LinkLocalIPv6Address": "",

@@ -1,4 +1,4 @@
-//! The networks in the description of a container, as they were requested.
+//! The requested networks in the *description* of a container, the answer of `docker inspect`.
 
 use serde_json::Value;
 use types::id::SHORT_ID_LEN;
@@ -10,8 +10,8 @@ use crate::non_default;
 
 const MODE_FIELD: &str = "NetworkMode";
 
-/// Records the network mode of a new container, which its description keeps when its networks
-/// change.
+/// Records the network mode of a new container in `spec.requested`, the fields that descriptions
+/// repeat. So they still show this mode after networks are connected or disconnected.
 pub fn keep_network_mode(spec: &mut LocalSpec) {
     // `container:NAME` is not recorded, because descriptions must show the other container's ID.
     if !matches!(spec.network_mode, NetworkMode::Container(_)) {
@@ -32,11 +32,12 @@ impl ContainerDocument {
     /// Adds the requested settings of each network, and lists the networks of a container that has
     /// no addresses at the moment.
     pub(super) fn add_networks(&mut self, spec: &LocalSpec) {
-        let mode = spec.requested.get(MODE_FIELD).and_then(Value::as_str);
-        self.host_config.network_mode = mode.map_or_else(|| current_mode(spec), str::to_owned);
+        let initial_mode = spec.requested.get(MODE_FIELD).and_then(Value::as_str);
+        self.host_config.network_mode =
+            initial_mode.map_or_else(|| current_mode(spec), str::to_owned);
         // A container that has left its last network has the mode `None`, but lists no network.
         let is_disconnected = spec.network_mode == NetworkMode::None
-            && mode.is_some_and(|mode| NetworkMode::new(mode) != NetworkMode::None);
+            && initial_mode.is_some_and(|mode| NetworkMode::new(mode) != NetworkMode::None);
         if is_disconnected || matches!(spec.network_mode, NetworkMode::Container(_)) {
             return;
         }
@@ -52,8 +53,7 @@ impl ContainerDocument {
             settings.driver_opts = non_default(endpoint.driver_options.clone());
             settings.gw_priority = endpoint.gateway_priority;
             if settings.addresses.mac_address.is_empty() {
-                let mac = &mut settings.addresses.mac_address;
-                mac.clone_from(&endpoint.mac_address);
+                settings.addresses.mac_address.clone_from(&endpoint.mac_address);
             }
         }
         let mac = spec.networks.first().map(|first| first.mac_address.as_str());
@@ -64,8 +64,8 @@ impl ContainerDocument {
         self.add_links(spec);
     }
 
-    /// On the default bridge, links are a setting of the container. Elsewhere, they belong to its
-    /// networks.
+    /// On the default bridge, links are a setting of the container. Each user-defined network,
+    /// that is any except `bridge`, `host` and `none`, shows them as its own setting.
     fn add_links(&mut self, spec: &LocalSpec) {
         let networks = &mut self.network_settings.networks;
         if NetworkMode::new(&self.host_config.network_mode) == NetworkMode::Bridge {

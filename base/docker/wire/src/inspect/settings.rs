@@ -1,4 +1,4 @@
-//! The parts of a description that follow from the spec alone.
+//! The parts of the answer of `docker inspect` that follow from the container's spec alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl From<&ContainerSpec> for Config {
 }
 
 impl ContainerDocument {
-    /// Adds the settings that only exist without a service. The document must have its name.
+    /// Adds the settings of a container without a service. `self.name` must be set, for the links.
     pub fn add_local(&mut self, spec: &LocalSpec) {
         self.requested.clone_from(&spec.requested);
         self.host_config.add_local(spec);
@@ -71,8 +71,9 @@ impl ContainerDocument {
     /// Sets the `Mode` of each mount to the options of its entry in `Binds`. As in Docker, the
     /// mounts from `HostConfig.Tmpfs` are not listed.
     fn add_mount_modes(&mut self) {
-        let derived = json!(self.host_config);
-        let field = |name: &str| self.requested.get(name).unwrap_or(&derived[name]);
+        let from_spec = json!(self.host_config);
+        // A field of `HostConfig` as the client wrote it, if that was recorded.
+        let field = |name: &str| self.requested.get(name).unwrap_or(&from_spec[name]);
         let tmpfs: Vec<String> = field("Tmpfs")
             .as_object()
             .into_iter()
@@ -97,8 +98,8 @@ impl ContainerDocument {
         self.mounts.retain(|mount| !tmpfs.contains(&clean_path(&mount.destination)));
         for mount in &mut self.mounts {
             mount.mode = match modes.get(&clean_path(&mount.destination)) {
-                // Docker shows `z` for volumes, because all containers can access them. Containers
-                // of `swarmctl` keep the empty mode that earlier releases show.
+                // Docker shows `z` (shared) for volumes. Containers of `swarmctl`, for which no
+                // request is recorded, keep the empty mode that earlier releases show.
                 Some(&"") if mount.kind == "volume" && !self.requested.is_empty() => "z".to_owned(),
                 Some(mode) => (*mode).to_owned(),
                 None => String::new(),
@@ -119,6 +120,5 @@ impl Config {
 
 /// A grace period in seconds, or -1 if the container is never killed.
 fn stop_timeout(grace: Duration) -> i64 {
-    let seconds = i64::try_from(grace.as_secs()).ok();
-    seconds.filter(|_| grace < GRACE_PERIOD_MAX).unwrap_or(-1)
+    if grace < GRACE_PERIOD_MAX { i64::try_from(grace.as_secs()).unwrap_or(-1) } else { -1 }
 }

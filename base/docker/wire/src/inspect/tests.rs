@@ -1,4 +1,4 @@
-//! Tests that descriptions repeat requests.
+//! Tests that a container's *description*, the answer of `docker inspect`, repeats its request.
 
 use std::sync::Arc;
 
@@ -75,6 +75,7 @@ fn description_has_the_requested_fields() {
     for (name, value) in body["HostConfig"].as_object().unwrap() {
         assert_eq!(described["HostConfig"].get(name), Some(value), "{name}");
     }
+    // The spec stores `Domainname` as a sysctl, which must not show.
     assert_eq!(described["HostConfig"].get("Sysctls"), None);
 }
 
@@ -83,6 +84,7 @@ fn mounts_have_the_options_of_their_binds() {
     let described = inspect(&create(full_request()));
     let mounts = described["Mounts"].as_array().unwrap().iter();
     let modes: Vec<_> = mounts.map(|mount| json!([mount["Destination"], mount["Mode"]])).collect();
+    // Volumes in `Binds` and `Mounts` get `z` as in Docker, and the tmpfs is not listed.
     let expected = [["/srv", "rw,z"], ["/data", "z"], ["/new", "z"], ["/b", ""], ["/own", ""]];
     assert_eq!(json!(modes), json!(expected));
 }
@@ -105,18 +107,19 @@ fn copy_has_an_equal_description() {
 fn updates_replace_the_requested_limits() {
     let mut spec = create(json!({"HostConfig": {"CpuQuota": 5000, "CpuPeriod": 10_000}}));
     let shown_fields = ["CpuQuota", "CpuPeriod", "NanoCpus", "PidsLimit"];
-    for (update, expected) in [
+    for (body, expected) in [
         (json!({"CpuQuota": 2000}), json!([2000, 10_000, 0, null])),
         (json!({"CpuPeriod": 3000}), json!([2000, 3000, 0, null])),
         (json!({"PidsLimit": -1}), json!([2000, 3000, 0, 0])),
         (json!({"NanoCpus": 7, "PidsLimit": 9}), json!([0, 0, 7, 9])),
     ] {
-        let mut new: HostConfig = convert(update).unwrap();
-        let requested = new.continue_from(&spec);
-        spec.cpu_period_us = new.cpu_period_us();
+        // The same steps as in the daemon's handler of `docker update`.
+        let mut update: HostConfig = convert(body).unwrap();
+        let requested = update.continue_from(&spec);
+        spec.cpu_period_us = update.cpu_period_us();
         spec.requested.extend(requested);
         let resources = &mut Arc::make_mut(&mut spec.task).resources;
-        new.apply_resources(resources).unwrap();
+        update.apply_resources(resources).unwrap();
         let described = inspect(&spec);
         let found = shown_fields.map(|name| described["HostConfig"][name].clone());
         assert_eq!(json!(found), expected);
@@ -152,6 +155,7 @@ fn copy_does_not_request_a_mac_address_that_the_node_has_chosen() {
 #[test]
 fn health_check_has_all_fields_without_a_request_of_docker() {
     let mut spec = create(full_request());
+    // As for a container that `swarmctl` has created.
     spec.requested.clear();
     assert_eq!(inspect(&spec)["Config"]["Healthcheck"]["Retries"], 0);
 }

@@ -17,7 +17,7 @@ pub struct EndpointSettings {
     pub links: Vec<String>,
     aliases: Vec<String>,
     mac_address: String,
-    /// Only set by clients that copy the description of a running container.
+    /// Only set by clients that copy the `docker inspect` output of a running container.
     #[serde(rename = "IPAddress")]
     assigned_address: String,
     driver_opts: Labels,
@@ -47,8 +47,8 @@ impl From<&NetworkEndpoint> for EndpointIpam {
 }
 
 impl EndpointSettings {
-    /// The requested MAC address. It is empty if the client has only copied the address that the
-    /// node derives from the IP address: the next owner of that IP address gets the same one.
+    /// The requested MAC address. A copy of the default one (`02:42`, then the IP address) gives an
+    /// empty text, because it would collide with that of the next container with this IP address.
     fn requested_mac(&self) -> String {
         let mac = self.mac_address.to_ascii_lowercase();
         let derived = self.assigned_address.parse::<Ipv4Addr>().map(|address| {

@@ -14,7 +14,7 @@ pub struct Settings {
     pub mounts: Vec<Mount>,
 }
 
-/// The part of the configuration that a setting changes.
+/// The part of the configuration that a setting changes. Numbers are indexes in its lists.
 #[derive(Clone, Copy)]
 enum Target {
     Variable,
@@ -82,25 +82,26 @@ impl Settings {
     }
 
     fn set(&mut self, name: &str, target: Target, value: &str) {
-        let path = match target {
+        match target {
             Target::Variable => {
                 let prefix = format!("{name}=");
-                let variable = format!("{start}{value}");
+                let variable = format!("{prefix}{value}");
                 match self.env.iter_mut().find(|variable| variable.starts_with(&prefix)) {
-                    Some(known) => *known = variable,
+                    Some(existing) => *existing = variable,
                     None => self.env.push(variable),
                 }
-                None
             }
-            Target::Arguments => {
-                self.args = value.split_whitespace().map(str::to_owned).collect();
-                None
+            Target::Arguments => self.args = value.split_whitespace().map(str::to_owned).collect(),
+            Target::Mount(index) => {
+                if let Some(mount) = self.mounts.get_mut(index) {
+                    mount.source = Some(value.to_owned());
+                }
             }
-            Target::Mount(index) => self.mounts.get_mut(index).map(|mount| &mut mount.source),
-            Target::Device(index) => self.devices.get_mut(index).map(|device| &mut device.path),
-        };
-        if let Some(path) = path {
-            *path = Some(value.to_owned());
+            Target::Device(index) => {
+                if let Some(device) = self.devices.get_mut(index) {
+                    device.path = Some(value.to_owned());
+                }
+            }
         }
     }
 }

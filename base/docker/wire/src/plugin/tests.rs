@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Parses a configuration in which one field is replaced.
-fn parse(field: &str, value: Value) -> Result<Config, String> {
+/// Parses a valid example configuration after setting `field` to `value`.
+fn parse_with(field: &str, value: Value) -> Result<Config, String> {
     let mut config = json!({
         "entrypoint": ["/driver"],
         "interface": {"socket": "a.sock", "types": [VOLUME_DRIVER]},
@@ -40,17 +40,18 @@ fn unusable_configurations_are_refused_with_the_reason() {
         ("propagatedmount", json!(""), "PropagatedMount"),
         ("mounts", json!([{"source": "/\r\x1b[2K"}]), "control"),
     ] {
-        let error = parse(field, value).unwrap_err();
+        let error = parse_with(field, value).unwrap_err();
         assert!(error.contains(expected), "{error}");
         assert!(!error.contains(char::is_control), "{error:?}");
     }
-    let described = parse("description", json!("a\x1b[2J\nb")).unwrap();
+    // Control characters in the description are accepted, but escaped.
+    let described = parse_with("description", json!("a\x1b[2J\nb")).unwrap();
     assert!(!described.description.contains(char::is_control));
 }
 
 #[test]
 fn each_access_to_the_node_is_a_privilege() {
-    let privileges = parse("ipchost", json!(true)).unwrap().privileges();
+    let privileges = parse_with("ipchost", json!(true)).unwrap().privileges();
     let line = |privilege: &Privilege| format!("{} {}", privilege.name, privilege.value.join(","));
     let expected = [
         "network host",
@@ -63,14 +64,14 @@ fn each_access_to_the_node_is_a_privilege() {
     let mut granted = privileges.clone();
     assert!(privileges.iter().all(|privilege| privilege.is_among(&granted)));
     // A grant that lacks one of the two capabilities is not enough.
-    let capabilities = 4;
-    granted[capabilities].value.pop();
-    assert!(!privileges[capabilities].is_among(&granted));
+    granted.last_mut().unwrap().value.pop();
+    assert!(!privileges.last().unwrap().is_among(&granted));
 }
 
 #[test]
 fn only_settable_values_change() {
-    let config = parse("workdir", json!("/")).unwrap();
+    // The working directory is irrelevant: the test needs the settings of the example.
+    let config = parse_with("workdir", json!("/")).unwrap();
     let set = |changes: &[&str]| {
         let changes: Vec<String> = changes.iter().map(ToString::to_string).collect();
         Settings::of(&config).with(&config, &changes)

@@ -1,6 +1,5 @@
 //! The spelling of a service: the form in which a client wrote its spec. Docker returns a spec as
 //! it was written, and clients update a service whose spec differs from their request.
-//!
 //! Other clients can change the spec, so a spelling is only shown while it matches the spec.
 
 use std::sync::LazyLock;
@@ -15,11 +14,12 @@ use crate::container_spec::ContainerSpec;
 use crate::json::{convert, get};
 use crate::{Error, is_default};
 
+// JSON pointers into the spec of a service.
 const CONTAINER: &str = "/TaskTemplate/ContainerSpec";
-const WINDOW: &str = "/TaskTemplate/RestartPolicy/Window";
+const RESTART_WINDOW: &str = "/TaskTemplate/RestartPolicy/Window";
 const ENDPOINT: &str = "/EndpointSpec";
 /// The optional fields that Docker inserts no default for.
-const WITHOUT_DEFAULT: [&str; 2] = [WINDOW, ENDPOINT];
+const WITHOUT_DEFAULT: [&str; 2] = [RESTART_WINDOW, ENDPOINT];
 
 /// Fields that are missing in answers if the request lacks them, outer ones first.
 const OPTIONAL: [&str; 10] = [
@@ -27,7 +27,7 @@ const OPTIONAL: [&str; 10] = [
     "/TaskTemplate/Placement",
     "/TaskTemplate/RestartPolicy",
     "/TaskTemplate/RestartPolicy/Delay",
-    WINDOW,
+    RESTART_WINDOW,
     "/UpdateConfig",
     "/UpdateConfig/Monitor",
     "/RollbackConfig",
@@ -40,7 +40,7 @@ const OPTIONAL: [&str; 10] = [
 const RESOURCES: [&str; 2] =
     ["/TaskTemplate/Resources/Limits", "/TaskTemplate/Resources/Reservations"];
 
-/// Fields of the container whose values have several forms.
+/// Fields of the container with several forms for one value, such as `chown` and `CAP_CHOWN`.
 const AMBIGUOUS: [&str; 8] = [
     "CapabilityAdd",
     "CapabilityDrop",
@@ -52,7 +52,7 @@ const AMBIGUOUS: [&str; 8] = [
     "StopGracePeriod",
 ];
 
-static DEFAULTS: LazyLock<Value> =
+static DEFAULT_SPEC: LazyLock<Value> =
     LazyLock::new(|| json!(ServiceSpec::from(&StoredSpec::default())));
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -106,8 +106,8 @@ pub(super) enum Defaults {
     Inserted,
 }
 
-/// A spec as its client has written it.
-pub(super) fn shown(spec: &StoredSpec, defaults: Defaults) -> Value {
+/// The JSON of a spec, in the spelling of the client that has written it.
+pub(super) fn as_written(spec: &StoredSpec, defaults: Defaults) -> Value {
     let with_defaults = defaults == Defaults::Inserted;
     let mut shown = json!(ServiceSpec::from(spec));
     let spelling: Spelling = serde_json::from_str(&spec.spelling.0).unwrap_or_default();
@@ -115,7 +115,7 @@ pub(super) fn shown(spec: &StoredSpec, defaults: Defaults) -> Value {
         // A field that the client omitted stays hidden only while it still has its default.
         let is_omitted = spelling.omitted.iter().any(|omitted| omitted == pointer)
             && (!with_defaults || WITHOUT_DEFAULT.contains(&pointer))
-            && shown.pointer(pointer) == DEFAULTS.pointer(pointer);
+            && shown.pointer(pointer) == DEFAULT_SPEC.pointer(pointer);
         if is_omitted
             && let Some((parent, name)) = pointer.rsplit_once('/')
             && let Some(Value::Object(fields)) = shown.pointer_mut(parent)
@@ -182,20 +182,20 @@ mod tests {
 
     #[test]
     fn answer_is_the_request() {
-        assert_eq!(shown(&created(&request()), Defaults::Omitted), request());
+        assert_eq!(as_written(&created(&request()), Defaults::Omitted), request());
     }
 
     #[test]
     fn failure_ratio_keeps_its_digits() {
         let mut request = request();
         request["UpdateConfig"] = json!({"MaxFailureRatio": 0.1});
-        let shown = shown(&created(&request), Defaults::Omitted);
+        let shown = as_written(&created(&request), Defaults::Omitted);
         assert_eq!(shown["UpdateConfig"]["MaxFailureRatio"], 0.1);
     }
 
     #[test]
     fn defaults_are_inserted_on_request() {
-        let shown = shown(&created(&request()), Defaults::Inserted);
+        let shown = as_written(&created(&request()), Defaults::Inserted);
         assert_eq!(shown["UpdateConfig"]["Parallelism"], 1);
         let container = &shown["TaskTemplate"]["ContainerSpec"];
         assert_eq!(container["StopGracePeriod"], 10_000_000_000_u64);
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn inserted_defaults_are_no_change() {
         let spec = created(&request());
-        let answer = shown(&spec, Defaults::Inserted);
+        let answer = as_written(&spec, Defaults::Inserted);
         let mut updated = spec.clone();
         convert::<ServiceSpec>(answer).unwrap().apply(&mut updated).unwrap();
         assert_eq!(updated, spec);
@@ -215,10 +215,11 @@ mod tests {
         let mut spec = created(&request());
         spec.update_config.parallelism = 5;
         Arc::make_mut(&mut spec.task).container.capability_add = ["ALL".into()].into();
-        let shown = shown(&spec, Defaults::Omitted);
+        let shown = as_written(&spec, Defaults::Omitted);
         assert_eq!(shown["UpdateConfig"]["Parallelism"], 5);
         let container = &shown["TaskTemplate"]["ContainerSpec"];
         assert_eq!(container["CapabilityAdd"], json!(["ALL"]));
+        // The unchanged field keeps its spelling: the spec has one line for each name.
         assert_eq!(container["Hosts"], json!(["10.0.0.1 a b"]));
     }
 }

@@ -1,4 +1,5 @@
-//! Finds and sends the changed blocks of a file, and verifies those of its copy.
+//! Finds and sends the changed blocks of a file, and verifies those of its copy. A *pass* is one
+//! round of sending the changes of a directory.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -52,8 +53,11 @@ impl Blocks {
         loop {
             if has_holes {
                 // Holes are skipped, unless the copy has a block there, which must be zeroed.
-                let old_offset = old_blocks.peek().map_or(u64::MAX, |block| block.offset);
-                let start = next_data(file, offset)?.min(old_offset);
+                let old_offset = old_blocks.peek().map(|block| block.offset);
+                let Some(start) = next_data(file, offset)?.into_iter().chain(old_offset).min()
+                else {
+                    break;
+                };
                 offset = start - start % BLOCK_BYTES as u64;
             }
             if offset >= size {
@@ -74,8 +78,13 @@ impl Blocks {
         Ok(blocks.as_slice().into())
     }
 
-    /// Whether a file has this block. `length` is at most [`BLOCK_BYTES`].
-    pub(super) fn is_in(&mut self, file: &File, block: Block, length: usize) -> io::Result<bool> {
+    /// Whether the `length` bytes (at most [`BLOCK_BYTES`]) at the block's offset have its tag.
+    pub(super) fn file_has_block(
+        &mut self,
+        file: &File,
+        block: Block,
+        length: usize,
+    ) -> io::Result<bool> {
         let data = &mut self.buffer[..length];
         fill(file, block.offset, data)?;
         Ok(tag(&self.key, data) == block.tag)
@@ -91,11 +100,11 @@ fn tag(key: &LessSafeKey, data: &mut [u8]) -> [u8; 16] {
     tag
 }
 
-/// The first offset from `offset` on that is not in a hole; `u64::MAX` if there is none.
-fn next_data(file: &File, offset: u64) -> io::Result<u64> {
+/// The first offset from `offset` on that is not in a hole, if there is one.
+fn next_data(file: &File, offset: u64) -> io::Result<Option<u64>> {
     match rustix::fs::seek(file, SeekFrom::Data(offset)) {
-        Ok(start) => Ok(start),
-        Err(Errno::NXIO) => Ok(u64::MAX),
+        Ok(start) => Ok(Some(start)),
+        Err(Errno::NXIO) => Ok(None),
         Err(errno) => Err(errno.into()),
     }
 }

@@ -1,5 +1,5 @@
-//! The wire format of a pass (see the parent module). Numbers have 8 bytes in little-endian order,
-//! and texts start with their length. A frame starts with the number of its type.
+//! The wire format of a *pass*, which sends the changes of a directory to its copy. Numbers have 8
+//! bytes in little-endian order, texts start with their length, and frames with their type.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -12,7 +12,7 @@ pub(super) const BLOCK_BYTES: usize = 64 << 10;
 /// Maximum length of a path, or of an extended attribute.
 const TEXT_BYTES_MAX: usize = XATTR_BYTES_MAX;
 /// Maximum size of all extended attributes of a file, as in an archive.
-const XATTRS_BYTES_MAX: usize = 1 << 20;
+const ALL_XATTRS_BYTES_MAX: usize = 1 << 20;
 /// Takes the place of an offset after the last block of a file. The size of the file follows.
 const NO_BLOCK: u64 = u64::MAX;
 
@@ -22,7 +22,7 @@ const REMOVE: u64 = 3;
 const END: u64 = 4;
 const BEGIN: u64 = 5;
 
-/// The secret key with which the tags of blocks are computed.
+/// The secret key for *tags*, the keyed hashes by which blocks are compared.
 pub(super) type Key = [u8; 16];
 
 /// A change of the copy.
@@ -96,16 +96,14 @@ pub(super) fn put_size(out: &mut impl Write, size: u64) -> io::Result<()> {
 pub(super) enum Part<'a> {
     /// `data` is `None` if the block is unchanged. `length` never exceeds the buffer that
     /// [`get_part`] receives.
-    Block {
-        block: Block,
-        length: usize,
-        data: Option<&'a [u8]>,
-    },
+    Block { block: Block, length: usize, data: Option<&'a [u8]> },
+    /// The size of the file, which follows its last block.
     Size(u64),
 }
 
 pub(super) fn get_part<'a>(input: &mut impl Read, buffer: &'a mut [u8]) -> io::Result<Part<'a>> {
     let offset = get_number(input)?;
+    // The size of the block, or after `NO_BLOCK` that of the file.
     let size = get_number(input)?;
     if offset == NO_BLOCK {
         return Ok(Part::Size(size));
@@ -173,7 +171,7 @@ fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
         let name = get_text(input)?;
         let value = get_text(input)?;
         bytes += size_of::<[Vec<u8>; 2]>() + name.len() + value.len();
-        if bytes > XATTRS_BYTES_MAX || !crate::xattrs::is_of_file(&name) {
+        if bytes > ALL_XATTRS_BYTES_MAX || !crate::xattrs::is_portable(&name) {
             return Err(invalid("extended attribute"));
         }
         xattrs.insert(name, value);

@@ -1,5 +1,5 @@
-//! Applies passes to a directory that no other program uses. No pass can change files outside of
-//! this directory.
+//! Applies *passes*, each with the changes of a directory since the previous one, to its copy. No
+//! other program may use the copy, and no pass can change files outside of it.
 
 use std::io::{self, ErrorKind, Read};
 use std::panic::resume_unwind;
@@ -64,14 +64,14 @@ impl Creator {
                 Frame::Create(entry) if entry.kind == Kind::File => {
                     let (_, name) = self.enter(&entry.path)?;
                     let file = self.tree.file(name)?;
-                    queue.push(Step::Open { file, entry, size: Some(0) })?;
+                    queue.push(Step::Open { file, entry, known_size: Some(0) })?;
                     self.queue_blocks(input, &mut queue)?;
                 }
                 Frame::Create(entry) => self.create_other(&entry)?,
                 Frame::Update(entry) => {
                     let (_, name) = self.enter(&entry.path)?;
                     let file = self.tree.existing_file(name)?;
-                    queue.push(Step::Open { file, entry, size: None })?;
+                    queue.push(Step::Open { file, entry, known_size: None })?;
                     self.queue_blocks(input, &mut queue)?;
                 }
                 Frame::Remove(path) => {
@@ -83,6 +83,7 @@ impl Creator {
         }
     }
 
+    /// Creates an entry that is not a regular file. The empty path is the root of the copy.
     fn create_other(&mut self, entry: &Entry) -> Result<(), Error> {
         if entry.path.is_empty() && entry.kind == Kind::Directory {
             return self.tree.root_directory(entry);
@@ -105,7 +106,7 @@ impl Creator {
         Ok((names, name))
     }
 
-    /// Passes the blocks of a file to the writer.
+    /// Reads the blocks of a file and its size, and queues them for the writer.
     fn queue_blocks(&mut self, input: &mut impl Read, queue: &mut Queue) -> Result<(), Error> {
         loop {
             match get_part(input, &mut self.buffer)

@@ -1,4 +1,4 @@
-//! Finds the files that have changed since the previous pass, and sends them.
+//! Sends a directory in *passes*, each with the files that have changed since the previous one.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -25,14 +25,14 @@ pub struct Sender {
     descriptors: Descriptors,
     key: Key,
     blocks: Blocks,
+    /// The whole directory; `None` before the first pass.
     root: Option<Sent>,
 }
 
 /// An entry as the previous pass has sent it.
 struct Sent {
     name: Box<[u8]>,
-    /// `None` if the file can change without getting a new stamp, so that the next pass must read
-    /// it.
+    /// `None` if the file can change without getting a new stamp, so the next pass must read it.
     stamp: Option<Stamp>,
     content: Content,
 }
@@ -50,7 +50,7 @@ enum Content {
 }
 
 impl Sender {
-    /// Creates a sender. `key` must be random, so that no program can construct colliding tags.
+    /// `key` is for hashing blocks. It must be random, so that no program can cause a collision.
     pub fn new(key: &Key) -> io::Result<Self> {
         Ok(Self {
             descriptors: Descriptors::open()?,
@@ -70,18 +70,21 @@ impl Sender {
     ) -> io::Result<()> {
         let root = Node::at(CWD, directory)?;
         let has_times = FILE_SYSTEMS_WITH_TIMES.contains(&root.file_system()?);
-        // Without a sync, a program can change a mapped page again without changing the time of the
-        // file.
         let opened = root.open_directory()?;
-        let synced_at = now_secs.filter(|_| has_times && syncfs(&opened).is_ok());
+        // Without a sync, a program can change a mapped page again and leave the file's time as is.
+        let settled_before = match now_secs {
+            Some(secs) if has_times && syncfs(&opened).is_ok() => Some(secs - RECENT_SECS),
+            Some(_) | None => None,
+        };
         Frame::Begin(self.key).write(out)?;
         let mut pass = Pass {
             descriptors: &self.descriptors,
             blocks: &mut self.blocks,
             links: Links::default(),
-            settled_before: synced_at.map_or(i64::MIN, |secs| secs - RECENT_SECS),
+            settled_before,
             out: &mut *out,
         };
+        // The root has an empty path and name, and the depth 0.
         self.root = Some(pass.send(b"", b"", &root, self.root.take(), 0)?);
         Frame::End.write(out)
     }
@@ -92,7 +95,8 @@ struct Pass<'a, W> {
     blocks: &'a mut Blocks,
     links: Links,
     /// A file last changed before this Unix time surely gets a new stamp with its next change.
-    settled_before: i64,
+    /// `None` if no stamp of this pass is reliable.
+    settled_before: Option<i64>,
     out: &'a mut W,
 }
 
@@ -108,7 +112,8 @@ impl<W: Write> Pass<'_, W> {
     ) -> io::Result<Sent> {
         let stat = node.stat();
         let is_unchanged = previous.as_ref().is_some_and(|sent| sent.stamp == Some(stamp(stat)));
-        let link_target = if node.is_directory() { None } else { self.links.find(stat, path) };
+        let link_target =
+            if node.is_directory() { None } else { self.links.earlier_path(stat, path) };
         let content = match (link_target, previous.map(|sent| sent.content)) {
             (Some(target), _) => self.send_other(path, stat, Kind::Hardlink { target })?,
             (None, Some(Content::File(blocks))) if is_unchanged => Content::File(blocks),
@@ -123,19 +128,16 @@ impl<W: Write> Pass<'_, W> {
                     let xattrs = xattrs::of_file(directory)?;
                     Frame::Create(entry(path, stat, Kind::Directory, xattrs)).write(self.out)?;
                 }
-                Content::Directory(self.send_children(
-                    path,
-                    node,
-                    children.unwrap_or_default(),
-                    depth,
-                )?)
+                let old_children = children.unwrap_or_default();
+                Content::Directory(self.send_children(path, node, old_children, depth)?)
             }
             (None, previous) if node.kind() == FileType::RegularFile => Content::File(
                 self.send_file(path, node, previous).map_err(|error| with_path(path, error))?,
             ),
             (None, _) => self.send_other(path, stat, special_kind(node)?)?,
         };
-        let is_settled = is_unchanged || stat.st_ctime < self.settled_before;
+        let is_settled =
+            is_unchanged || self.settled_before.is_some_and(|secs| stat.st_ctime < secs);
         Ok(Sent { name: name.into(), stamp: is_settled.then(|| stamp(stat)), content })
     }
 

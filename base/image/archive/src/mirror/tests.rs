@@ -1,4 +1,4 @@
-//! Copies of real directories that change between the passes.
+//! Tests that copy real directories in passes, each of which sends the changes since the last one.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
@@ -10,6 +10,7 @@ use super::frame::{BLOCK_BYTES, Frame};
 use super::*;
 use crate::{Descriptors, Ids, Packer};
 
+/// A sender and a receiver that copy the directory `from` to `to`, both in `dir`.
 struct Mirror {
     dir: tempfile::TempDir,
     from: PathBuf,
@@ -32,8 +33,8 @@ impl Mirror {
         }
     }
 
-    /// Runs a pass, and returns the bytes sent. Its time is that of the last change of the root, so
-    /// all files count as recently changed.
+    /// Runs a pass, and returns its size in bytes. Its time is that of the root's last change, so
+    /// the sender trusts no file's timestamps and reads all files again in the next pass.
     fn pass(&mut self) -> usize {
         let now = self.from.metadata().unwrap().ctime();
         let mut changes = vec![];
@@ -48,7 +49,7 @@ impl Mirror {
         let [original, copy] = both.each_ref().map(|path| fingerprint(path).unwrap());
         assert_eq!(copy, original, "{what}");
         let [original, copy] = both.each_ref().map(|path| {
-            // A plain archive is compared, because an exact one depends on where small holes are.
+            // This compares the content. `Packer::exact` would also record where small holes are.
             let mut packer = Packer::new(vec![], Descriptors::open().unwrap(), Ids::default());
             packer.content(&Node::at(CWD, path).unwrap()).unwrap();
             packer.finish().unwrap()
@@ -163,8 +164,9 @@ fn last_pass_repairs_what_has_changed_during_the_others() {
     };
     std::thread::scope(|scope| {
         let passes = scope.spawn(|| (0..5).map(|_| mirror.pass()).sum::<usize>());
-        let rounds = (0..).take_while(|round| *round < 20 || !passes.is_finished());
-        rounds.for_each(|round| change(round).unwrap());
+        for round in (0..).take_while(|round| *round < 20 || !passes.is_finished()) {
+            change(round).unwrap();
+        }
     });
     mirror.pass();
     mirror.assert_equal("concurrent changes");
@@ -176,11 +178,13 @@ fn damaged_block_of_the_copy_fails_the_pass() {
     let path = mirror.from.join("table");
     fs::write(&path, vec![1; 3 * BLOCK_BYTES]).unwrap();
     mirror.pass();
+    // The copy is damaged in block 0. A change of block 1 makes the next pass verify the file.
     let copy = edit(mirror.dir.path().join("to/table"));
     copy.write_all_at(b"x", 5).unwrap();
     edit(path).write_all_at(b"row", 100_000).unwrap();
     let mut changes = vec![];
-    mirror.sender.pass(&mirror.from, None, &mut changes).unwrap();
+    let no_later_pass = None;
+    mirror.sender.pass(&mirror.from, no_later_pass, &mut changes).unwrap();
     let refused = mirror.receiver.pass(&mut changes.as_slice()).unwrap_err();
     assert!(refused.to_string().contains("differs"), "{refused}");
 }

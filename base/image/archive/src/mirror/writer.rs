@@ -1,5 +1,5 @@
-//! Writes and verifies the content of files in a second thread. For small files, that takes as long
-//! as creating them, which the first thread does meanwhile.
+//! Writes and verifies the files of a directory's copy in a second thread, while the first thread
+//! creates further files. For small files, both take equally long.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -15,14 +15,14 @@ use crate::{Entry, Error, Tree};
 
 /// Limits of a batch. They bound memory and open files, because at most three batches exist: one is
 /// filled, one is queued, and one is written.
-const STEPS_MAX: usize = 96;
-const BYTES_MAX: usize = 256 << 10;
+const BATCH_STEPS_MAX: usize = 96;
+const BATCH_BYTES_MAX: usize = 256 << 10;
 
 pub(super) enum Step {
-    /// Sets the key of the following tags.
+    /// Sets the key for the tags (keyed hashes) with which the following blocks are verified.
     Begin(Key),
-    /// Selects the file of the following blocks. `size` is its present size, if that is known.
-    Open { file: File, entry: Entry, size: Option<u64> },
+    /// Selects the file of the following blocks. `known_size` can save a call to resize it.
+    Open { file: File, entry: Entry, known_size: Option<u64> },
     /// Writes and verifies a block. `data` is `None` if the block is unchanged.
     Block { block: Block, length: usize, data: Option<Vec<u8>> },
     /// Sets the size and the metadata of the file.
@@ -51,7 +51,7 @@ impl Queue {
             Step::Begin(_) | Step::Close(_) => 0,
         };
         self.steps.push(step);
-        if self.steps.len() < STEPS_MAX && self.bytes < BYTES_MAX {
+        if self.steps.len() < BATCH_STEPS_MAX && self.bytes < BATCH_BYTES_MAX {
             return Ok(());
         }
         self.flush()
@@ -75,6 +75,7 @@ impl Queue {
 pub(super) struct Writer {
     /// Only sets the metadata of open files.
     pub(super) tree: Tree,
+    /// The name of the copy in error messages.
     pub(super) what: String,
 }
 
@@ -83,13 +84,15 @@ impl Writer {
     pub(super) fn run(&mut self, batches: Receiver<Vec<Step>>) -> Result<(), Error> {
         let failed =
             |error: io::Error| Error::file("write a file of", Path::new(&self.what), error);
-        // This key is never used, because each pass starts with `Step::Begin`.
+        // This key is never used, because the first step is `Step::Begin`.
         let mut blocks = Blocks::new(&[0; 16]);
         let mut open_file = None;
         for step in batches.into_iter().flatten() {
             match step {
                 Step::Begin(key) => blocks = Blocks::new(&key),
-                Step::Open { file, entry, size } => open_file = Some((file, entry, size)),
+                Step::Open { file, entry, known_size } => {
+                    open_file = Some((file, entry, known_size))
+                }
                 Step::Block { block, length, data } => {
                     let (file, entry, size) = open_file.as_mut().expect("blocks follow their file");
                     if let Some(data) = data {
@@ -97,7 +100,7 @@ impl Writer {
                         let end = block.offset.saturating_add(length as u64);
                         *size = size.map(|size| size.max(end));
                     }
-                    if !blocks.is_in(file, block, length).map_err(failed)? {
+                    if !blocks.file_has_block(file, block, length).map_err(failed)? {
                         return Err(Error::BadEntry {
                             what: self.what.clone(),
                             entry: printable(&entry.path),

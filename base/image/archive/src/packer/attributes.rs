@@ -8,7 +8,7 @@ use crate::{Ids, xattrs};
 const CAPABILITY: &[u8] = b"security.capability";
 
 /// The records for the user attributes and capabilities of a file. The attributes of overlayfs and
-/// the labels of the node's security policy are omitted.
+/// the labels of security modules such as SELinux are omitted.
 pub(super) fn attributes(file: impl AsFd, ids: Ids) -> io::Result<Vec<u8>> {
     let mut records = Vec::new();
     for name in xattrs::names(&file)? {
@@ -26,13 +26,13 @@ pub(super) fn attributes(file: impl AsFd, ids: Ids) -> io::Result<Vec<u8>> {
     Ok(records)
 }
 
-/// Whether a directory hides the content of lower layers.
+/// Whether a directory of overlayfs hides the content of lower layers.
 pub(super) fn is_opaque(directory: impl AsFd) -> io::Result<bool> {
     Ok(xattrs::value(directory, xattrs::opaque_attribute().as_bytes())?
         .is_some_and(|value| value == b"y"))
 }
 
-/// The records for all attributes that belong to a file, including its access control lists.
+/// The records for all attributes of a file, including its ACLs, except for security labels.
 pub(super) fn exact_attributes(file: impl AsFd) -> io::Result<Vec<u8>> {
     let mut records = Vec::new();
     for (name, value) in xattrs::of_file(file)? {
@@ -42,8 +42,8 @@ pub(super) fn exact_attributes(file: impl AsFd) -> io::Result<Vec<u8>> {
     Ok(records)
 }
 
-/// Converts capabilities that are valid for root of a user namespace (version 3) to those for any
-/// root (version 2), as the user namespace itself sees them.
+/// Converts capabilities of version 3, which only apply to the user namespace whose root has the ID
+/// `ids.first`, to version 2, which applies everywhere. The namespace itself sees them that way.
 fn without_namespace(mut value: Vec<u8>, ids: Ids) -> Vec<u8> {
     const VERSION_2: u8 = 2;
     const VERSION_3: u8 = 3;

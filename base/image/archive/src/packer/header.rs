@@ -7,25 +7,32 @@ use tar::{EntryType, Header};
 
 use super::Packer;
 
+/// The link target of an entry that is not a link.
+pub(super) const NO_LINK: &[u8] = b"";
+
 impl<W: Write> Packer<W> {
-    /// Writes the header of an entry, preceded by GNU extensions for a long path or link target.
-    pub(super) fn write_header(
+    /// Writes an entry without content, which is any except a regular file.
+    pub(super) fn write_empty(
         &mut self,
         path: &[u8],
         kind: EntryType,
         stat: &Stat,
         link: &[u8],
-        size: u64,
     ) -> io::Result<()> {
-        self.fill_and_write(Header::new_gnu(), path, kind, stat, link, size)
+        self.fill_and_write(Header::new_gnu(), path, kind, stat, link, 0)
+    }
+
+    /// Writes the header of a regular file. The caller writes its `size` bytes of content.
+    pub(super) fn write_regular(&mut self, path: &[u8], stat: &Stat, size: u64) -> io::Result<()> {
+        self.fill_and_write(Header::new_gnu(), path, EntryType::Regular, stat, NO_LINK, size)
     }
 
     /// Writes the header of a sparse file. GNU tar only applies sparse records to a ustar header.
     pub(super) fn write_ustar(&mut self, path: &[u8], stat: &Stat, size: u64) -> io::Result<()> {
-        let header = Header::new_ustar();
-        self.fill_and_write(header, path, EntryType::Regular, stat, b"", size)
+        self.fill_and_write(Header::new_ustar(), path, EntryType::Regular, stat, NO_LINK, size)
     }
 
+    /// Writes a header, preceded by GNU extensions for a long path or link target.
     fn fill_and_write(
         &mut self,
         mut header: Header,
@@ -72,7 +79,7 @@ impl<W: Write> Packer<W> {
         }
     }
 
-    /// Writes an empty file that marks a whiteout or an opaque directory.
+    /// Writes an empty file whose name hides a file or a directory's content in lower image layers.
     pub(super) fn write_marker(&mut self, path: &[u8]) -> io::Result<()> {
         let mut header = bare_header(EntryType::Regular, 0);
         header.set_mode(0);

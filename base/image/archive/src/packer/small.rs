@@ -1,16 +1,15 @@
-//! Reads the small files of a layer with two threads, because system calls dominate the time.
+//! Reads the small files of an image layer with two threads, as system calls take most time.
 
 use std::io::{self, Read as _, Write};
 use std::panic::resume_unwind;
 
 use rustix::fs::Stat;
-use tar::EntryType;
 
 use super::attributes::attributes;
 use super::{Packer, open_regular};
 use crate::{Ids, Node};
 
-/// Number of files that are read at once.
+/// Maximum number of files in a batch, which is read at once.
 pub(super) const FILES_MAX: usize = 128;
 /// Number of files from which a second thread saves more time than its start takes.
 const PARALLEL_FILES_MIN: usize = 32;
@@ -49,8 +48,8 @@ pub(super) fn read(directory: &Node, names: &[Vec<u8>], ids: Ids) -> Vec<Option<
 
 fn read_one(directory: &Node, name: &[u8], ids: Ids) -> Option<SmallFile> {
     let (stat, mut file) = open_regular(directory, name)?;
-    let size = usize::try_from(stat.st_size).ok();
-    let mut content = vec![0; size.filter(|size| *size <= BYTES_MAX)?];
+    let size = usize::try_from(stat.st_size).ok().filter(|size| *size <= BYTES_MAX)?;
+    let mut content = vec![0; size];
     file.read_exact(&mut content).ok()?;
     let records = attributes(&file, ids).ok()?;
     (content.len() + records.len() <= BYTES_MAX).then_some(SmallFile { stat, records, content })
@@ -62,7 +61,7 @@ impl<W: Write> Packer<W> {
         let size = file.content.len() as u64;
         self.packed.add(&file.stat);
         self.write_records(&file.records)?;
-        self.write_header(path, EntryType::Regular, &file.stat, b"", size)?;
+        self.write_regular(path, &file.stat, size)?;
         self.out.write_all(&file.content)?;
         self.pad(size)
     }

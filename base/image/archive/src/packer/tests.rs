@@ -15,12 +15,14 @@ fn open(path: &Path) -> Node {
     Node::at(CWD, path).unwrap()
 }
 
-fn pack(path: &[u8], file: &Path) -> Vec<u8> {
+/// An archive of `file` and everything below it, in which `file` is called `name`.
+fn pack(name: &[u8], file: &Path) -> Vec<u8> {
     let mut packer = Packer::new(Vec::new(), Descriptors::open().unwrap(), Ids::default());
-    packer.tree(path, &open(file)).unwrap();
+    packer.tree(name, &open(file)).unwrap();
     packer.finish().unwrap()
 }
 
+/// Extracts an archive. Without `owners`, all files belong to the user of this process.
 fn unpack(archive: &[u8], into: &Path, owners: Option<Ids>) -> Result<(), crate::Error> {
     let root = open(into).open_directory().unwrap();
     let tree = Tree::at(root, into, "the copy", owners, Replaced::Kept);
@@ -42,11 +44,11 @@ fn extracted_files_are_equal() {
     std::fs::write(from.join(not_utf8), vec![7; 300_000]).unwrap();
     symlink("/etc/passwd", from.join("link")).unwrap();
     mknodat(CWD, from.join("fifo"), FileType::Fifo, Mode::RUSR, 0).unwrap();
-    let _socket = std::os::unix::net::UnixListener::bind(from.join("socket")).unwrap();
+    let _omitted_socket = std::os::unix::net::UnixListener::bind(from.join("socket")).unwrap();
     let sparse = File::create(from.join("sparse")).unwrap();
     sparse.write_all_at(b"data", 20 << 20).unwrap();
     sparse.set_len(1 << 40).unwrap();
-    let has_attributes = fsetxattr(&sparse, "user.a", b"\n\0b", XattrFlags::empty()).is_ok();
+    let supports_attributes = fsetxattr(&sparse, "user.a", b"\n\0b", XattrFlags::empty()).is_ok();
     std::fs::set_permissions(from.join("sub"), std::fs::Permissions::from_mode(0o500)).unwrap();
 
     let archive = pack(b"new", &from);
@@ -70,11 +72,11 @@ fn extracted_files_are_equal() {
     assert!(new.join("fifo").metadata().unwrap().file_type().is_fifo());
     assert!(!new.join("socket").exists());
     let copy = File::open(new.join("sparse")).unwrap();
-    assert!(copy.metadata().unwrap().blocks() < 1 << 10);
+    assert!(copy.metadata().unwrap().blocks() < 1 << 10, "holes use no space");
     let mut data = [0; 6];
     copy.read_exact_at(&mut data, (20 << 20) - 1).unwrap();
     assert_eq!(&data, b"\0data\0");
-    if has_attributes {
+    if supports_attributes {
         let length = fgetxattr(&copy, "user.a", &mut data).unwrap();
         assert_eq!(&data[..length], b"\n\0b");
     }
@@ -126,12 +128,12 @@ fn copies_replace_only_files_of_the_same_kind() {
     }
     unpack(&pack(b"x", &from.join("f")), &to, None).unwrap();
     assert_eq!(std::fs::read(to.join("x")).unwrap(), b"new");
-    let truncated = pack(b"x", &from.join("f"));
+    let archive = pack(b"x", &from.join("f"));
     // The archive ends after its header and two bytes of content, so the existing file must stay.
-    let error = unpack(&truncated[..514], &to, None).unwrap_err();
+    let error = unpack(&archive[..514], &to, None).unwrap_err();
     assert!(error.to_string().contains("truncated"), "{error}");
     assert_eq!(std::fs::read(to.join("x")).unwrap(), b"new");
-    assert_eq!(std::fs::read_dir(&to).unwrap().count(), 2, "nothing is left");
+    assert_eq!(std::fs::read_dir(&to).unwrap().count(), 2, "no temporary file is left");
 }
 
 #[test]
@@ -174,7 +176,8 @@ fn owners_are_those_of_the_user_namespace() {
         let mut tar = TarReader::new(&archive[..], "it");
         let entry = tar.next_entry().unwrap().unwrap();
         assert_eq!((entry.uid, entry.gid, entry.kind), (in_archive, in_archive, Kind::File));
-        if on_disk > 0 {
+        let is_in_namespace = on_disk >= ids.first;
+        if is_in_namespace {
             unpack(&archive, dir.path(), Some(ids)).unwrap();
             assert_eq!(file.metadata().unwrap().uid(), on_disk);
         }
@@ -190,23 +193,24 @@ fn layer_has_the_same_bytes_as_a_copy() {
     // directory, a symbolic link, a hard link to `001`, and a file with an attribute.
     for number in 0..300_u16 {
         let path = dir.path().join(format!("{number:03}"));
-        let mut bytes = u64::from(number) * 40;
+        let size = u64::from(number) * 40;
         match number % 50 {
             7 => std::fs::create_dir(&path).unwrap(),
             8 => symlink("000", &path).unwrap(),
-            9 => std::fs::hard_link(dir.path().join("001"), &path).unwrap(),
-            _ => std::fs::write(&path, vec![number as u8; bytes as usize]).unwrap(),
+            9 => {
+                std::fs::hard_link(dir.path().join("001"), &path).unwrap();
+                expected.bytes += 40;
+            }
+            _ => {
+                std::fs::write(&path, vec![number as u8; size as usize]).unwrap();
+                expected.bytes += size;
+            }
         }
         if number % 50 == 10 {
+            // Not every file system supports attributes.
             let _ = rustix::fs::setxattr(&path, "user.a", b"b", XattrFlags::empty());
         }
-        match number % 50 {
-            7 | 8 => bytes = 0,
-            9 => bytes = 40,
-            _ => {}
-        }
         expected.entries += 1;
-        expected.bytes += bytes;
     }
     let mut layer = Vec::new();
     let packer = Packer::new(&mut layer, Descriptors::open().unwrap(), Ids::default());

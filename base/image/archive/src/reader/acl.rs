@@ -1,8 +1,8 @@
 //! Converts access control lists from the text that `tar --acls` writes to the attributes in which
 //! Linux keeps them.
 //!
-//! The text has entries such as `user:33:rwx`. star and bsdtar add the ID after a name:
-//! `user:www-data:rwx:33`.
+//! The text has entries such as `user:33:rwx`. The programs star and bsdtar append the ID to an
+//! entry with a name: `user:www-data:rwx:33`.
 
 /// The key of each pax record with an ACL, and the name of the extended attribute that stores it.
 pub(super) const RECORDS: [(&[u8], &[u8]); 2] = [
@@ -58,8 +58,8 @@ fn entry(text: &str) -> Result<(u16, u32, u16), String> {
         _ => return Err(invalid()),
     };
     // Names are never looked up: here, they can have other IDs than where the archive was written.
-    let id = if name.is_empty() { Ok(NO_ID) } else { id.parse() };
-    let id = id.map_err(|_| {
+    let parsed_id = if name.is_empty() { Ok(NO_ID) } else { id.parse() };
+    let id = parsed_id.map_err(|_| {
         format!(
             "has an access control list that names {name:?} without its ID: create the archive with \
              `tar --xattrs --xattrs-include='*'`"
@@ -86,7 +86,7 @@ mod tests {
         );
         let of_bsd = attribute(b"user::rwx,group::---,other::---,user:www-data:rw-:33,mask::r--");
         assert_eq!(of_gnu, of_bsd);
-        // After the version and one entry follows `user:33:rw-`: tag 2, permissions 6, ID 33.
+        // The version has 4 bytes and an entry 8. The second entry is tag 2, permissions 6, ID 33.
         assert_eq!(of_gnu.unwrap()[12..20], [2, 0, 6, 0, 33, 0, 0, 0]);
         assert_eq!(attribute(b""), Ok(vec![]));
     }

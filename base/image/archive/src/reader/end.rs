@@ -1,4 +1,4 @@
-//! The end of an archive, and the bytes behind it.
+//! Checks the *end marker* of a tar archive, which is a block of zeros, and the bytes behind it.
 
 use std::io::{self, Read};
 
@@ -11,8 +11,7 @@ impl<R: Read> TarReader<R> {
         io::copy(&mut self.inner, &mut io::sink()).map(drop).map_err(|e| self.read_error(e))
     }
 
-    /// Rejects an archive without an end marker, because it may have been truncated between two
-    /// entries.
+    /// Rejects an archive without an end marker: it may have been truncated between two entries.
     pub fn require_end_marker(&self) -> Result<(), Error> {
         if self.has_end_marker { Ok(()) } else { Err(self.truncated()) }
     }
@@ -20,7 +19,7 @@ impl<R: Read> TarReader<R> {
     /// Reads the rest of the stream, and fails if it has anything except zeros. A block of zeros
     /// looks like an end marker, but also starts disk images and can occur in damaged archives.
     pub fn require_only_padding(&mut self) -> Result<(), Error> {
-        // The count includes the end marker, so such a stream has no entry at all.
+        // The end marker counts as a header, so a stream with only one header has no entry.
         if self.header_count <= 1 {
             return Err(Error::NotTar { what: self.what.clone() });
         }

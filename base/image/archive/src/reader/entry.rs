@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-/// The type of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     File,
@@ -21,7 +20,7 @@ pub struct ModifiedAt {
     pub nanos: u32,
 }
 
-/// An entry. [`super::TarReader`] returns its content.
+/// The metadata of an entry. Its content is read from the [`super::TarReader`].
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub kind: Kind,
@@ -42,6 +41,7 @@ pub struct Entry {
 pub(super) struct Pending {
     pub(super) path: Option<Vec<u8>>,
     pub(super) link: Option<Vec<u8>>,
+    /// All other pax records, by key.
     pub(super) records: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -52,13 +52,15 @@ impl Pending {
 
     /// Adds an attribute for each access control list that the archive only has as a text.
     pub(super) fn convert_acls(&mut self) -> Result<(), String> {
-        for (record, name) in super::acl::RECORDS {
+        for (acl_key, name) in super::acl::RECORDS {
             let key = [b"SCHILY.xattr.", name].concat();
-            if let Some(text) = self.records.get(record)
+            if let Some(text) = self.records.get(acl_key)
                 && !self.records.contains_key(&key)
             {
                 let value = super::acl::attribute(text)?;
-                self.records.extend((!value.is_empty()).then_some((key, value)));
+                if !value.is_empty() {
+                    self.records.insert(key, value);
+                }
             }
         }
         Ok(())

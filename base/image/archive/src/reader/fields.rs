@@ -34,7 +34,7 @@ pub(super) fn signed_number(field: &[u8]) -> Option<i64> {
     }
     let text = until_nul(field).trim_ascii();
     text.iter().try_fold(0_i64, |value, &digit| {
-        let digit = digit.checked_sub(b'0').filter(|&d| d < 8)?;
+        let digit = digit.checked_sub(b'0').filter(|&digit| digit < 8)?;
         value.checked_mul(8)?.checked_add(i64::from(digit))
     })
 }
@@ -62,9 +62,10 @@ pub(super) fn next_record(records: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
 pub(super) fn decimal_time(text: &str) -> Option<ModifiedAt> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let secs: i64 = whole.parse().ok()?;
-    if !fraction.bytes().all(|b| b.is_ascii_digit()) {
+    if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
+    // The format cuts the fraction to nine digits, or pads it with zeros.
     let nanos: u32 = format!("{fraction:0<9.9}").parse().ok()?;
     // Nanoseconds count forward, so -1.25 is -2 seconds and 0.75.
     if whole.starts_with('-') && nanos > 0 {

@@ -9,9 +9,9 @@ use crate::Error;
 /// Maximum number of parts of a file. They are kept in memory.
 pub(crate) const PARTS_MAX: usize = 64 * 1024;
 
-/// The content of a sparse file.
+/// The layout of a sparse file, and the read position in it. Both count the holes too.
 pub(super) struct Sparse {
-    /// Offset and size of the parts with data, starting with the last one.
+    /// Offset and size of the parts with data. They are reversed, so that `pop` removes the first.
     parts: Vec<(u64, u64)>,
     position: u64,
     size: u64,
@@ -45,7 +45,7 @@ impl Sparse {
         self.size - self.position
     }
 
-    pub(super) fn next(&mut self) -> Part {
+    pub(super) fn next_part(&mut self) -> Part {
         while let Some(&(offset, bytes)) = self.parts.last() {
             if self.position < offset {
                 return Part::Hole(offset - self.position);
@@ -65,7 +65,7 @@ impl Sparse {
 }
 
 impl<R: Read> TarReader<R> {
-    /// Reads the map of a sparse file. Returns `None` for other files.
+    /// Reads the *map* of a sparse file, the list of its parts with data. Other files give `None`.
     pub(super) fn read_sparse_map(
         &mut self,
         header: &tar::Header,
@@ -85,14 +85,14 @@ impl<R: Read> TarReader<R> {
             (self.parts_in_record(map)?, size.unwrap_or_default())
         } else if record("GNU.sparse.major")? == Some(1) {
             (self.parts_in_data()?, size.unwrap_or_default())
-        } else if pending.records.keys().any(|k| k.starts_with(b"GNU.sparse.")) {
+        } else if pending.records.keys().any(|key| key.starts_with(b"GNU.sparse.")) {
             return Err(self.bad_header("the format of a sparse file is not supported"));
         } else {
             return Ok(None);
         };
-        let sparse = Sparse::new(parts, size, self.left)
+        let sparse = Sparse::new(parts, size, self.stored_left)
             .ok_or_else(|| self.bad_header("the map of a sparse file is inconsistent"))?;
-        self.holes = self.holes.saturating_add(size - self.left);
+        self.holes = self.holes.saturating_add(size - self.stored_left);
         if self.holes > self.holes_bytes_max {
             return Err(Error::TooLarge {
                 what: self.what.clone(),
@@ -135,7 +135,7 @@ impl<R: Read> TarReader<R> {
         self.check_count(parts.len() as u64)
     }
 
-    /// Version 0.1 of the format in extended headers: all numbers in one record.
+    /// The pax format 0.1: one record has all offsets and sizes, separated by commas.
     fn parts_in_record(&self, map: &[u8]) -> Result<Vec<(u64, u64)>, Error> {
         let numbers: Option<Vec<u64>> = map.split(|&byte| byte == b',').map(decimal).collect();
         let numbers = numbers.unwrap_or_default();
@@ -143,7 +143,7 @@ impl<R: Read> TarReader<R> {
         Ok(numbers.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect())
     }
 
-    /// Version 1.0: the number of parts and all numbers are lines before the data.
+    /// The pax format 1.0: the data follows lines with the count, and with each offset and size.
     fn parts_in_data(&mut self) -> Result<Vec<(u64, u64)>, Error> {
         let count = self.read_number_line()?;
         self.check_count(count)?;
@@ -152,9 +152,9 @@ impl<R: Read> TarReader<R> {
             .collect::<Result<_, Error>>()?;
         // The map is padded to a block. The entry ends at a block boundary, so the remainder of its
         // unread bytes is the size of that padding.
-        let mut unused = [0; BLOCK_BYTES];
-        let bytes = self.left.wrapping_add(self.padding) as usize % BLOCK_BYTES;
-        self.read_contents(&mut unused[..bytes])?;
+        let mut discarded = [0; BLOCK_BYTES];
+        let bytes = self.stored_left.wrapping_add(self.padding) as usize % BLOCK_BYTES;
+        self.read_contents(&mut discarded[..bytes])?;
         Ok(parts)
     }
 

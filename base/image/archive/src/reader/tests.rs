@@ -1,4 +1,4 @@
-//! Number fields, extended headers and damaged archives.
+//! Tests of number fields, extended headers, sparse files and damaged archives.
 
 use super::*;
 
@@ -7,8 +7,10 @@ const FILE: u8 = b'0';
 const PAX: u8 = b'x';
 const GNU_SPARSE: u8 = b'S';
 
+const END_MARKER: [u8; 2 * BLOCK_BYTES] = [0; 2 * BLOCK_BYTES];
+
 fn entries(bytes: &[u8]) -> Result<Vec<Entry>, Error> {
-    let mut reader = TarReader::new(bytes, "it");
+    let mut reader = TarReader::new(bytes, "the archive");
     let mut entries = Vec::new();
     while let Some(entry) = reader.next_entry()? {
         entries.push(entry);
@@ -18,7 +20,7 @@ fn entries(bytes: &[u8]) -> Result<Vec<Entry>, Error> {
 
 fn header(kind: u8, path: &str, size: u64) -> tar::Header {
     let mut header = tar::Header::new_ustar();
-    header.set_path(path).expect("short");
+    header.set_path(path).unwrap();
     header.set_entry_type(tar::EntryType::new(kind));
     header.set_size(size);
     header.set_mode(0o644);
@@ -29,13 +31,19 @@ fn header(kind: u8, path: &str, size: u64) -> tar::Header {
     header
 }
 
-fn block(header: &tar::Header, contents: &[u8]) -> Vec<u8> {
+/// The bytes of an entry in an archive, padded to whole blocks.
+fn entry_bytes(header: &tar::Header, contents: &[u8]) -> Vec<u8> {
     let mut bytes = header.as_bytes().to_vec();
     bytes.extend_from_slice(contents);
     bytes.resize(bytes.len().next_multiple_of(BLOCK_BYTES), 0);
     bytes
 }
 
+fn pax_entry(records: &[u8]) -> Vec<u8> {
+    entry_bytes(&header(PAX, "pax", records.len() as u64), records)
+}
+
+/// A pax record, which starts with its own length.
 fn record(key: &str, value: &[u8]) -> Vec<u8> {
     let body = [b" ", key.as_bytes(), b"=", value, b"\n"].concat();
     let mut length = body.len();
@@ -93,14 +101,11 @@ fn extended_headers_override_and_binary_attributes_survive() {
         record("size", b"3"),
     ]
     .concat();
-    let bytes = [
-        block(&header(PAX, "pax", records.len() as u64), &records),
-        block(&header(FILE, "short", 0), b"abc"),
-        vec![0; 1024],
-    ]
-    .concat();
-    let mut reader = TarReader::new(&bytes[..], "it");
-    let entry = reader.next_entry().expect("good").expect("one entry");
+    let bytes =
+        [pax_entry(&records), entry_bytes(&header(FILE, "short", 0), b"abc"), END_MARKER.to_vec()]
+            .concat();
+    let mut reader = TarReader::new(&bytes[..], "the archive");
+    let entry = reader.next_entry().unwrap().expect("one entry");
     assert_eq!(entry.path, b"dir/long name");
     assert_eq!(entry.uid, 3_000_000);
     assert_eq!(entry.modified_at.nanos, 500_000_000);
@@ -109,30 +114,32 @@ fn extended_headers_override_and_binary_attributes_survive() {
         Some(&capability[..])
     );
     let mut contents = String::new();
-    reader.read_to_string(&mut contents).expect("readable");
+    reader.read_to_string(&mut contents).unwrap();
     assert_eq!(contents, "abc");
-    assert!(reader.next_entry().expect("good").is_none());
+    assert!(reader.next_entry().unwrap().is_none());
     assert!(reader.require_end_marker().is_ok());
 }
 
 #[test]
 fn unreadable_archives_are_explained() {
-    let file = block(&header(FILE, "file", 3), b"abc");
+    let file = entry_bytes(&header(FILE, "file", 3), b"abc");
     let mut flipped = file.clone();
     flipped[0] ^= 1;
     let table = [
         (vec![b'x'; 2048], "not a tar archive"),
+        // The file ends within its header, or within its content.
         (file[..300].to_vec(), "truncated"),
         (file[..514].to_vec(), "truncated"),
         ([file.clone(), flipped].concat(), "checksum"),
-        (block(&header(GNU_SPARSE, "file", 0), b""), "needs a GNU header"),
-        (block(&header(b'Z', "file", 0), b""), "unsupported type `Z`"),
-        (block(&header(PAX, "pax", 4), b"9 a="), "malformed"),
-        (block(&header(PAX, "pax", u64::from(u32::MAX)), b""), "too large"),
-        (block(&header(PAX, "pax", 6), b"6 a=b\n"), "truncated"),
+        (entry_bytes(&header(GNU_SPARSE, "file", 0), b""), "needs a GNU header"),
+        (entry_bytes(&header(b'Z', "file", 0), b""), "unsupported type `Z`"),
+        (entry_bytes(&header(PAX, "pax", 4), b"9 a="), "malformed"),
+        (entry_bytes(&header(PAX, "pax", u64::from(u32::MAX)), b""), "too large"),
+        // No entry follows the extended header.
+        (entry_bytes(&header(PAX, "pax", 6), b"6 a=b\n"), "truncated"),
     ];
     for (row, (bytes, expected)) in table.into_iter().enumerate() {
-        let error = entries(&bytes).expect_err("bad");
+        let error = entries(&bytes).unwrap_err();
         assert!(error.to_string().contains(expected), "row {row}: {error}");
     }
 }
@@ -140,11 +147,7 @@ fn unreadable_archives_are_explained() {
 #[test]
 fn invalid_owner_ids_are_rejected() {
     let records = record("uid", b"4294967295");
-    let bytes = [
-        block(&header(PAX, "pax", records.len() as u64), &records),
-        block(&header(FILE, "file", 0), b""),
-    ]
-    .concat();
+    let bytes = [pax_entry(&records), entry_bytes(&header(FILE, "file", 0), b"")].concat();
     let error = entries(&bytes).expect_err("uid -1");
     assert!(error.to_string().contains("uid 4294967295"), "{error}");
 }
@@ -153,24 +156,24 @@ fn invalid_owner_ids_are_rejected() {
 fn an_archive_may_be_empty_or_have_no_end_marker() {
     for (bytes, has_marker) in [(0, false), (512, true), (1024, true)] {
         let zeroes = vec![0; bytes];
-        let mut reader = TarReader::new(&zeroes[..], "it");
-        assert!(reader.next_entry().expect("good").is_none());
+        let mut reader = TarReader::new(&zeroes[..], "the archive");
+        assert!(reader.next_entry().unwrap().is_none());
         assert_eq!(reader.require_end_marker().is_ok(), has_marker);
     }
-    let file = block(&header(FILE, "file", 3), b"abc");
-    assert_eq!(entries(&file).expect("good").len(), 1);
+    let file = entry_bytes(&header(FILE, "file", 3), b"abc");
+    assert_eq!(entries(&file).unwrap().len(), 1);
 }
 
 /// A sparse file of 20 bytes with 3 bytes of data each at the offsets 5 and 12, in three formats of
 /// GNU tar: with its map in the header, in a pax record, and before the data.
 fn sparse_files() -> Vec<Vec<u8>> {
     let mut gnu_header = tar::Header::new_gnu();
-    gnu_header.set_path("file").expect("short");
+    gnu_header.set_path("file").unwrap();
     gnu_header.set_entry_type(tar::EntryType::GNUSparse);
     gnu_header.set_size(6);
     gnu_header.as_old_mut().mode = *b"0000644\0";
     let gnu = gnu_header.as_gnu_mut().expect("a GNU header");
-    gnu.realsize = *b"00000000024\0";
+    gnu.realsize = *b"00000000024\0"; // 20 in octal
     for (part, (offset, bytes)) in gnu.sparse.iter_mut().zip([(5, 3), (12, 3), (20, 0)]) {
         part.set_offset(offset);
         part.set_length(bytes);
@@ -183,8 +186,8 @@ fn sparse_files() -> Vec<Vec<u8>> {
             .collect::<Vec<_>>()
             .concat();
         [
-            block(&header(PAX, "pax", records.len() as u64), &records),
-            block(&header(FILE, "GNUSparseFile.1/file", data.len() as u64), data),
+            pax_entry(&records),
+            entry_bytes(&header(FILE, "GNUSparseFile.1/file", data.len() as u64), data),
         ]
         .concat()
     };
@@ -196,49 +199,46 @@ fn sparse_files() -> Vec<Vec<u8>> {
     data.extend_from_slice(b"abcdef");
     let in_data =
         extended(&[name, ("GNU.sparse.major", "1"), ("GNU.sparse.realsize", "20")], &data);
-    vec![block(&gnu_header, b"abcdef"), in_record, in_data]
+    vec![entry_bytes(&gnu_header, b"abcdef"), in_record, in_data]
 }
 
 #[test]
 fn holes_of_sparse_files_are_zeroes() {
     for (row, file) in sparse_files().into_iter().enumerate() {
-        let bytes = [file, block(&header(FILE, "next", 0), b""), vec![0; 1024]].concat();
-        let mut reader = TarReader::new(&bytes[..], "it");
-        let entry = reader.next_entry().expect("good").expect("an entry");
+        let bytes =
+            [file, entry_bytes(&header(FILE, "next", 0), b""), END_MARKER.to_vec()].concat();
+        let mut reader = TarReader::new(&bytes[..], "the archive");
+        let entry = reader.next_entry().unwrap().expect("an entry");
         assert_eq!((&entry.path[..], entry.kind), (&b"file"[..], Kind::File));
         assert_eq!(reader.left(), 20);
         let mut contents = Vec::new();
-        reader.read_to_end(&mut contents).expect("readable");
+        reader.read_to_end(&mut contents).unwrap();
         assert_eq!(contents, b"\0\0\0\0\0abc\0\0\0\0def\0\0\0\0\0", "row {row}");
-        let next = reader.next_entry().expect("good").expect("an entry");
+        let next = reader.next_entry().unwrap().expect("an entry");
         assert_eq!(next.path, b"next");
     }
 }
 
 #[test]
 fn inconsistent_sparse_files_are_an_error() {
-    // A file with 3 bytes of data. `map` lists the offset and length of each part.
-    let map = |size: &str, map: &str| {
+    // A file of `size` bytes, 3 of them data. `map` lists the offset and length of each part.
+    let file = |size: &str, map: &str| {
         let records =
             [record("GNU.sparse.size", size.as_bytes()), record("GNU.sparse.map", map.as_bytes())]
                 .concat();
-        [
-            block(&header(PAX, "pax", records.len() as u64), &records),
-            block(&header(FILE, "file", 3), b"abc"),
-        ]
-        .concat()
+        [pax_entry(&records), entry_bytes(&header(FILE, "file", 3), b"abc")].concat()
     };
     let too_many_parts = "0,0,".repeat(70_000) + "0,3";
     for (bytes, expected) in [
-        (map("2", "0,3"), "inconsistent"),
-        (map("9", "0,2"), "inconsistent"),
-        (map("9", "4,2,0,1"), "inconsistent"),
-        (map("9", "18446744073709551615,3"), "inconsistent"),
-        (map("9", "x"), "inconsistent"),
-        (map("2000000000", "0,3"), "1073741824 bytes of holes"),
-        (map("9", &too_many_parts), "65536 parts"),
+        (file("2", "0,3"), "inconsistent"),
+        (file("9", "0,2"), "inconsistent"),
+        (file("9", "4,2,0,1"), "inconsistent"),
+        (file("9", "18446744073709551615,3"), "inconsistent"),
+        (file("9", "x"), "inconsistent"),
+        (file("2000000000", "0,3"), "1073741824 bytes of holes"),
+        (file("9", &too_many_parts), "65536 parts"),
     ] {
-        let error = entries(&bytes).expect_err("bad");
+        let error = entries(&bytes).unwrap_err();
         assert!(error.to_string().contains(expected), "{expected}: {error}");
     }
 }

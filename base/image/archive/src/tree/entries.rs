@@ -1,4 +1,5 @@
-//! Creates and replaces entries in the current directory.
+//! Creates and replaces entries in the current directory of a [`Tree`]. In an image layer, a
+//! *whiteout* hides a file of lower layers, and an *opaque* directory hides their content of it.
 
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -19,7 +20,7 @@ pub(super) enum Cleared {
 }
 
 impl Tree {
-    /// Creates an entry that is not a file in the current directory, whose path is `parents`.
+    /// Creates any entry except a regular file in the current directory, whose path is `parents`.
     pub fn create_other(
         &mut self,
         parents: &[&[u8]],
@@ -86,8 +87,7 @@ impl Tree {
             .union(OFlags::NOFOLLOW)
             .union(OFlags::CLOEXEC);
         let mut flags = NEW_FILE;
-        // A mirror reads the file to verify it. Updating the access time would write its inode once
-        // more.
+        // An exact copy is read back to verify it, and a new access time would write the inode.
         flags.set(OFlags::NOATIME, self.is_exact);
         self.create(name, "create a file in", |dir| {
             rustix::fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR)
@@ -130,7 +130,8 @@ impl Tree {
         });
         match made {
             Err(error) if error.os_error() == Some(Errno::PERM.raw_os_error()) => {
-                // As in Docker, a node in a user namespace omits the devices of images.
+                // As in Docker, a daemon in a user namespace omits the devices of images. Only
+                // layers and exact copies have a trash.
                 let is_layer = matches!(self.replaced, Replaced::Moved(_)) && !self.is_exact;
                 if is_layer && this_process::is_in_user_namespace() {
                     return Ok(());
@@ -141,7 +142,7 @@ impl Tree {
         }
     }
 
-    /// Creates the hard link `name` in the directory `parents`. The target must be in this layer.
+    /// Creates the hard link `name` in the directory `parents`. The target must be in this tree.
     fn create_hardlink(
         &mut self,
         parents: &[&[u8]],
@@ -199,7 +200,7 @@ impl Tree {
         self.set_opaque(self.current())
     }
 
-    /// Creates an entry and replaces an earlier one with the same name.
+    /// Creates an entry with `make`, replacing one with the same name. `doing` is for the error.
     fn create<T>(
         &mut self,
         name: &[u8],
@@ -215,7 +216,7 @@ impl Tree {
         }
     }
 
-    /// Removes an entry of this layer.
+    /// Removes an entry of the current directory.
     pub fn remove(&mut self, name: &[u8]) -> Result<(), Error> {
         self.clear(name).map(drop)
     }

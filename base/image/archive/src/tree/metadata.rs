@@ -19,6 +19,7 @@ const ALL_IDS: u32 = u32::MAX;
 pub struct Ids {
     /// The ID on disk for ID 0.
     pub first: u32,
+    /// The number of mapped IDs.
     pub count: u32,
 }
 
@@ -83,21 +84,21 @@ impl Tree {
         Ok(())
     }
 
-    /// Removes the attributes that a file of an exact tree has inherited, or had before.
+    /// If the tree is an exact copy, removes inherited and earlier attributes that `entry` lacks.
     fn remove_other_xattrs(&self, fd: BorrowedFd<'_>, entry: &Entry) -> Result<(), Error> {
         if !self.is_exact {
             return Ok(());
         }
         let failed = |error: Errno| self.failed("remove an extended attribute in", error);
         for name in xattrs::names(fd).map_err(failed)? {
-            if xattrs::is_of_file(&name) && !entry.xattrs.contains_key(&name) {
+            if xattrs::is_portable(&name) && !entry.xattrs.contains_key(&name) {
                 rustix::fs::fremovexattr(fd, name.as_slice()).map_err(failed)?;
             }
         }
         Ok(())
     }
 
-    /// Sets the metadata of an entry that cannot be opened.
+    /// Sets the metadata of a symbolic link, device or named pipe, which must not be opened.
     pub(super) fn finish_special(&self, name: &[u8], entry: &Entry) -> Result<(), Error> {
         let dir = self.current();
         let (uid, gid) = self.owner(entry)?;
@@ -106,7 +107,8 @@ impl Tree {
         // `chmodat` follows links, so it is only safe in a tree where no other program can replace
         // the entry with one. A symbolic link has no mode of its own.
         let is_link = matches!(entry.kind, Kind::Symlink { .. });
-        if !is_link && matches!(self.replaced, Replaced::Moved(_)) {
+        let is_private_tree = matches!(self.replaced, Replaced::Moved(_));
+        if !is_link && is_private_tree {
             rustix::fs::chmodat(dir, name, Mode::from_raw_mode(entry.mode), AtFlags::empty())
                 .map_err(|e| self.failed("set the mode of a file in", e))?;
         }
@@ -137,8 +139,7 @@ impl Tree {
         match (ids.on_disk(entry.uid), ids.on_disk(entry.gid)) {
             (Some(uid), Some(gid)) => Ok((Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))),
             _ => {
-                let uid = entry.uid;
-                let gid = entry.gid;
+                let Entry { uid, gid, .. } = entry;
                 let last = ids.count - 1;
                 let reason = format!("belongs to {uid}:{gid}, but the IDs here are 0 to {last}");
                 Err(self.bad_entry(&entry.path, &reason))
@@ -157,8 +158,8 @@ impl Tree {
         match set {
             Ok(()) => Ok(()),
             Err(error)
-                if error == Errno::OPNOTSUPP && name != b"security.capability"
-                    || error == Errno::PERM && (is_misplaced || needs_host_root) =>
+                if (error == Errno::OPNOTSUPP && name != b"security.capability")
+                    || (error == Errno::PERM && (is_misplaced || needs_host_root)) =>
             {
                 tracing::debug!(
                     attribute = printable(name),
@@ -167,7 +168,7 @@ impl Tree {
                 );
                 Ok(())
             }
-            // A full disk is a problem of the node, so the error does not blame the entry.
+            // A full disk is a problem of the machine, so the error does not blame the entry.
             Err(error @ (Errno::NOSPC | Errno::DQUOT)) => {
                 Err(self.failed("set an extended attribute in", error))
             }

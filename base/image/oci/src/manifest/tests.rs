@@ -1,4 +1,4 @@
-//! Tables for kinds of documents, platforms and media types.
+//! Tests for parsing manifests and indexes, and for choosing the image of a platform.
 
 use serde_json::{Value, json};
 
@@ -46,6 +46,7 @@ fn the_best_platform_wins_and_build_records_are_skipped() {
             "platform": {"os": next(), "architecture": next(), "variant": next()}})
     };
     let index = json!({"manifests": [
+        // A build record (attestation), which the error at the end must not list.
         entry("unknown/unknown", 0),
         entry("linux/arm/v6", 1),
         entry("linux/arm/v7", 2),
@@ -55,17 +56,17 @@ fn the_best_platform_wins_and_build_records_are_skipped() {
     let Ok(Document::Index(index)) = parse(&index, OCI_INDEX) else {
         panic!("not an index");
     };
-    let node = |architecture: &str, variant: &str| Platform {
+    let platform = |architecture: &str, variant: &str| Platform {
         os: "linux".to_owned(),
         architecture: architecture.to_owned(),
         variant: variant.to_owned(),
     };
-    let best = |node: Platform| index.best(&node).map(|entry| entry.digest).ok();
+    let best = |wanted: Platform| index.best(&wanted).map(|entry| entry.digest).ok();
     // Of the two equal entries, the first wins.
-    assert_eq!(best(node("arm", "v7")), Some(Digest::of(&[2])));
-    assert_eq!(best(node("arm", "v6")), Some(Digest::of(&[1])));
-    assert_eq!(best(node("arm64", "v8")), Some(Digest::of(&[4])));
-    let error = index.best(&node("amd64", "")).expect_err("no amd64");
+    assert_eq!(best(platform("arm", "v7")), Some(Digest::of(&[2])));
+    assert_eq!(best(platform("arm", "v6")), Some(Digest::of(&[1])));
+    assert_eq!(best(platform("arm64", "v8")), Some(Digest::of(&[4])));
+    let error = index.best(&platform("amd64", "")).expect_err("no amd64");
     assert_eq!(
         error.to_string(),
         "there is no image for linux/amd64, only for linux/arm/v6, linux/arm/v7, linux/arm/v7, \
@@ -75,18 +76,18 @@ fn the_best_platform_wins_and_build_records_are_skipped() {
 
 #[test]
 fn entries_with_other_digests_are_skipped() {
-    let parse = |digest: &str| {
+    let index_with = |digest: &str| {
         let mut foreign = descriptor(OCI_MANIFEST);
         foreign["digest"] = json!(digest);
         let index = json!({"manifests": [foreign, descriptor(OCI_MANIFEST)]});
         parse(&index, OCI_INDEX)
     };
-    let Ok(Document::Index(index)) = parse(&format!("sha512:{}", "0".repeat(128))) else {
+    let Ok(Document::Index(index)) = index_with(&format!("sha512:{}", "0".repeat(128))) else {
         panic!("not an index");
     };
     assert_eq!(index.manifests.len(), 1);
     for invalid in ["sha256:0", "0"] {
-        assert!(matches!(parse(invalid), Err(Error::Json { .. })), "{invalid}");
+        assert!(matches!(index_with(invalid), Err(Error::Json { .. })), "{invalid}");
     }
 }
 

@@ -45,7 +45,7 @@ use client::RemoteClient;
 use delivery::Delivery;
 use shells::Shells;
 
-/// Size of the parts of an archive in bytes.
+/// Maximum size in bytes of the chunks in which archives and cached steps are sent.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Builds images for users of this machine, and for those that a manager has permitted.
@@ -91,6 +91,7 @@ async fn build(
     request: Request<Streaming<wire::BuildRequest>>,
 ) -> Reply<Responses<wire::BuildResponse>> {
     let builder = state.builder()?;
+    // Requests of clients that may not control this machine carry the marker `TasksOnly`.
     let is_local_client = request.extensions().get::<TasksOnly>().is_none();
     let mut requests = request.into_inner();
     let first = requests.message().await?.and_then(|message| message.request);
@@ -119,6 +120,7 @@ async fn build(
     }))
 }
 
+/// Connects the client to the debugging shell of a failed step, whose key the build has sent to it.
 async fn shell(
     state: &State,
     request: Request<Streaming<ExecRequest>>,
@@ -127,8 +129,8 @@ async fn shell(
     let shell = key.and_then(|key| state.shells.take(key));
     let (process, in_use) = shell.ok_or_else(|| Status::not_found("the build has no shell"))?;
     Ok(state.responder.respond(|responses| async move {
-        let code = ExitCode::default();
-        let result = exec::connect(process, request.into_inner(), &responses, &code).await;
+        let unread_code = ExitCode::default();
+        let result = exec::connect(process, request.into_inner(), &responses, &unread_code).await;
         // The build waits until this sender is dropped.
         drop(in_use);
         Ok(Some(exec::response(ShellEvent::Result(result?))))
@@ -156,7 +158,7 @@ async fn get_usage(state: &State, _: wire::GetUsageRequest) -> Reply<wire::GetUs
     Ok(wire::GetUsageResponse {
         entries: usage.entries as u64,
         bytes: usage.bytes,
-        // Reports that `prune` honors the limits of a request, and does not remove everything.
+        // Reports that `prune` honors the limits of a request. An older daemon removes everything.
         keeps_parts: true,
     })
 }

@@ -1,4 +1,4 @@
-//! Requests to the containers of this node.
+//! The gRPC service for single containers of this node, both local ones and those of tasks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -123,6 +123,7 @@ async fn watch_statistics(
     streams: &Streams,
     request: Request<wire::WatchStatisticsRequest>,
 ) -> Reply<Responses<wire::WatchStatisticsResponse>> {
+    // Here the metadata is optional. If no container is named, all running ones are measured.
     let selected = key(&request).ok();
     let tasks_only = request.extensions().get::<TasksOnly>().is_some();
     let request = request.into_inner();
@@ -138,6 +139,7 @@ async fn watch_statistics(
             // Without an interval, the client wants a single measurement.
             return Ok(Some(statistics_response(first_usage, api.routed_requests(&query).await)));
         }
+        // The period is the requested interval, raised to a minimum.
         let mut ticks = interval(query.period());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

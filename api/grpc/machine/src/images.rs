@@ -111,8 +111,8 @@ async fn push(state: &State, request: PushRequest) -> Reply<Responses<PushRespon
     // An unknown image fails the request itself, before any response.
     images.resolve(&name.canonical()).map_err(status::of)?;
     Ok(state.responder.respond(|responses| async move {
-        let (layers, mut pushed_layers) = mpsc::channel(1);
-        let pushing = images.push(&name, credentials.as_ref(), layers);
+        let (layer_reports, mut pushed_layers) = mpsc::channel(1);
+        let pushing = images.push(&name, credentials.as_ref(), layer_reports);
         let reporting = async {
             while let Some(layer) = pushed_layers.recv().await {
                 let layer = push_response::Response::Layer(PushedLayer {
@@ -120,6 +120,7 @@ async fn push(state: &State, request: PushRequest) -> Reply<Responses<PushRespon
                     status: layer.status.to_owned(),
                 });
                 let response = PushResponse { response: Some(layer) };
+                // If the client has disconnected, the responder ends this task.
                 drop(responses.send(Ok(response)).await);
             }
         };
@@ -187,6 +188,7 @@ async fn tag(state: &State, request: TagImageRequest) -> Reply<TagImageResponse>
 
 async fn save(state: &State, request: SaveRequest) -> Reply<Responses<SaveResponse>> {
     let keys = request.keys;
+    // An unknown image fails the request itself, before any response.
     for key in &keys {
         state.images.resolve(key).map_err(status::of)?;
     }
@@ -209,6 +211,7 @@ async fn get_history(state: &State, request: GetHistoryRequest) -> Reply<GetHist
 
 async fn prune(state: &State, request: PruneImagesRequest) -> Reply<PruneImagesResponse> {
     let PruneImagesRequest { all, ids } = request;
+    // A request without IDs selects every image. `all` extends pruning to images with names.
     let is_selected = move |id: &ImageId| ids.is_empty() || ids.contains(&id.to_string());
     let (removed, reclaimed_bytes) = call_api(state.images.prune(all, is_selected)).await?;
     Ok(PruneImagesResponse {
@@ -218,13 +221,13 @@ async fn prune(state: &State, request: PruneImagesRequest) -> Reply<PruneImagesR
     })
 }
 
-async fn load(state: &State, mut pieces: Streaming<LoadRequest>) -> Reply<LoadResponse> {
+async fn load(state: &State, mut messages: Streaming<LoadRequest>) -> Reply<LoadResponse> {
     let (feed, archive) = chunk_channel();
     let unpacking = call_api(state.images.load(archive));
     let feeding = async move {
-        while let Some(piece) = pieces.message().await.transpose() {
-            let piece = piece.map(|piece| piece.chunk);
-            if feed.send(chunk_or_read_error(piece)).await.is_err() {
+        while let Some(message) = messages.message().await.transpose() {
+            let chunk = message.map(|message| message.chunk);
+            if feed.send(chunk_or_read_error(chunk)).await.is_err() {
                 break;
             }
         }
@@ -239,8 +242,8 @@ async fn load(state: &State, mut pieces: Streaming<LoadRequest>) -> Reply<LoadRe
     Ok(LoadResponse { images: images.collect(), warnings })
 }
 
-async fn import(state: &State, mut pieces: Streaming<ImportRequest>) -> Reply<ImportResponse> {
-    let first = pieces.message().await?.ok_or_else(|| {
+async fn import(state: &State, mut messages: Streaming<ImportRequest>) -> Reply<ImportResponse> {
+    let first = messages.message().await?.ok_or_else(|| {
         Status::invalid_argument("the first message of an import must contain its name")
     })?;
     let name = match first.name.as_str() {
@@ -259,12 +262,12 @@ async fn import(state: &State, mut pieces: Streaming<ImportRequest>) -> Reply<Im
     let unpacking = call_api(state.images.import(archive, name, changes));
     let feeding = async move {
         let mut next = Some(Ok(first));
-        while let Some(piece) = next {
-            let piece = piece.map(|piece| piece.chunk);
-            if feed.send(chunk_or_read_error(piece)).await.is_err() {
+        while let Some(message) = next {
+            let chunk = message.map(|message| message.chunk);
+            if feed.send(chunk_or_read_error(chunk)).await.is_err() {
                 break;
             }
-            next = pieces.message().await.transpose();
+            next = messages.message().await.transpose();
         }
     };
     let (id, ()) = tokio::join!(unpacking, feeding);

@@ -2,8 +2,8 @@
 //!
 //! Each service has a module with a table of its RPCs, and one function for each row.
 //!
-//! Only `streams` and the shells of builds use the container runtime: they connect a client to a container
-//! that the API has selected.
+//! Only `streams` and the debugging shells of builds use the container runtime: they connect a
+//! client to a container that the API has selected.
 //!
 //! A response stream can have a spawned task (see `responder`), which ends with its request.
 

@@ -1,4 +1,4 @@
-//! Service for local containers.
+//! The gRPC service for local containers: those that belong to this machine, and to no service.
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use proto::CONTAINER_KEY;
@@ -77,6 +77,7 @@ async fn pause(api: &Containers, request: wire::PauseRequest) -> Reply<wire::Pau
 
 async fn remove(api: &Containers, request: wire::RemoveRequest) -> Reply<wire::RemoveResponse> {
     if request.is_link {
+        // The key is `CONTAINER/ALIAS`. Only this link is removed, and both containers remain.
         api.unlink(&request.key).await.map_err(status::of)?;
     } else {
         api.remove(&request.key, request.force, request.with_volumes).await.map_err(status::of)?;
@@ -115,7 +116,9 @@ async fn update(api: &Containers, mut request: wire::UpdateRequest) -> Reply<wir
             (&mut resources.cpu.cpuset_cpus, request.cpuset_cpus),
             (&mut resources.cpu.cpuset_mems, request.cpuset_mems),
         ] {
-            *value = new.unwrap_or_else(|| std::mem::take(value));
+            if let Some(new) = new {
+                *value = new;
+            }
         }
         let io = &mut resources.block_io;
         io.weight = weight.unwrap_or(io.weight);
@@ -170,8 +173,8 @@ async fn export(
     Ok(responses.map_err(status::of).boxed())
 }
 
-/// The key of the container for a request. A remote client must use the metadata, because the
-/// router has checked its permission for that key. A client of this machine can use `in_message`.
+/// The name or ID of the container for a request. A remote client, which `TasksOnly` marks, must
+/// use the metadata, because its permission was checked for that key. Others can use `in_message`.
 fn container_key<T>(request: &Request<T>, in_message: &str) -> Result<String, Status> {
     let is_local = request.extensions().get::<TasksOnly>().is_none();
     if is_local && !request.metadata().contains_key(CONTAINER_KEY) {
@@ -180,16 +183,16 @@ fn container_key<T>(request: &Request<T>, in_message: &str) -> Result<String, St
     crate::containers::key(request)
 }
 
-fn stop_options(signal: &str, grace: Option<u64>) -> Result<StopOptions, Status> {
+fn stop_options(signal: &str, grace_nanos: Option<u64>) -> Result<StopOptions, Status> {
     Ok(StopOptions {
         signal: optional_signal(signal)?,
-        grace: grace.map(std::time::Duration::from_nanos),
+        grace: grace_nanos.map(std::time::Duration::from_nanos),
     })
 }
 
 /// Parses a signal; `None` for an empty text.
 fn optional_signal(text: &str) -> Result<Option<Signal>, Status> {
-    (!text.is_empty()).then(|| signal(text)).transpose()
+    if text.is_empty() { Ok(None) } else { signal(text).map(Some) }
 }
 
 pub(crate) fn signal(text: &str) -> Result<Signal, Status> {

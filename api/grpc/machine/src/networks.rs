@@ -79,7 +79,7 @@ async fn disconnect_network(
 
 fn network_message(local: LocalNetwork) -> wire::LocalNetwork {
     let endpoints =
-        local.endpoints.into_iter().map(|member| endpoint_message(member, local.network.id));
+        local.endpoints.into_iter().map(|endpoint| endpoint_message(endpoint, local.network.id));
     wire::LocalNetwork {
         network: Some((&*local.network).into()),
         predefined: local.is_predefined,

@@ -25,6 +25,7 @@ service! {
     }
 }
 
+/// The privileges that a plugin needs. `remote` is its name in the registry.
 async fn get_privileges(
     api: &Plugins,
     request: wire::GetPluginPrivilegesRequest,
@@ -106,5 +107,5 @@ async fn remove(
 }
 
 fn to_json(plugin: &Plugin) -> String {
-    serde_json::to_string(plugin).expect("all keys are texts")
+    serde_json::to_string(plugin).expect("the maps of a plugin only have string keys")
 }

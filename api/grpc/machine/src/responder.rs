@@ -23,7 +23,7 @@ impl Responder {
     }
 
     /// Runs `send` in a task, until it returns or the client disconnects. The response or error
-    /// that it returns is the last item of the stream.
+    /// that it returns is the last item of the stream; `Ok(None)` adds no item.
     pub(crate) fn respond<T, F>(
         &self,
         send: impl FnOnce(mpsc::Sender<Result<T, Status>>) -> F,

@@ -24,6 +24,7 @@ pub fn future(_: TokenStream, item: TokenStream) -> TokenStream {
     tokens.into_iter().collect()
 }
 
+/// Turns each `async fn f(x: &X) -> T` into `fn f<'future>(x: &'future X) -> Pin<Box<dyn Future>>`.
 fn box_functions(items: TokenStream) -> TokenStream {
     let mut items = items.into_iter().peekable();
     let mut changed = TokenStream::new();
@@ -37,7 +38,7 @@ fn box_functions(items: TokenStream) -> TokenStream {
         changed.extend(parse("<'future>"));
         changed.extend(items.next().map(|list| with_lifetime(list.into())));
         let mut output = TokenStream::new();
-        let end = loop {
+        let body_or_semicolon = loop {
             match items.next() {
                 Some(TokenTree::Group(body)) if body.delimiter() == Delimiter::Brace => {
                     break boxed_body(&body);
@@ -55,7 +56,7 @@ fn box_functions(items: TokenStream) -> TokenStream {
         changed.extend(parse("-> ::core::pin::Pin<Box<dyn ::core::future::Future<Output ="));
         changed.extend(output);
         changed.extend(parse("> + ::core::marker::Send + 'future>>"));
-        changed.extend([end]);
+        changed.extend([body_or_semicolon]);
     }
     changed
 }

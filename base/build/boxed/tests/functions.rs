@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 #[swarm_boxed::future]
 trait Greeter: Sync {
     /// The macro must accept a doc comment before a function.
-    async fn greet(&self, name: &str, pair: (u8, u8)) -> Result<String, std::num::ParseIntError>;
+    async fn greet(&self, digits: &str, pair: (u8, u8)) -> Result<String, std::num::ParseIntError>;
 
     async fn count(&mut self, mut number: usize, _: Cow<'_, str>) {
         number += 1;
@@ -16,10 +16,10 @@ trait Greeter: Sync {
     }
 
     async fn name(&self) -> &str {
-        self.plain()
+        self.greeting()
     }
 
-    fn plain(&self) -> &str;
+    fn greeting(&self) -> &str;
 }
 
 struct Polite {
@@ -31,10 +31,10 @@ struct Polite {
 impl Greeter for Polite {
     async fn greet(
         &self,
-        name: &str,
+        digits: &str,
         (first, _): (u8, u8),
     ) -> Result<String, std::num::ParseIntError> {
-        let number: u8 = name.parse()?;
+        let number: u8 = digits.parse()?;
         Ok(format!("{} {}", self.greeting, number + first))
     }
 
@@ -42,7 +42,7 @@ impl Greeter for Polite {
         self.total += number + text.len();
     }
 
-    fn plain(&self) -> &str {
+    fn greeting(&self) -> &str {
         &self.greeting
     }
 }
@@ -59,8 +59,10 @@ fn poll_once<T>(future: impl Future<Output = T> + Send) -> T {
 fn functions_return_a_boxed_future() {
     let mut greeter: Box<dyn Greeter + Send> =
         Box::new(Polite { greeting: "hello".to_owned(), total: 1 });
+    // `count` has no result. These calls show that it accepts a borrowed and an owned text.
     poll_once(greeter.count(2, "abc".into()));
     poll_once(greeter.count(2, String::from("abc").into()));
+    // `greet` adds the first number of the pair to the number in its text.
     assert_eq!(poll_once(greeter.greet("7", (1, 2))).as_deref(), Ok("hello 8"));
     assert!(poll_once(greeter.greet("x", (1, 2))).is_err());
     assert_eq!(poll_once(greeter.name()), "hello");

@@ -41,14 +41,15 @@ fn version_of(package: &Path) -> String {
     // tracks this package.
     let head = git(package, &["ls-files", "--error-unmatch", "Cargo.toml"])
         .and_then(|_| git(package, &["rev-parse", "HEAD"]));
-    let tagged = git(package, &["rev-parse", &format!("refs/tags/v{RELEASE}^{{commit}}")]);
+    let release_commit = git(package, &["rev-parse", &format!("refs/tags/v{RELEASE}^{{commit}}")]);
     match head {
         None => format!("{RELEASE}+unknown"),
-        Some(_) if head == tagged => RELEASE.to_owned(),
+        Some(_) if head == release_commit => RELEASE.to_owned(),
         Some(commit) => format!("{RELEASE}+{commit:.8}"),
     }
 }
 
+/// The trimmed output of a git command; `None` if it fails.
 fn git(dir: &Path, arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").current_dir(dir).args(arguments).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;

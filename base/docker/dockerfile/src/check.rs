@@ -8,7 +8,6 @@ use std::fmt;
 use crate::rule::Rule;
 use crate::{Dockerfile, Instruction, Lines, Located};
 
-/// A warning about an instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
     pub rule: Rule,
@@ -48,6 +47,7 @@ struct Findings<'a> {
 }
 
 impl Findings<'_> {
+    /// Adds a warning, unless a comment `# check=skip=...` turns its rule off.
     fn add<T>(&mut self, rule: Rule, located: &Located<T>, message: String) {
         if !self.file.check.skips(rule, &located.comments) {
             self.warnings.push(Warning { rule, message, lines: located.lines });
@@ -77,11 +77,11 @@ impl Findings<'_> {
                 self.add(Rule::StageNameCasing, &stage.from, message);
             }
             let is_upper = |text: &str| text.chars().all(char::is_uppercase);
-            if is_upper(&from.keyword) != is_upper(&stage.from.keyword) {
-                let keyword = &from.keyword;
-                let from_word = &stage.from.keyword;
+            let as_keyword = &from.keyword;
+            let from_keyword = &stage.from.keyword;
+            if is_upper(as_keyword) != is_upper(from_keyword) {
                 let message =
-                    format!("'{keyword}' and '{from_word}' keywords' casing do not match");
+                    format!("'{as_keyword}' and '{from_keyword}' keywords' casing do not match");
                 self.add(Rule::FromAsCasing, &stage.from, message);
             }
             if ["scratch", "context"].contains(&name.as_str()) {
@@ -112,8 +112,8 @@ impl Findings<'_> {
             .map(|from| (from.keyword.as_str(), from.lines, &from.comments));
         let all: Vec<_> = keywords.chain(froms).collect();
         let is_lower = |keyword: &str| keyword.chars().all(char::is_lowercase);
-        let lower = all.iter().filter(|(keyword, ..)| is_lower(keyword)).count();
-        let (majority, convert): (_, fn(&str) -> String) = if lower * 2 > all.len() {
+        let lowercase_count = all.iter().filter(|(keyword, ..)| is_lower(keyword)).count();
+        let (majority, convert): (_, fn(&str) -> String) = if lowercase_count * 2 > all.len() {
             ("lowercase", |keyword| keyword.to_lowercase())
         } else {
             ("uppercase", |keyword| keyword.to_uppercase())

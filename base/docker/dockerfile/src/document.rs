@@ -8,13 +8,13 @@ use crate::{CheckOptions, Error, Instruction, Lines};
 /// Maximum number of stages. Comparing their names with each other takes quadratic time.
 const STAGES_MAX: usize = 1000;
 
-/// A complete file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dockerfile {
     /// The text with LF line endings, for excerpts in error messages.
     pub text: String,
     /// The escape character: a backslash, or a backtick if the `escape` directive selects it.
     pub escape: char,
+    /// The settings of the directive `# check=`, which control warnings.
     pub check: CheckOptions,
     /// `ARG` instructions before the first stage.
     pub args: Vec<Located<Instruction>>,
@@ -42,7 +42,7 @@ pub struct Stage {
     pub instructions: Vec<Located<Instruction>>,
 }
 
-/// The base of a stage.
+/// The arguments of `FROM`, which starts a stage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct From {
     /// A stage, named context or image, with unexpanded variables.
@@ -60,7 +60,7 @@ pub struct From {
 /// Parses a file, which can have a byte order mark and CRLF line endings.
 ///
 /// # Errors
-/// If an instruction is invalid, also in a stage that no other needs.
+/// If an instruction is invalid, even in a stage that the build would skip.
 pub fn parse(bytes: &[u8]) -> Result<Dockerfile, Error> {
     let text = scanner::decode(bytes)?;
     let directives = scanner::directives(&text)?;
@@ -181,12 +181,12 @@ mod tests {
     fn instructions_belong_to_stages() {
         let text = "ARG A=b\nfrom --platform=$P $A as One\nRUN a\nFROM one\nCMD b";
         let file = parse(text.as_bytes()).unwrap();
-        let names: Vec<_> = file
+        let names_and_lengths: Vec<_> = file
             .stages
             .iter()
             .map(|stage| (stage.from.value.name.as_deref(), stage.instructions.len()))
             .collect();
-        assert_eq!(names, [(Some("one"), 1), (None, 1)]);
+        assert_eq!(names_and_lengths, [(Some("one"), 1), (None, 1)]);
         assert_eq!(file.stages[0].from.value.platform, "$P");
         assert_eq!(file.stages[0].instructions[0].lines, Lines::at(3));
     }
@@ -222,6 +222,7 @@ mod tests {
             parse(b"\xef\xbb\xbf# J\xfcrgen\r\nFROM a\r\nRUN b \\\r\n# \xe9\r\n c\r\n").unwrap();
         assert_eq!(file.stages[0].instructions[0].title(), "RUN b  c");
         assert!(parse("FROM a\nRUN \u{fffd}".as_bytes()).is_ok());
+        // Latin-1 in an instruction and in a here-document, and a NUL byte.
         for (bytes, line) in [
             (&b"FROM a\nRUN echo \xfc"[..], 2),
             (&b"FROM a\nCOPY <<E /f\n# \xfc\nE"[..], 3),

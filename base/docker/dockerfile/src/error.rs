@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// A range of lines, which starts at 1 and includes the last one.
+/// An inclusive range of line numbers, which count from 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lines {
     pub first: usize,
@@ -10,7 +10,6 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// A single line.
     #[must_use]
     pub fn at(line: usize) -> Self {
         Self { first: line, last: line }
@@ -27,7 +26,6 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error in these lines.
     pub fn new(lines: Lines, message: impl Into<String>) -> Self {
         Self { message: message.into(), lines: Some(lines) }
     }

@@ -32,14 +32,15 @@ mod tests {
     #[test]
     fn excerpts_have_neighboring_lines() {
         let text = "FROM a\nRUN b\n\nCOPY c \\\n  d\nRUN e\n";
+        // The last range exceeds the text, whose final line break is followed by an empty line 7.
         for (first, last, expected) in [
             (1, 1, " 1 | >>> FROM a\n   2 |     RUN b\n   3 |\n"),
             (4, 5, " 3 |\n   4 | >>> COPY c \\\n   5 | >>>   d\n   6 |     RUN e\n"),
             (7, 9, " 5 |       d\n   6 |     RUN e\n   7 | >>>\n"),
         ] {
             let excerpt = excerpt("Dockerfile", text, Lines { first, last });
-            let line = "-".repeat(20);
-            let expected = format!("Dockerfile:{first}\n{line}\n  {expected}{line}\n");
+            let dashes = "-".repeat(20);
+            let expected = format!("Dockerfile:{first}\n{dashes}\n  {expected}{dashes}\n");
             assert_eq!(excerpt, expected);
         }
         assert_eq!(excerpt("Dockerfile", text, Lines::at(9)), "");

@@ -60,8 +60,7 @@ impl<'a> Expander<'a> {
         if !text.contains(['$', '"', '\'', self.escape]) {
             return Ok(text.to_owned());
         }
-        let has_quotes = kind == TextKind::Word;
-        let mut expansion = Expansion { rest: text, depth: 0, has_quotes, expander: self };
+        let mut expansion = Expansion { rest: text, depth: 0, kind, expander: self };
         let expanded = expansion.expand_until(None, Escapes::Removed);
         expanded.map_err(|problem| {
             let start: String = text.chars().take(200).collect();
@@ -73,8 +72,9 @@ impl<'a> Expander<'a> {
 /// The state while one text is expanded. `rest` is the part that has not been read.
 struct Expansion<'a, 'b, 'c> {
     rest: &'a str,
+    /// Number of open `${`.
     depth: usize,
-    has_quotes: bool,
+    kind: TextKind,
     expander: &'b mut Expander<'c>,
 }
 
@@ -104,8 +104,8 @@ impl Expansion<'_, '_, '_> {
                 return Ok(result);
             }
             match char {
-                '\'' if self.has_quotes => self.single_quoted(&mut result)?,
-                '"' if self.has_quotes => self.double_quoted(&mut result)?,
+                '\'' if self.kind == TextKind::Word => self.single_quoted(&mut result)?,
+                '"' if self.kind == TextKind::Word => self.double_quoted(&mut result)?,
                 '$' => result.push_str(&self.variable()?),
                 char if char == self.expander.escape => {
                     if escapes == Escapes::Kept {
@@ -198,11 +198,11 @@ impl Expansion<'_, '_, '_> {
     fn apply_modifier(&mut self, name: &str) -> Result<String, String> {
         let unsupported =
             |modifier: &str| Err(format!("unsupported modifier ({modifier}) in substitution"));
-        let missing = || "syntax error: missing '}'".to_owned();
-        let mut modifier = self.next().ok_or_else(missing)?;
+        let unclosed = || "syntax error: missing '}'".to_owned();
+        let mut modifier = self.next().ok_or_else(unclosed)?;
         let empty_counts_as_unset = modifier == ':';
         if empty_counts_as_unset {
-            modifier = self.next().ok_or_else(missing)?;
+            modifier = self.next().ok_or_else(unclosed)?;
         }
         match modifier {
             '}' if !empty_counts_as_unset => return Ok(self.look_up(name).unwrap_or_default()),
@@ -220,6 +220,7 @@ impl Expansion<'_, '_, '_> {
         let word = self.expand_until(Some('}'), Escapes::Removed)?;
         let value = self.look_up(name);
         let value = value.filter(|value| !(empty_counts_as_unset && value.is_empty()));
+        // `-` gives a default, `+` replaces a value that is set, and `?` requires a value.
         match (modifier, value) {
             ('-', value) => Ok(value.unwrap_or(word)),
             ('+', Some(_)) => Ok(word),
@@ -241,6 +242,7 @@ impl Expansion<'_, '_, '_> {
         }
         let mut pattern = Glob::of_shell(&self.expand_until(Some('}'), Escapes::Kept)?);
         let mut chars: Vec<char> = value.chars().collect();
+        // A suffix is matched as a prefix of the reversed text.
         if modifier == '%' {
             pattern = pattern.reversed();
             chars.reverse();
@@ -299,7 +301,7 @@ fn check_size(result: &str) -> Result<(), String> {
     }
 }
 
-/// Rejects patterns that would take too long for a text.
+/// Rejects a pattern that would take too long. Each step compares a character with all its parts.
 fn check_work(steps: usize, pattern: &Glob) -> Result<(), String> {
     if steps.saturating_mul(pattern.len()) > COMPARISONS_MAX {
         Err("the value is too long for this pattern".to_owned())

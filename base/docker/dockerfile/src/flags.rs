@@ -7,6 +7,7 @@ use types::similar::proposal;
 pub(crate) enum Takes {
     /// Nothing, `true` or `false`.
     Switch,
+    /// Exactly one value.
     Value,
     /// The flag can be repeated, each time with a value.
     Values,
@@ -111,7 +112,8 @@ mod tests {
         assert_eq!((flags.value("from"), rest), ("a".into(), "x --later y"));
         assert_eq!(flags.value("chown"), "a b");
         assert!(flags.is_set("link") && !flags.is_set("parents"));
-        assert_eq!(Flags::split("-- --x").1, "--x");
+        let (_, rest) = Flags::split("-- --x");
+        assert_eq!(rest, "--x", "`--` ends the flags");
         assert!(!Flags::split("--link=false a").0.is_set("link"));
     }
 

@@ -1,13 +1,12 @@
 //! Glob patterns, for one component of a path and for a shell's `${name#pattern}`.
 
-/// A part of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
     Char(char),
     /// `?`
-    Any,
+    AnyChar,
     /// `*`
-    Many,
+    Star,
     /// `[a-z]`, or `[^a-z]` if negated.
     Class {
         ranges: Vec<(char, char)>,
@@ -27,26 +26,17 @@ impl Glob {
         let mut chars = text.chars().peekable();
         while let Some(char) = chars.next() {
             parts.push(match char {
-                '*' => Part::Many,
-                '?' => Part::Any,
+                '*' => Part::Star,
+                '?' => Part::AnyChar,
                 '\\' => Part::Char(chars.next()?),
                 '[' => {
                     let is_negated = chars.next_if_eq(&'^').is_some();
                     let mut ranges = Vec::new();
                     // A class cannot be empty, so a `]` at its start is a member.
                     while ranges.is_empty() || chars.peek() != Some(&']') {
-                        let mut next = || match chars.next()? {
-                            '\\' => chars.next(),
-                            other => Some(other),
-                        };
-                        let first = next()?;
-                        let last = match chars.next_if_eq(&'-') {
-                            Some(_) => match chars.next()? {
-                                '\\' => chars.next()?,
-                                other => other,
-                            },
-                            None => first,
-                        };
+                        let first = class_member(&mut chars)?;
+                        let is_range = chars.next_if_eq(&'-').is_some();
+                        let last = if is_range { class_member(&mut chars)? } else { first };
                         ranges.push((first, last));
                     }
                     chars.next();
@@ -64,8 +54,8 @@ impl Glob {
         let mut chars = text.chars();
         while let Some(char) = chars.next() {
             parts.push(match char {
-                '*' => Part::Many,
-                '?' => Part::Any,
+                '*' => Part::Star,
+                '?' => Part::AnyChar,
                 '\\' => Part::Char(chars.next().unwrap_or('\\')),
                 char => Part::Char(char),
             });
@@ -85,7 +75,7 @@ impl Glob {
 
     /// Whether the pattern contains `*`, so that the length of its matches has no limit.
     pub(crate) fn has_star(&self) -> bool {
-        self.0.contains(&Part::Many)
+        self.0.contains(&Part::Star)
     }
 
     /// Whether the whole text matches.
@@ -99,26 +89,27 @@ impl Glob {
         // `reached[i]` is true if the first `i` parts match the characters read so far.
         let mut reached = vec![false; self.0.len() + 1];
         reached[0] = true;
-        self.skip_many(&mut reached);
+        self.skip_stars(&mut reached);
         (0..=text.len())
             .map_while(move |length| {
                 if length > 0 {
                     reached = self.advance(&reached, text[length - 1]);
                 }
-                let is_alive = reached.contains(&true);
-                is_alive.then(|| reached.last() == Some(&true))
+                // Once no position is reached, no longer prefix can match, and the search ends.
+                let is_match = reached.last() == Some(&true);
+                reached.contains(&true).then_some(is_match)
             })
             .enumerate()
             .filter_map(|(length, matches)| matches.then_some(length))
     }
 
-    /// The positions in the pattern after another character.
+    /// The positions in the pattern that are reached from `reached` by reading `char`.
     fn advance(&self, reached: &[bool], char: char) -> Vec<bool> {
         let mut next = vec![false; reached.len()];
         for (at, part) in self.0.iter().enumerate().filter(|(at, _)| reached[*at]) {
             match part {
-                Part::Many => next[at] = true,
-                Part::Any => next[at + 1] = true,
+                Part::Star => next[at] = true,
+                Part::AnyChar => next[at + 1] = true,
                 Part::Char(expected) => next[at + 1] |= *expected == char,
                 Part::Class { ranges, is_negated } => {
                     let is_member = ranges.iter().any(|(low, high)| (*low..=*high).contains(&char));
@@ -126,17 +117,25 @@ impl Glob {
                 }
             }
         }
-        self.skip_many(&mut next);
+        self.skip_stars(&mut next);
         next
     }
 
     /// Also marks the position after each reached `*`, because `*` matches the empty text.
-    fn skip_many(&self, reached: &mut [bool]) {
+    fn skip_stars(&self, reached: &mut [bool]) {
         for (at, part) in self.0.iter().enumerate() {
-            if reached[at] && *part == Part::Many {
+            if reached[at] && *part == Part::Star {
                 reached[at + 1] = true;
             }
         }
+    }
+}
+
+/// Reads one character of a class, which `\` can escape. `None` at the end of the pattern.
+fn class_member(chars: &mut impl Iterator<Item = char>) -> Option<char> {
+    match chars.next()? {
+        '\\' => chars.next(),
+        other => Some(other),
     }
 }
 

@@ -2,7 +2,6 @@
 
 use crate::words::words;
 
-/// A here-document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heredoc {
     /// The delimiter that ends the text, without quotes: `EOF`.
@@ -29,7 +28,7 @@ impl Heredoc {
     }
 
     /// Whether a line ends the document.
-    pub(crate) fn ends_with(&self, line: &str) -> bool {
+    pub(crate) fn is_ended_by(&self, line: &str) -> bool {
         if self.strips_tabs {
             line.trim_start_matches('\t') == self.name
         } else {
@@ -39,7 +38,7 @@ impl Heredoc {
 }
 
 /// The here-documents that the arguments of an instruction open. Their texts are still empty.
-pub(crate) fn requested(arguments: &str, escape: char) -> Vec<Heredoc> {
+pub(crate) fn opened_heredocs(arguments: &str, escape: char) -> Vec<Heredoc> {
     let mut found = Vec::new();
     let mut words = words(arguments, escape).into_iter().peekable();
     while let Some(word) = words.next() {
@@ -52,12 +51,13 @@ pub(crate) fn requested(arguments: &str, escape: char) -> Vec<Heredoc> {
             Some(rest) => (true, rest),
             None => (false, rest),
         };
-        let mut request = word.to_owned();
+        let mut redirection = word.to_owned();
+        // In `<< EOF`, the delimiter is the next word.
         if name.is_empty()
             && let Some(next) = words.next()
         {
             name = next;
-            request = format!("{word}{next}");
+            redirection = format!("{word}{next}");
         }
         // `<<<` is the shell's here-string, which has no further lines.
         if name.starts_with('<') {
@@ -65,12 +65,12 @@ pub(crate) fn requested(arguments: &str, escape: char) -> Vec<Heredoc> {
         }
         let end = name.find([';', '|', '&', '(', ')', '<', '>']);
         let name = &name[..end.unwrap_or(name.len())];
-        let plain = name.replace(['"', '\''], "");
-        if !plain.is_empty() {
+        let unquoted = name.replace(['"', '\''], "");
+        if !unquoted.is_empty() {
             found.push(Heredoc {
-                expands: plain.len() == name.len(),
-                name: plain,
-                word: request,
+                expands: unquoted.len() == name.len(),
+                name: unquoted,
+                word: redirection,
                 strips_tabs,
                 text: String::new(),
             });
@@ -97,10 +97,10 @@ mod tests {
             ("echo '<<EOF'", &[]),
             ("echo $((1<<2))", &[]),
         ] {
-            let found = requested(arguments, '\\');
+            let found = opened_heredocs(arguments, '\\');
             let found: Vec<_> = found
                 .iter()
-                .map(|found| (found.name.as_str(), found.expands, found.strips_tabs))
+                .map(|heredoc| (heredoc.name.as_str(), heredoc.expands, heredoc.strips_tabs))
                 .collect();
             assert_eq!(found, expected, "{arguments}");
         }

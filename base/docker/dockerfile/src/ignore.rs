@@ -1,4 +1,4 @@
-//! The files of a context that a `.dockerignore` file leaves out.
+//! The files of a build context that a `.dockerignore` file leaves out.
 
 use crate::pattern::PathPattern;
 
@@ -43,7 +43,8 @@ impl Ignore {
     ) -> Result<Self, String> {
         let mut rules = Vec::new();
         for line in lines {
-            let parsed = PathPattern::new(line.pattern).filter(|_| !line.pattern.is_empty());
+            let parsed =
+                if line.pattern.is_empty() { None } else { PathPattern::new(line.pattern) };
             let invalid = || format!("{}: invalid pattern {:?}", describe_line(&line), line.text);
             rules.push(IgnoreRule {
                 line: line.number,
@@ -57,8 +58,8 @@ impl Ignore {
         Ok(Self { rules })
     }
 
-    /// The patterns of a file in the form that BuildKit's clients apply: relative, and exceptions
-    /// with `!`. These clients check the patterns themselves.
+    /// The patterns of a file for a client of BuildKit, which filters its files itself: without a
+    /// leading slash, and exceptions with `!`. They are not validated here; the client does that.
     #[must_use]
     pub fn client_patterns(text: &str) -> Vec<String> {
         lines(text)
@@ -82,8 +83,9 @@ impl Ignore {
     pub fn skips_below(&self, directory: &str) -> bool {
         let mut exceptions = self.rules.iter().filter(|rule| rule.is_exception);
         !exceptions.any(|rule| {
-            let found = rule.pattern.compare(directory);
-            found.may_match_below || found.covers
+            // `covers` means that the directory or one of its parents matches.
+            let comparison = rule.pattern.compare(directory);
+            comparison.may_match_below || comparison.covers
         })
     }
 }
@@ -121,7 +123,7 @@ mod tests {
     fn the_last_matching_pattern_counts() {
         let text = "\u{feff}# comment\n*.log\n!keep.log\n/only-root\r\n**/deep.txt\ndir/*\n!dir/kept\n  spaced  \n";
         let ignore = Ignore::parse(text).unwrap();
-        for (path, line) in [
+        for (path, excluding_line) in [
             ("a.log", Some(2)),
             ("keep.log", None),
             ("sub/b.log", None),
@@ -134,7 +136,7 @@ mod tests {
             ("dir/kept/k", None),
             ("spaced", Some(8)),
         ] {
-            assert_eq!(ignore.line(path), line, "{path}");
+            assert_eq!(ignore.line(path), excluding_line, "{path}");
         }
         assert!(!ignore.skips_below("dir"));
         assert!(ignore.skips_below("other"));

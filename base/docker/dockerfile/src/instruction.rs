@@ -44,7 +44,7 @@ pub enum Instruction {
     Cmd(Command),
     Copy(Box<Copy>),
     Entrypoint(Command),
-    /// `is_legacy` is set for the form without `=`.
+    /// Here and in `Label`, `is_legacy` is set for the form without `=`: `ENV NAME value`.
     Env {
         pairs: Vec<(String, String)>,
         is_legacy: bool,
@@ -126,7 +126,7 @@ impl Instruction {
             "EXPOSE" => Self::Expose(split_at_spaces(required("EXPOSE", rest)?)),
             "VOLUME" => {
                 let text = required("VOLUME", rest)?;
-                let paths = json(text).unwrap_or_else(|| split_at_spaces(text));
+                let paths = json_list(text).unwrap_or_else(|| split_at_spaces(text));
                 if paths.iter().any(|path| path.trim().is_empty()) {
                     return Err("VOLUME specified can not be an empty string".to_owned().into());
                 }
@@ -147,8 +147,8 @@ impl Instruction {
                 }
             },
             _unknown => {
-                let known = proposal(&name, NAMES);
-                return Err(format!("unknown instruction: {}{known}", raw.name).into());
+                let suggestion = proposal(&name, NAMES);
+                return Err(format!("unknown instruction: {}{suggestion}", raw.name).into());
             }
         })
     }
@@ -156,7 +156,7 @@ impl Instruction {
 
 impl Command {
     pub(crate) fn parse(text: &str) -> Self {
-        match json(text) {
+        match json_list(text) {
             Some(words) => Self::Exec(words),
             None => Self::Shell(text.to_owned()),
         }
@@ -174,9 +174,8 @@ impl Command {
 }
 
 /// Parses the JSON form. `None` for anything but a list of strings.
-fn json(text: &str) -> Option<Vec<String>> {
-    let is_list = text.trim_start().starts_with('[');
-    is_list.then(|| serde_json::from_str(text).ok()).flatten()
+fn json_list(text: &str) -> Option<Vec<String>> {
+    if text.trim_start().starts_with('[') { serde_json::from_str(text).ok() } else { None }
 }
 
 fn split_at_spaces(text: &str) -> Vec<String> {
@@ -209,7 +208,7 @@ fn arg_definitions(text: &str, escape: char) -> Result<Vec<(String, Option<Strin
     definitions.collect()
 }
 
-/// The trigger of `ONBUILD`, followed by its here-documents.
+/// The text of the instruction after `ONBUILD`, followed by its here-documents.
 fn trigger(raw: &RawInstruction) -> Result<String, Problem> {
     let text = required("ONBUILD", &raw.arguments)?;
     let name = text.split_whitespace().next().unwrap_or_default();
@@ -230,16 +229,8 @@ fn trigger(raw: &RawInstruction) -> Result<String, Problem> {
     Ok(trigger)
 }
 
-/// Rejects flags that only a newer version of Docker or special hardware supports. `names` contains
-/// each flag with its reason.
-fn unsupported(flags: &Flags, names: &[(&str, &str)]) -> Result<(), Problem> {
-    let found = names.iter().find(|(name, _)| flags.has(name));
-    found
-        .map_or(Ok(()), |(name, reason)| Err(format!("--{name} is not supported: {reason}").into()))
-}
-
 /// The flag `--from`, which names the source of files.
-const FROM: (&str, Takes) = ("from", Takes::Value);
+const FROM_FLAG: (&str, Takes) = ("from", Takes::Value);
 
 /// Rejects variables, which `--from` cannot have.
 fn check_from(from: &str) -> Result<(), Problem> {

@@ -8,6 +8,7 @@ pub struct PathPattern(Vec<Part>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
+    /// One component of a path.
     Name(Glob),
     /// `**`
     Directories,
@@ -16,6 +17,7 @@ enum Part {
 /// The result of comparing a path with a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Comparison {
+    /// Whether the whole path matches.
     pub(crate) matches: bool,
     /// Whether the path or one of its parent directories matches.
     pub(crate) covers: bool,

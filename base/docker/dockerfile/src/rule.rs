@@ -1,11 +1,11 @@
 //! Names of the warnings, and the settings that skip them.
 
-/// The settings of `# check=skip=A,B;error=true`.
+/// The settings of a Dockerfile's directive `# check=skip=A,B;error=true`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckOptions {
     /// Names of rules in lower case, or `all`.
     skipped: Vec<String>,
-    /// Whether a warning ends the build.
+    /// Whether a warning fails the build.
     pub is_error: bool,
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::heredoc::{Heredoc, requested};
+use crate::heredoc::{Heredoc, opened_heredocs};
 use crate::rule::CheckOptions;
 use crate::{Error, Lines};
 
@@ -18,13 +18,14 @@ const WITH_HEREDOCS: [&str; 4] = ["ADD", "COPY", "RUN", "ONBUILD"];
 pub(crate) struct Directives {
     /// Continues lines and escapes characters.
     pub(crate) escape: char,
+    /// The settings for warnings.
     pub(crate) check: CheckOptions,
 }
 
 /// An instruction whose arguments were not interpreted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RawInstruction {
-    /// As written.
+    /// The keyword as written, such as `RUN`.
     pub(crate) name: String,
     pub(crate) arguments: String,
     pub(crate) lines: Lines,
@@ -49,8 +50,8 @@ pub fn decode(bytes: &[u8]) -> Result<String, Error> {
         )));
     }
     let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, rest @ ..] => Some(String::from_utf8_lossy(rest).into_owned()),
         bytes => Some(String::from_utf8_lossy(bytes).into_owned()),
     };
@@ -88,8 +89,8 @@ fn not_utf8(line: usize) -> Error {
     Error::instruction(Lines::at(line), "it is not a UTF-8 text: save the file as UTF-8")
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit));
+fn decode_utf16(bytes: &[u8], to_unit: fn([u8; 2]) -> u16) -> Option<String> {
+    let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(to_unit));
     String::from_utf16(&units.collect::<Option<Vec<u16>>>()?).ok()
 }
 
@@ -203,7 +204,7 @@ impl<'a> Scanner<'a> {
         let arguments = arguments.trim_start();
         let mut heredocs = Vec::new();
         if arguments.contains("<<") && WITH_HEREDOCS.contains(&name.to_uppercase().as_str()) {
-            heredocs = requested(arguments, self.escape);
+            heredocs = opened_heredocs(arguments, self.escape);
         }
         for heredoc in &mut heredocs {
             self.read_heredoc(heredoc, first)?;
@@ -222,7 +223,7 @@ impl<'a> Scanner<'a> {
     /// Reads the text of a here-document. `first` is the first line of its instruction.
     fn read_heredoc(&mut self, heredoc: &mut Heredoc, first: usize) -> Result<(), Error> {
         while let Some(line) = self.next_line() {
-            if heredoc.ends_with(line) {
+            if heredoc.is_ended_by(line) {
                 return Ok(());
             }
             heredoc.text.push_str(line);
@@ -246,6 +247,7 @@ impl<'a> Scanner<'a> {
 mod tests {
     use super::*;
 
+    /// The name, arguments, first line and last line of each instruction.
     fn scan(text: &str) -> Vec<(String, String, usize, usize)> {
         let found = instructions(text, '\\').unwrap().into_iter();
         found.map(|raw| (raw.name, raw.arguments, raw.lines.first, raw.lines.last)).collect()
@@ -266,7 +268,8 @@ mod tests {
         assert_eq!(found[0].lines, Lines { first: 1, last: 5 });
         assert_eq!(found[0].heredocs[0].text, "# one \\\n");
         assert_eq!(found[0].heredocs[1].content(), "two\n");
-        assert!(found[1].heredocs.is_empty());
+        assert!(found[1].heredocs.is_empty(), "`CMD` has no here-documents");
+        // An indented delimiter does not end the document.
         let error = instructions("RUN <<A\n A", '\\').unwrap_err();
         assert_eq!(error.lines, Some(Lines { first: 1, last: 2 }));
     }

@@ -4,25 +4,25 @@
 pub(crate) fn words(text: &str, escape: char) -> Vec<&str> {
     let mut words = Vec::new();
     let mut start = None;
-    let mut quote = None;
+    let mut open_quote = None;
     let mut chars = text.char_indices();
     while let Some((at, char)) = chars.next() {
-        if quote.is_none() && char.is_whitespace() {
+        if open_quote.is_none() && char.is_whitespace() {
             words.extend(start.take().map(|start| &text[start..at]));
             continue;
         }
         start.get_or_insert(at);
-        if char == escape && quote != Some('\'') {
+        if char == escape && open_quote != Some('\'') {
             // An escape character at the end has no effect.
             if chars.next().is_none() {
                 let word = &text[start.unwrap_or(at)..at];
                 words.extend(Some(word).filter(|word| !word.is_empty()));
                 return words;
             }
-        } else if quote == Some(char) {
-            quote = None;
-        } else if quote.is_none() && matches!(char, '"' | '\'') {
-            quote = Some(char);
+        } else if open_quote == Some(char) {
+            open_quote = None;
+        } else if open_quote.is_none() && matches!(char, '"' | '\'') {
+            open_quote = Some(char);
         }
     }
     words.extend(start.map(|start| &text[start..]));
@@ -37,7 +37,7 @@ pub(crate) struct Pairs {
     pub(crate) is_legacy: bool,
 }
 
-/// Parses `A=b C="d e"`, or the old form `A all the rest`.
+/// Parses `A=b C="d e"`, or the old form `A all the rest`. `instruction` is the name for errors.
 pub(crate) fn pairs(instruction: &str, text: &str, escape: char) -> Result<Pairs, String> {
     let words = words(text, escape);
     let Some(first) = words.first() else {

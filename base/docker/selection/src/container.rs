@@ -62,15 +62,16 @@ pub struct Container {
     pub networks: Vec<String>,
     /// Volumes and paths on the host.
     pub mounts: Vec<String>,
+    /// Whether it runs a task of a service, and is not a local container.
     pub is_task: bool,
     /// Size of the writable layer. Zero unless sizes were requested.
     pub size_bytes: u64,
     /// Size of the writable layer and the image. Zero unless sizes were requested.
     pub total_size_bytes: u64,
     pub restart_count: u32,
-    /// Names and IDs of its networks, if [`Selection::needs_details`].
+    /// Names and IDs of its networks. Only filled in if [`Selection::needs_details`].
     pub network_keys: Vec<String>,
-    /// Paths of its mounts in the container, if [`Selection::needs_details`].
+    /// Paths of its mounts in the container. Only filled in if [`Selection::needs_details`].
     pub mount_targets: Vec<String>,
     /// IDs and names of the images from which its image descends through `commit`.
     pub ancestors: Vec<String>,

@@ -22,7 +22,8 @@ pub struct Candidate {
     pub labels: Labels,
 }
 
-/// Keeps the images that match all filters except `reference`.
+/// Keeps the images that match all filters except `reference`. `selection` has the parsed filters,
+/// and itself applies `label`, `label!` and `until`. A dangling image is one without a name.
 pub fn retain<T>(
     images: &mut Vec<T>,
     selection: &prune::Selection<'_>,
@@ -32,13 +33,13 @@ pub fn retain<T>(
     let all: Vec<Candidate> = images.iter().map(candidate).collect();
     let before = times(&all, filters, "before")?;
     let since = times(&all, filters, "since")?;
-    let mut results = all.iter().map(|image| {
+    let mut is_kept = all.iter().map(|image| {
         filters.flag("dangling", image.names.is_empty())
             && before.iter().all(|before| image.created < *before)
             && since.iter().all(|since| image.created > *since)
             && selection.matches(&image.labels, image.created)
     });
-    images.retain(|_| results.next() == Some(true));
+    images.retain(|_| is_kept.next() == Some(true));
     Ok(())
 }
 
@@ -106,11 +107,12 @@ impl Patterns {
 mod tests {
     use super::*;
 
-    fn image(id: &str, names: &[&str], created_secs: u64, team: &str) -> Candidate {
+    /// An image whose ID repeats `letter`, with the label `team`.
+    fn image(letter: &str, names: &[&str], created_secs: u64, team: &str) -> Candidate {
         Candidate {
-            id: format!("sha256:{}", id.repeat(64)),
+            id: format!("sha256:{}", letter.repeat(64)),
             names: names.iter().map(|name| name.parse().unwrap()).collect(),
-            digests: vec![format!("sha256:{}", id.repeat(63) + "0")],
+            digests: vec![format!("sha256:{}", letter.repeat(63) + "0")],
             created: Timestamp::from_secs(created_secs),
             labels: Labels::from([("team".to_owned(), team.to_owned())]),
         }
@@ -147,7 +149,8 @@ mod tests {
             let mut images = all.to_vec();
             let selected = prune::Selection::new(filters, Timestamp::from_secs(450))
                 .and_then(|selection| retain(&mut images, &selection, Candidate::clone));
-            let ids: String = images.iter().map(|image| &image.id[7..8]).collect();
+            let ids: String =
+                images.iter().map(|image| &image.id["sha256:".len()..][..1]).collect();
             match (selected, expected) {
                 (Ok(()), Ok(expected)) => assert_eq!(ids, expected, "{texts}"),
                 (Err(error), Err(words)) => assert!(error.to_string().contains(words), "{error}"),

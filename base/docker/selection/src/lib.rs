@@ -1,7 +1,7 @@
 //! Filters and lookups of containers, images, volumes and networks, as in Docker.
 //!
-//! The daemon and `swarmctl` both select with these functions, so both sockets give the same
-//! answers.
+//! The daemon and `swarmctl` both select with these functions, so Docker's clients and `swarmctl`
+//! get the same answers.
 
 pub mod container;
 pub mod image;

@@ -10,9 +10,9 @@ use crate::is_match;
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
     pub network: &'a Network,
-    /// Whether it exists on every node.
+    /// Whether it is `bridge`, `host` or `none`, which exist on every node.
     pub is_predefined: bool,
-    /// Whether it belongs to one node.
+    /// Whether it belongs to one node, and not to the cluster.
     pub is_local: bool,
     pub is_used: bool,
 }
@@ -39,8 +39,10 @@ impl Candidate<'_> {
 
 /// The ID that users see. For a predefined network, it is a fixed one and not the stored one.
 pub fn id(network: &Network, is_predefined: bool) -> NetworkId {
-    let known = predefined::id(&network.spec.name).filter(|_| is_predefined);
-    known.unwrap_or(network.id)
+    match predefined::id(&network.spec.name) {
+        Some(fixed_id) if is_predefined => fixed_id,
+        Some(_) | None => network.id,
+    }
 }
 
 /// The ways to name a network.
@@ -49,7 +51,7 @@ pub struct Keys<'a> {
     /// Empty for a predefined network.
     pub id: &'a str,
     pub name: &'a str,
-    /// Whether it belongs to one node.
+    /// Whether it belongs to one node, and not to the cluster.
     pub is_local: bool,
 }
 
@@ -60,6 +62,7 @@ pub fn select<T>(
     key: &str,
     keys: impl Fn(&T) -> Keys<'_>,
 ) -> Vec<T> {
+    // The ID of a predefined network becomes its name.
     let key = predefined::canonical_key(key);
     let named = networks.into_iter().map(|network| {
         let Keys { name, is_local, .. } = keys(&network);
@@ -94,7 +97,8 @@ mod tests {
     fn networks_are_selected_as_in_docker() {
         let tools = network("tools", NetworkDriver::Bridge);
         let none = network("none", NetworkDriver::None);
-        // Each result is for `[tools, none]`. The fixed ID of `none` consists of the digit 2.
+        // Each result is for `[tools, none]`. The ID of `tools` starts with zeros, and the fixed ID
+        // of `none` consists of the digit 2.
         for (text, expected) in [
             ("id=00000", [true, false]),
             ("id=222", [false, true]),

@@ -8,7 +8,7 @@ use crate::{Error, invalid};
 /// Keys of the filters that prune containers, images and networks.
 pub const KEYS: &[&str] = &["label", "label!", "until"];
 
-/// The filters `label`, `label!` and `until`.
+/// The filters `label` (has it), `label!` (does not have it) and `until` (was created before).
 #[derive(Debug)]
 pub struct Selection<'a> {
     filters: Filters<'a>,

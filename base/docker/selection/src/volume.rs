@@ -8,7 +8,7 @@ use crate::is_match;
 
 /// Keys of the filters of a list.
 pub const KEYS: &[&str] = &["dangling", "driver", "label", "name"];
-/// Keys of the filters that prune.
+/// Keys of the filters for pruning. `label!` selects the volumes without a label.
 pub const PRUNE_KEYS: &[&str] = &["label", "label!"];
 
 /// The properties of a volume that filters compare.
@@ -16,6 +16,7 @@ pub const PRUNE_KEYS: &[&str] = &["label", "label!"];
 pub struct Candidate<'a> {
     pub name: &'a str,
     pub driver: &'a str,
+    /// The options of its driver.
     pub options: &'a Labels,
     pub labels: &'a Labels,
     pub is_used: bool,

@@ -24,7 +24,7 @@ const OPTIONS: [(&str, &str); 13] = [
     ("selinux-enabled", "--selinux-enabled"),
 ];
 
-/// Settings whose options of `swarmd` take other values, with the difference.
+/// Settings whose option of `swarmd` takes other values, with the text to show after that option.
 const ADAPTED: [(&str, (&str, &str)); 5] = [
     ("data-root", ("--state-dir", "needs its own directory: images and volumes are not shared")),
     ("debug", ("--log", "debug")),
@@ -42,16 +42,16 @@ const UNNECESSARY: [(&str, &str); 5] = [
     ("pidfile", "the service manager tracks the daemon"),
 ];
 
-const TLS: &str =
+const TLS_ADVICE: &str =
     "swarmd --docker-listen uses the CA of the swarm: run `swarmctl client create --docker-certs`";
-const POOLS: &str =
+const POOLS_ADVICE: &str =
     "networks of the swarm use `swarmctl init --default-addr-pool`; give local ones a --subnet";
 const PER_SERVICE: &str = "set it for each service or container";
 
 /// Settings whose effect is achieved in another way, with advice. A final `*` marks a prefix.
 const DIFFERENT: [(&str, &str); 14] = [
-    ("bip", POOLS),
-    ("default-address-pools", POOLS),
+    ("bip", POOLS_ADVICE),
+    ("default-address-pools", POOLS_ADVICE),
     ("default-shm-size", PER_SERVICE),
     ("default-ulimits", PER_SERVICE),
     ("dns*", "containers use /etc/resolv.conf of the machine, or --dns of their service"),
@@ -63,21 +63,22 @@ const DIFFERENT: [(&str, &str); 14] = [
     ("seccomp-profile", PER_SERVICE),
     ("storage-driver", "layers always use overlayfs"),
     ("swarm-default-advertise-addr", "swarmctl init or join --advertise-addr"),
-    ("tls*", TLS),
+    ("tls*", TLS_ADVICE),
 ];
 
-const RUNTIMES: &str = "there is one runtime; GPUs are devices of the Container Device Interface";
+const RUNTIMES_ADVICE: &str =
+    "there is one runtime; GPUs are devices of the Container Device Interface";
 
 /// Settings without an equivalent, for which there is advice.
 const REFUSED: [(&str, &str); 4] = [
     ("authorization-plugins", "clients have the roles reader and operator"),
-    ("default-runtime", RUNTIMES),
+    ("default-runtime", RUNTIMES_ADVICE),
     (
         "iptables",
         "the daemon always writes its own tables of nftables, and --no-firewall-integration keeps it \
          out of the others",
     ),
-    ("runtimes", RUNTIMES),
+    ("runtimes", RUNTIMES_ADVICE),
 ];
 
 /// The meaning of a setting for `swarmd`.
@@ -109,6 +110,7 @@ pub fn read(file: impl Read) -> io::Result<Map<String, Value>> {
     }
 }
 
+/// Looks a setting up in the tables above.
 #[must_use]
 pub fn meaning(name: &str, value: &Value) -> Meaning {
     // `swarmd` behaves as if these settings were true, so only other values need advice.

@@ -5,6 +5,7 @@ use std::str::FromStr;
 /// A key sequence, such as `ctrl-p,ctrl-q`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DetachKeys {
+    /// The byte that a terminal sends for each key. Never empty.
     keys: Vec<u8>,
     /// Number of keys of the sequence that the latest input has matched. They are held back.
     matched: usize,

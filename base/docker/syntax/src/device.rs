@@ -5,9 +5,10 @@ use types::container_spec::Device;
 use super::{amount, count, csv};
 
 /// The kind of the GPUs that `--gpus` requests, in the Container Device Interface (CDI).
-const GPU: &str = "nvidia.com/gpu";
+const GPU_KIND: &str = "nvidia.com/gpu";
 
-/// Parses `PATH[:PATH_IN_CONTAINER][:PERMISSIONS]`, or the name of a CDI device.
+/// Parses `PATH[:PATH_IN_CONTAINER][:PERMISSIONS]`, or the name of a CDI device, which is stored in
+/// `path_on_host`. Omitted parts are empty.
 pub fn device(text: &str) -> Result<Device, String> {
     if !text.starts_with('/') {
         if !text.contains('=') {
@@ -18,23 +19,23 @@ pub fn device(text: &str) -> Result<Device, String> {
         return Ok(Device { path_on_host: text.to_owned(), ..Device::default() });
     }
     let parts: Vec<&str> = text.split(':').collect();
-    let (path, container_path, access) = match parts[..] {
+    let (path, container_path, permissions) = match parts[..] {
         [path] => (path, "", ""),
         [path, second] if second.starts_with('/') => (path, second, ""),
-        [path, access] => (path, "", access),
-        [path, container_path, access] => (path, container_path, access),
+        [path, permissions] => (path, "", permissions),
+        [path, container_path, permissions] => (path, container_path, permissions),
         _ => return Err("it must be PATH[:PATH_IN_CONTAINER][:PERMISSIONS]".to_owned()),
     };
     Ok(Device {
         path_on_host: path.to_owned(),
         path_in_container: container_path.to_owned(),
-        cgroup_permissions: access.to_owned(),
+        cgroup_permissions: permissions.to_owned(),
     })
 }
 
 /// Parses `all`, a number of GPUs, or `device=ID,...`.
 pub fn gpus(text: &str) -> Result<Vec<Device>, String> {
-    let gpu = |id: &str| Device { path_on_host: format!("{GPU}={id}"), ..Device::default() };
+    let gpu = |id: &str| Device { path_on_host: format!("{GPU_KIND}={id}"), ..Device::default() };
     let text = text.trim_matches('"');
     if text == "all" {
         return Ok(vec![gpu("all")]);
@@ -59,25 +60,25 @@ pub fn generic_resource(text: &str) -> Result<(String, u64), String> {
 
 /// Parses `PATH:BYTES` of a block device.
 pub fn byte_rate(text: &str) -> Result<(String, u64), String> {
-    rate(text, amount::bytes)
+    pair(text, amount::bytes)
 }
 
 /// Parses `PATH:OPERATIONS` of a block device.
 pub fn operation_rate(text: &str) -> Result<(String, u64), String> {
-    rate(text, count)
+    pair(text, count)
 }
 
 /// Parses `PATH:WEIGHT` of a block device. The weight is from 10 to 1000, or 0.
 pub fn device_weight(text: &str) -> Result<(String, u64), String> {
-    rate(text, |weight| match count(weight)? {
+    pair(text, |weight| match count(weight)? {
         weight @ (0 | 10..=1000) => Ok(weight),
         _ => Err("the weight must be from 10 to 1000, or 0".to_owned()),
     })
 }
 
 /// Parses `PATH:VALUE`, with `parse` for the value.
-fn rate(text: &str, parse: impl Fn(&str) -> Result<u64, String>) -> Result<(String, u64), String> {
+fn pair(text: &str, parse: impl Fn(&str) -> Result<u64, String>) -> Result<(String, u64), String> {
     let parts = text.rsplit_once(':').filter(|(path, _)| path.starts_with('/'));
-    let (path, rate) = parts.ok_or("it must be PATH:RATE, such as /dev/sda:10m")?;
-    Ok((path.to_owned(), parse(rate)?))
+    let (path, value) = parts.ok_or("it must be PATH:RATE, such as /dev/sda:10m")?;
+    Ok((path.to_owned(), parse(value)?))
 }

@@ -24,19 +24,18 @@ pub fn grace_period(text: &str) -> Result<Duration, String> {
 /// A duration in its largest unit.
 pub fn rounded(duration: Duration) -> String {
     let secs = duration.as_secs();
-    // Docker's steps: hours from 90 minutes on, days from 2 days, weeks from 2 weeks, months from
-    // 60 days, and years from 2 years.
+    // The thresholds are Docker's.
     match secs {
         0 => "Less than a second".to_owned(),
         1 => "1 second".to_owned(),
         2..MINUTE => format!("{secs} seconds"),
-        MINUTE..120 => "About a minute".to_owned(),
-        120..HOUR => format!("{} minutes", secs / MINUTE),
-        HOUR..5400 => "About an hour".to_owned(),
-        5400..172_800 => format!("{} hours", (secs + HOUR / 2) / HOUR),
-        172_800..1_209_600 => format!("{} days", secs / DAY),
-        1_209_600..5_184_000 => format!("{} weeks", secs / (7 * DAY)),
-        5_184_000..63_072_000 => format!("{} months", secs / (30 * DAY)),
+        _ if secs < 2 * MINUTE => "About a minute".to_owned(),
+        _ if secs < HOUR => format!("{} minutes", secs / MINUTE),
+        _ if secs < 90 * MINUTE => "About an hour".to_owned(),
+        _ if secs < 2 * DAY => format!("{} hours", (secs + HOUR / 2) / HOUR),
+        _ if secs < 14 * DAY => format!("{} days", secs / DAY),
+        _ if secs < 60 * DAY => format!("{} weeks", secs / (7 * DAY)),
+        _ if secs < 2 * 365 * DAY => format!("{} months", secs / (30 * DAY)),
         _ => format!("{} years", secs / (365 * DAY)),
     }
 }
@@ -47,6 +46,7 @@ pub fn go_duration(duration: Duration) -> String {
     if nanos == 0 {
         return "0s".to_owned();
     }
+    // Formats `nanos / unit` as a decimal number without trailing zeros.
     let fraction = |nanos: u128, unit: u128| {
         let digits = unit.ilog10() as usize;
         let text = format!("{}.{:0digits$}", nanos / unit, nanos % unit);

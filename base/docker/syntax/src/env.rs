@@ -15,9 +15,9 @@ pub fn variable(text: &str, local: impl Fn(&str) -> Option<String>) -> Result<St
     }
 }
 
-/// Parses the lines of a file with one variable per line, as in Docker: values are taken as they
-/// are. Ignores names that are not set locally, lines that start with `#`, and leading spaces. An
-/// error has the number of its line.
+/// Parses a file with one variable per line, as in Docker: values are not unquoted. Ignores a byte
+/// order mark, leading spaces, lines that start with `#`, and a bare `NAME` that `local` does not
+/// have. An error has the number of its line.
 pub fn lines(
     text: &str,
     local: impl Fn(&str) -> Option<String>,
@@ -59,7 +59,6 @@ pub fn merge(variables: impl IntoIterator<Item = String>) -> Vec<String> {
     merged
 }
 
-/// The name of a variable.
 pub fn name(variable: &str) -> &str {
     variable.split_once('=').map_or(variable, |(name, _)| name)
 }
@@ -77,6 +76,7 @@ mod tests {
         for text in ["A=1\rB=2\r", "A=1\r\r\nB=2", "\u{feff}#\rA=1\rB=2"] {
             assert_eq!(lines(text, local).unwrap(), ["A=1", "B=2"], "{text:?}");
         }
+        // With mixed line ends, the comment would otherwise swallow `C=3`.
         let (line, _) = lines("A=1\n# B\rC=3\n", local).unwrap_err();
         assert_eq!(line, 2);
     }

@@ -38,7 +38,7 @@ impl HostMatch {
     }
 }
 
-/// Splits the name from the address, which loses its brackets. Names never contain `=` or `:`.
+/// Splits the name from the address, and removes the brackets of an IPv6 address.
 fn split_mapping(text: &str) -> (&str, Option<&str>) {
     let Some((name, address)) = text.split_once('=').or_else(|| text.split_once(':')) else {
         return (text.trim(), None);

@@ -26,6 +26,7 @@ pub fn memory(bytes: u64) -> String {
     scaled(bytes, 1024.0, 4, &UNITS)
 }
 
+/// Formats a size with `digits` significant digits. Each unit is `base` times the previous one.
 fn scaled(bytes: u64, base: f64, digits: usize, units: &[&str]) -> String {
     #[expect(clippy::cast_precision_loss, reason = "few digits are shown")]
     let mut value = bytes as f64;

@@ -8,11 +8,13 @@ pub fn select<T>(
     key: &str,
     id_and_name: impl Fn(&T) -> (&str, &str),
 ) -> Vec<T> {
+    // A lower rank is a better match, and `None` is no match.
     let rank = |object: &T| {
+        if key.is_empty() {
+            return None;
+        }
         let (id, name) = id_and_name(object);
-        let matches = [id == key, name == key, id.starts_with(key)];
-        let rank = matches.into_iter().position(|is_match| is_match);
-        rank.filter(|_| !key.is_empty())
+        [id == key, name == key, id.starts_with(key)].into_iter().position(|is_match| is_match)
     };
     let mut objects: Vec<T> = objects.into_iter().collect();
     let best = objects.iter().filter_map(rank).min();

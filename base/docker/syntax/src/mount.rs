@@ -4,33 +4,34 @@ use types::container_spec::{BindOptions, BindRecursive, Mount, MountKind, Propag
 
 use super::{amount, csv, volume};
 
+/// Parses a text such as `type=bind,source=/a,target=/b`. The default type is `volume`.
 pub fn mount(text: &str) -> Result<Mount, String> {
     let mut mount = Mount::default();
     let mut kind = None;
     // Keys that only one type of mount accepts. They are checked once the type is known.
     let mut bind_key = None;
     let mut tmpfs_key = None;
-    let mut volume_keys = vec![];
+    let mut volume_and_image_keys = vec![];
     for field in csv::fields(text)? {
         let (key, value) = match field.split_once('=') {
             Some((key, value)) => (key.trim().to_ascii_lowercase(), Some(value.trim())),
             None => (field.trim().to_ascii_lowercase(), None),
         };
-        if bind_option(&mut mount.bind, &key, value)? {
+        if set_bind_option(&mut mount.bind, &key, value)? {
             bind_key = Some(key);
             continue;
         }
-        if let Some(kind) = volume::option(&mut mount, &key, value)? {
-            volume_keys.push((kind, key));
+        if let Some(required_kind) = volume::set_option(&mut mount, &key, value)? {
+            volume_and_image_keys.push((required_kind, key));
             continue;
         }
         match (key.as_str(), value) {
             ("readonly" | "ro", value) => mount.read_only = boolean(&key, value)?,
             ("type", Some(value)) => kind = Some(mount_kind(value)?),
-            ("source" | "src", Some(value)) => mount.source = source(value),
+            ("source" | "src", Some(value)) => mount.source = resolved_source(value),
             ("target" | "dst" | "destination", Some(value)) => mount.target = value.into(),
             ("tmpfs-size", Some(value)) => {
-                mount.tmpfs_size_bytes = for_key(&key, amount::bytes(value))?;
+                mount.tmpfs_size_bytes = with_key_in_error(&key, amount::bytes(value))?;
                 tmpfs_key = Some(key);
             }
             ("tmpfs-mode", Some(value)) => {
@@ -63,8 +64,8 @@ pub fn mount(text: &str) -> Result<Mount, String> {
     }
     let bind_key = bind_key.map(|key| (MountKind::Bind, key));
     let tmpfs_key = tmpfs_key.map(|key| (MountKind::Tmpfs, key));
-    let mut keys = bind_key.into_iter().chain(tmpfs_key).chain(volume_keys);
-    match keys.find(|(kind, _)| *kind != mount.kind) {
+    let mut keys = bind_key.into_iter().chain(tmpfs_key).chain(volume_and_image_keys);
+    match keys.find(|(required_kind, _)| *required_kind != mount.kind) {
         Some((_, key)) => {
             Err(format!("cannot mix option {key} with mount type \"{}\"", mount.kind))
         }
@@ -73,7 +74,7 @@ pub fn mount(text: &str) -> Result<Mount, String> {
 }
 
 /// Applies an option of bind mounts. Returns false if `key` is not such an option.
-fn bind_option(bind: &mut BindOptions, key: &str, value: Option<&str>) -> Result<bool, String> {
+fn set_bind_option(bind: &mut BindOptions, key: &str, value: Option<&str>) -> Result<bool, String> {
     match (key, value) {
         ("bind-propagation", Some(value)) => bind.propagation = propagation(value)?,
         ("bind-recursive", Some(value)) => bind.recursive = recursive(value)?,
@@ -105,7 +106,7 @@ fn mount_kind(value: &str) -> Result<MountKind, String> {
 }
 
 /// Makes a source absolute if its first component is `.` or `..`. Other sources stay as they are.
-pub(super) fn source(value: &str) -> String {
+pub(super) fn resolved_source(value: &str) -> String {
     if !matches!(value, "." | "..") && !value.starts_with("./") && !value.starts_with("../") {
         return value.to_owned();
     }
@@ -152,6 +153,6 @@ fn recursive(value: &str) -> Result<BindRecursive, String> {
     })
 }
 
-fn for_key<T>(key: &str, result: Result<T, String>) -> Result<T, String> {
+fn with_key_in_error<T>(key: &str, result: Result<T, String>) -> Result<T, String> {
     result.map_err(|problem| format!("invalid value for {key}: {problem}"))
 }

@@ -8,7 +8,7 @@ use types::network::{Protocol, PublishMode, PublishedPort};
 
 use super::csv;
 
-/// Parses the ports of one flag.
+/// Parses the ports of one flag. A published port of 0 means that one is assigned later.
 pub fn ports(text: &str) -> Result<Vec<PublishedPort>, String> {
     if text.contains('=') { parse_long_syntax(text) } else { parse_short_syntax(text) }
 }
@@ -101,14 +101,15 @@ fn expand(
             targets.len()
         ));
     }
-    // If no published port was given, each port gets 0, so that one is assigned later.
-    let published = published.into_iter().flatten().chain(std::iter::repeat(0));
-    let ports = targets.cycle().zip(published).take(count).map(|(target_port, published_port)| {
+    // Without a published range, each port gets 0.
+    let numbers = published.into_iter().flatten().chain(std::iter::repeat(0));
+    let ports = targets.cycle().zip(numbers).take(count).map(|(target_port, published_port)| {
         PublishedPort { target_port, published_port, ..template.clone() }
     });
     Ok(ports.collect())
 }
 
+/// Parses `PORT` or `FIRST-LAST`. `key` names the value in errors.
 fn range(key: &str, text: &str) -> Result<RangeInclusive<u16>, String> {
     let number = |text: &str| {
         let number = text.trim().parse::<u16>().ok().filter(|number| *number > 0);

@@ -2,7 +2,7 @@
 
 use types::local::{RestartCondition, RestartPolicy};
 
-/// Parses `no`, `on-failure[:MAX]`, `always` or `unless-stopped`.
+/// Parses `no`, `on-failure[:MAX]`, `always` or `unless-stopped`. A maximum of 0 means no limit.
 pub fn restart_policy(text: &str) -> Result<RestartPolicy, String> {
     let (name, retries) = match text.split_once(':') {
         Some((name, retries)) => (name, Some(retries)),
@@ -49,7 +49,7 @@ mod tests {
                     assert_eq!(policy.condition, condition, "{text}");
                     assert_eq!(policy.max_retries, retries, "{text}");
                 }
-                (Err(problem), Err(words)) => assert!(problem.contains(words), "{problem}"),
+                (Err(problem), Err(part)) => assert!(problem.contains(part), "{problem}"),
                 (found, _) => panic!("{text}: {found:?}"),
             }
         }

@@ -10,6 +10,7 @@ use super::mount::boolean;
 /// The option that leaves no system path masked or read-only. Only local containers accept it.
 pub const UNCONFINED_PATHS: &str = "systempaths=unconfined";
 
+/// One value of `--security-opt`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecurityOption {
     /// See [`UNCONFINED_PATHS`]. [`Privileges`] has no field for it, so callers handle it
@@ -25,7 +26,6 @@ pub enum SecurityOption {
     LabelPart(LabelPart, String),
 }
 
-/// Part of an SELinux label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LabelPart {
     User,
@@ -35,7 +35,7 @@ pub enum LabelPart {
 }
 
 impl SecurityOption {
-    /// Changes the option in a spec.
+    /// Sets the option in the privileges of a container.
     pub fn apply(self, privileges: &mut Privileges) {
         match self {
             Self::UnconfinedPaths => {}
@@ -47,12 +47,13 @@ impl SecurityOption {
             Self::LabelPart(part, value) => {
                 let label = &mut privileges.selinux;
                 label.disable = false;
-                *match part {
+                let field = match part {
                     LabelPart::User => &mut label.user,
                     LabelPart::Role => &mut label.role,
                     LabelPart::Type => &mut label.kind,
                     LabelPart::Level => &mut label.level,
-                } = value;
+                };
+                *field = value;
             }
         }
     }
@@ -105,10 +106,8 @@ fn label(value: &str) -> Result<SecurityOption, String> {
             return Ok(SecurityOption::Label(SelinuxContext::default()));
         }
         None if value == "disable" => {
-            return Ok(SecurityOption::Label(SelinuxContext {
-                disable: true,
-                ..SelinuxContext::default()
-            }));
+            let disabled = SelinuxContext { disable: true, ..SelinuxContext::default() };
+            return Ok(SecurityOption::Label(disabled));
         }
         Some(_) | None => {
             return Err(

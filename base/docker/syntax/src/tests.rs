@@ -92,6 +92,7 @@ fn comma_separated_values() {
 
 #[test]
 fn mounts() {
+    // The default kind of `Mount` is `Bind`.
     let bind = Mount { source: "/a".into(), target: "/b".into(), ..Mount::default() };
     let tmpfs = Mount { kind: MountKind::Tmpfs, target: "/t".into(), ..Mount::default() };
     for (text, expected) in [
@@ -217,7 +218,7 @@ fn invalid_security_options_are_refused() {
 
 #[test]
 fn devices_are_read_as_by_docker() {
-    for (text, parts) in [
+    for (text, expected_fields) in [
         ("/dev/fuse", ["/dev/fuse", "", ""]),
         ("/dev/sda:/dev/xvda", ["/dev/sda", "/dev/xvda", ""]),
         ("/dev/sda:r", ["/dev/sda", "", "r"]),
@@ -226,19 +227,18 @@ fn devices_are_read_as_by_docker() {
     ] {
         let found = device(text).unwrap();
         let found = [found.path_on_host, found.path_in_container, found.cgroup_permissions];
-        assert_eq!(found, parts, "{text}");
+        assert_eq!(found, expected_fields, "{text}");
     }
     assert!(device("fuse").is_err() && device("/a:/b:r:w").is_err());
-    for (text, names) in [
+    for (text, gpu_ids) in [
         ("all", Some(&["all"][..])),
         ("2", Some(&["0", "1"])),
         ("device=0,GPU-7", Some(&["0", "GPU-7"])),
         ("0", None),
         ("some", None),
     ] {
-        let names = names.map(|names| -> Vec<_> {
-            names.iter().map(|name| format!("nvidia.com/gpu={name}")).collect()
-        });
+        let names = gpu_ids
+            .map(|ids| -> Vec<_> { ids.iter().map(|id| format!("nvidia.com/gpu={id}")).collect() });
         let found = gpus(text)
             .ok()
             .map(|devices| devices.into_iter().map(|gpu| gpu.path_on_host).collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! `--tmpfs PATH[:OPTIONS]`, with the options of `mount`.
+//! `--tmpfs PATH[:OPTIONS]`, with the options of the command `mount`.
 
 use types::container_spec::{Mount, MountKind};
 
@@ -62,6 +62,7 @@ pub fn add_option(options: &mut Vec<String>, option: &str) -> Result<(), String>
         }
         Some(("mpol", policy)) => (!policy.is_empty(), "a memory policy"),
         None if WITHOUT_EFFECT.contains(&option) => return Ok(()),
+        // A flag has no value that could be invalid. `dirsync` is the only one without an opposite.
         None if option == "dirsync" || FLAGS.iter().any(|(flag, _)| *flag == option) => (true, ""),
         _ => {
             return Err(format!(
@@ -96,7 +97,7 @@ mod tests {
         assert!(mount.tmpfs_exec && mount.read_only);
         let mount = tmpfs("/run:exec,ro,noexec,rw").unwrap();
         assert!(!mount.tmpfs_exec && !mount.read_only, "the last one applies");
-        for (text, words) in [
+        for (text, message_part) in [
             ("run", "absolute path"),
             ("/run:size=x", "it must be a size"),
             ("/run:mode=9", "is not an octal"),
@@ -105,7 +106,7 @@ mod tests {
             ("/run:size=%", "must be a percentage"),
         ] {
             let problem = tmpfs(text).unwrap_err();
-            assert!(problem.contains(words), "{text}: {problem}");
+            assert!(problem.contains(message_part), "{text}: {problem}");
         }
     }
 
@@ -116,6 +117,7 @@ mod tests {
             ("uid=1,gid=2,uid=3", "gid=2,uid=3"),
             ("suid,dev,nosuid,noatime", "dev,noatime"),
             ("size=1m,size=10%,nr_inodes=1k", "size=10%,nr_inodes=1k"),
+            // A size in bytes is stored in `tmpfs_size_bytes`, so no option remains.
             ("size=10%,size=1m", ""),
         ] {
             let mount = tmpfs(&format!("/run:{options}")).unwrap();

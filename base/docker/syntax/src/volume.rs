@@ -3,7 +3,7 @@
 use types::Labels;
 use types::container_spec::{Mount, MountKind};
 
-use super::mount::{boolean, mount, source};
+use super::mount::{boolean, mount, resolved_source};
 
 /// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that is a path is a bind mount.
 pub fn volume(text: &str) -> Result<Mount, String> {
@@ -14,13 +14,13 @@ pub fn volume(text: &str) -> Result<Mount, String> {
     if parts.next().is_some() {
         return Err("it must be [SOURCE:]TARGET[:OPTIONS]".to_owned());
     }
-    let (from, target, options) = match (first.unwrap_or_default(), second, third) {
+    let (source, target, options) = match (first.unwrap_or_default(), second, third) {
         (target, None, _) => ("", target, ""),
         // `/data:ro` has no source, but `/srv:/data` has.
         (target, Some(options), None) if target.starts_with('/') && !options.starts_with('/') => {
             ("", target, options)
         }
-        (from, Some(target), options) => (from, target, options.unwrap_or_default()),
+        (source, Some(target), options) => (source, target, options.unwrap_or_default()),
     };
     if text.starts_with(':') {
         return Err("the source is empty: use [SOURCE:]TARGET[:OPTIONS]".to_owned());
@@ -28,8 +28,8 @@ pub fn volume(text: &str) -> Result<Mount, String> {
     if !target.starts_with('/') {
         return Err(format!("the target {target:?} must be an absolute path"));
     }
-    let from = source(from);
-    let kind = if from.starts_with('/') { MountKind::Bind } else { MountKind::Volume };
+    let source = resolved_source(source);
+    let kind = if source.starts_with('/') { MountKind::Bind } else { MountKind::Volume };
     // The options are translated to the keys of `--mount` and parsed by `mount`. The target `/` is
     // a placeholder, because the real paths can contain commas.
     let mut keys = format!("type={kind},target=/");
@@ -57,12 +57,12 @@ pub fn volume(text: &str) -> Result<Mount, String> {
         keys.push(',');
         keys.push_str(key);
     }
-    Ok(Mount { source: from, target: target.into(), ..mount(&keys)? })
+    Ok(Mount { source, target: target.into(), ..mount(&keys)? })
 }
 
 /// Applies a key of `--mount` for volumes or images. Returns the type of mount that it belongs to;
 /// `None` for other keys.
-pub(super) fn option(
+pub(super) fn set_option(
     mount: &mut Mount,
     key: &str,
     value: Option<&str>,
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn volumes_have_docker_syntax() {
-        let here = std::env::current_dir().unwrap().join("x");
+        let absolute_x = std::env::current_dir().unwrap().join("x");
         for (text, mount) in [
             ("/data", writable(MountKind::Volume, "")),
             ("/data:ro", read_only(MountKind::Volume, "")),
@@ -123,12 +123,12 @@ mod tests {
                 },
             ),
             ("/srv:/data:rprivate", writable(MountKind::Bind, "/srv")),
-            ("./x:/data", writable(MountKind::Bind, here.to_str().unwrap())),
+            ("./x:/data", writable(MountKind::Bind, absolute_x.to_str().unwrap())),
         ] {
             assert_eq!(volume(text), Ok(mount), "{text}");
         }
         assert!(volume("db:/data:nocopy").unwrap().volume.no_copy);
-        for (text, words) in [
+        for (text, message_part) in [
             ("", "must be an absolute path"),
             ("data", "must be an absolute path"),
             ("db:data", "must be an absolute path"),
@@ -138,7 +138,7 @@ mod tests {
             ("/srv:/data:nocopy", "cannot mix option volume-nocopy"),
         ] {
             let problem = volume(text).unwrap_err();
-            assert!(problem.contains(words), "{text}: {problem}");
+            assert!(problem.contains(message_part), "{text}: {problem}");
         }
     }
 
@@ -159,18 +159,17 @@ mod tests {
             subpath: "a/b".to_owned(),
         };
         let parsed = mount(text).unwrap();
-        let kind = MountKind::Volume;
-        assert_eq!(parsed, Mount { volume, ..writable(kind, "db") });
+        assert_eq!(parsed, Mount { volume, ..writable(MountKind::Volume, "db") });
         let image = mount("type=image,source=web:1,target=/data,image-subpath=srv").unwrap();
         assert_eq!(image.image.subpath, "srv");
-        for (text, words) in [
+        for (text, message_part) in [
             ("target=/a,volume-label==x", "it must be NAME=VALUE"),
             ("target=/a,volume-subpath", "must be a key=value pair"),
             ("target=/a,image-subpath=x", "cannot mix option image-subpath"),
             ("target=/a,tmpfs-size=1m", "cannot mix option tmpfs-size"),
         ] {
             let problem = mount(text).unwrap_err();
-            assert!(problem.contains(words), "{text}: {problem}");
+            assert!(problem.contains(message_part), "{text}: {problem}");
         }
     }
 }

@@ -3,6 +3,7 @@
 /// Splits a command into words. Supports quotes and `\`.
 pub fn words(text: &str) -> Result<Vec<String>, String> {
     let mut words = vec![];
+    // `None` between words. A started word can be empty, as in `''`.
     let mut word: Option<String> = None;
     let mut chars = text.chars();
     while let Some(c) = chars.next() {

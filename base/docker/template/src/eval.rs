@@ -1,4 +1,4 @@
-//! Executes templates.
+//! Executes Go templates. As in Go, "dot" is the current value, which `{{.}}` prints.
 
 use serde_json::Value;
 
@@ -8,9 +8,9 @@ use super::parse::{Command, Node, Operand, OperandKind, Pipeline};
 
 /// Maps with user-defined keys, in which a missing key is valid.
 const USER_MAPS: [&str; 1] = ["Labels"];
-/// The modes of a service. An object has only one of them, so the other is null and not an error,
-/// which lets templates test for it.
-const ALTERNATIVES: [&str; 2] = ["Global", "Replicated"];
+/// The fields for the modes of a service. It has only one of them; the other evaluates to null and
+/// is not an error, which lets templates test for it.
+const SERVICE_MODES: [&str; 2] = ["Global", "Replicated"];
 
 /// Executes the nodes of a template with `data` as dot.
 pub(super) fn execute(nodes: &[Node], data: &Value) -> Result<String, TemplateError> {
@@ -36,10 +36,10 @@ impl Execution {
         Ok(())
     }
 
-    /// Executes a block, and then removes its variables. The first `keep` belong to outer blocks.
-    fn scope(&mut self, nodes: &[Node], dot: &Value, keep: usize) -> Result<(), TemplateError> {
+    /// Executes a block, and then removes its variables. The first `outer` variables stay.
+    fn scope(&mut self, nodes: &[Node], dot: &Value, outer: usize) -> Result<(), TemplateError> {
         let result = self.nodes(nodes, dot);
-        self.variables.truncate(keep);
+        self.variables.truncate(outer);
         result
     }
 
@@ -94,10 +94,8 @@ impl Execution {
             }
             Value::Null => vec![],
             value @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => {
-                return Err(TemplateError::new(
-                    pipeline.at,
-                    format!("range cannot iterate over {}", functions::kind(&value)),
-                ));
+                let problem = format!("range cannot iterate over {}", functions::kind(&value));
+                return Err(TemplateError::new(pipeline.at, problem));
             }
         };
         if items.is_empty() {
@@ -122,7 +120,7 @@ impl Execution {
         let value = self.commands(pipeline, dot)?;
         match pipeline.variables.as_slice() {
             [] => {}
-            [name] if pipeline.assign => {
+            [name] if pipeline.is_assignment => {
                 let known = self.variables.iter_mut().rev().find(|(known, _)| known == name);
                 match known {
                     Some((_, stored)) => *stored = value.clone(),
@@ -131,15 +129,14 @@ impl Execution {
             }
             [name] => self.variables.push((name.clone(), value.clone())),
             _ => {
-                return Err(TemplateError::new(
-                    pipeline.at,
-                    "only range can declare two variables",
-                ));
+                let problem = "only range can declare two variables";
+                return Err(TemplateError::new(pipeline.at, problem));
             }
         }
         Ok(value)
     }
 
+    /// Evaluates a pipeline without setting its variables.
     fn commands(&mut self, pipeline: &Pipeline, dot: &Value) -> Evaluated {
         let mut piped = None;
         for command in &pipeline.commands {
@@ -169,10 +166,8 @@ impl Execution {
             return Ok(functions::label(dot, &label).into());
         }
         if !rest.is_empty() || piped.is_some() {
-            return Err(TemplateError::new(
-                first.at,
-                "this is not a function: it takes no arguments",
-            ));
+            let problem = "this is not a function: it takes no arguments";
+            return Err(TemplateError::new(first.at, problem));
         }
         self.operand(first, dot)
     }
@@ -205,28 +200,23 @@ fn access_fields(mut value: Value, fields: &[String], at: usize) -> Evaluated {
             Value::Object(mut map) => match map.shift_remove(field) {
                 Some(value) => value,
                 None if index > 0 && USER_MAPS.contains(&fields[index - 1].as_str()) => Value::Null,
-                None if ALTERNATIVES.contains(&field.as_str()) => Value::Null,
+                None if SERVICE_MODES.contains(&field.as_str()) => Value::Null,
                 None => {
                     let mut known: Vec<&str> = map.keys().map(String::as_str).collect();
                     known.sort_unstable();
                     let known = known.join(", ");
-                    return Err(TemplateError::new(
-                        at,
-                        format!("no field {path}.{field}: valid fields are {known}"),
-                    ));
+                    let problem = format!("no field {path}.{field}: valid fields are {known}");
+                    return Err(TemplateError::new(at, problem));
                 }
             },
             Value::Null => {
-                return Err(TemplateError::new(
-                    at,
-                    format!("no field {path}.{field}: {path} has no value here"),
-                ));
+                let problem = format!("no field {path}.{field}: {path} has no value here");
+                return Err(TemplateError::new(at, problem));
             }
             value => {
-                return Err(TemplateError::new(
-                    at,
-                    format!("no field {path}.{field}: {path} is {}", functions::kind(&value)),
-                ));
+                let problem =
+                    format!("no field {path}.{field}: {path} is {}", functions::kind(&value));
+                return Err(TemplateError::new(at, problem));
             }
         };
         path = format!("{path}.{field}");

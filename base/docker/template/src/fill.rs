@@ -1,4 +1,5 @@
-//! Replaces placeholders in texts that can be secret. `{{"{{"}}` is a literal `{{`.
+//! Replaces placeholders in texts that can be secret. A quoted text is copied as it is, so
+//! `{{"{{"}}` results in `{{`.
 
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -31,13 +32,12 @@ impl Template {
                 Node::Text(text) => text.clone(),
                 Node::Output(pipeline) => {
                     let operands = operands(pipeline)?;
-                    let text = match operands {
-                        [only] => literal(only),
-                        _ => None,
-                    };
-                    match text {
-                        Some(text) => Zeroizing::new(text.to_owned()),
-                        None => value(placeholder(operands, pipeline.at)?)?,
+                    if let [only] = operands
+                        && let Some(text) = literal(only)
+                    {
+                        Zeroizing::new(text.to_owned())
+                    } else {
+                        value(placeholder(operands, pipeline.at)?)?
                     }
                 }
                 Node::If { .. } | Node::With { .. } | Node::Range { .. } => {
@@ -68,6 +68,7 @@ fn operands(pipeline: &Pipeline) -> Result<&[Operand], TemplateError> {
     }
 }
 
+/// Interprets the operands between one `{{` and `}}`. `at` is their position, for errors.
 fn placeholder(operands: &[Operand], at: usize) -> Result<Placeholder<'_>, TemplateError> {
     let field = |operand: &Operand| {
         let is_field = matches!(operand.kind, OperandKind::Dot) && !operand.fields.is_empty();

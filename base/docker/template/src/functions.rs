@@ -63,24 +63,19 @@ pub(super) fn label(row: &Value, name: &str) -> String {
 
 type CallResult = Result<Value, String>;
 
+/// Calls one of Go's or Docker's template functions. The number of arguments is checked first.
 pub(super) fn call(name: &str, arguments: &[Value]) -> CallResult {
     let count = arguments.len();
-    let exactly = |wanted: usize| {
-        if count == wanted {
-            Ok(())
-        } else {
-            Err(format!("wrong number of arguments for {name}: want {wanted}, got {count}"))
+    let check_count = |is_valid: bool, wanted: String| {
+        if !is_valid {
+            return Err(format!(
+                "wrong number of arguments for {name}: want {wanted}, got {count}"
+            ));
         }
+        Ok(())
     };
-    let at_least = |wanted: usize| {
-        if count >= wanted {
-            Ok(())
-        } else {
-            Err(format!(
-                "wrong number of arguments for {name}: want at least {wanted}, got {count}"
-            ))
-        }
-    };
+    let exactly = |wanted: usize| check_count(count == wanted, wanted.to_string());
+    let at_least = |wanted: usize| check_count(count >= wanted, format!("at least {wanted}"));
     match name {
         "json" => exactly(1).map(|()| Value::from(arguments[0].to_string())),
         "lower" => exactly(1).and_then(|()| map_text(name, &arguments[0], str::to_lowercase)),
@@ -125,12 +120,12 @@ fn map_text(name: &str, value: &Value, change: impl Fn(&str) -> String) -> CallR
 
 fn title(text: &str) -> String {
     let mut starts_word = true;
-    let raise = |c: char| {
-        let raised = if starts_word { c.to_uppercase().to_string() } else { c.to_string() };
+    let capitalize = |c: char| {
+        let converted = if starts_word { c.to_uppercase().to_string() } else { c.to_string() };
         starts_word = !c.is_alphanumeric();
-        raised
+        converted
     };
-    text.chars().map(raise).collect()
+    text.chars().map(capitalize).collect()
 }
 
 fn join(list: &Value, separator: &Value) -> CallResult {
@@ -213,12 +208,13 @@ fn index(arguments: &[Value]) -> CallResult {
     Ok(value.clone())
 }
 
-/// The first argument that determines the result, or the last one.
+/// The result of `and` or `or`, as in Go: the first argument that `decides`, or else the last one.
 fn first_deciding(arguments: &[Value], decides: impl Fn(&Value) -> bool) -> Value {
     let decided = arguments.iter().find(|value| decides(value));
     decided.or(arguments.last()).cloned().unwrap_or(Value::Null)
 }
 
+/// Compares numbers by value, so that 1 equals 1.0.
 fn equal(a: &Value, b: &Value) -> bool {
     match (a.as_f64(), b.as_f64()) {
         (Some(a), Some(b)) => a == b,
@@ -274,7 +270,8 @@ fn printf(arguments: &[Value]) -> CallResult {
 /// Formats a value for one verb of `printf`. `spec` is the text between `%` and the verb: `-5.2`.
 fn format_verb(spec: &str, verb: char, value: &Value) -> Result<String, String> {
     let (is_left_aligned, spec) = spec.strip_prefix('-').map_or((false, spec), |spec| (true, spec));
-    let (width, precision) = spec.split_once('.').map_or((spec, None), |(w, p)| (w, Some(p)));
+    let (width, precision) =
+        spec.split_once('.').map_or((spec, None), |(width, precision)| (width, Some(precision)));
     let number = |text: &str| -> Result<usize, String> {
         if text.is_empty() { Ok(0) } else { char_count(&Value::from(text.parse::<u64>().ok())) }
     };

@@ -1,17 +1,16 @@
-//! Splits a template into text and the tokens of its actions.
+//! Splits a Go template into text and the tokens of its actions, the parts between `{{` and `}}`.
 
 use zeroize::Zeroizing;
 
 use super::TemplateError;
 
-/// A token of a template.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Token {
     pub(super) kind: Kind,
     /// Position in characters.
     pub(super) at: usize,
     /// True after a space, which distinguishes `.A .B` from `.A.B`.
-    pub(super) spaced: bool,
+    pub(super) follows_space: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -26,6 +25,7 @@ pub(super) enum Kind {
     Field(String),
     /// `$` or `$name`
     Variable(String),
+    /// A keyword, a function name, `true`, `false` or `nil`.
     Word(String),
     String(String),
     Number(serde_json::Number),
@@ -38,7 +38,6 @@ pub(super) enum Kind {
     RightParen,
 }
 
-/// Splits a template into tokens.
 pub(super) fn tokens(text: &str) -> Result<Vec<Token>, TemplateError> {
     // Allocated with the final size, because growing would leave copies of secrets in memory.
     let mut chars = Zeroizing::new(Vec::with_capacity(text.len()));
@@ -50,6 +49,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, TemplateError> {
 
 struct Lexer {
     chars: Zeroizing<Vec<char>>,
+    /// Index of the next character.
     at: usize,
     tokens: Vec<Token>,
 }
@@ -63,8 +63,8 @@ impl Lexer {
             while self.at < self.chars.len() && !self.looking_at("{{") {
                 self.at += 1;
             }
-            let ends_here = self.at == self.chars.len();
-            let trim_end = !ends_here
+            let is_last_text = self.at == self.chars.len();
+            let trim_end = !is_last_text
                 && self.looking_at("{{-")
                 && self.peek(3).is_some_and(char::is_whitespace);
             let mut chars = &self.chars[start..self.at];
@@ -84,9 +84,9 @@ impl Lexer {
                 let length = chars.iter().map(|c| c.len_utf8()).sum();
                 let mut text = Zeroizing::new(String::with_capacity(length));
                 text.extend(chars);
-                self.tokens.push(Token { kind: Kind::Text(text), at: start, spaced: false });
+                self.tokens.push(Token { kind: Kind::Text(text), at: start, follows_space: false });
             }
-            if ends_here {
+            if is_last_text {
                 break;
             }
             let opening = if trim_end { "{{-" } else { "{{" };
@@ -102,27 +102,27 @@ impl Lexer {
         if self.rest_starts_comment() {
             return self.comment(opened_at);
         }
-        self.tokens.push(Token { kind: Kind::Open, at: opened_at, spaced: false });
+        self.tokens.push(Token { kind: Kind::Open, at: opened_at, follows_space: false });
         loop {
             let blanks_start = self.at;
             self.skip_blanks();
-            let spaced = self.at > blanks_start;
+            let follows_space = self.at > blanks_start;
             let at = self.at;
             if self.at >= self.chars.len() {
                 return Err(TemplateError::new(opened_at, "\"{{\" is not closed by \"}}\""));
             }
             if self.looking_at("}}") {
                 self.at += 2;
-                self.push(Kind::Close, at, spaced);
+                self.push(Kind::Close, at, follows_space);
                 return Ok(false);
             }
-            if spaced && self.looking_at("-}}") {
+            if follows_space && self.looking_at("-}}") {
                 self.at += 3;
-                self.push(Kind::Close, at, spaced);
+                self.push(Kind::Close, at, follows_space);
                 return Ok(true);
             }
             let kind = self.token()?;
-            self.push(kind, at, spaced);
+            self.push(kind, at, follows_space);
         }
     }
 
@@ -273,7 +273,7 @@ impl Lexer {
         text.chars().enumerate().all(|(ahead, c)| self.peek(ahead) == Some(c))
     }
 
-    fn push(&mut self, kind: Kind, at: usize, spaced: bool) {
-        self.tokens.push(Token { kind, at, spaced });
+    fn push(&mut self, kind: Kind, at: usize, follows_space: bool) {
+        self.tokens.push(Token { kind, at, follows_space });
     }
 }

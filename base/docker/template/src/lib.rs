@@ -4,7 +4,7 @@
 //!   valid fields. In maps with user-defined keys (labels), a missing key results in Go's
 //!   `<no value>`.
 //! - [`Template::fill`] replaces fields and simple calls only, for specs, secrets and configs. It
-//!   has no loops that could inflate the result, and leaves no copies in memory.
+//!   has no loops that could inflate the result, and leaves no copies of secrets in memory.
 //! - [`task`] expands the placeholders in a task's spec, such as `{{.Service.Name}}`.
 
 mod eval;
@@ -19,6 +19,7 @@ use serde_json::Value;
 pub use fill::Placeholder;
 use parse::Node;
 
+/// A parsed template.
 #[derive(Clone, Debug)]
 pub struct Template {
     nodes: Vec<Node>,
@@ -28,7 +29,7 @@ pub struct Template {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("template: {problem} (at character {})", at + 1)]
 pub struct TemplateError {
-    /// Position in characters.
+    /// Position in characters, counted from 0.
     at: usize,
     problem: String,
 }
@@ -44,7 +45,6 @@ impl Template {
         Ok(Self { nodes: parse::template(lex::tokens(text)?)? })
     }
 
-    /// Renders `data`.
     pub fn execute(&self, data: &Value) -> Result<String, TemplateError> {
         eval::execute(&self.nodes, data)
     }

@@ -1,4 +1,5 @@
-//! Parses tokens into text, outputs and blocks.
+//! Parses the tokens of a Go template into text, outputs and blocks. An action is a part between
+//! `{{` and `}}`. Each `at` is a position in the template in characters, for errors.
 
 use std::collections::VecDeque;
 
@@ -8,7 +9,6 @@ use zeroize::Zeroizing;
 use super::TemplateError;
 use super::lex::{Kind, Token};
 
-/// A node of a template.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
     Text(Zeroizing<String>),
@@ -25,7 +25,7 @@ pub(super) struct Pipeline {
     /// Variables to set. Only `range` can set two.
     pub(super) variables: Vec<String>,
     /// Whether existing variables are assigned (`=`) instead of new ones declared (`:=`).
-    pub(super) assign: bool,
+    pub(super) is_assignment: bool,
     pub(super) commands: Vec<Command>,
 }
 
@@ -45,10 +45,12 @@ pub(super) struct Operand {
 
 #[derive(Clone, Debug)]
 pub(super) enum OperandKind {
+    /// `.`, the current value.
     Dot,
     Variable(String),
     Literal(Value),
     Function(String),
+    /// A pipeline in parentheses.
     Group(Pipeline),
 }
 
@@ -56,8 +58,8 @@ pub(super) enum OperandKind {
 const DEPTH_MAX: usize = 100;
 
 pub(super) fn template(tokens: Vec<Token>) -> Result<Vec<Node>, TemplateError> {
-    let end = tokens.last().map_or(0, |token| token.at);
-    let mut parser = Parser { tokens: tokens.into(), last_at: end, depth: 0 };
+    let last_at = tokens.last().map_or(0, |token| token.at);
+    let mut parser = Parser { tokens: tokens.into(), last_at, depth: 0 };
     let (nodes, closing) = parser.nodes()?;
     match closing {
         None => Ok(nodes),
@@ -116,10 +118,8 @@ impl Parser {
                             Node::Range { pipeline, body, otherwise }
                         })?),
                         _ => {
-                            return Err(TemplateError::new(
-                                at,
-                                format!("{{{{{word}}}}} is not supported"),
-                            ));
+                            let problem = format!("{{{{{word}}}}} is not supported");
+                            return Err(TemplateError::new(at, problem));
                         }
                     },
                     None => {
@@ -143,7 +143,7 @@ impl Parser {
         Ok(nodes)
     }
 
-    /// The keyword of a block, if the action starts with one.
+    /// Consumes the next token if it is one of Go's keywords, and returns it with its position.
     fn keyword(&mut self) -> Option<(String, usize)> {
         const KEYWORDS: [&str; 10] = [
             "if", "else", "end", "range", "with", "define", "template", "block", "break",
@@ -170,7 +170,7 @@ impl Parser {
                 Some((word, _)) if word == "end" => {
                     return Ok(Node::If { branches, otherwise: vec![] });
                 }
-                Some(_) => {
+                Some(_else) => {
                     if matches!(self.keyword(), Some((word, _)) if word == "if") {
                         continue;
                     }
@@ -194,7 +194,7 @@ impl Parser {
         match closing {
             None => Err(unclosed(at, "range or with")),
             Some((word, _)) if word == "end" => Ok(make(pipeline, body, vec![])),
-            Some(_) => {
+            Some(_else) => {
                 self.expect_close()?;
                 let otherwise = self.else_branch(at, "range or with")?;
                 Ok(make(pipeline, body, otherwise))
@@ -214,50 +214,45 @@ impl Parser {
 
     fn pipeline(&mut self) -> Result<Pipeline, TemplateError> {
         let at = self.position();
-        let (variables, assign) = self.variables()?;
+        let (variables, is_assignment) = self.variables()?;
         let mut commands = vec![self.command()?];
         while self.next_if(|token| token.kind == Kind::Pipe).is_some() {
             commands.push(self.command()?);
         }
-        Ok(Pipeline { at, variables, assign, commands })
+        Ok(Pipeline { at, variables, is_assignment, commands })
     }
 
     /// Parses `$x :=`, `$x =` or `$i, $x :=` at the start of a pipeline. Returns the names, and
     /// whether the operator is `=`.
     fn variables(&mut self) -> Result<(Vec<String>, bool), TemplateError> {
-        let mut ahead = self.tokens.iter().map(|token| &token.kind);
-        let ahead = [ahead.next(), ahead.next(), ahead.next(), ahead.next()];
-        let (count, assign) = match ahead {
-            [Some(Kind::Variable(_)), Some(Kind::Declare), ..] => (1, false),
-            [Some(Kind::Variable(_)), Some(Kind::Assign), ..] => (1, true),
+        use Kind::{Assign, Comma, Declare, Variable};
+        let mut kinds = self.tokens.iter().map(|token| &token.kind);
+        let ahead = [kinds.next(), kinds.next(), kinds.next(), kinds.next()];
+        let (count, operator) = match ahead {
+            [Some(Variable(_)), Some(operator @ (Declare | Assign)), ..] => (1, operator),
             [
-                Some(Kind::Variable(_)),
-                Some(Kind::Comma),
-                Some(Kind::Variable(_)),
-                Some(Kind::Declare),
-            ] => (2, false),
-            [
-                Some(Kind::Variable(_)),
-                Some(Kind::Comma),
-                Some(Kind::Variable(_)),
-                Some(Kind::Assign),
-            ] => (2, true),
+                Some(Variable(_)),
+                Some(Comma),
+                Some(Variable(_)),
+                Some(last @ (Declare | Assign)),
+            ] => (2, last),
             _ => return Ok((vec![], false)),
         };
+        let is_assignment = *operator == Assign;
         let at = self.position();
         // Each variable is followed by a comma or an operator.
         let names: Vec<String> = self
             .tokens
             .drain(..2 * count)
             .filter_map(|token| match token.kind {
-                Kind::Variable(name) => Some(name),
+                Variable(name) => Some(name),
                 _ => None,
             })
             .collect();
         if names.iter().any(String::is_empty) {
             return Err(TemplateError::new(at, "$ alone cannot be set"));
         }
-        Ok((names, assign))
+        Ok((names, is_assignment))
     }
 
     fn command(&mut self) -> Result<Command, TemplateError> {
@@ -313,7 +308,7 @@ impl Parser {
                 return Ok(None);
             }
         };
-        let chained = |token: &Token| !token.spaced && matches!(token.kind, Kind::Field(_));
+        let chained = |token: &Token| !token.follows_space && matches!(token.kind, Kind::Field(_));
         while let Some(Token { kind: Kind::Field(name), .. }) = self.next_if(chained) {
             fields.push(name);
         }

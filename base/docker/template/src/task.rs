@@ -2,7 +2,7 @@
 //!
 //! Only fields are supported, and `index` for labels whose names contain dots; no other functions
 //! or conditions. An unknown field is an error rather than an empty text, so that typos are
-//! noticed. Managers expand the host name for DNS records, so they use the same code as nodes.
+//! noticed. Workers expand the spec for the container, and managers its host name for DNS records.
 
 use types::id::short_id;
 use types::{Platform, Task};
@@ -19,13 +19,10 @@ const LABELS: &str = ".Service.Labels.";
 /// Why a text with placeholders cannot be expanded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The template is invalid.
     #[error(transparent)]
     Template(#[from] TemplateError),
-    /// There is no such placeholder.
     #[error("unknown placeholder {{{{{0}}}}}")]
     Unknown(String),
-    /// The service has no such label.
     #[error("the service has no label {0:?}: set it with --label")]
     Label(String),
 }
@@ -33,7 +30,6 @@ pub enum Error {
 /// Why a container cannot have the host name of its spec.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HostnameError {
-    /// It cannot be expanded.
     #[error("expanding hostname failed: {0}")]
     Template(#[from] Error),
     /// The expanded text is not a host name.
@@ -47,9 +43,7 @@ pub enum HostnameError {
 /// The node of a task, for its placeholders.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskNode<'a> {
-    /// Host name of the node.
     pub hostname: &'a str,
-    /// Operating system and architecture of the node.
     pub platform: &'a Platform,
 }
 
@@ -112,6 +106,7 @@ pub fn tag(text: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String, E
     replace(text, tag_value)
 }
 
+/// Replaces each field with its `value`. A call of a function is an error.
 fn replace(text: &str, value: impl Fn(&str) -> Result<String, Error>) -> Result<String, Error> {
     let filled = Template::parse(text)?.fill(|placeholder| match placeholder {
         Placeholder::Field(field) => value(&field).map(Zeroizing::new),

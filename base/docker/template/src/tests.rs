@@ -141,6 +141,7 @@ fn errors_have_reason_and_position() {
         ("{{printf \"%d\" .ID}}", "%d cannot show a string"),
         ("{{printf \"%s\"}}", "missing argument for %s"),
         ("{{1x}}", "\"1x\" is not a number"),
+        // The nesting limit is 100. The last two cases are `{{(((…` without and with `}}`.
         (&"{{if .ID}}".repeat(101), "more than 100 nested blocks"),
         (&format!("{{{{{}", "(".repeat(9999)), "is not closed"),
         (&format!("{{{{{}}}}}", "(".repeat(9999)), "more than 100 nested"),

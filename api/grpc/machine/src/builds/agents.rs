@@ -1,4 +1,5 @@
-//! Connections to the SSH agents of a client, inside the stream of its build.
+//! Connections between the programs of `RUN` steps and the SSH agents on the client's machine. They
+//! share the stream of the build, so each message has the number of its connection.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -27,8 +28,8 @@ impl Agents {
     /// ends the connection.
     pub(super) fn receive(&self, message: AgentData) {
         let mut open = self.open.lock();
-        let program = open.get(&message.connection).filter(|_| !message.data.is_empty());
-        if program.is_none_or(|program| program.try_send(message.data).is_err()) {
+        let Some(program) = open.get(&message.connection) else { return };
+        if message.data.is_empty() || program.try_send(message.data).is_err() {
             open.remove(&message.connection);
         }
     }
@@ -43,20 +44,18 @@ impl Agents {
     ) {
         let connection = self.next_connection.fetch_add(1, Ordering::Relaxed);
         let (sender, mut answers) = mpsc::channel(UNREAD_MAX);
+        // Forgets the connections whose relay has ended.
         self.open.lock().retain(|_, program| !program.is_closed());
         self.open.lock().insert(connection, sender);
-        let message = |opened_agent: &str, data: &[u8]| AgentData {
-            connection,
-            opens: opened_agent.to_owned(),
-            data: data.to_vec(),
-        };
-        send(message(id, &[])).await;
+        let message =
+            |data: &[u8]| AgentData { connection, opens: String::new(), data: data.to_vec() };
+        send(AgentData { connection, opens: id.to_owned(), data: Vec::new() }).await;
         let mut buffer = vec![0; READ_BYTES];
         loop {
             tokio::select! {
                 read = program.read(&mut buffer) => {
                     let Ok(count @ 1..) = read else { break };
-                    send(message("", &buffer[..count])).await;
+                    send(message(&buffer[..count])).await;
                 }
                 answer = answers.recv() => {
                     let Some(answer) = answer else { break };
@@ -66,6 +65,6 @@ impl Agents {
                 }
             }
         }
-        send(message("", &[])).await;
+        send(message(&[])).await;
     }
 }

@@ -1,4 +1,5 @@
-//! The client of a build at the other end of a connection.
+//! The client of a build at the other end of a connection. The roles of gRPC are reversed: the node
+//! sends its requests as `Response` messages, and the answers arrive as parts of the RPC's request.
 
 use std::sync::Arc;
 
@@ -19,9 +20,9 @@ use super::agents::Agents;
 use super::convert;
 use super::shells::Shells;
 
-/// Maximum number of chunks that the build has not written.
+/// Maximum number of received chunks of files that wait for the builder.
 const CHUNKS_MAX: usize = 64;
-/// Maximum size of the paths of a context in bytes.
+/// Maximum total size of the paths in a build context, in bytes.
 const PATHS_BYTES_MAX: usize = 256 << 20;
 /// Reasons for the end of a build, in which "it" is the client.
 const UNEXPECTED: &str = "it sent something that was not requested";
@@ -36,7 +37,8 @@ pub(super) struct RemoteClient {
     turn: Arc<tokio::sync::Mutex<()>>,
     /// The unanswered request, with its lock of `turn`. The client answers it completely even if
     /// the step was canceled, so the lock stays here and not with the step.
-    waiting: Mutex<Option<(Waiting, OwnedMutexGuard<()>)>>,
+    pending: Mutex<Option<(PendingRequest, OwnedMutexGuard<()>)>>,
+    /// The SSH agents that the client offers.
     agent_ids: Vec<String>,
     agents: Agents,
     shells: Shells,
@@ -44,8 +46,8 @@ pub(super) struct RemoteClient {
     asks_for_steps: bool,
 }
 
-/// Where the next answer goes.
-enum Waiting {
+/// The kind of an unanswered request, with the channel for its answer.
+enum PendingRequest {
     /// The files received so far, the size of their paths in bytes, and the channel for the result.
     Listing(Listing, usize, oneshot::Sender<Result<Listing, String>>),
     /// The channel for the chunks, and the number of the file that ends the answer.
@@ -62,7 +64,7 @@ impl RemoteClient {
         Self {
             responses,
             turn: Arc::default(),
-            waiting: Mutex::default(),
+            pending: Mutex::default(),
             agent_ids: start.agents.clone(),
             agents: Agents::default(),
             shells,
@@ -76,10 +78,10 @@ impl RemoteClient {
         drop(self.responses.send(Ok(wire::BuildResponse { response })).await);
     }
 
-    async fn request(&self, request: Response, waiting: Waiting) {
+    async fn request(&self, request: Response, pending: PendingRequest) {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         if let Ok(permit) = self.responses.reserve().await {
-            *self.waiting.lock() = Some((waiting, turn));
+            *self.pending.lock() = Some((pending, turn));
             let response = Some(request);
             permit.send(Ok(wire::BuildResponse { response }));
         }
@@ -87,7 +89,7 @@ impl RemoteClient {
 
     async fn request_files(&self, request: Response, last_file: u32) -> Chunks {
         let (chunks, received) = mpsc::channel(CHUNKS_MAX);
-        self.request(request, Waiting::Content(chunks, last_file)).await;
+        self.request(request, PendingRequest::Content(chunks, last_file)).await;
         received
     }
 
@@ -103,19 +105,19 @@ impl RemoteClient {
                 self.agents.receive(data);
                 continue;
             }
-            let open = self.waiting.lock().take();
-            let Some((waiting, turn)) = open else {
+            let unanswered = self.pending.lock().take();
+            let Some((pending, turn)) = unanswered else {
                 return UNEXPECTED.to_owned();
             };
-            match waiting.answer(part).await {
-                Ok(next) => *self.waiting.lock() = next.map(|next| (next, turn)),
+            match pending.answer(part).await {
+                Ok(next) => *self.pending.lock() = next.map(|next| (next, turn)),
                 Err(problem) => return problem,
             }
         }
     }
 }
 
-impl Waiting {
+impl PendingRequest {
     /// Passes a part of an answer on. Returns `Some` while further parts must follow. An error ends
     /// the build.
     async fn answer(self, part: Option<Part>) -> Result<Option<Self>, String> {
@@ -128,6 +130,7 @@ impl Waiting {
             }
             (Self::Secret(done), Some(Part::Failure(reason))) => drop(done.send(Err(reason))),
             (Self::Listing(mut listing, mut bytes, done), Some(Part::Listing(part))) => {
+                // `origin` identifies the client's directory. Not every part has to contain it.
                 if !part.origin.is_empty() {
                     listing.origin = part.origin;
                     listing.listed_at_ns = part.listed_at;
@@ -136,6 +139,7 @@ impl Waiting {
                     bytes += file.path.len() + file.link_target.len();
                     listing.files.push(convert::file(file)?);
                 }
+                // `unlisted` has the paths of files whose names are not UTF-8.
                 bytes += part.unlisted.iter().map(String::len).sum::<usize>();
                 listing.unlisted.extend(part.unlisted);
                 if listing.files.len() + listing.unlisted.len() > FILES_MAX
@@ -177,8 +181,8 @@ impl Waiting {
 impl Client for RemoteClient {
     async fn list(&self, context: &str) -> Result<Listing, String> {
         let (done, listing) = oneshot::channel();
-        let waiting = Waiting::Listing(Listing::default(), 0, done);
-        self.request(Response::List(context.to_owned()), waiting).await;
+        let pending = PendingRequest::Listing(Listing::default(), 0, done);
+        self.request(Response::List(context.to_owned()), pending).await;
         listing.await.unwrap_or_else(|_| Err(GONE.to_owned()))
     }
 
@@ -191,7 +195,7 @@ impl Client for RemoteClient {
 
     async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
         let (done, secret) = oneshot::channel();
-        self.request(Response::Secret(id.to_owned()), Waiting::Secret(done)).await;
+        self.request(Response::Secret(id.to_owned()), PendingRequest::Secret(done)).await;
         secret.await.unwrap_or_else(|_| Err(GONE.to_owned()))
     }
 

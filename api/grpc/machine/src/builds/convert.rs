@@ -1,4 +1,5 @@
-//! Converts the messages of builds.
+//! Converts between the gRPC messages of builds and the builder's types. In messages, zero and an
+//! empty text stand for an absent value.
 
 use std::collections::BTreeMap;
 
@@ -34,6 +35,7 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
         Ok((registry, credentials?))
     });
     let contexts = start.contexts.into_iter().map(|(name, image)| {
+        // A named context without an image consists of files of the client.
         let context =
             if image.is_empty() { NamedContext::Files } else { NamedContext::Image(image) };
         (name, context)
@@ -86,6 +88,7 @@ fn caches(start: &wire::Start) -> Result<(Vec<CacheSource>, Option<CacheTarget>)
     let target = match &start.cache_to {
         Some(CacheTo::CacheToImage(_)) => Some(CacheTarget::Inline),
         Some(CacheTo::CacheToRegistry(name)) => Some(CacheTarget::Image(Some(reference(name)?))),
+        // A cache image without a name is sent to the client.
         Some(CacheTo::CacheToClient(_)) => Some(CacheTarget::Image(None)),
         None => None,
     };
@@ -115,6 +118,7 @@ pub(super) fn file(file: wire::ContextFile) -> Result<ContextFile, String> {
     })
 }
 
+/// The messages that report an event: one for each warning, and otherwise exactly one.
 pub(super) fn event(event: Event) -> Vec<Response> {
     match event {
         Event::Step { number, title, state } => {
@@ -151,9 +155,8 @@ pub(super) fn event(event: Event) -> Vec<Response> {
 }
 
 pub(super) fn built(built: &Built) -> wire::Built {
-    let id = built.image.as_ref();
     wire::Built {
-        id: id.map(ToString::to_string).unwrap_or_default(),
+        id: built.image.as_ref().map(ToString::to_string).unwrap_or_default(),
         digest: built.digest.clone(),
     }
 }

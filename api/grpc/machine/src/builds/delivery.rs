@@ -12,16 +12,17 @@ use worker_api::images::{ImageId, Images};
 use super::client::RemoteClient;
 use super::{convert, send_written};
 
-/// The step number under which pushes and exports report their progress. They can share it, because
-/// they run one after the other.
-const STEP: u32 = 1_000_000;
+/// The step number under which pushes and exports report their progress, far above the numbers of
+/// the Dockerfile's steps. They can share it, because they run one after the other.
+const DELIVERY_STEP: u32 = 1_000_000;
 
-/// A request with its destinations.
+/// A build request with the destinations of its image.
 pub(super) struct Delivery {
     builder: Builder,
     images: Images,
     request: BuildRequest,
     pushes: bool,
+    /// The archives for the client, except the cache, for which `request.cache_to` is responsible.
     exports: Vec<Kind>,
 }
 
@@ -57,11 +58,13 @@ impl Delivery {
         if let Some(cache) = built.cache {
             run_as_step(client, "export the cache", self.deliver_cache(client, cache)).await?;
         }
-        for name in self.request.names.iter().filter(|_| self.pushes) {
-            let name = name.clone().with_default_tag();
-            let images = built.images();
-            built.digest =
-                run_as_step(client, &format!("push {name}"), self.push(&name, &images)).await?;
+        if self.pushes {
+            for name in &self.request.names {
+                let name = name.clone().with_default_tag();
+                let images = built.images();
+                built.digest =
+                    run_as_step(client, &format!("push {name}"), self.push(&name, &images)).await?;
+            }
         }
         for &kind in &self.exports {
             run_as_step(client, "export the image", self.export(client, kind, image)).await?;
@@ -84,7 +87,7 @@ impl Delivery {
         delivered
     }
 
-    /// Returns the digest in the registry.
+    /// Pushes the images, one for each platform, under one name. Returns the registry's digest.
     async fn push(&self, name: &Reference, images: &[ImageId]) -> Result<String, Error> {
         let credentials = self.request.credentials.get(name.domain());
         let digest = self.images.push_built(name, images, credentials).await;
@@ -119,8 +122,8 @@ async fn run_as_step<T>(
     title: &str,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    let event =
-        |state| Event::Step { number: STEP, title: format!("[internal] {title}").into(), state };
+    let title = format!("[internal] {title}");
+    let event = |state| Event::Step { number: DELIVERY_STEP, title: title.clone().into(), state };
     client.report(event(StepState::Started)).await;
     let result = work.await;
     let state = match &result {

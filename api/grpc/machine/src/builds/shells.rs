@@ -37,8 +37,9 @@ impl Shells {
         let key = format!("{:032x}", u128::from_be_bytes(OsRandom.bytes()));
         let (in_use, ended) = oneshot::channel();
         self.0.lock().insert(key.clone(), (process, in_use));
-        let _offer = Offer { shells: self, key: key.clone() };
+        let _removed_on_drop = Offer { shells: self, key: key.clone() };
         announce(key).await;
+        // Nothing is ever sent: the wait ends when `in_use` is dropped.
         drop(ended.await);
     }
 

@@ -3,6 +3,7 @@
 use std::io;
 
 use background::blocking;
+use futures::future::Either;
 use proto::containers::exec_request::Request as Part;
 use proto::containers::exec_response::Response as Event;
 use proto::containers::{ExecRequest, ExecResponse, StartAttach};
@@ -13,7 +14,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 use worker_api::containers::Attachment;
 
-use super::exec::{connect, response, size};
+use super::exec::{connect, response, terminal_size};
 use super::{ExitCode, Streams};
 use crate::status;
 
@@ -21,8 +22,8 @@ use crate::status;
 const LOGS_BYTES_MAX: usize = 32 << 10;
 
 impl Streams {
-    /// Connects a client to the program of a container. When this returns, the client receives all further
-    /// output.
+    /// Connects a client to the program of a container. When this returns, the client receives all
+    /// further output.
     pub(crate) async fn attach_client(
         &self,
         key: &str,
@@ -34,27 +35,28 @@ impl Streams {
             let problem = "the first message must attach to the program";
             return Err(Status::invalid_argument(problem));
         };
-        // Exactly one is set: the container runs, or the client waits for its next start.
-        let (running, next_run) = match self.api.for_attach(key).await.map_err(status::of)? {
-            Attachment::Next(run) => (None, Some(run)),
+        // A running container is attached now (`Left`), a stopped one at its next start (`Right`).
+        let attached = match self.api.for_attach(key).await.map_err(status::of)? {
             Attachment::Running(container) => {
                 let process = attach(&container, &start).await?;
-                (Some((container, process)), None)
+                Either::Left((container, process))
             }
+            Attachment::Next(next_run) => Either::Right(next_run),
         };
         Ok(self.responder.respond(|responses| async move {
-            let (container, process) = match (running, next_run) {
-                (Some(running), _) => running,
-                (None, Some(run)) => {
+            let (container, process) = match attached {
+                Either::Left(running) => running,
+                Either::Right(next_run) => {
                     let run =
-                        run.await.map_err(|_| Status::aborted("the container was removed"))?;
+                        next_run.await.map_err(|_| Status::aborted("the container was removed"))?;
                     let process = attach(&run.container, &start).await?;
                     // The program starts when `run` is dropped, after the client is attached.
                     (run.container.clone(), process)
                 }
-                (None, None) => return Ok(None),
             };
-            if let Some(at_ns) = process.attached_at_ns().filter(|_| start.with_logs) {
+            if let Some(at_ns) = process.attached_at_ns()
+                && start.with_logs
+            {
                 send_logs(&container, at_ns, &responses).await?;
             }
             let mut result = connect(process, requests, &responses, &exit_code).await?;
@@ -72,7 +74,7 @@ async fn attach(container: &Container, start: &StartAttach) -> Result<ExecProces
     let process = container.attach(start.has_input).await.map_err(status::of)?;
     if let Some(terminal) = start.terminal {
         // A container that has just exited has no terminal.
-        drop(process.resize(size(terminal)));
+        drop(process.resize(terminal_size(terminal)));
     }
     Ok(process)
 }
@@ -109,15 +111,15 @@ async fn send_logs(
 /// Reads about [`LOGS_BYTES_MAX`] of the log, and merges consecutive records of a stream. Blocks.
 fn read_batch(reader: &mut Reader) -> io::Result<Vec<Event>> {
     let mut events = Vec::new();
-    let mut size = 0;
-    while size < LOGS_BYTES_MAX
+    let mut bytes = 0;
+    while bytes < LOGS_BYTES_MAX
         && let Some(record) = reader.next()?
     {
         let mut text = record.text;
         if record.end == LineEnd::Newline {
             text.push(b'\n');
         }
-        size += text.len();
+        bytes += text.len();
         match (record.stream, events.last_mut()) {
             (Stream::Stdout, Some(Event::Output(last))) => last.append(&mut text),
             (Stream::Stdout, _) => events.push(Event::Output(text)),

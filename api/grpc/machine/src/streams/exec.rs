@@ -34,7 +34,7 @@ impl Streams {
         };
         let container = self.api.for_exec(key).await.map_err(status::of)?;
         let is_detached = start.is_detached;
-        let executed = execute(&container, &exec_spec(start), is_detached).await?;
+        let executed = spawn(&container, &exec_spec(start), is_detached).await?;
         let pid = executed.as_ref().ok().and_then(|process| process.pid);
         let responses = self.responder.respond(|responses| async move {
             let result = match executed {
@@ -64,19 +64,19 @@ fn exec_spec(start: StartExec) -> ExecSpec {
         cwd: start.cwd,
         user: start.user,
         privileged: start.privileged,
-        terminal: start.terminal.map(size),
+        terminal: start.terminal.map(terminal_size),
         has_input: start.has_input,
     }
 }
 
-pub(super) fn size(size: wire::TerminalSize) -> TerminalSize {
+pub(super) fn terminal_size(size: wire::TerminalSize) -> TerminalSize {
     let limited = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
     TerminalSize { rows: limited(size.rows), columns: limited(size.columns) }
 }
 
-/// Executes a program. The inner `Err` is the final result of a program to which the client cannot
+/// Starts a program. The inner `Err` is the final result of a program to which the client cannot
 /// connect, because the program is detached or was not executed.
-async fn execute(
+async fn spawn(
     container: &Container,
     program: &ExecSpec,
     is_detached: bool,
@@ -87,6 +87,7 @@ async fn execute(
     } else {
         container.spawn(program).await.map(Ok)
     };
+    // A fault is a failure that the container's shim or init process has reported.
     executed.or_else(|error| match error.fault() {
         Some(fault) => Ok(Err(ExecResult {
             exit_code: match fault.exit_code() {
@@ -110,6 +111,7 @@ pub(crate) async fn connect(
         Status::internal(format!("failed to communicate with the program: {error}"))
     };
     let mut has_requests = true;
+    // Input that `InputWritten` has not confirmed yet. Clients keep it below their limit.
     let mut unacknowledged_bytes = 0;
     loop {
         // Requests are not read while too much input is pending. The threshold is twice the limit
@@ -118,27 +120,28 @@ pub(crate) async fn connect(
         let event = tokio::select! {
             event = process.next() => event.map_err(failed)?,
             request = requests.message(), if has_requests && has_room => {
-                match request?.map(|request| request.request) {
-                    Some(Some(Part::Input(bytes))) => {
+                let Some(message) = request? else {
+                    has_requests = false;
+                    process.close_input();
+                    continue;
+                };
+                match message.request {
+                    Some(Part::Input(bytes)) => {
                         unacknowledged_bytes += bytes.len();
                         process.write(&bytes);
                     }
-                    Some(Some(Part::CloseInput(_))) => process.close_input(),
-                    Some(Some(Part::Resize(new))) => process.resize(size(new)).map_err(failed)?,
-                    Some(Some(Part::Signal(signal))) => {
+                    Some(Part::CloseInput(_)) => process.close_input(),
+                    Some(Part::Resize(new)) => process.resize(terminal_size(new)).map_err(failed)?,
+                    Some(Part::Signal(signal)) => {
                         process.signal(signal).await.map_err(failed)?;
                     }
-                    Some(Some(Part::Detach(_))) => {
+                    Some(Part::Detach(_)) => {
                         process.detach().await.map_err(failed)?;
                         exit_code.detach();
                         return Ok(ExecResult::default());
                     }
                     // Unexpected parts, and the unknown ones of a newer client, are ignored.
-                    Some(Some(Part::Start(_) | Part::Attach(_)) | None) => {}
-                    None => {
-                        has_requests = false;
-                        process.close_input();
-                    }
+                    Some(Part::Start(_) | Part::Attach(_)) | None => {}
                 }
                 continue;
             }

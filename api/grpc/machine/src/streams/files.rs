@@ -101,6 +101,7 @@ impl Streams {
         &self,
         key: &str,
     ) -> Result<Responses<ListChangesResponse>, Status> {
+        // `layers` gives access to the root file system without mounts, also if it is stopped.
         let container = self.api.layers(key).await.map_err(status::of)?;
         Ok(self.responder.respond(|responses| async move {
             let mut transfer =
@@ -156,14 +157,14 @@ fn write_decompressed(archive: ChunkReader, input: &mut std::fs::File) -> io::Re
     }
 }
 
-/// Removes the complete lines from the output of [`FileRequest::Changes`], and parses them. A line
+/// Removes the complete entries from the output of [`FileRequest::Changes`], and parses them. Each
 /// is `A` (added), `C` (changed) or `D` (deleted), then a path, then a NUL byte.
 fn take_changes(output: &mut Vec<u8>) -> Vec<Change> {
     let end = output.iter().rposition(|&byte| byte == 0);
     let complete: Vec<u8> = output.drain(..end.map_or(0, |end| end + 1)).collect();
-    let lines = complete.split(|&byte| byte == 0);
-    let changes = lines.filter_map(|line| {
-        let (kind, path) = line.split_first()?;
+    let entries = complete.split(|&byte| byte == 0);
+    let changes = entries.filter_map(|entry| {
+        let (kind, path) = entry.split_first()?;
         let kind = match kind {
             b'A' => ChangeKind::Added,
             b'D' => ChangeKind::Deleted,
@@ -193,6 +194,7 @@ mod tests {
 
     #[test]
     fn changes_are_complete_lines() {
+        // The first path contains a line feed, and the last entry is incomplete.
         let mut output = b"A/a\nb\0D/c\0C/d".to_vec();
         let changes = take_changes(&mut output).into_iter();
         let shown: Vec<_> = changes.map(|change| (change.kind(), change.path)).collect();

@@ -101,23 +101,23 @@ impl Target {
     ) -> Result<(), Status> {
         if self.protocol == Protocol::Udp {
             let socket = self.connect_udp().await?;
-            let _ = responses.send(Ok(ForwardResponse::default())).await;
+            confirm_connection(responses).await;
             return transfer_datagrams(&socket, requests, responses).await;
         }
         let stream = self.connect_tcp().await?;
-        let _ = responses.send(Ok(ForwardResponse::default())).await;
+        confirm_connection(responses).await;
         transfer_stream(stream, requests, responses).await
     }
 
     async fn connect_tcp(&self) -> Result<TcpStream, Status> {
         let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
         for ip in loopback {
-            if let Some(stream) = self.try_connect(SocketAddr::new(ip, self.port)).await? {
+            if let Some(stream) = self.try_address(SocketAddr::new(ip, self.port)).await? {
                 return Ok(stream);
             }
         }
         for address in self.listening_addresses().await {
-            if let Some(stream) = self.try_connect(address).await? {
+            if let Some(stream) = self.try_address(address).await? {
                 return Ok(stream);
             }
         }
@@ -125,7 +125,7 @@ impl Target {
     }
 
     /// Connects to an address. `None` if that fails and the caller may try another address.
-    async fn try_connect(&self, address: SocketAddr) -> Result<Option<TcpStream>, Status> {
+    async fn try_address(&self, address: SocketAddr) -> Result<Option<TcpStream>, Status> {
         match self.connect_to(address).await {
             Ok(stream) => Ok(Some(stream)),
             // A reset means that the program had accepted the connection, so trying another address
@@ -181,6 +181,11 @@ impl Target {
     }
 }
 
+/// Sends the empty response that means "connected". A client that has disconnected is ignored.
+async fn confirm_connection(responses: &Sender) {
+    let _ = responses.send(Ok(ForwardResponse::default())).await;
+}
+
 fn aborted(error: &io::Error) -> Status {
     Status::aborted(format!("the program has closed the connection: {error}"))
 }
@@ -192,7 +197,7 @@ fn family(address: SocketAddr) -> AddressFamily {
     }
 }
 
-/// The addresses of programs that listen on a port, beginning with loopback addresses.
+/// The addresses at which `port` is reachable, loopback first. A wildcard address becomes loopback.
 fn reachable_addresses(listening: &[SocketAddr], port: u16) -> Vec<SocketAddr> {
     let ipv4 = Ipv4Addr::LOCALHOST.into();
     let ipv6 = Ipv6Addr::LOCALHOST.into();
@@ -228,8 +233,8 @@ async fn transfer_stream(
     sockopt::set_socket_linger(&stream, None).map_err(|errno| broken(errno.into()))
 }
 
-/// Sends the data of the client to the program. The inner error means that the program no longer reads,
-/// but what it has sent can still arrive.
+/// Sends the data of the client to the program. The inner error means that the program no longer
+/// reads, but what it has sent can still arrive.
 async fn send_to_program(
     mut writer: WriteHalf<'_>,
     mut requests: Streaming<ForwardRequest>,
@@ -268,7 +273,7 @@ async fn send_to_client(reader: &ReadHalf<'_>, responses: &Sender) -> io::Result
     }
 }
 
-/// Transfers datagrams until there were none for some time.
+/// Transfers datagrams until there were none for [`UDP_IDLE_MAX`].
 async fn transfer_datagrams(
     socket: &UdpSocket,
     mut requests: Streaming<ForwardRequest>,
@@ -303,18 +308,15 @@ async fn transfer_datagrams(
 }
 
 async fn receive_datagram(socket: &UdpSocket) -> io::Result<Vec<u8>> {
-    let receive = || -> io::Result<Vec<u8>> {
-        let mut data = Vec::with_capacity(DATAGRAM_BYTES_MAX);
-        socket.try_recv_buf(&mut data)?;
-        data.shrink_to_fit();
-        Ok(data)
-    };
     loop {
         socket.readable().await?;
-        match receive() {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            received => return received,
-        }
+        let mut data = Vec::with_capacity(DATAGRAM_BYTES_MAX);
+        match socket.try_recv_buf(&mut data) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
+            received => received?,
+        };
+        data.shrink_to_fit();
+        return Ok(data);
     }
 }
 

@@ -30,7 +30,8 @@ pub(super) fn export(
     let (chunks, received) = mpsc::channel(CHUNKS_MAX);
     let exporting = async move {
         let writer = ChunkWriter(chunks.clone());
-        let exported = volumes.export(&request.name, !request.no_pause, writer);
+        let pauses_containers = !request.no_pause;
+        let exported = volumes.export(&request.name, pauses_containers, writer);
         if let Err(error) = exported.await {
             // The client may have disconnected.
             drop(chunks.send(Err(status::of(error))).await);
@@ -64,6 +65,7 @@ pub(super) async fn import(
             let message = messages.message().await.transpose();
             next = message.map(|message| message.map(|message| message.chunk));
         }
+        // Closing the channel marks the end of the archive.
         drop(feed);
         std::future::pending::<std::convert::Infallible>().await
     };

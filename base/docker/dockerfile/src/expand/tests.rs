@@ -1,4 +1,4 @@
-//! Tables of variables and their values.
+//! Tests of the expansion of variables. `full`, `empty` and `path` are set; all others are not.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn lookup(name: &str) -> Option<String> {
     Some(value.to_owned())
 }
 
-fn word(text: &str) -> Result<String, String> {
+fn expand_word(text: &str) -> Result<String, String> {
     Expander::new('\\', &lookup).word(text)
 }
 
@@ -32,7 +32,7 @@ fn all_forms_of_variables() {
         (r#"'$full' "$full" \$full "a\"b\n""#, r#"$full foobarbaz $full a"b\n"#),
         (r#"$(x) `y` a\ b"#, "$(x) `y` a b"),
     ] {
-        assert_eq!(word(text).as_deref(), Ok(expected), "{text}");
+        assert_eq!(expand_word(text).as_deref(), Ok(expected), "{text}");
     }
 }
 
@@ -65,7 +65,7 @@ fn invalid_texts_are_rejected() {
         ("\"a", "unexpected end of statement while looking for matching double-quote"),
     ] {
         let expected = format!("failed to process \"{text}\": {problem}");
-        assert_eq!(word(text), Err(expected));
+        assert_eq!(expand_word(text), Err(expected));
     }
 }
 
@@ -79,6 +79,7 @@ fn results_have_limits() {
     for text in ["$a$b$c", "${a//b*b/}", "${a//a/bbbbb}"] {
         assert!(expander.word(text).is_err(), "{text}");
     }
-    let nested = "${x:-".repeat(40) + &"}".repeat(40);
-    assert!(word(&nested).unwrap_err().ends_with("nested variables"));
+    let depth = DEPTH_MAX + 8;
+    let nested = "${x:-".repeat(depth) + &"}".repeat(depth);
+    assert!(expand_word(&nested).unwrap_err().ends_with("nested variables"));
 }

@@ -1,6 +1,6 @@
 //! Arguments of `COPY` and `ADD`.
 
-use super::{FROM, Problem, check_from, split_at_spaces};
+use super::{FROM_FLAG, Problem, check_from, split_at_spaces};
 use crate::Heredoc;
 use crate::flags::{Flags, Takes};
 use crate::scanner::RawInstruction;
@@ -26,14 +26,16 @@ pub struct Copy {
     pub keeps_parents: bool,
     /// Whether `--link` is set.
     pub is_linked: bool,
-    /// Whether archives are unpacked; `None` for the default.
+    /// The value of `--unpack`. Without it, `ADD` unpacks local archives, but no downloads.
     pub unpacks: Option<bool>,
-    /// Expected digest of a download.
+    /// Expected digest of a download; empty if it is not verified.
     pub checksum: String,
+    /// Whether a git repository is added with its `.git`.
     pub keeps_git_directory: bool,
 }
 
 impl Copy {
+    /// `name` is `COPY` or `ADD`.
     pub(super) fn parse(name: &str, raw: &RawInstruction, escape: char) -> Result<Self, Problem> {
         let (flags, rest) = Flags::split(&raw.arguments);
         let common_flags = [
@@ -43,7 +45,7 @@ impl Copy {
             ("exclude", Takes::Values),
         ];
         let specific_flags: &[(&str, Takes)] = match name {
-            "COPY" => &[FROM, ("parents", Takes::Switch)],
+            "COPY" => &[FROM_FLAG, ("parents", Takes::Switch)],
             _add => &[
                 ("keep-git-dir", Takes::Switch),
                 ("checksum", Takes::Value),
@@ -53,27 +55,22 @@ impl Copy {
         flags.check(&[&common_flags[..], specific_flags].concat())?;
         let from = flags.value("from");
         check_from(&from)?;
-        let mut words = match super::json(rest) {
+        let mut words = match super::json_list(rest) {
             Some(words) => words,
             None if raw.heredocs.is_empty() => split_at_spaces(rest),
             None => words_with_joined_heredocs(rest, escape),
         };
-        if words.len() < 2 {
-            let problem = match words.len() {
-                0 => "requires at least two arguments",
-                _ => {
-                    "requires at least two arguments, but only one was provided. Destination could \
-                     not be determined"
-                }
-            };
-            return Err(format!("{name} {problem}").into());
+        let Some(destination) = words.pop() else {
+            return Err(format!("{name} requires at least two arguments").into());
+        };
+        if words.is_empty() {
+            let problem = "but only one was provided. Destination could not be determined";
+            return Err(format!("{name} requires at least two arguments, {problem}").into());
         }
-        let destination = words.pop().unwrap_or_default();
         let is_document =
             |word: &String| raw.heredocs.iter().any(|document| document.word == *word);
         words.retain(|word| !is_document(word));
-        let url = words.iter().find(|word| name == "COPY" && is_url(word));
-        if url.is_some() {
+        if name == "COPY" && words.iter().any(|word| is_url(word)) {
             return Err("source can't be a URL for COPY".to_owned().into());
         }
         Ok(Self {

@@ -14,6 +14,7 @@ pub(super) fn parse(text: &str) -> Result<Healthcheck, Problem> {
     flags.check(&known)?;
     let (kind, command) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
     let command = command.trim_start();
+    // As in Docker's API, the first word of `test` is its kind: `NONE`, `CMD` or `CMD-SHELL`.
     let test = match (kind.to_uppercase().as_str(), command) {
         ("", _) => {
             return Err("HEALTHCHECK requires at least one argument".to_owned().into());

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use types::similar::proposal;
 
-use super::{Command, Problem, unsupported};
+use super::{Command, Problem};
 use crate::Heredoc;
 use crate::flags::{Flags, Takes};
 use crate::scanner::RawInstruction;
@@ -27,6 +27,7 @@ pub struct Run {
 /// The options of a mount as written, whose values can have variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountOptions {
+    /// The whole value of `--mount`, for error messages.
     text: String,
     /// Keys in lower case, with their values.
     fields: Vec<(String, Option<String>)>,
@@ -38,6 +39,7 @@ pub struct Mount {
     pub kind: MountKind,
     /// Empty for the working directory, or for the default path of a secret or SSH agent socket.
     pub target: String,
+    /// For a bind mount, the path in `from`.
     pub source: String,
     /// Stage, image or named context. Empty for the context of the build.
     pub from: String,
@@ -45,7 +47,7 @@ pub struct Mount {
     pub id: String,
     /// The environment variable that receives a secret.
     pub env: String,
-    /// `None` for the default of its kind.
+    /// `None` for the default: only bind mounts are read-only.
     pub is_read_only: Option<bool>,
     /// Whether a missing secret is an error.
     pub is_required: bool,
@@ -67,7 +69,8 @@ pub enum MountKind {
     Ssh,
 }
 
-/// How steps that run at the same time use a cache.
+/// How steps that run at the same time use a cache. `Private` and `Locked` both make its use
+/// exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sharing {
     Shared,
@@ -94,8 +97,10 @@ impl Run {
             ("security", Takes::Value),
             ("device", Takes::Values),
         ])?;
-        let reason = "use a service with generic resources for programs that need a device";
-        unsupported(&flags, &[("device", reason)])?;
+        if flags.has("device") {
+            let reason = "use a service with generic resources for programs that need a device";
+            return Err(format!("--device is not supported: {reason}").into());
+        }
         let rest = super::required("RUN", rest)?;
         let network = flags.value("network").to_lowercase().parse::<Network>()?;
         let security = flags.value("security").to_lowercase();
@@ -215,6 +220,7 @@ impl MountOptions {
 impl Mount {
     /// Applies one option. `text` is the whole value of `--mount`, for error messages.
     fn set(&mut self, key: &str, value: Option<&str>, text: &str) -> Result<(), String> {
+        // Only for suggestions after a misspelled key.
         const KEYS: [&str; 15] = [
             "type",
             "target",
@@ -265,8 +271,8 @@ impl Mount {
                     "uid" => self.uid = value.parse().map_err(|_| invalid())?,
                     "gid" => self.gid = value.parse().map_err(|_| invalid())?,
                     _unknown => {
-                        let known = proposal(key, KEYS);
-                        return Err(format!("unexpected key '{key}' in '{text}'{known}"));
+                        let suggestion = proposal(key, KEYS);
+                        return Err(format!("unexpected key '{key}' in '{text}'{suggestion}"));
                     }
                 }
             }
@@ -281,8 +287,8 @@ impl MountKind {
     fn parse(name: &str) -> Result<Self, String> {
         let found = Self::ALL.iter().find(|kind| kind.name() == name);
         found.copied().ok_or_else(|| {
-            let known = proposal(name, Self::ALL.map(Self::name));
-            format!("unsupported mount type {name:?}{known}")
+            let suggestion = proposal(name, Self::ALL.map(Self::name));
+            format!("unsupported mount type {name:?}{suggestion}")
         })
     }
 
@@ -321,6 +327,7 @@ impl FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // `canonical_key` turns the ID of a predefined network into its name.
         match types::network::predefined::canonical_key(text) {
             "" | "default" => Ok(Self::Default),
             "none" => Ok(Self::None),

@@ -55,6 +55,7 @@ fn copies_have_sources_and_a_destination() {
     assert_eq!((found.from.as_str(), found.destination.as_str()), ("b", "/z/"));
     assert_eq!(found.excluded, ["*.a", "b"]);
     assert_eq!(copy(r#"COPY ["a b", "/c d/"]"#).sources, ["a b"]);
+    // Two here-documents, `A` and `B`, surround the only file source.
     let found = copy("COPY <<A f << B /d/\n1\nA\n2\nB");
     assert_eq!(found.sources, ["f"]);
     assert_eq!(found.documents[1].text, "2\n");
@@ -72,7 +73,7 @@ fn mounts_have_options() {
     assert_eq!(mount("type=tmpfs,dst=/t,size=1m").unwrap().size_bytes, Some(1 << 20));
     assert_eq!(mount("from=a,target=/t,rw").unwrap().is_read_only, Some(false));
     assert_eq!(mount(r#"type=cache,\"id=a,b\",ro"#).unwrap().id, "a,b");
-    for (text, problem) in [
+    for (text, message_start) in [
         ("type=cash,target=/x", "unsupported mount type \"cash\" (did you mean cache?)"),
         ("type=secret", "the secret mount needs an id"),
         ("from=$x,target=/t", "'from' doesn't support"),
@@ -81,13 +82,13 @@ fn mounts_have_options() {
         ("target=/t,size=-1", "invalid value \"-1\" for size"),
     ] {
         let found = mount(text).unwrap_err();
-        assert!(found.starts_with(problem), "{found}");
+        assert!(found.starts_with(message_start), "{found}");
     }
 }
 
 #[test]
 fn invalid_instructions_are_rejected() {
-    for (text, problem) in [
+    for (text, message_start) in [
         ("RUNN a", "unknown instruction: RUNN (did you mean RUN?)"),
         ("ENV A", "ENV must have two arguments"),
         ("ENV", "ENV requires at least one argument"),
@@ -107,6 +108,6 @@ fn invalid_instructions_are_rejected() {
         ("USER --x a", "unknown flag: --x"),
     ] {
         let found = parse(text).unwrap_err();
-        assert!(found.starts_with(problem), "{found}");
+        assert!(found.starts_with(message_start), "{found}");
     }
 }

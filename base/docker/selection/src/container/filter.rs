@@ -38,7 +38,8 @@ const CHOICES: [(&str, &[&str]); 3] = [
     ("is-task", &["true", "false", "1", "0", "True", "False"]),
 ];
 
-/// The containers that a user requests.
+/// The containers that a user requests. Each key must match, with any one of its values; only
+/// `label`, `before` and `since` must match with all values.
 pub struct Selection<'a> {
     filters: Filters<'a>,
     /// The expressions of `name` and `id`. An invalid one is `None`, and matches nothing.
@@ -94,8 +95,7 @@ impl<'a> Selection<'a> {
     /// Keeps the containers that match all filters, the newest first.
     pub fn apply(&self, containers: &mut Vec<Container>) -> Result<(), Error> {
         let creation_times = |key| -> Result<Vec<Timestamp>, Error> {
-            let keys = self.filters.values(key);
-            keys.map(|key| creation_time(containers, key)).collect()
+            self.filters.values(key).map(|value| creation_time(containers, value)).collect()
         };
         let before = creation_times("before")?;
         let since = creation_times("since")?;
@@ -112,7 +112,7 @@ impl<'a> Selection<'a> {
 
     fn matches(&self, container: &Container) -> bool {
         let filters = &self.filters;
-        let matches = |patterns: &[Option<Regex>], texts: &[&str]| {
+        let any_pattern_matches = |patterns: &[Option<Regex>], texts: &[&str]| {
             let is_match = |pattern: &Regex| texts.iter().any(|text| pattern.is_match(text));
             patterns.is_empty() || patterns.iter().flatten().any(is_match)
         };
@@ -122,8 +122,8 @@ impl<'a> Selection<'a> {
         };
         // Docker's names start with a slash.
         let name = format!("/{}", container.name);
-        matches(&self.names, &[&container.name, &name])
-            && matches(&self.ids, &[&container.id])
+        any_pattern_matches(&self.names, &[&container.name, &name])
+            && any_pattern_matches(&self.ids, &[&container.id])
             && filters.any("ancestor", |value| has_ancestor(container, value))
             && filters.any("exited", |value| exit_code(container) == value.parse().ok())
             && filters.any("health", |value| value == health)
@@ -143,16 +143,18 @@ fn exit_code(container: &Container) -> Option<i32> {
 }
 
 /// Whether the container has an image with this name or ID, or one that was committed from it.
-fn has_ancestor(container: &Container, key: &str) -> bool {
+fn has_ancestor(container: &Container, value: &str) -> bool {
     let normalized = |image: &str| {
         let image = image.parse::<types::image::Reference>().ok()?;
         Some(image.with_default_tag().to_string())
     };
     let digits = |text: &str| text.trim_start_matches("sha256:").to_owned();
     let has_name =
-        |image: &String| normalized(key).is_some_and(|key| normalized(image) == Some(key));
+        |image: &String| normalized(value).is_some_and(|name| normalized(image) == Some(name));
     let has_id = |image: &String| {
-        !key.is_empty() && image.starts_with("sha256:") && digits(image).starts_with(&digits(key))
+        !value.is_empty()
+            && image.starts_with("sha256:")
+            && digits(image).starts_with(&digits(value))
     };
     let own = [&container.image, &container.image_id].into_iter();
     let mut images = own.chain(&container.ancestors);
@@ -160,19 +162,19 @@ fn has_ancestor(container: &Container, key: &str) -> bool {
 }
 
 /// Whether the container is on the network with this name, ID or start of an ID.
-fn has_network(container: &Container, key: &str) -> bool {
+fn has_network(container: &Container, value: &str) -> bool {
     let mut names = container.networks.iter().chain(&container.network_keys);
     let mut ids = container.network_keys.iter().filter(|known| is_id(known));
-    names.any(|name| name == key) || !key.is_empty() && ids.any(|id| id.starts_with(key))
+    names.any(|name| name == value) || !value.is_empty() && ids.any(|id| id.starts_with(value))
 }
 
-fn is_id(key: &str) -> bool {
-    key.parse::<types::NetworkId>().is_ok()
+fn is_id(value: &str) -> bool {
+    value.parse::<types::NetworkId>().is_ok()
 }
 
-fn has_mount(container: &Container, key: &str) -> bool {
+fn has_mount(container: &Container, value: &str) -> bool {
     let mut keys = container.mounts.iter().chain(&container.mount_targets);
-    keys.any(|known| known == key)
+    keys.any(|known| known == value)
 }
 
 /// Whether the `number` of one of the container's ports is in the range `value`.
@@ -210,11 +212,11 @@ impl PortRange {
 }
 
 /// Creation time of a container, given by name, ID or ID prefix.
-fn creation_time(containers: &[Container], key: &str) -> Result<Timestamp, Error> {
-    let by_name = containers.iter().find(|container| container.name == key);
-    let by_id = || containers.iter().find(|container| container.id.starts_with(key));
+fn creation_time(containers: &[Container], value: &str) -> Result<Timestamp, Error> {
+    let by_name = containers.iter().find(|container| container.name == value);
+    let by_id = || containers.iter().find(|container| container.id.starts_with(value));
     let found = by_name.or_else(by_id);
-    let missing = || Error::NoContainer(key.to_owned());
+    let missing = || Error::NoContainer(value.to_owned());
     found.map(|container| container.created).ok_or_else(missing)
 }
 
@@ -305,6 +307,7 @@ mod tests {
             let mut all = containers();
             let selected = Selection::new(&filters, includes_stopped, None)
                 .and_then(|selection| selection.apply(&mut all));
+            // The result has the newest container first, and the table the oldest.
             let ids: String = all.iter().rev().map(|container| &container.id[..1]).collect();
             match (selected, expected) {
                 (Ok(()), Ok(expected)) => assert_eq!(ids, expected, "{texts}"),

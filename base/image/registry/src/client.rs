@@ -99,8 +99,8 @@ impl Default for Options {
     }
 }
 
-/// A client of container registries. Clones share connections, tokens and pauses that registries
-/// ask for.
+/// A client of container registries. Clones share connections, tokens and the pauses that a
+/// registry demands with `Retry-After`.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -169,7 +169,7 @@ impl Client {
         self
     }
 
-    /// Downloads a large blob.
+    /// Prepares the download of a large blob. [`Download::chunk`] sends the first request.
     pub fn download(
         &self,
         image: &Reference,
@@ -195,7 +195,7 @@ impl Client {
     fn sources(&self, access: &Access, purpose: Purpose) -> Result<Sources, Error> {
         let options = &self.inner.options;
         let transport = &self.inner.session.transport;
-        let hosts = HostOptions {
+        let host_options = HostOptions {
             dirs: &options.host_dirs,
             insecure: &options.insecure_registries,
             hub_mirrors: &options.registry_mirrors,
@@ -203,12 +203,13 @@ impl Client {
             connect_timeout: self.connect_timeout,
             pause_max: self.pause_max,
             on_ignored: &|warning| {
-                if transport.reported.set(&warning, WARNING_PAUSE) {
+                let is_new = transport.recent_warnings.start(&warning, WARNING_PAUSE);
+                if is_new {
                     tracing::warn!("{warning}");
                 }
             },
         };
-        let (mirrors, registry) = hosts.load(&access.registry, purpose)?;
+        let (mirrors, registry) = host_options.load(&access.registry, purpose)?;
         Ok(Sources::new(transport.clone(), mirrors, registry, self.attempts, options.retry_delay))
     }
 }

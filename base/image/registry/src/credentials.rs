@@ -12,7 +12,7 @@ pub enum Credentials {
     Password { username: String, password: String },
     /// A token that the registry issued at login, and exchanges for short-lived tokens.
     IdentityToken {
-        /// The user name. Can be empty.
+        /// Empty if the token comes from a credential helper, which stores no name with it.
         username: String,
         token: String,
     },
@@ -20,7 +20,7 @@ pub enum Credentials {
     RegistryToken(String),
 }
 
-/// The user name that Azure uses for identity tokens in the password field.
+/// The user name with which Azure marks a password as an identity token.
 const AZURE_TOKEN_USER: &str = "00000000-0000-0000-0000-000000000000";
 
 impl Credentials {
@@ -47,7 +47,7 @@ impl Credentials {
         }
     }
 
-    fn secret(&mut self) -> &mut String {
+    fn secret_mut(&mut self) -> &mut String {
         match self {
             Self::Password { password, .. } => password,
             Self::IdentityToken { token, .. } | Self::RegistryToken(token) => token,
@@ -57,7 +57,7 @@ impl Credentials {
 
 impl Drop for Credentials {
     fn drop(&mut self) {
-        self.secret().zeroize();
+        self.secret_mut().zeroize();
     }
 }
 

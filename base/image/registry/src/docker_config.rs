@@ -1,5 +1,8 @@
 //! Credentials in Docker's `config.json` and in its credential helpers.
 //!
+//! The file keeps logins in the object `auths`, with one key for each registry. A credential helper
+//! is a program `docker-credential-NAME` that keeps them instead, for example in a keychain.
+//!
 //! All functions block: asynchronous callers use a separate thread.
 
 mod helper;
@@ -95,7 +98,7 @@ impl DockerConfig {
 
     /// The credentials of a registry: `docker.io`, `host` or `host:port`.
     pub fn credentials(&self, registry: &str) -> Result<Option<Credentials>, ConfigError> {
-        let find_in = |settings| match entry(settings, registry) {
+        let find_in = |settings| match find_entry(settings, registry) {
             Some((key, entry)) => self.parse_entry(key, entry),
             None => Ok(None),
         };
@@ -104,14 +107,14 @@ impl DockerConfig {
             return Ok(found);
         }
         match self.helper(registry)? {
-            Some(helper) => helper.get(&key(registry)),
+            Some(helper) => helper.get(&storage_key(registry)),
             None => find_in(&self.settings),
         }
     }
 
     /// Stores the credentials of a registry, in the credential helper if there is one.
     pub fn store(&mut self, registry: &str, credentials: &Credentials) -> Result<(), ConfigError> {
-        let key = key(registry);
+        let key = storage_key(registry);
         let entry = match self.helper(registry)? {
             Some(helper) => {
                 helper.store(&key, credentials)?;
@@ -136,7 +139,7 @@ impl DockerConfig {
     pub fn erase(&mut self, registry: &str) -> Result<bool, ConfigError> {
         let mut was_present = false;
         if let Some(helper) = self.helper(registry)? {
-            let key = key(registry);
+            let key = storage_key(registry);
             was_present = helper.get(&key)?.is_some();
             helper.erase(&key)?;
         }
@@ -161,13 +164,12 @@ impl DockerConfig {
             .map(|(_, name)| name)
             .or_else(|| self.settings.get("credsStore"))
             .filter(|name| !name.is_null());
-        match name.map(Value::as_str) {
-            None | Some(Some("")) => Ok(None),
+        let Some(name) = name else { return Ok(None) };
+        match name.as_str() {
+            Some("") => Ok(None),
             // With a slash, the name could select a program outside of the search path.
-            Some(Some(name)) if !name.contains('/') => {
-                Ok(Some(Helper::new(name, &self.search_path)))
-            }
-            Some(_) => Err(self.invalid("the name of a credential helper is not valid")),
+            Some(name) if !name.contains('/') => Ok(Some(Helper::new(name, &self.search_path))),
+            Some(_) | None => Err(self.invalid("the name of a credential helper is not valid")),
         }
     }
 
@@ -240,8 +242,8 @@ fn parse(bytes: &[u8], origin: &str) -> Result<Map<String, Value>, ConfigError> 
 }
 
 /// The key under which Docker stores a registry.
-fn key(registry: &str) -> String {
-    match host(registry) {
+fn storage_key(registry: &str) -> String {
+    match registry_of(registry) {
         Some("" | "docker.io") => HUB_KEY.to_owned(),
         Some(host) => host.to_owned(),
         None => registry.to_owned(),
@@ -249,19 +251,22 @@ fn key(registry: &str) -> String {
 }
 
 /// The key and value of a registry in `auths`: the exact key, or else another spelling of it.
-fn entry<'a>(settings: &'a Map<String, Value>, registry: &str) -> Option<(&'a str, &'a Value)> {
+fn find_entry<'a>(
+    settings: &'a Map<String, Value>,
+    registry: &str,
+) -> Option<(&'a str, &'a Value)> {
     let auths = settings.get("auths")?.as_object()?;
-    let exact = auths.get_key_value(&key(registry));
+    let exact = auths.get_key_value(&storage_key(registry));
     let found = exact.or_else(|| auths.iter().find(|(key, _)| is_same_registry(key, registry)));
     found.map(|(key, value)| (key.as_str(), value))
 }
 
 fn is_same_registry(key: &str, registry: &str) -> bool {
-    host(key).is_some_and(|key| Some(key) == host(registry))
+    registry_of(key).is_some_and(|key| Some(key) == registry_of(registry))
 }
 
 /// The registry that a key names. `None` for Podman's keys that only cover a namespace in it.
-fn host(key: &str) -> Option<&str> {
+fn registry_of(key: &str) -> Option<&str> {
     let rest = key.strip_prefix("https://").or(key.strip_prefix("http://")).unwrap_or(key);
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     let is_whole_registry = matches!(path.trim_end_matches('/'), "" | "v1" | "v2");

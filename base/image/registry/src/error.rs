@@ -15,7 +15,7 @@ pub enum Error {
     /// The registry does not have the repository, tag, manifest or blob.
     #[error("{subject} not found in registry {registry}: {reason}")]
     NotFound { subject: String, registry: String, reason: String },
-    /// The registry refuses access. Many registries also respond so if the repository is missing.
+    /// The registry refuses access. Many registries do the same for a missing repository.
     #[error(
         "{action} access denied for {subject}, repository does not exist or may require \
          'swarmctl login': {reason}"
@@ -90,7 +90,7 @@ pub enum Error {
     /// A file with settings of a registry cannot be used.
     #[error("invalid registry settings in {}: {reason}", path.display())]
     Settings { path: PathBuf, reason: String },
-    /// Mirrors failed before the registry.
+    /// The registry has failed, and so have some of its mirrors.
     #[error("{registry} ({mirrors})")]
     WithMirrors {
         /// The error of the registry.
@@ -118,8 +118,8 @@ impl Error {
         matches!(self.without_mirrors(), Self::Denied { .. } | Self::InvalidCredentials { .. })
     }
 
-    /// Whether another source may have the content: the registry is unreachable, overloaded or
-    /// limits requests.
+    /// Whether the registry is unreachable, overloaded or limits requests. Such an error says
+    /// nothing about the image, so the caller may look for it elsewhere.
     pub fn is_unavailable(&self) -> bool {
         match self.without_mirrors() {
             Self::Unreachable { .. } => true,

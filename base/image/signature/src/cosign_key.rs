@@ -51,6 +51,7 @@ fn parse(json: &[u8]) -> Option<SecretBox> {
     let cipher = &file["cipher"];
     let bytes = |value: &Value| BASE64_STANDARD.decode(value.as_str()?).ok();
     let parameter = |name: &str| u32::try_from(kdf["params"][name].as_u64()?).ok();
+    // The parameters of scrypt: number of rounds, block size and parallelism.
     let n = parameter("N")?;
     let r = parameter("r")?;
     let p = parameter("p")?;

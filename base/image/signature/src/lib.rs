@@ -1,4 +1,5 @@
-//! Keys and signatures of images, in the formats of cosign, without a transparency log.
+//! Keys and signatures of images, in the formats of cosign, the signing tool of Sigstore. Its
+//! public log of signatures (the transparency log) is not used.
 
 mod cosign_key;
 mod message;
@@ -13,8 +14,7 @@ pub use private_key::{KeyFile, PrivateKey};
 pub use public_key::PublicKey;
 pub use verify::{Unverified, Verified, verify};
 
-/// Maximum size of a signed message, or of a bundle with one, in bytes. Real ones have less than 1
-/// KiB.
+/// Maximum size of a signed message, also with its signature. Real ones have less than 1 KiB.
 pub const BYTES_MAX: usize = 16 << 10;
 
 /// A key cannot be used.

@@ -1,4 +1,7 @@
 //! Signed messages: cosign 2 signs a "simple signing" document, cosign 3 an in-toto statement.
+//!
+//! A *statement* is JSON that makes a claim, its predicate, about a digest. A *bundle* is the JSON
+//! file that holds a statement and its signature in a "Dead Simple Signing Envelope" (DSSE).
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -50,11 +53,11 @@ pub fn from_bundle(bundle: &[u8]) -> Option<Signature> {
     })
 }
 
-/// The bundle with a signature. `None` if it has the format of cosign 2.
+/// The bundle with a signature. `None` if the signature has the format of cosign 2.
 #[must_use]
 pub fn to_bundle(signature: &Signature, key: &PublicKey) -> Option<Vec<u8>> {
     let rest = signature.message.strip_prefix(STATEMENT_PREFIX)?;
-    let (_, statement) = rest.split_once(' ')?;
+    let (_len, statement) = rest.split_once(' ')?;
     let bundle = json!({
         "mediaType": BUNDLE_V3,
         "verificationMaterial": {"publicKey": {"hint": key.hint()}},
@@ -87,11 +90,15 @@ pub(crate) fn approved_digest(message: &str) -> Option<Digest> {
     if let Some(rest) = message.strip_prefix(STATEMENT_PREFIX) {
         let (_len, json) = rest.split_once(' ')?;
         let statement: Value = serde_json::from_str(json).ok()?;
-        let digest = Digest::from_hex(statement["subject"][0]["digest"]["sha256"].as_str()?);
-        return digest.filter(|_| statement["predicateType"] == SIGN_PREDICATE);
+        if statement["predicateType"] != SIGN_PREDICATE {
+            return None;
+        }
+        return Digest::from_hex(statement["subject"][0]["digest"]["sha256"].as_str()?);
     }
     let message: Value = serde_json::from_str(message).ok()?;
     let critical = &message["critical"];
-    let digest = critical["image"]["docker-manifest-digest"].as_str()?.parse().ok();
-    digest.filter(|_| critical["type"] == SIMPLE_SIGNING_TYPE)
+    if critical["type"] != SIMPLE_SIGNING_TYPE {
+        return None;
+    }
+    critical["image"]["docker-manifest-digest"].as_str()?.parse().ok()
 }

@@ -90,15 +90,15 @@ impl PrivateKey {
         self.sign_message(message::simple_signing(repository, digest))
     }
 
-    /// Signs the manifest or index with this digest for a bundle of cosign 3.
+    /// Signs the manifest or index with this digest, in the format of cosign 3.
     #[must_use]
     pub fn sign_statement(&self, digest: Digest) -> Signature {
         self.sign_message(message::approval(digest))
     }
 
     pub(crate) fn sign_message(&self, message: String) -> Signature {
-        let value = self.0.sign(&SystemRandom::new(), message.as_bytes());
-        let value = BASE64_STANDARD.encode(value.expect("the kernel provides random numbers"));
+        let signed = self.0.sign(&SystemRandom::new(), message.as_bytes());
+        let value = BASE64_STANDARD.encode(signed.expect("the kernel provides random numbers"));
         Signature { message, value }
     }
 }

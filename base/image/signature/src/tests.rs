@@ -34,19 +34,20 @@ fn signatures_are_valid_only_for_their_image_and_key() {
         value: include_str!("tests/message.sig").trim_end().to_owned(),
     };
     let cosign_3 = from_bundle(include_bytes!("tests/bundle.json")).unwrap();
+    // This is the repository that `tests/message.json` names.
     let own_signature = private_key.sign(&"127.0.0.1:5000/aa:1".parse().unwrap(), digest);
     assert_eq!(own_signature.message, cosign_2.message);
     for signature in [cosign_2, cosign_3, own_signature] {
         assert_eq!(check(digest, &signature, &key), Ok(digest));
-        let other = Digest::of(b"other");
-        assert_eq!(check(other, &signature, &key), Err(Unverified::Unsigned));
+        let other_digest = Digest::of(b"other");
+        assert_eq!(check(other_digest, &signature, &key), Err(Unverified::Unsigned));
         let untrusted = Err(Unverified::OtherKeys);
         assert_eq!(check(digest, &signature, &other_key), untrusted);
         let changed = Signature {
-            message: signature.message.replace(&digest.hex(), &other.hex()),
+            message: signature.message.replace(&digest.hex(), &other_digest.hex()),
             ..signature
         };
-        assert_eq!(check(other, &changed, &key), untrusted);
+        assert_eq!(check(other_digest, &changed, &key), untrusted);
     }
 }
 
@@ -93,8 +94,8 @@ fn keys_from_windows_are_the_same() {
 
 #[test]
 fn wrong_keys_and_passwords_are_explained() {
-    let public = |text: &str| text.parse::<PublicKey>().unwrap_err().to_string();
-    let private = |text: &str, password| open(text, password).err().unwrap().to_string();
+    let public_error = |text: &str| text.parse::<PublicKey>().unwrap_err().to_string();
+    let private_error = |text: &str, password| open(text, password).err().unwrap().to_string();
     // Raises the parameter N of scrypt from 16 to 2^30, beyond the limit.
     let costly = {
         let block = pem::parse(COSIGN_PRIVATE).unwrap();
@@ -102,15 +103,15 @@ fn wrong_keys_and_passwords_are_explained() {
         pem::encode(&pem::Pem::new(block.tag(), json))
     };
     for (error, expected) in [
-        (public(""), "expected one key in PEM format"),
-        (public(&COSIGN_PUBLIC.repeat(2)), "expected one key"),
-        (public(COSIGN_PRIVATE), "expected a public key, but found"),
+        (public_error(""), "expected one key in PEM format"),
+        (public_error(&COSIGN_PUBLIC.repeat(2)), "expected one key"),
+        (public_error(COSIGN_PRIVATE), "expected a public key, but found"),
         // Changes a length in the DER prefix, which then no longer describes a P-256 key.
-        (public(&COSIGN_PUBLIC.replace("MFkw", "MFow")), "P-256"),
-        (private(COSIGN_PUBLIC, ""), "expected a private key"),
-        (private(COSIGN_PRIVATE, "other"), "the password is wrong"),
-        (private(OPENSSL_PRIVATE, "other"), "the password is wrong"),
-        (private(&costly, "secret"), "damaged"),
+        (public_error(&COSIGN_PUBLIC.replace("MFkw", "MFow")), "P-256"),
+        (private_error(COSIGN_PUBLIC, ""), "expected a private key"),
+        (private_error(COSIGN_PRIVATE, "other"), "the password is wrong"),
+        (private_error(OPENSSL_PRIVATE, "other"), "the password is wrong"),
+        (private_error(&costly, "secret"), "damaged"),
     ] {
         assert!(error.contains(expected), "{error}");
     }

@@ -15,7 +15,7 @@ pub struct Verified {
 }
 
 /// The reason why an image has no valid signature. Each message completes a sentence that starts
-/// with the name of the image. The variants are ordered from least to most specific.
+/// with the name of the image. `Ord` ranks them from least to most specific.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Unverified {
     #[error("is not signed")]

@@ -18,7 +18,7 @@ pub(crate) fn encode(bytes: &[u8], width: usize) -> String {
         }
         *digit = DIGITS[remainder as usize];
     }
-    // Every byte was divided down to zero, so `number` contains no secret data.
+    // The copy of a secret in `number` needs no wiping, because it is divided down to zero.
     assert!(
         number.iter().all(|b| *b == 0),
         "the width is sufficient for all numbers of this length"
@@ -43,7 +43,6 @@ pub(crate) fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
     Some(number)
 }
 
-/// True if `c` is a base 36 digit.
 pub(crate) fn is_digit(c: char) -> bool {
     matches!(c, '0'..='9' | 'a'..='z')
 }

@@ -22,7 +22,7 @@ const BUNDLE_LEN_MAX: usize = 64 * 1024;
 /// The name of a bundle in error messages.
 const WHAT: &str = "the root certificate bundle";
 
-/// The trusted root CA certificates: one, or two during a root rotation.
+/// The trusted root CA certificates: one, or two while the root CA is replaced (a root rotation).
 #[derive(Clone, PartialEq, Eq)]
 pub struct RootBundle {
     pem: Arc<[u8]>,
@@ -45,6 +45,7 @@ impl RootBundle {
             return Err(refuse(format!("it contains more than {ROOTS_MAX} certificates")));
         }
         for cert in &certs {
+            // Fails unless this is a CA certificate.
             parse_authority(cert)?;
         }
         Ok(Self { pem: pem.into(), certs: certs.into() })
@@ -65,7 +66,7 @@ impl RootBundle {
         digest(&self.pem)
     }
 
-    /// The digest as reported by nodes: `sha256:` and hexadecimal digits.
+    /// The digest as reported by nodes: `sha256:` and hexadecimal digits, which `KeyDigest` prints.
     pub fn digest_text(&self) -> String {
         format!("sha256:{}", KeyDigest(self.digest()))
     }
@@ -78,8 +79,7 @@ impl RootBundle {
     /// True if both bundles contain a certificate for the same public key.
     pub fn has_key_of(&self, other: &Self) -> bool {
         let keys = |bundle: &Self| -> Vec<_> {
-            let keys = bundle.certs.iter().map(|cert| key_digest(cert));
-            keys.filter_map(Result::ok).collect()
+            bundle.certs.iter().filter_map(|cert| key_digest(cert).ok()).collect()
         };
         let other_keys = keys(other);
         keys(self).iter().any(|key| other_keys.contains(key))

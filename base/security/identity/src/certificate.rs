@@ -1,4 +1,5 @@
-//! Parsing of X.509 certificates and signing requests.
+//! Parsing of X.509 certificates and signing requests. The subject of a certificate holds the
+//! cluster ID in the attribute O, the role in OU, and the ID of the node or client in CN.
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -32,7 +33,7 @@ pub(crate) struct Leaf {
 }
 
 impl Leaf {
-    pub(crate) fn peer(&self) -> NodeIdentity {
+    pub(crate) fn node_identity(&self) -> NodeIdentity {
         NodeIdentity {
             node_id: self.subject.node_id,
             role: self.subject.role,
@@ -71,7 +72,7 @@ pub(crate) fn parse_leaf(der: &[u8]) -> Result<Leaf, Error> {
 impl NodeIdentity {
     /// Parses a node certificate. Does not verify its signature.
     pub fn from_certificate(der: &[u8]) -> Result<Self, Error> {
-        parse_leaf(der).map(|leaf| leaf.peer())
+        parse_leaf(der).map(|leaf| leaf.node_identity())
     }
 }
 
@@ -79,33 +80,29 @@ impl PeerCertificate {
     /// Parses the certificate of a connection's peer, which is a node or a remote client. Does not
     /// verify its signature.
     pub fn from_certificate(der: &[u8]) -> Result<Self, Error> {
-        parse_peer(der)
+        let refuse = |why: String| Error::Certificate { what: CLIENT, why };
+        let cert = parse(der).map_err(refuse)?;
+        let name = cert.subject();
+        let unit = single_value(name, "OU", name.iter_organizational_unit()).map_err(refuse)?;
+        let Some(role) = client_role_of(unit) else {
+            return Ok(Self::Node(parse_leaf(der)?.node_identity()));
+        };
+        let cluster_id = single_value(name, "O", name.iter_organization())
+            .and_then(|o| o.parse().map_err(|e| format!("invalid cluster ID in O: {e}")))
+            .map_err(refuse)?;
+        let client_id = single_value(name, "CN", name.iter_common_name())
+            .and_then(|cn| cn.parse().map_err(|e| format!("invalid client ID in CN: {e}")))
+            .map_err(refuse)?;
+        if cert.is_ca() {
+            return Err(refuse("it is a CA certificate".to_owned()));
+        }
+        Ok(Self::Client(ClientIdentity {
+            client_id,
+            role,
+            cluster_id,
+            cert_not_after: timestamp(cert.validity().not_after),
+        }))
     }
-}
-
-fn parse_peer(der: &[u8]) -> Result<PeerCertificate, Error> {
-    let refuse = |why: String| Error::Certificate { what: CLIENT, why };
-    let cert = parse(der).map_err(refuse)?;
-    let name = cert.subject();
-    let unit = single_value(name, "OU", name.iter_organizational_unit()).map_err(refuse)?;
-    let Some(role) = client_role_of(unit) else {
-        return Ok(PeerCertificate::Node(parse_leaf(der)?.peer()));
-    };
-    let cluster_id = single_value(name, "O", name.iter_organization())
-        .and_then(|o| o.parse().map_err(|e| format!("invalid cluster ID in O: {e}")))
-        .map_err(refuse)?;
-    let client_id = single_value(name, "CN", name.iter_common_name())
-        .and_then(|cn| cn.parse().map_err(|e| format!("invalid client ID in CN: {e}")))
-        .map_err(refuse)?;
-    if cert.is_ca() {
-        return Err(refuse("it is a CA certificate".to_owned()));
-    }
-    Ok(PeerCertificate::Client(ClientIdentity {
-        client_id,
-        role,
-        cluster_id,
-        cert_not_after: timestamp(cert.validity().not_after),
-    }))
 }
 
 /// Digest of a certificate's public key.
@@ -166,7 +163,7 @@ pub(crate) fn public_key_of_csr(pem_text: &str) -> Result<rcgen::SubjectPublicKe
     rcgen::SubjectPublicKeyInfo::from_der(public_key.raw).map_err(|e| refuse(e.to_string()))
 }
 
-/// Parses the certificates in a PEM text, in order.
+/// Parses the certificates in a PEM text, in order: at least one. `what` names the text in errors.
 pub(crate) fn certificates(
     what: &'static str,
     text: &[u8],

@@ -1,4 +1,4 @@
-//! Credentials of a remote client: key, certificate and trusted root CAs.
+//! Credentials of a user's client that reaches managers over TLS: key, certificate and root CAs.
 
 use std::sync::Arc;
 
@@ -35,7 +35,6 @@ impl ClientCredential {
         Ok(Self { identity, key: Arc::new(key), chain: chain.into(), roots })
     }
 
-    /// The identity in the certificate.
     pub fn identity(&self) -> ClientIdentity {
         self.identity
     }
@@ -49,7 +48,6 @@ impl ClientCredential {
         &self.chain
     }
 
-    /// The trusted root CAs.
     pub fn roots(&self) -> &RootBundle {
         &self.roots
     }
@@ -90,8 +88,8 @@ mod tests {
         let remaining = identity.cert_not_after.since(now);
         // Certificates store whole seconds, so the end is rounded down.
         assert!(remaining > day - Duration::from_secs(2) && remaining <= day, "{remaining:?}");
-        let other = PrivateKey::generate().unwrap();
-        let error = ClientCredential::new(other, &cert, root.bundle().clone()).unwrap_err();
+        let other_key = PrivateKey::generate().unwrap();
+        let error = ClientCredential::new(other_key, &cert, root.bundle().clone()).unwrap_err();
         assert!(matches!(error, Error::KeyMismatch { .. }), "{error}");
     }
 }

@@ -3,8 +3,9 @@
 //! The key file is the commit point. The certificate and the root CA certificates are first written
 //! as `.new` files. Then the key file is renamed into place, and after that the `.new` files. After
 //! a crash, the change is completed if the new certificate matches the key file, and undone
-//! otherwise. While the key file is locked this cannot be determined, so recovery waits for the
-//! unlock key.
+//! otherwise. On a manager, the key file can be *locked*: encrypted with an *unlock key* that an
+//! operator enters after each start. Recovery then waits for that key. PEM headers in the key file
+//! hold further values, such as the *data key*, which encrypts the Raft log.
 //!
 //! ```text
 //! 1. write swarm-root-ca.crt.new, then swarm-node.crt.new   after a crash: both are removed
@@ -44,8 +45,8 @@ pub enum FilesError {
     /// A file system operation failed.
     #[error("cannot {doing} {}", path.display())]
     Io {
+        /// The verb for the message, such as `read`.
         doing: &'static str,
-        /// The file or directory.
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -71,13 +72,13 @@ pub enum FilesError {
 
 /// The directory with `swarm-root-ca.crt`, `swarm-node.crt` and `swarm-node.key`.
 ///
-/// Cheap to clone. All clones share a lock, so that a certificate renewal and a data key rotation
+/// Cheap to clone. All clones share a mutex, so that a certificate renewal and a data key rotation
 /// do not overwrite each other. Calls block on disk I/O. Only one process may use a directory.
 #[derive(Clone, Debug)]
 pub struct NodeFiles {
     dir: PathBuf,
     /// Held during each change of the files.
-    writer: Arc<Mutex<()>>,
+    write_mutex: Arc<Mutex<()>>,
     /// The unlock key of the key file, once it is known.
     unlock_key: Arc<Mutex<Option<UnlockKey>>>,
 }
@@ -86,7 +87,8 @@ impl NodeFiles {
     /// Opens the directory, and creates it with mode 0700 if it does not exist. Completes or undoes
     /// a change that was interrupted by a crash.
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, FilesError> {
-        let files = Self { dir: dir.into(), writer: Arc::default(), unlock_key: Arc::default() };
+        let files =
+            Self { dir: dir.into(), write_mutex: Arc::default(), unlock_key: Arc::default() };
         files::create_private_dir(&files.dir)
             .map_err(|source| io_error("create directory", &files.dir, source))?;
         files.recover()?;
@@ -107,9 +109,9 @@ impl NodeFiles {
         Ok(is_encrypted && self.known_unlock_key().is_none())
     }
 
-    /// Unlocks the key file.
+    /// Checks the unlock key, keeps it in memory, and recovers. The file on disk stays encrypted.
     pub fn unlock(&self, key: &UnlockKey) -> Result<(), FilesError> {
-        let _writer = self.writer.lock();
+        let _guard = self.write_mutex.lock();
         let stored = self.stored_key_file()?;
         let opened = stored.map_or(Err(KeyFileError::NotLocked), |file| file.unlock(key));
         opened.map_err(|source| self.bad_key_file(source))?;
@@ -124,7 +126,7 @@ impl NodeFiles {
         key: Option<&UnlockKey>,
         change: impl FnOnce(&mut KeyFile) -> Result<(), KeyFileError>,
     ) -> Result<(), FilesError> {
-        let _writer = self.writer.lock();
+        let _guard = self.write_mutex.lock();
         self.rewrite(key, change)?;
         *self.unlock_key.lock() = key.cloned();
         Ok(())
@@ -149,7 +151,7 @@ impl NodeFiles {
 
     /// Reads the identity. `None` if this node has none.
     pub fn load(&self) -> Result<Option<Identity>, FilesError> {
-        let Some(key) = self.key_file()? else {
+        let Some(key_file) = self.key_file()? else {
             return Ok(None);
         };
         let read_required = |name| {
@@ -158,7 +160,7 @@ impl NodeFiles {
         let chain = read_required(NODE_CERT)?;
         let roots = read_required(ROOT_CERT)?;
         let identity = || {
-            let key = PrivateKey::from_pem(&key.key_pem())?;
+            let key = PrivateKey::from_pem(&key_file.key_pem())?;
             Identity::new(key, &String::from_utf8_lossy(&chain), RootBundle::from_pem(&**roots)?)
         };
         identity().map(Some).map_err(|source| self.invalid_identity(source))
@@ -169,11 +171,11 @@ impl NodeFiles {
     /// The change is durable on return. After a crash, the next [`NodeFiles::open`] restores either
     /// the old identity or the new one.
     pub fn save(&self, identity: &Identity) -> Result<(), FilesError> {
-        let _writer = self.writer.lock();
+        let _guard = self.write_mutex.lock();
         for step in self.plan_save(identity)? {
             self.run(&step)?;
         }
-        // The key file of a worker was written without a lock.
+        // `plan_save` does not encrypt the key file of a worker.
         if identity.role() == NodeRole::Worker {
             *self.unlock_key.lock() = None;
         }
@@ -215,11 +217,11 @@ impl NodeFiles {
         &self,
         change: impl FnOnce(&mut KeyFile) -> Result<(), KeyFileError>,
     ) -> Result<(), FilesError> {
-        let _writer = self.writer.lock();
+        let _guard = self.write_mutex.lock();
         self.rewrite(self.known_unlock_key().as_ref(), change)
     }
 
-    /// Replaces the key file with a changed version. The caller must hold the writer lock.
+    /// Replaces the key file with a changed version. The caller must hold `write_mutex`.
     fn rewrite(
         &self,
         unlock_key: Option<&UnlockKey>,
@@ -235,7 +237,7 @@ impl NodeFiles {
 
     /// Removes the identity when the node leaves the cluster. Removes the key first.
     pub fn remove(&self) -> Result<(), FilesError> {
-        let _writer = self.writer.lock();
+        let _guard = self.write_mutex.lock();
         *self.unlock_key.lock() = None;
         for name in [NODE_KEY, NODE_CERT, ROOT_CERT] {
             self.run(&Step::Remove { name: name.to_owned() })?;
@@ -248,18 +250,19 @@ impl NodeFiles {
         let key_pem = identity.key().to_pem();
         let old_file = self.key_file()?;
         let is_new_key = old_file.as_ref().is_none_or(|old| old.key_pem() != key_pem);
-        let mut key = match old_file {
-            Some(mut key) => key.set_key_pem(&key_pem).map(|()| key),
+        let mut key_file = match old_file {
+            Some(mut key_file) => key_file.set_key_pem(&key_pem).map(|()| key_file),
             None => KeyFile::parse(&key_pem),
         }
         .map_err(|source| self.bad_key_file(source))?;
         if is_new_key {
-            key.set_wants_renewal(false);
+            // This header requests a new private key, which now exists.
+            key_file.set_wants_renewal(false);
         }
         let mut unlock_key = self.known_unlock_key();
         if unlock_key.is_some() && identity.role() == NodeRole::Worker {
-            // Only managers use autolock. A worker must start without an operator.
-            key.set_kek_version(0);
+            // A worker must start without an operator. Version 0 means that it has no unlock key.
+            key_file.set_kek_version(0);
             unlock_key = None;
         }
         let roots = identity.roots().pem();
@@ -267,11 +270,11 @@ impl NodeFiles {
         let mut steps = Vec::new();
         // The new root CA certificates are written first, so that they exist whenever a new node
         // certificate does.
-        steps.extend(step::replace(ROOT_CERT, ROOT_CERT_STAGED, CERT_MODE, roots));
+        steps.extend(step::write_and_rename(ROOT_CERT, ROOT_CERT_STAGED, CERT_MODE, roots));
         steps.push(Step::SyncDir);
-        steps.extend(step::replace(NODE_CERT, NODE_CERT_STAGED, CERT_MODE, chain));
+        steps.extend(step::write_and_rename(NODE_CERT, NODE_CERT_STAGED, CERT_MODE, chain));
         steps.push(Step::SyncDir);
-        steps.extend(self.plan_key_file(&key, unlock_key.as_ref())?);
+        steps.extend(self.plan_key_file(&key_file, unlock_key.as_ref())?);
         steps.extend(put_in_place(ROOT_CERT_STAGED, ROOT_CERT));
         steps.extend(put_in_place(NODE_CERT_STAGED, NODE_CERT));
         Ok(steps)
@@ -280,15 +283,16 @@ impl NodeFiles {
     /// The steps that replace the key file. It is encrypted if there is an unlock key.
     fn plan_key_file(
         &self,
-        key: &KeyFile,
+        key_file: &KeyFile,
         unlock_key: Option<&UnlockKey>,
     ) -> Result<Vec<Step>, FilesError> {
         let text = match unlock_key {
-            Some(unlock_key) => key.lock(unlock_key).map(|locked| locked.to_text()),
-            None => Ok(key.to_text()),
+            Some(unlock_key) => key_file.lock(unlock_key).map(|locked| locked.to_text()),
+            None => Ok(key_file.to_text()),
         }
         .map_err(|source| self.bad_key_file(source))?;
-        let mut steps = Vec::from(step::replace(NODE_KEY, NODE_KEY, KEY_MODE, text.as_bytes()));
+        let mut steps =
+            Vec::from(step::write_and_rename(NODE_KEY, NODE_KEY, KEY_MODE, text.as_bytes()));
         steps.push(Step::SyncDir);
         Ok(steps)
     }
@@ -301,14 +305,14 @@ impl NodeFiles {
         if self.is_locked()? {
             return Ok(steps);
         }
-        let roots_staged = self.read(ROOT_CERT_STAGED)?.is_some();
-        let staged = self.read(NODE_CERT_STAGED)?;
-        let is_committed = match &staged {
+        let has_staged_roots = self.read(ROOT_CERT_STAGED)?.is_some();
+        let staged_chain = self.read(NODE_CERT_STAGED)?;
+        let is_committed = match &staged_chain {
             Some(chain) => self.key_belongs_to(chain)?,
             None => false,
         };
         if is_committed {
-            if roots_staged {
+            if has_staged_roots {
                 steps.extend(put_in_place(ROOT_CERT_STAGED, ROOT_CERT));
             }
             steps.extend(put_in_place(NODE_CERT_STAGED, NODE_CERT));
@@ -327,12 +331,12 @@ impl NodeFiles {
 
     /// True if the key on disk matches this certificate chain.
     fn key_belongs_to(&self, chain: &[u8]) -> Result<bool, FilesError> {
-        let Some(key) = self.key_file()? else {
+        let Some(key_file) = self.key_file()? else {
             return Ok(false);
         };
         let belongs = || {
             let leaf = parse_leaf(&certificates("the staged certificate", chain)?[0])?;
-            let key = PrivateKey::from_pem(&key.key_pem())?;
+            let key = PrivateKey::from_pem(&key_file.key_pem())?;
             Ok::<_, Error>(leaf.public_key_bits == key.public_key_bits())
         };
         belongs().map_err(|source| self.invalid_identity(source))
@@ -342,7 +346,7 @@ impl NodeFiles {
     /// copy.
     fn restrict_key_mode(&self) -> Result<(), FilesError> {
         let path = self.dir.join(NODE_KEY);
-        match step::tighten(&path, KEY_MODE) {
+        match step::restrict_mode(&path, KEY_MODE) {
             Ok(true) => {
                 tracing::warn!(path = %path.display(), "restricted key file permissions to 0600");
                 Ok(())

@@ -23,6 +23,7 @@ pub struct Identity {
     chain: Arc<[CertificateDer<'static>]>,
     chain_pem: Arc<str>,
     roots: RootBundle,
+    /// The parsed node certificate, which is the first of the chain.
     leaf: Arc<Leaf>,
 }
 
@@ -77,7 +78,6 @@ impl Identity {
         self.leaf.subject.cluster_id
     }
 
-    /// Role in the certificate.
     pub fn role(&self) -> NodeRole {
         self.leaf.subject.role
     }
@@ -88,7 +88,7 @@ impl Identity {
 
     /// The identity of this node as its peers receive it.
     pub fn peer(&self) -> NodeIdentity {
-        self.leaf.peer()
+        self.leaf.node_identity()
     }
 
     /// Start of the certificate's validity period.
@@ -105,9 +105,9 @@ impl Identity {
         now >= self.leaf.not_after
     }
 
-    /// Time at which to renew the certificate: after 50 to 80% of its lifetime, as in Swarm. The
-    /// lifetime counts from the time of issue, which is [`BACKDATE`] after the start of the
-    /// validity period.
+    /// Time at which to renew the certificate: after 50 to 80% of its lifetime, as in Docker. The
+    /// lifetime counts from the time of issue. To allow for slow clocks, the validity period starts
+    /// [`BACKDATE`] earlier.
     ///
     /// `random` spreads the times, so that nodes that joined together do not renew together.
     pub fn renew_at(&self, random: u32) -> Timestamp {
@@ -119,7 +119,8 @@ impl Identity {
         issued.plus(lifetime.mul_f64(share))
     }
 
-    /// The trusted root CA and the certificate issuer, as reported to the managers.
+    /// The trusted root CA and the certificate issuer, as reported to the managers. The fields of
+    /// the issuer are empty if it cannot be determined.
     pub fn tls_info(&self) -> TlsInfo {
         let issuer = Issuer::of_chain(&self.chain, &self.roots);
         let (cert_issuer_subject, cert_issuer_public_key) =
@@ -136,7 +137,6 @@ impl Identity {
         &self.chain_pem
     }
 
-    /// The trusted root CAs.
     pub fn roots(&self) -> &RootBundle {
         &self.roots
     }

@@ -1,5 +1,5 @@
-//! Issuer of a certificate, identified by name and public key. Nodes report it, which shows the
-//! progress of a root rotation.
+//! Issuer of a certificate, identified by name and public key. Nodes report it, so that managers
+//! see which nodes still need a new certificate while the root CA is replaced.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,12 +9,10 @@ use x509_parser::prelude::X509Certificate;
 use crate::certificate::{ROOT, certificates, parse, parse_authority};
 use crate::{Error, RootBundle};
 
-/// Name and public key of an issuer, each as base64-encoded DER.
+/// Subject and public key in the certificate of an issuer, each as base64-encoded DER.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issuer {
-    /// Subject of the issuer's certificate.
     pub subject: String,
-    /// Public key of the issuer.
     pub public_key: String,
 }
 
@@ -22,6 +20,7 @@ impl Issuer {
     /// The issuer that nodes report after this root CA issued their certificates.
     pub fn of_root(pem: &str) -> Result<Self, Error> {
         let certs = certificates(ROOT, pem.as_bytes())?;
+        // Fails unless this is a CA certificate.
         parse_authority(&certs[0])?;
         let root = parse(&certs[0]).map_err(|why| Error::Certificate { what: ROOT, why })?;
         Ok(Self::new(&root))

@@ -42,6 +42,7 @@ impl PrivateKey {
         let text = text.split_once(EC_PARAMETERS_END).map_or(text, |(_, key)| key);
         let block = pem::parse(text).map_err(unreadable)?;
         let tag = block.tag().to_owned();
+        // OpenSSL's traditional formats name the cipher of an encrypted key in this header.
         let is_encrypted = block.headers().get("DEK-Info").is_some();
         let der = Zeroizing::new(block.into_contents());
         match tag.as_str() {
@@ -58,14 +59,14 @@ impl PrivateKey {
         }
     }
 
-    /// Reads a key without the envelope of PKCS #8, which names its algorithm.
+    /// Reads a SEC 1 or PKCS #1 key, by wrapping it in PKCS #8 with this algorithm.
     fn from_bare_der(
         der: &[u8],
         oid: ObjectIdentifier,
         parameters: AnyRef<'_>,
     ) -> Result<Self, Error> {
-        let parameters = Some(parameters);
-        let wrapped = PrivateKeyInfo::new(AlgorithmIdentifierRef { oid, parameters }, der);
+        let algorithm = AlgorithmIdentifierRef { oid, parameters: Some(parameters) };
+        let wrapped = PrivateKeyInfo::new(algorithm, der);
         Self::from_der(&Zeroizing::new(wrapped.to_der().map_err(unreadable)?))
     }
 

@@ -1,4 +1,7 @@
-//! The key file of a node: a PEM block whose headers contain the keys of the encrypted Raft log.
+//! The key file of a node: its private key as a PEM block, with further values in the headers.
+//!
+//! - The *data key* (`dek`, data encryption key) encrypts the Raft log of a manager.
+//! - The *unlock key* (`kek`, key encryption key) can encrypt this file, which is then *locked*.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,22 +25,17 @@ mod lock;
 /// An error while reading or writing a key file.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    /// The text is not valid PEM.
     #[error("it is not valid PEM: {0}")]
     Pem(String),
-    /// The PEM block is not a private key.
     #[error("it contains a {0}, not a private key")]
     NotAKey(String),
-    /// A data key is damaged.
     #[error("its header {header} is not a valid 32-byte key")]
     DataKey { header: &'static str },
-    /// A number is damaged.
     #[error("its header {header} is not a valid number")]
     Number { header: &'static str },
     /// The file is locked, and the unlock key is not known.
     #[error("it is locked")]
     Locked,
-    /// The file is not locked.
     #[error("it is not locked")]
     NotLocked,
     /// The unlock key is wrong, or the file was modified.
@@ -49,15 +47,13 @@ pub enum KeyFileError {
         /// Version of the required unlock key.
         version: u64,
     },
-    /// Encryption failed.
     #[error("it cannot be encrypted: {0}")]
     Encrypt(String),
-    /// The operating system returned no random bytes.
     #[error("failed to read random bytes from the operating system")]
     Random(#[source] getrandom::Error),
 }
 
-/// A data encryption key (DEK) for the records of the Raft log and the snapshots. Wiped on drop.
+/// A key for the records of the Raft log and the snapshots. Wiped on drop.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DataKey(Zeroizing<[u8; 32]>);
 
@@ -87,13 +83,13 @@ impl fmt::Debug for DataKey {
 /// A private key with headers, as stored on disk.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyFile {
+    /// The PEM label, which shows whether `der` is encrypted.
     tag: String,
     der: Zeroizing<Vec<u8>>,
     headers: BTreeMap<String, Zeroizing<String>>,
 }
 
 impl KeyFile {
-    /// Parses the text of a key file.
     pub fn parse(text: &str) -> Result<Self, KeyFileError> {
         let block = pem::parse(text).map_err(|e| KeyFileError::Pem(e.to_string()))?;
         let tag = block.tag().to_owned();
@@ -109,7 +105,6 @@ impl KeyFile {
         Ok(Self { tag, der, headers })
     }
 
-    /// The text of the key file.
     pub fn to_text(&self) -> Zeroizing<String> {
         encode(&self.tag, &self.der, &self.headers)
     }
@@ -131,53 +126,48 @@ impl KeyFile {
         self.headers.get(name).map(|value| value.as_str())
     }
 
-    /// The current encryption key of the Raft log.
+    /// The current data key.
     pub fn raft_dek(&self) -> Result<Option<DataKey>, KeyFileError> {
         self.data_key(RAFT_DEK)
     }
 
-    /// Sets the current encryption key of the Raft log.
     pub fn set_raft_dek(&mut self, key: Option<&DataKey>) {
         self.set_data_key(RAFT_DEK, key);
     }
 
-    /// The new encryption key during a rotation of the Raft log.
+    /// The next data key, while it is replacing the current one.
     pub fn raft_dek_pending(&self) -> Result<Option<DataKey>, KeyFileError> {
         self.data_key(RAFT_DEK_PENDING)
     }
 
-    /// Sets the new encryption key for a rotation of the Raft log.
     pub fn set_raft_dek_pending(&mut self, key: Option<&DataKey>) {
         self.set_data_key(RAFT_DEK_PENDING, key);
     }
 
-    /// Version of the last change of the unlock key (KEK) that was applied to this file. Removing
+    /// Version of the last change of the unlock key that was applied to this file. Removing
     /// the lock is such a change too. 0 if there was none.
     pub fn kek_version(&self) -> Result<u64, KeyFileError> {
         self.number_header(KEK_VERSION)
     }
 
-    /// Sets the version of the unlock key.
     pub fn set_kek_version(&mut self, version: u64) {
         self.set_header(KEK_VERSION, Some(Zeroizing::new(version.to_string())));
     }
 
-    /// The last data key rotation that was applied; 0 if there was none.
+    /// The number of the last data key rotation that was applied; 0 if there was none.
     pub fn data_key_epoch(&self) -> Result<u64, KeyFileError> {
         self.number_header(DATA_KEY_EPOCH)
     }
 
-    /// Records that a data key rotation was applied.
     pub fn set_data_key_epoch(&mut self, epoch: u64) {
         self.set_header(DATA_KEY_EPOCH, Some(Zeroizing::new(epoch.to_string())));
     }
 
-    /// Creation time of the Raft log's encryption key in seconds since the epoch; 0 if unknown.
+    /// Creation time of the data key in seconds since 1970; 0 if unknown.
     pub fn data_key_made(&self) -> Result<u64, KeyFileError> {
         self.number_header(DATA_KEY_CREATED)
     }
 
-    /// Records the creation time of the Raft log's encryption key.
     pub fn set_data_key_made(&mut self, seconds: u64) {
         self.set_header(DATA_KEY_CREATED, Some(Zeroizing::new(seconds.to_string())));
     }
@@ -188,12 +178,11 @@ impl KeyFile {
         self.header(WANTS_RENEWAL).is_some()
     }
 
-    /// Sets whether the private key should be replaced.
     pub fn set_wants_renewal(&mut self, wanted: bool) {
         self.set_header(WANTS_RENEWAL, wanted.then(|| Zeroizing::new("yes".to_owned())));
     }
 
-    /// Removes the headers about the Raft log's keys, for a manager that becomes a worker.
+    /// Removes the headers about data keys, for a manager that becomes a worker.
     pub fn forget_log(&mut self) {
         for header in [RAFT_DEK, RAFT_DEK_PENDING, DATA_KEY_EPOCH, DATA_KEY_CREATED] {
             self.headers.remove(header);
@@ -240,7 +229,7 @@ fn encode(
 ) -> Zeroizing<String> {
     let mut block = pem::Pem::new(tag, der);
     for (name, value) in headers {
-        block.headers_mut().add(name, value).expect("a header is checked before it is kept");
+        block.headers_mut().add(name, value).expect("headers were parsed from PEM, or set here");
     }
     let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
     let text = Zeroizing::new(pem::encode_config(&block, config));

@@ -1,7 +1,7 @@
 //! Certificate authority, node identities, join tokens and the files that store them. No async code
 //! and no network.
 //!
-//! The identity of a node, in the order of the modules:
+//! How a node gets its identity:
 //!
 //! 1. [`RootCa`] is the cluster's certificate authority. Managers use it to sign requests.
 //! 2. [`JoinToken`] authenticates the cluster to a new node, and the node to the cluster.

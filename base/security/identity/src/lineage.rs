@@ -1,8 +1,8 @@
-//! Chain of root rotations, by which a node that was offline during a rotation finds the current
-//! root CA.
+//! Lets a node that was offline while the root CA was replaced verify the current one.
 //!
-//! At each rotation, the old root CA signs a certificate for the key of the new one. A node that
-//! trusts an old root CA follows this chain, and accepts nothing else.
+//! At each replacement, the old root CA signs a certificate for the key of the new one: a *link*.
+//! All links form the *lineage*. A node that trusts an old root CA follows the links, and accepts
+//! nothing else.
 //!
 //! ```text
 //! trusted: A    lineage: B signed by A, C signed by B    offered: C    accepted
@@ -35,9 +35,9 @@ impl RootBundle {
     ) -> Result<RootBundle, Error> {
         let links = valid_links(lineage, now)?;
         let mut trusted: Vec<X509Certificate<'_>> =
-            self.certs().iter().map(parse_root).collect::<Result<_, _>>()?;
+            self.certs().iter().map(parse_ca).collect::<Result<_, _>>()?;
         let mut unreached: Vec<X509Certificate<'_>> =
-            links.iter().map(parse_root).collect::<Result<_, _>>()?;
+            links.iter().map(parse_ca).collect::<Result<_, _>>()?;
         // Each iteration follows the certificates that are signed by a key known so far.
         loop {
             let (reached, rest): (Vec<_>, Vec<_>) = unreached
@@ -50,7 +50,7 @@ impl RootBundle {
             trusted.extend(reached);
         }
         for root in offered.certs() {
-            let root = parse_root(root)?;
+            let root = parse_ca(root)?;
             let is_known = trusted.iter().any(|known| {
                 known.subject().as_raw() == root.subject().as_raw()
                     && known.public_key().raw == root.public_key().raw
@@ -66,7 +66,7 @@ impl RootBundle {
     }
 }
 
-fn parse_root<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
+fn parse_ca<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
     parse(der).map_err(|why| Error::Certificate { what: ROOT, why })
 }
 

@@ -21,9 +21,9 @@ mod server;
 pub use cross::{ROOT_VALIDITY_LEFT_MIN, check_next_root};
 pub use server::ServerCredential;
 
-/// Validity period of a root CA: 20 years of 365 days, as in SwarmKit (`RootCAExpiration`).
-pub const ROOT_VALIDITY: Duration = Duration::from_secs(630_720_000);
-/// Default validity period of node certificates: 90 days, as in Swarm.
+/// Validity period of a root CA: 20 years of 365 days, as in SwarmKit, Docker's swarm mode.
+pub const ROOT_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+/// Default validity period of node certificates: 90 days, as in SwarmKit.
 pub const NODE_VALIDITY_DEFAULT: Duration = Duration::from_secs(90 * 24 * 3600);
 /// Minimum validity period. A shorter request gets the default, as in SwarmKit.
 pub const NODE_VALIDITY_MIN: Duration = Duration::from_secs(3600);
@@ -55,8 +55,8 @@ impl RootCa {
         params.serial_number = Some(random_serial()?);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        (params.not_before, params.not_after) =
-            validity_period(now, ROOT_VALIDITY, Timestamp(u64::MAX));
+        let no_limit = Timestamp(u64::MAX);
+        (params.not_before, params.not_after) = validity_period(now, ROOT_VALIDITY, no_limit);
         let cert = params.self_signed(&key).map_err(Error::Sign)?;
         Self::new(cert.pem(), key)
     }
@@ -102,8 +102,7 @@ impl RootCa {
     /// Ignores everything else in the request, including names, extensions and CA flags. Returns
     /// the certificate chain as PEM, starting with the node certificate.
     ///
-    /// The certificate is valid for `validity` (see [`effective_validity`]), but not longer than
-    /// the root CA.
+    /// The certificate is valid for `validity`, but not longer than the root CA.
     ///
     /// # Errors
     /// The request is damaged, not signed by its own key, or not for an ECDSA P-256 key.
@@ -124,11 +123,11 @@ impl RootCa {
 }
 
 /// The fields of a node certificate, except for serial number, validity period and key. They are
-/// the same as in Swarm.
+/// the same as in SwarmKit.
 fn node_params(subject: &Subject) -> Result<CertificateParams, Error> {
-    let ou = organizational_unit(subject.role);
-    let cn = subject.node_id.to_string();
-    let mut names = vec![ou, &cn];
+    let role = organizational_unit(subject.role);
+    let node_id = subject.node_id.to_string();
+    let mut names = vec![role, &node_id];
     if subject.role == NodeRole::Manager {
         names.push(CA_NAME);
     }
@@ -140,8 +139,8 @@ fn node_params(subject: &Subject) -> Result<CertificateParams, Error> {
         .map_err(Error::Sign)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, subject.cluster_id.to_string());
-    params.distinguished_name.push(DnType::OrganizationalUnitName, ou);
-    params.distinguished_name.push(DnType::CommonName, cn);
+    params.distinguished_name.push(DnType::OrganizationalUnitName, role);
+    params.distinguished_name.push(DnType::CommonName, node_id);
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
@@ -159,11 +158,12 @@ fn validity_period(
     let to_date_time = |at: Timestamp| {
         OffsetDateTime::UNIX_EPOCH + Duration::from_secs(Duration::from_nanos(at.0).as_secs())
     };
-    let begin = Timestamp(now.0.saturating_sub(Timestamp::default().plus(BACKDATE).0));
+    let backdate_nanos = Timestamp::default().plus(BACKDATE).0;
+    let begin = Timestamp(now.0.saturating_sub(backdate_nanos));
     (to_date_time(begin), to_date_time(now.plus(validity).min(latest)))
 }
 
-/// 128 random bits, so that no two certificates of an issuer have the same serial number.
+/// 126 random bits, so that no two certificates of an issuer have the same serial number.
 fn random_serial() -> Result<SerialNumber, Error> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(Error::Random)?;

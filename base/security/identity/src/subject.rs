@@ -1,10 +1,10 @@
-//! Subjects of certificates: cluster (O), role (OU) and node or client (CN).
+//! Subjects of certificates. The X.509 attribute organization (O) holds the cluster ID,
+//! organizational unit (OU) the role, and common name (CN) the ID of a node or of a user's client.
 
 use types::access::ClientRole;
 use types::{ClientId, ClusterId, NodeId, NodeRole, Timestamp};
 
-/// Common name of all root CAs, and a DNS name that only manager certificates contain (SwarmKit
-/// `ca.CARole`).
+/// Common name of all root CAs, and a DNS name that only manager certificates contain.
 pub const CA_NAME: &str = "swarm-ca";
 
 const MANAGER_OU: &str = "swarm-manager";
@@ -12,7 +12,7 @@ const WORKER_OU: &str = "swarm-worker";
 const READER_OU: &str = "swarm-reader";
 const OPERATOR_OU: &str = "swarm-operator";
 
-/// The OU of a role. It is also a DNS name in the certificate, which clients verify.
+/// The OU of a role. It is also a DNS name in the certificate, which TLS peers verify.
 #[must_use]
 pub fn organizational_unit(role: NodeRole) -> &'static str {
     match role {
@@ -50,22 +50,16 @@ pub(crate) fn client_role_of(organizational_unit: &str) -> Option<ClientRole> {
 /// Subject of a client certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientSubject {
-    /// Cluster ID (O).
     pub cluster_id: ClusterId,
-    /// Client role (OU).
     pub role: ClientRole,
-    /// Client ID (CN).
     pub client_id: ClientId,
 }
 
 /// Identity of a remote client, from its verified certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientIdentity {
-    /// Client ID (CN).
     pub client_id: ClientId,
-    /// Client role (OU).
     pub role: ClientRole,
-    /// Cluster ID (O).
     pub cluster_id: ClusterId,
     /// End of the certificate's validity period.
     pub cert_not_after: Timestamp,
@@ -91,22 +85,16 @@ impl PeerCertificate {
 /// Subject of a node certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// Cluster ID (O).
     pub cluster_id: ClusterId,
-    /// Node role (OU).
     pub role: NodeRole,
-    /// Node ID (CN).
     pub node_id: NodeId,
 }
 
 /// Identity of a node, from its verified certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
-    /// Node ID (CN).
     pub node_id: NodeId,
-    /// Node role (OU).
     pub role: NodeRole,
-    /// Cluster ID (O).
     pub cluster_id: ClusterId,
     /// Start of the certificate's validity period.
     pub cert_not_before: Timestamp,

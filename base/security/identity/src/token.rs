@@ -1,4 +1,4 @@
-//! Join tokens in the format of Swarm: `SWMTKN-1-<digest of the root CA bundle>-<secret>`.
+//! Join tokens in Docker's format: `SWMTKN-1-<digest of the root CA bundle>-<secret>`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +15,7 @@ const VERSION: &str = "1";
 const DIGEST_LEN: usize = 50;
 /// Length of the secret in characters: 128 bits in base 36.
 const SECRET_LEN: usize = 25;
-/// Length of a token in characters.
+/// Length of a token in characters, with its three hyphens.
 const TOKEN_LEN: usize = PREFIX.len() + 1 + VERSION.len() + 1 + DIGEST_LEN + 1 + SECRET_LEN;
 
 /// The reason why a join token is invalid. Lengths count characters. Messages omit the secret.
@@ -23,7 +23,7 @@ const TOKEN_LEN: usize = PREFIX.len() + 1 + VERSION.len() + 1 + DIGEST_LEN + 1 +
 pub enum TokenError {
     #[error("not a valid join token: the text is empty")]
     Empty,
-    /// The text is an unlock key.
+    /// The text is the key that unlocks a manager, which has a similar form.
     #[error(
         "not a valid join token: this is an unlock key, join tokens start with {PREFIX}-{VERSION}-"
     )]
@@ -53,7 +53,7 @@ pub enum TokenError {
         found: usize,
         expected: usize,
     },
-    /// A number exceeds its range.
+    /// A part is a base 36 number that needs more bits than the digest or secret has.
     #[error("not a valid join token: its {part} is out of range")]
     OutOfRange {
         /// `digest` or `secret`.
@@ -71,7 +71,6 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
-    /// Creates the token for a bundle and a secret.
     #[must_use]
     pub fn new(bundle: &RootBundle, secret: [u8; 16]) -> Self {
         Self { digest: bundle.digest(), secret: Zeroizing::new(secret) }
@@ -129,20 +128,17 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
     if text.starts_with("SWMKEY-") {
         return Err(TokenError::UnlockKey);
     }
-    let found = text.chars().count();
+    let text_len = text.chars().count();
+    let truncated = TokenError::Truncated { found: text_len };
     let mut parts = text.splitn(3, '-');
     if parts.next() != Some(PREFIX) {
-        let cut_inside_prefix = PREFIX.starts_with(text);
-        return Err(if cut_inside_prefix {
-            TokenError::Truncated { found }
-        } else {
-            TokenError::WrongPrefix
-        });
+        let is_cut = PREFIX.starts_with(text);
+        return Err(if is_cut { truncated } else { TokenError::WrongPrefix });
     }
     let version = parts.next().unwrap_or_default();
     let Some(body) = parts.next() else {
         let is_cut = VERSION.starts_with(version);
-        return Err(if is_cut { TokenError::Truncated { found } } else { unsupported(version) });
+        return Err(if is_cut { truncated } else { unsupported(version) });
     };
     if version != VERSION {
         return Err(unsupported(version));
@@ -156,7 +152,7 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
     let Some((digest, secret)) = body.split_once('-') else {
         let is_cut = body.len() <= DIGEST_LEN;
         return Err(if is_cut {
-            TokenError::Truncated { found }
+            truncated
         } else {
             TokenError::PartLength { part: "digest", found: body.len(), expected: DIGEST_LEN }
         });
@@ -171,8 +167,8 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
     }
     match secret.len() {
         SECRET_LEN => Ok((digest, secret)),
-        ..SECRET_LEN => Err(TokenError::Truncated { found }),
-        _ => Err(TokenError::TooLong { found }),
+        ..SECRET_LEN => Err(truncated),
+        _ => Err(TokenError::TooLong { found: text_len }),
     }
 }
 

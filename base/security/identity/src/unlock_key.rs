@@ -1,5 +1,4 @@
-//! The unlock key (SwarmKit's KEK), with which an operator decrypts the key file of a locked
-//! manager.
+//! The unlock key. It encrypts the private key of a manager, so an operator enters it at a start.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,10 +11,9 @@ use crate::Error;
 
 /// Prefix of every unlock key, including the format version.
 const PREFIX: &str = "SWMKEY-1-";
-/// Length of the key in bytes.
 const KEY_BYTES: usize = 32;
 
-/// 32 random bytes, written as `SWMKEY-1-` and base64 without padding, as in Swarm. Wiped on drop;
+/// 32 random bytes, written as `SWMKEY-1-` and base64 without padding, as in Docker. Wiped on drop;
 /// `Debug` omits it.
 #[derive(Clone)]
 pub struct UnlockKey(Zeroizing<[u8; KEY_BYTES]>);
@@ -81,7 +79,7 @@ mod tests {
     fn unlock_key_roundtrips() {
         let key = UnlockKey::generate().unwrap();
         let text = key.reveal();
-        assert_eq!(text.len(), 52);
+        assert_eq!(text.len(), PREFIX.len() + 43);
         assert_eq!(text.parse::<UnlockKey>().unwrap(), key);
         assert_eq!(format!(" {}\n", *text).parse::<UnlockKey>().unwrap(), key);
         assert_ne!(UnlockKey::generate().unwrap(), key);
@@ -94,14 +92,14 @@ mod tests {
         for text in [
             "",
             "SWMKEY-1-",
-            &key[..51],
+            &key[..key.len() - 1],
             &format!("{}A", *key),
             &key.replace("KEY-1", "KEY-2"),
             &key.replace("SWMKEY", "SWMTKN"),
             &format!("{}=", *key),
         ] {
             let error = text.parse::<UnlockKey>().unwrap_err().to_string();
-            // The message itself names the prefix.
+            // The message names the prefix, so it contains the texts that are only a part of that.
             assert!(PREFIX.starts_with(text) || !error.contains(text), "{error}");
         }
     }

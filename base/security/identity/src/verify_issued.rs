@@ -1,4 +1,4 @@
-//! Verification of certificates that were signed by an external CA.
+//! Verification of certificates that were signed by a CA outside of the cluster.
 
 use types::NodeRole;
 use types::node::KeyDigest;
@@ -37,9 +37,10 @@ pub fn check_issued(
             names.any(|name| matches!(name, GeneralName::DNSName(name) if *name == wanted))
         })
     };
-    if !has_dns_name(organizational_unit(subject.role)) {
-        let unit = organizational_unit(subject.role);
-        return Err(refuse(format!("it does not contain the name {unit:?}")));
+    // The name of the role, such as `swarm-worker`, is both in the subject and a DNS name.
+    let role_name = organizational_unit(subject.role);
+    if !has_dns_name(role_name) {
+        return Err(refuse(format!("it does not contain the name {role_name:?}")));
     }
     // TLS clients recognize a manager by this DNS name, so a worker with it could pose as one.
     if subject.role == NodeRole::Worker && has_dns_name(organizational_unit(NodeRole::Manager)) {

@@ -2,8 +2,8 @@
 //!
 //! A file consists of a header in plaintext and the content in chunks of 1 MiB, encrypted with
 //! XChaCha20-Poly1305 in the STREAM construction, which detects missing, repeated and reordered
-//! chunks. Argon2id derives the key from a passphrase or a key file. All chunks authenticate the
-//! header. In format 2, images follow the content.
+//! chunks. Argon2id derives the key from `secret`: a passphrase or the bytes of a key file. All
+//! chunks authenticate the header. In format 2, container images follow the content.
 //!
 //! | header | bytes |
 //! |---|---|
@@ -39,7 +39,6 @@ const CONTENT_BYTES_MAX: u64 = 16 << 30;
 /// Reasons why a backup cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file is something else.
     #[error("it is not a backup of a swarm")]
     NotBackup,
     /// A later release created the file.
@@ -66,10 +65,9 @@ pub enum Error {
     /// The file has changed since it was written.
     #[error("it is damaged: {0}")]
     Damaged(&'static str),
-    /// The file cannot be read.
     #[error("failed to read it")]
     Read(#[from] std::io::Error),
-    /// The system has no random numbers or not enough memory.
+    /// The system has no random numbers or not enough memory, or there are too many chunks.
     #[error("failed to derive the key: {0}")]
     Key(String),
 }
@@ -113,8 +111,8 @@ fn encrypt_with(
 fn encrypt_content(header: &Header, keys: &header::Keys, content: &[u8]) -> Result<Vec<u8>, Error> {
     let encoded = header.encode();
     let mut cipher = EncryptorBE32::<XChaCha20Poly1305>::new(
-        keys.cipher.as_slice().into(),
-        header.nonce.as_slice().into(),
+        keys.cipher_key.as_slice().into(),
+        header.nonce_prefix.as_slice().into(),
     );
     let chunk_count = content.len().div_ceil(CHUNK_BYTES).max(1);
     let mut file = Vec::with_capacity(encoded.len() + content.len() + chunk_count * TAG_BYTES);
@@ -164,8 +162,8 @@ pub fn open<R: Read>(mut file: R, secret: &[u8]) -> Result<Opened<R>, Error> {
     let encrypted_bytes = size + chunk_count * TAG_BYTES;
     let mut encrypted = Vec::new();
     // Without images, the file must end here. Reading one more byte detects trailing data.
-    let limit = encrypted_bytes as u64 + u64::from(!header.has_images);
-    file.by_ref().take(limit).read_to_end(&mut encrypted)?;
+    let limit = if header.has_images { encrypted_bytes } else { encrypted_bytes + 1 };
+    file.by_ref().take(limit as u64).read_to_end(&mut encrypted)?;
     if encrypted.len() < encrypted_bytes {
         return Err(Error::Truncated {
             found: (encoded.len() + encrypted.len()) as u64,
@@ -176,8 +174,8 @@ pub fn open<R: Read>(mut file: R, secret: &[u8]) -> Result<Opened<R>, Error> {
         return Err(Error::Damaged("it is longer than expected"));
     }
     let mut cipher = DecryptorBE32::<XChaCha20Poly1305>::new(
-        keys.cipher.as_slice().into(),
-        header.nonce.as_slice().into(),
+        keys.cipher_key.as_slice().into(),
+        header.nonce_prefix.as_slice().into(),
     );
     let payload = |msg| Payload { msg, aad: &encoded };
     let damaged = |_| Error::Damaged("decryption failed");
@@ -222,6 +220,7 @@ mod tests {
 
     #[test]
     fn backups_of_earlier_versions_are_decrypted() {
+        // `stored::copies` yields the file as each older release wrote it, with this passphrase.
         for (version, dir) in stored::copies(&["swarm.backup"]) {
             let file = std::fs::read(dir.path().join("swarm.backup")).unwrap();
             let (header, content) = decrypt(&*file, b"testtest").expect(&version);
@@ -263,7 +262,10 @@ mod tests {
             let error = decrypt(&file[..length], b"secret").unwrap_err();
             assert!(matches!(error, Error::NotBackup), "{length}: {error}");
         }
-        for length in [FORMAT_AT, 50, header_bytes, header_bytes + 5, chunk_end, file.len() - 1] {
+        let inside_header = 50;
+        for length in
+            [FORMAT_AT, inside_header, header_bytes, header_bytes + 5, chunk_end, file.len() - 1]
+        {
             let error = decrypt(&file[..length], b"secret").unwrap_err();
             assert!(matches!(error, Error::Truncated { .. }), "{length}: {error}");
         }
@@ -275,6 +277,7 @@ mod tests {
     fn with_images(images: &[u8]) -> Vec<u8> {
         let started = encrypt_before_images_with(FAST, b"content", "cluster", b"secret");
         let (mut file, mut encryptor) = started.unwrap();
+        // The parts do not align with the chunks.
         for part in images.chunks(700_000) {
             file.extend(encryptor.push(part).unwrap());
         }
@@ -317,7 +320,8 @@ mod tests {
 
     #[test]
     fn files_without_images_keep_the_first_format() {
-        assert_eq!((encrypted(b"content")[FORMAT_AT], with_images(b"")[FORMAT_AT]), (1, 2));
+        assert_eq!(encrypted(b"content")[FORMAT_AT], 1);
+        assert_eq!(with_images(b"")[FORMAT_AT], 2);
     }
 
     #[test]

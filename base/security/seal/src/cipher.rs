@@ -1,4 +1,5 @@
-//! XChaCha20-Poly1305 for callers that have their own layout of envelopes.
+//! XChaCha20-Poly1305 for callers that store nonce and tag themselves. `context` is the associated
+//! data: it is authenticated, but not encrypted.
 
 use chacha20poly1305::{AeadInPlace as _, KeyInit as _, XChaCha20Poly1305};
 
@@ -17,7 +18,8 @@ impl Cipher {
         Self(XChaCha20Poly1305::new(key.into()))
     }
 
-    /// Encrypts content in place, and returns its tag. A nonce must only be used once.
+    /// Encrypts content in place, and returns its tag. A nonce must only be used once. The only
+    /// error is content that is too large for the cipher.
     pub fn encrypt(
         &self,
         nonce: &[u8; NONCE_LEN],

@@ -1,19 +1,17 @@
 //! Authenticated encryption of secret content. Plaintext stays in buffers that are wiped on drop.
 //!
-//! There are two kinds of envelopes. Both use XChaCha20-Poly1305 and authenticate a `context`,
-//! which identifies the content:
+//! An *envelope* is encrypted content with its tag and the values needed to open it. Both kinds use
+//! XChaCha20-Poly1305 and authenticate a `context`, which identifies the content:
 //!
 //! - [`SealKey`] and [`OpenKey`] encrypt for a single receiver across a connection. HTTP/2 and TLS
 //!   copy data into buffers that are never wiped, so they must not see the plaintext.
 //! - [`StoreKey`] encrypts for the managers' store, log and snapshots.
 //!
-//! Content is encrypted and decrypted in place.
-//!
 //! A buffer for plaintext is allocated with its final size, because growing would leave an unwiped
-//! copy. The daemon also locks all of its memory against swapping; locking single buffers would
-//! miss those of HTTP/2 and TLS. An allocator that wipes freed memory could not replace the
-//! envelopes: it is slow, and open connections keep their buffers. The envelopes cost two X25519
-//! operations for each delivery.
+//! copy. The daemon also locks all of its memory against swapping.
+//!
+//! An allocator that wipes freed memory could not replace the envelopes for connections: it is
+//! slow, and open connections never free their buffers.
 
 pub mod backup;
 mod cipher;
@@ -25,7 +23,7 @@ pub use receiver::{OpenKey, SealKey};
 pub use store::StoreKey;
 pub use zeroize::Zeroizing;
 
-/// The context of the registry credentials in a request. That of a secret is its name.
+/// The `context` for registry credentials in a request. A secret uses its name as the `context`.
 pub const CREDENTIALS_CONTEXT: &str = "registry credentials";
 
 /// Plaintext in a buffer that is wiped on drop.

@@ -1,4 +1,5 @@
-//! Envelopes for a single receiver, using X25519 with an ephemeral key for each envelope.
+//! Encrypted messages (envelopes) for a single receiver, using X25519 with an ephemeral key for
+//! each. `context` identifies the content: it is authenticated, but not part of the envelope.
 //!
 //! Layout: ciphertext, tag (16 bytes), public key of the sender (32 bytes). The encryption key is
 //! SHA-256(label, shared secret, sender's key, receiver's key). It encrypts a single envelope, so
@@ -67,7 +68,7 @@ impl SealKey {
     /// Encrypts content in place.
     ///
     /// # Errors
-    /// [`Error::Randomness`]; [`Error::Unopened`] for an invalid public key.
+    /// There are no random bytes, or the public key is weak, which gives [`Error::Unopened`].
     pub fn seal(self, context: &[u8], mut plain: Plain) -> Result<Vec<u8>, Error> {
         let bytes = Zeroizing::new(random::<KEY_LEN>()?);
         let secret = StaticSecret::from(*bytes);
@@ -120,11 +121,11 @@ mod tests {
     #[test]
     fn envelope_opens_only_with_its_key_and_context() {
         let key = OpenKey::generate().unwrap();
-        let other = OpenKey::generate().unwrap();
+        let other_key = OpenKey::generate().unwrap();
         let sealed = key.seal_key().seal(b"db", plain("hunter2")).unwrap();
         assert!(!sealed.windows(7).any(|window| window == b"hunter2"));
         assert_eq!(key.open(b"db", &sealed).unwrap().as_slice(), b"hunter2");
-        assert_eq!(other.open(b"db", &sealed), Err(Error::Unopened));
+        assert_eq!(other_key.open(b"db", &sealed), Err(Error::Unopened));
         assert_eq!(key.open(b"web", &sealed), Err(Error::Unopened));
         for at in 0..sealed.len() {
             let mut changed = sealed.clone();

@@ -1,4 +1,5 @@
-//! Envelopes for the managers' store, encrypted with a key that all managers share.
+//! Encrypted values (envelopes) for the managers' store, under a key that all managers share.
+//! `context` identifies the content: it is authenticated, but not part of the envelope.
 //!
 //! Layout: ciphertext, tag (16 bytes), nonce (24 bytes).
 
@@ -62,12 +63,12 @@ mod tests {
     #[test]
     fn envelope_opens_only_with_its_key_and_context() {
         let key = StoreKey::try_from(&StoreKey::generate().unwrap()[..]).unwrap();
-        let other = StoreKey::try_from(&StoreKey::generate().unwrap()[..]).unwrap();
+        let other_key = StoreKey::try_from(&StoreKey::generate().unwrap()[..]).unwrap();
         let sealed = key.seal(b"secret x 1", Zeroizing::new(b"hunter2".to_vec())).unwrap();
-        assert_eq!(sealed.len(), 7 + StoreKey::OVERHEAD_BYTES);
+        assert_eq!(sealed.len(), b"hunter2".len() + StoreKey::OVERHEAD_BYTES);
         assert_eq!(key.open(b"secret x 1", &sealed).unwrap().as_slice(), b"hunter2");
         assert_eq!(key.open(b"secret x 2", &sealed), Err(Error::Unopened));
-        assert_eq!(other.open(b"secret x 1", &sealed), Err(Error::Unopened));
+        assert_eq!(other_key.open(b"secret x 1", &sealed), Err(Error::Unopened));
         assert_eq!(key.open(b"", &sealed[..5]), Err(Error::Unopened));
         assert_eq!(StoreKey::try_from(&[1, 2][..]).unwrap_err(), Error::Key(2));
     }

@@ -4,7 +4,7 @@
 mod pem;
 mod trust;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
@@ -31,13 +31,13 @@ const SYSTEM_BUNDLES: [&str; 6] = [
 #[must_use]
 pub fn system_certificates() -> TrustedCertificates {
     let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let mut candidates =
-        configured.into_iter().chain(SYSTEM_BUNDLES.map(|bundle| Path::new(bundle).to_owned()));
+    let mut candidates = configured.into_iter().chain(SYSTEM_BUNDLES.map(PathBuf::from));
     let bundle = candidates.find_map(|path| std::fs::read(path).ok());
     let mut trusted = TrustedCertificates::default();
-    for certificate in CertificateDer::pem_slice_iter(bundle.as_deref().unwrap_or_default()) {
-        // Some bundles contain certificates that rustls does not support.
-        let _ = certificate.map(|certificate| trusted.add(certificate));
+    let parsed = CertificateDer::pem_slice_iter(bundle.as_deref().unwrap_or_default());
+    for certificate in parsed.filter_map(Result::ok) {
+        // Some bundles contain certificates that rustls does not support. They are skipped.
+        let _ = trusted.add(certificate);
     }
     trusted
 }
@@ -52,7 +52,7 @@ pub fn config(
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = Verifier {
         algorithms: provider.signature_verification_algorithms,
-        trusted: (!skip_verify).then_some(trusted),
+        trusted: if skip_verify { None } else { Some(trusted) },
     };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?

@@ -39,7 +39,6 @@ impl PemFile {
         Self { path: name.into(), content: Zeroizing::new(normalize_lines(content)) }
     }
 
-    /// The text of the file.
     pub fn content(&self) -> &[u8] {
         &self.content
     }
@@ -47,8 +46,7 @@ impl PemFile {
     /// Trusts the certificates in this file.
     pub fn add_to(&self, trusted: &mut TrustedCertificates) -> Result<(), PemFileError> {
         for certificate in self.certificates()? {
-            let added = trusted.add(certificate);
-            added.map_err(|error| self.invalid(&error))?;
+            trusted.add(certificate).map_err(|error| self.invalid(&error))?;
         }
         Ok(())
     }
@@ -112,6 +110,7 @@ pub fn certified_key(certificates: &PemFile, key: &PemFile) -> Result<CertifiedK
     })?;
     // The leaf is the certificate with this key. rustls can only compare keys with X.509 version 3,
     // but `openssl x509 -req` writes version 1 by default, so the comparison is done here.
+    // If the public key is not available, the first certificate is taken.
     let public = private.public_key();
     let has_key = |der: &CertificateDer<'_>| {
         parse_x509_certificate(der).is_ok_and(|(_, certificate)| {

@@ -170,8 +170,10 @@ fn explain(error: Error, certificate: &CertificateDer<'_>, name: &ServerName<'_>
         // A trusted CA has the issuer's name but another key, usually because it was regenerated.
         return CertificateError::UnknownIssuer.into();
     }
-    let is_unclear = matches!(error, Error::InvalidCertificate(CertificateError::Other(_)));
-    match parse(certificate).filter(|_| is_unclear) {
+    if !matches!(error, Error::InvalidCertificate(CertificateError::Other(_))) {
+        return error;
+    }
+    match parse(certificate) {
         Some(certificate) if certificate.version() != X509Version::V3 => {
             // Before version 3, certificates have no subject alternative names, so no host matches.
             Error::InvalidCertificate(CertificateError::NotValidForNameContext {

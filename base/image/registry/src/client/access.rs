@@ -1,7 +1,6 @@
-//! The purpose of a request: its repository, rights, credentials and errors.
+//! The repository, rights and credentials of an operation, and the errors that name it.
 
 use http::StatusCode;
-use oci::explanation;
 use serde_json::Value;
 use types::image::Reference;
 
@@ -68,11 +67,11 @@ impl Access {
 
     /// The credentials, unless the server is a mirror.
     pub(crate) fn credentials_for(&self, host: &Host) -> Option<&Credentials> {
-        self.credentials.as_ref().filter(|_| !host.is_mirror)
+        if host.is_mirror { None } else { self.credentials.as_ref() }
     }
 
-    /// The scopes that a token needs. `offered` has the scopes of the challenge. Its `repository:`
-    /// scopes are dropped, because some registries send placeholders there; the others are kept.
+    /// The scopes that a token needs. `offered` has those of the `WWW-Authenticate` header. Its
+    /// `repository:` scopes are dropped, because some registries send placeholders there.
     pub(crate) fn scopes(&self, host: &Host, offered: &str) -> Vec<String> {
         let mut scopes = Vec::new();
         if !self.repository.is_empty() {
@@ -96,11 +95,11 @@ impl Access {
             return Ok(response);
         }
         let status = response.status;
-        let name = host.url.origin.to_string();
-        Err(self.refused(&name, status, explanation_in(response).await))
+        let registry = host.url.origin.to_string();
+        Err(self.refused(&registry, status, explanation_in(response).await))
     }
 
-    /// The error if the registry refuses a password or a registry token.
+    /// The error if the registry refuses a password, or a token that the user has supplied.
     pub(crate) async fn refused_credentials(&self, host: &Host, response: Response) -> Error {
         Error::InvalidCredentials {
             subject: self.subject.clone(),
@@ -160,8 +159,10 @@ impl Access {
 
 async fn explanation_in(response: Response) -> String {
     let status = response.status;
-    let content = response.read(EXPLANATION_LEN_MAX).await;
-    explain(status, &content.ok().flatten().unwrap_or_default())
+    match response.read(EXPLANATION_LEN_MAX).await {
+        Ok(Some(content)) => explain(status, &content),
+        _too_long_or_failed => explain(status, b""),
+    }
 }
 
 /// The reason in the body of an error response, which is JSON or plain text. HTML pages of proxies
@@ -181,8 +182,9 @@ pub(crate) fn explain(status: StatusCode, content: &[u8]) -> String {
         (None, None) => String::new(),
     };
     let is_plain_text = value.is_null() && !content.trim_ascii_start().starts_with(b"<");
-    let reason = match explanation(reason.as_bytes()) {
-        reason if reason.is_empty() && is_plain_text => explanation(content),
+    // `oci::explanation` shortens a text, and escapes its control characters.
+    let reason = match oci::explanation(reason.as_bytes()) {
+        reason if reason.is_empty() && is_plain_text => oci::explanation(content),
         reason => reason,
     };
     match status {

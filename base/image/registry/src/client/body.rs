@@ -13,6 +13,7 @@ use hyper::body::Frame;
 use oci::{Digest, Hasher};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::watch;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::transport::Timeouts;
@@ -31,7 +32,7 @@ pub(crate) enum Content {
     File(FileContent),
 }
 
-/// A file that must have this size and digest.
+/// A file to upload, with the size and digest that it must have.
 #[derive(Clone)]
 pub(crate) struct FileContent {
     pub(crate) path: PathBuf,
@@ -59,14 +60,14 @@ impl Content {
     }
 
     /// Waits for the response to a request with this content. Fails after a timeout, but an upload
-    /// may take any time while it makes progress.
+    /// may take any time while it makes progress. After it, the registry gets time to store it.
     pub(crate) async fn await_response<T>(
         &self,
         response: impl Future<Output = T>,
         limits: &Timeouts,
-    ) -> Result<T, ()> {
+    ) -> Result<T, Elapsed> {
         let Self::File(file) = self else {
-            return timeout(limits.response, response).await.map_err(|_| ());
+            return timeout(limits.response, response).await;
         };
         let mut response = pin!(response);
         let mut sent = file.sent.subscribe();
@@ -81,7 +82,7 @@ impl Content {
             };
             tokio::select! {
                 response = &mut response => return Ok(response),
-                progress = timeout(limit, progress) => progress.map_err(|_| ())?,
+                progress = timeout(limit, progress) => progress?,
             }
         }
     }
@@ -92,29 +93,29 @@ impl FileContent {
     fn frames(self) -> impl Stream<Item = io::Result<Frame<Bytes>>> + Send + 'static {
         self.sent.send_replace(0);
         let start = (None::<tokio::fs::File>, Hasher::default(), 0_u64);
-        try_unfold(start, move |(file, mut hasher, sent)| {
+        try_unfold(start, move |(file, mut hasher, offset)| {
             let content = self.clone();
             async move {
-                if sent == content.size {
+                if offset == content.size {
                     return Ok(None);
                 }
                 let mut file = match file {
                     Some(file) => file,
                     None => tokio::fs::File::open(&content.path).await?,
                 };
-                let remaining = usize::try_from(content.size - sent).unwrap_or(usize::MAX);
+                let remaining = usize::try_from(content.size - offset).unwrap_or(usize::MAX);
                 let bytes = read_part(&mut file, remaining.min(READ_LEN)).await?;
-                let sent = sent + bytes.len() as u64;
+                let offset = offset + bytes.len() as u64;
                 hasher.update(&bytes);
                 // Some registries store a blob without comparing its digest.
-                if sent == content.size {
+                if offset == content.size {
                     let (digest, _len) = hasher.clone().finish();
                     if digest != content.digest {
                         return Err(io::Error::other("the file does not have the expected digest"));
                     }
                 }
-                content.sent.send_replace(sent);
-                Ok(Some((Frame::data(bytes), (Some(file), hasher, sent))))
+                content.sent.send_replace(offset);
+                Ok(Some((Frame::data(bytes), (Some(file), hasher, offset))))
             }
         })
     }

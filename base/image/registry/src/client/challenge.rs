@@ -19,7 +19,7 @@ pub(crate) struct Bearer {
     pub(crate) realm: String,
     /// The name of the registry at the token server. Some registries omit it.
     pub(crate) service: Option<String>,
-    /// The suggested scopes, separated by spaces. Can be empty.
+    /// The suggested rights, such as `repository:web:pull`, separated by spaces. Can be empty.
     pub(crate) scope: String,
 }
 
@@ -30,13 +30,15 @@ impl Challenge {
             headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
         let schemes: Vec<_> = values.flat_map(parse).collect();
         let bearer = schemes.iter().find_map(|(scheme, parameters)| {
+            if !scheme.eq_ignore_ascii_case("bearer") {
+                return None;
+            }
             let get = |name: &str| {
                 let found = parameters.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
                 found.map(|(_, value)| value.clone()).filter(|value| !value.is_empty())
             };
-            let realm = get("realm").filter(|_| scheme.eq_ignore_ascii_case("bearer"))?;
             Some(Self::Bearer(Bearer {
-                realm,
+                realm: get("realm")?,
                 service: get("service"),
                 scope: get("scope").unwrap_or_default(),
             }))
@@ -125,8 +127,8 @@ mod tests {
     #[test]
     fn challenges_of_real_registries_are_understood() {
         let hub = r#"Bearer realm="https://auth.docker.io/token",service="registry.docker.io""#;
-        let token = "https://auth.docker.io/token";
-        assert_eq!(select(&[hub]), bearer(token, Some("registry.docker.io"), ""));
+        let realm = "https://auth.docker.io/token";
+        assert_eq!(select(&[hub]), bearer(realm, Some("registry.docker.io"), ""));
         let google = r#"Bearer realm="https://gcr.io/v2/token",service=gcr.io"#;
         assert_eq!(select(&[google]), bearer("https://gcr.io/v2/token", Some("gcr.io"), ""));
         let nexus = r#"BASIC realm="Sonatype Nexus Repository Manager""#;
@@ -155,7 +157,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_header_is_parsed(header in "[ -~]{0,60}") {
-            let _ = select(&[&header]);
+            let _must_not_panic = select(&[&header]);
         }
     }
 }

@@ -12,10 +12,11 @@ use tokio_rustls::TlsConnector;
 use super::failure::{Failure, Kind};
 use super::proxy::{Protocol, Proxies, Proxy, network_contains};
 use super::tls::Tls;
-use super::url::Origin;
+use super::url::{HTTPS_PORT, Origin};
 
-/// The kind of network that an address is in, ordered from farthest to closest. Against server-side
-/// request forgery, callers limit how close the target of a redirect or challenge may be.
+/// The kind of network that an address is in, ordered from farthest to closest. A registry can
+/// name other servers, in a redirect or for tokens. Callers limit how close those may be, so that a
+/// remote registry cannot reach internal services through this client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Zone {
     Public,
@@ -113,7 +114,7 @@ enum Route {
 pub(crate) struct Connector {
     pub(crate) proxies: Proxies,
     pub(crate) system_tls: Tls,
-    /// See [`crate::Options::insecure_advice`].
+    /// Returns the advice for an error on how to allow plain HTTP for a registry.
     insecure_advice: fn(&str) -> String,
     /// HTTPS origins for which plain HTTP has worked. Further connections skip the TLS attempt.
     plain_origins: Mutex<HashSet<Origin>>,
@@ -135,7 +136,7 @@ impl Connector {
         rules: &Rules,
     ) -> Result<Connected, Failure> {
         let (route, zone) = self.route(target, rules.closest).await?;
-        let is_loopback = matches!(&route, Route::Direct(ips) if ips.iter().all(is_loopback));
+        let is_loopback = matches!(&route, Route::Direct(ips) if ips.iter().all(is_loopback_ip));
         let may_be_plain = match rules.plain_http {
             PlainHttp::Never => false,
             PlainHttp::OnLoopback => is_loopback,
@@ -144,12 +145,12 @@ impl Connector {
         let mut tls_failure = None;
         let is_known_plain = may_be_plain && self.plain_origins.lock().contains(target);
         if target.https && !is_known_plain {
-            let result = self.connect_tls(&route, target, &rules.tls, is_loopback).await;
-            match result {
+            let is_default_port = target.port == HTTPS_PORT;
+            match self.connect_tls(&route, target, &rules.tls, is_loopback).await {
                 // A server with plain HTTP on port 80 does not listen on port 443, so any failure
                 // there leads to the fallback.
                 Err(failure)
-                    if may_be_plain && (failure.kind == Kind::NotTls || target.port == 443) =>
+                    if may_be_plain && (failure.kind == Kind::NotTls || is_default_port) =>
                 {
                     tls_failure = Some(failure);
                 }
@@ -181,7 +182,8 @@ impl Connector {
         self.plain_origins.lock().remove(origin);
     }
 
-    /// Resolves the name, unless a proxy does, and checks the zone.
+    /// Resolves the name, unless a proxy does, and drops addresses that are closer than `closest`.
+    /// Also returns the farthest zone among the remaining ones.
     async fn route(&self, target: &Origin, closest: Zone) -> Result<(Route, Zone), Failure> {
         let too_close = || Failure {
             text: format!("{target} is an internal address"),
@@ -249,7 +251,7 @@ impl Connector {
     }
 }
 
-fn is_loopback(ip: &IpAddr) -> bool {
+fn is_loopback_ip(ip: &IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
@@ -260,6 +262,7 @@ async fn resolve(host: &str) -> Result<Vec<IpAddr>, Failure> {
     Ok(found.map(|address| address.ip()).collect())
 }
 
+/// Performs the TLS handshake. With `is_loopback`, the certificate of the server is not verified.
 async fn encrypt(
     stream: Box<dyn Io>,
     host: &str,
@@ -305,7 +308,8 @@ mod tests {
     #[tokio::test]
     async fn servers_must_not_refer_to_closer_ones() {
         let tls = Tls::system(&Arc::new(tls_client::TrustedCertificates::default()));
-        let connector = Connector::new(Proxies::default(), tls.clone(), str::to_owned);
+        let insecure_advice = str::to_owned;
+        let connector = Connector::new(Proxies::default(), tls.clone(), insecure_advice);
         let rules = Rules {
             tls,
             plain_http: PlainHttp::Allowed,
@@ -318,7 +322,7 @@ mod tests {
         let port = listener.local_addr().expect("bound").port();
         drop(listener);
         let connect = async |host: &str, closest| {
-            let target = Origin::parse(true, &format!("{host}:{port}")).expect("valid");
+            let target = Origin::parse_https(&format!("{host}:{port}")).expect("valid");
             let result = connector.connect(&target, &rules.for_referred(closest)).await;
             result.err().map(|failure| failure.text).unwrap_or_default()
         };

@@ -35,10 +35,10 @@ impl Client {
         let digest = image.digest().map(str::parse).transpose()?;
         let access = Access::pull(image, credentials);
         let purpose = if digest.is_some() { Purpose::Pull } else { Purpose::Resolve };
-        let name = image.digest().or(image.tag()).unwrap_or("latest");
+        let tag_or_digest = image.digest().or(image.tag()).unwrap_or("latest");
         let mut sources = self.sources(&access, purpose)?;
         loop {
-            match self.resolve_at(sources.host(), &access, name, digest).await {
+            match self.resolve_at(sources.host(), &access, tag_or_digest, digest).await {
                 Ok(descriptor) => return Ok(descriptor),
                 Err(error) => sources.prepare_retry(error).await?,
             }
@@ -99,29 +99,31 @@ impl Client {
         if response.status == StatusCode::NOT_FOUND {
             return Ok(false);
         }
-        access.check(host, response).await.map(|_| true)
+        access.check(host, response).await?;
+        Ok(true)
     }
 
     async fn resolve_at(
         &self,
         host: &Host,
         access: &Access,
-        name: &str,
+        tag_or_digest: &str,
         digest: Option<Digest>,
     ) -> Result<Descriptor, Error> {
-        let url = host.object(&access.repository, &format!("manifests/{name}"));
+        let url = host.object(&access.repository, &format!("manifests/{tag_or_digest}"));
         let response = self.send(host, access, &manifest_request(Method::HEAD, &url)).await?;
         if let Some(descriptor) = descriptor_in_headers(&response, digest) {
             return Ok(descriptor);
         }
         let status = response.status;
         let is_server_fault = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
-        // GET would fail in the same way, so the error is returned at once.
+        // GET would fail in the same way, so `check` returns the error for this status at once.
         if status == StatusCode::UNAUTHORIZED || is_server_fault {
             access.check(host, response).await?;
         }
         // Some registries refuse HEAD or omit headers, and only GET explains errors.
         let mut request = manifest_request(Method::GET, &url);
+        // A rate limit pauses all requests, but this one has to fetch its explanation.
         request.ignores_pause = status == StatusCode::TOO_MANY_REQUESTS;
         let response = self.send(host, access, &request).await?;
         let response = access.check(host, response).await?;
@@ -141,7 +143,8 @@ impl Client {
         Ok(descriptor(media_type, actual, content.len() as u64))
     }
 
-    /// Gets content from the first source that has it.
+    /// Gets `object`, which is `manifests/DIGEST` or `blobs/DIGEST`, from the first mirror that has
+    /// it, or else from the registry.
     async fn content(
         &self,
         access: &Access,
@@ -180,7 +183,7 @@ impl Client {
     }
 }
 
-/// The allowed size of a document.
+/// The allowed size of a response, and the name of its content in errors.
 #[derive(Clone, Copy)]
 struct Limit {
     what: &'static str,
@@ -201,9 +204,9 @@ async fn read(
     response: Response,
     limit: Limit,
 ) -> Result<Vec<u8>, Error> {
-    let name = response.url.origin.to_string();
+    let server = response.url.origin.to_string();
     let content =
-        response.read(limit.len).await.map_err(|failure| access.unreachable(&name, failure))?;
+        response.read(limit.len).await.map_err(|failure| access.unreachable(&server, failure))?;
     content.ok_or_else(|| Error::TooLarge {
         what: limit.what,
         subject: access.subject.clone(),
@@ -229,13 +232,14 @@ fn check_digest(
     })
 }
 
-/// The descriptor in the headers of a response, if they are complete.
+/// The descriptor in the headers of a response, if they are complete. `expected` is the requested
+/// digest, if any: the header must match it, or may be missing.
 fn descriptor_in_headers(response: &Response, expected: Option<Digest>) -> Option<Descriptor> {
     if response.status != StatusCode::OK {
         return None;
     }
-    let digest = response.header("docker-content-digest");
-    let digest = digest.map_or(expected, |digest| digest.parse().ok())?;
+    let header = response.header("docker-content-digest");
+    let digest = header.map_or(expected, |text| text.parse().ok())?;
     let size = response.content_length().filter(|size| *size > 0)?;
     let media_type = media_type(response);
     let is_manifest = !matches!(Kind::of(&media_type), Kind::Other | Kind::Unknown);

@@ -10,12 +10,13 @@ use oci::manifest::Descriptor;
 
 use super::Client;
 use super::access::Access;
+use super::failure::Failure;
 use super::hosts::{Host, Purpose};
 use super::retry::{Sources, reject_mirror};
 use super::transport::{Request, Response};
 use crate::Error;
 
-/// A download of a blob. It continues after interruptions, also at another source, and never
+/// A download of a blob. After an interruption, it continues at a mirror or the registry. It never
 /// delivers more bytes than the descriptor has. The caller verifies the digest.
 pub struct Download {
     client: Client,
@@ -24,7 +25,7 @@ pub struct Download {
     size: u64,
     /// Position of the next byte to deliver.
     offset: u64,
-    /// Loaded for the first request, so that creating a download cannot fail.
+    /// The mirrors and the registry. Loaded at the first request, so that `new` cannot fail.
     sources: Option<Sources>,
     transfer: Option<Transfer>,
     was_resumed: bool,
@@ -76,9 +77,9 @@ impl Download {
         Ok(None)
     }
 
-    /// Reports that the received bytes have a wrong digest. Mirrors that sent some of them are set
-    /// aside for 10 minutes. Returns whether a second download can succeed: if a mirror took part,
-    /// or if this download continued after an interruption.
+    /// Reports that the received bytes have a wrong digest. For 10 minutes, mirrors that sent some
+    /// of them are only tried after the registry. Returns whether a second download can succeed: if
+    /// a mirror took part, or if this download continued after an interruption.
     pub fn reject(self) -> bool {
         for mirror in &self.mirrors {
             reject_mirror(&self.client.inner.session.transport, mirror);
@@ -91,7 +92,7 @@ impl Download {
     async fn advance(&mut self) -> Result<Option<Bytes>, Error> {
         let sources = match &mut self.sources {
             Some(sources) => sources,
-            none => none.insert(self.client.sources(&self.access, Purpose::Pull)?),
+            not_loaded => not_loaded.insert(self.client.sources(&self.access, Purpose::Pull)?),
         };
         let host = sources.host();
         let Some(transfer) = &mut self.transfer else {
@@ -105,17 +106,17 @@ impl Download {
             self.was_resumed |= self.offset > 0;
             return Ok(None);
         };
-        let name = transfer.response.url.origin.to_string();
-        let interrupted = |failure| self.access.unreachable(&name, failure);
+        let server = transfer.response.url.origin.to_string();
+        let interrupted = |failure| self.access.unreachable(&server, failure);
         let chunk = transfer.response.chunk().await.map_err(interrupted)?;
         let Some(mut bytes) = chunk else {
             let reason = format!("the transfer ended after {} of {} bytes", self.offset, self.size);
-            return Err(interrupted(super::failure::Failure::temporary(reason)));
+            return Err(interrupted(Failure::temporary(reason)));
         };
         let skipped = transfer.skip.min(bytes.len() as u64);
         transfer.skip -= skipped;
         let remaining = self.size - self.offset;
-        let _ = bytes.split_to(usize::try_from(skipped).unwrap_or(bytes.len()));
+        bytes = bytes.slice(usize::try_from(skipped).unwrap_or(bytes.len())..);
         bytes.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
         if bytes.is_empty() {
             return Ok(None);
@@ -153,7 +154,7 @@ impl BlobRequest<'_> {
             request.headers.insert(RANGE, range_from(self.offset));
             let response = client.send(host, self.access, &request).await?;
             let part = Part::of(&response, self.offset);
-            if part != Some(Part::Refused) {
+            if part != Some(Part::RangeRefused) {
                 return self.transfer(host, response, part).await;
             }
             // The registry does not support ranges: request the whole blob, and skip its start.
@@ -201,14 +202,15 @@ fn range_from(offset: u64) -> HeaderValue {
 /// The part of the blob that a response contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
-    /// The blob from this byte on, with its complete size.
+    /// The blob from the byte `start` on. `total` is its complete size, if the response states it.
     From { start: u64, total: Option<u64> },
     /// The registry does not support the range. Some respond with 500 then.
-    Refused,
+    RangeRefused,
 }
 
 impl Part {
-    /// The part in the response to a request for the bytes from `offset` on.
+    /// The part in the response to a request for the bytes from `offset` on. `None` for a status
+    /// that is unrelated to ranges, such as 404.
     fn of(response: &Response, offset: u64) -> Option<Self> {
         let range = response.header(CONTENT_RANGE);
         Self::new(response.status, range, response.content_length(), offset)
@@ -219,10 +221,10 @@ impl Part {
             StatusCode::OK => Some(Self::From { start: 0, total: len }),
             StatusCode::PARTIAL_CONTENT => {
                 let from = range.and_then(parse_range).filter(|(start, _)| *start <= offset);
-                Some(from.map_or(Self::Refused, |(start, total)| Self::From { start, total }))
+                Some(from.map_or(Self::RangeRefused, |(start, total)| Self::From { start, total }))
             }
             StatusCode::RANGE_NOT_SATISFIABLE | StatusCode::INTERNAL_SERVER_ERROR => {
-                Some(Self::Refused)
+                Some(Self::RangeRefused)
             }
             _other => None,
         }
@@ -247,12 +249,12 @@ mod tests {
         for (status, range, len, expected) in [
             (206, Some("bytes 50-99/100"), Some(50), from(50, Some(100))),
             (206, Some("bytes 40-99/*"), Some(60), from(40, None)),
-            (206, Some("bytes 60-99/100"), Some(40), Some(Part::Refused)),
-            (206, None, Some(50), Some(Part::Refused)),
+            (206, Some("bytes 60-99/100"), Some(40), Some(Part::RangeRefused)),
+            (206, None, Some(50), Some(Part::RangeRefused)),
             (200, None, Some(100), from(0, Some(100))),
             (200, None, None, from(0, None)),
-            (416, Some("bytes */100"), None, Some(Part::Refused)),
-            (500, None, None, Some(Part::Refused)),
+            (416, Some("bytes */100"), None, Some(Part::RangeRefused)),
+            (500, None, None, Some(Part::RangeRefused)),
             (503, None, None, None),
             (404, None, None, None),
         ] {

@@ -1,10 +1,10 @@
-//! Failures of connections and transfers. `Access` turns them into errors with registry and image.
+//! Failures of connections and transfers. Callers add registry and image to make a public error.
 
 use std::io;
 
 use super::url::Origin;
 
-/// The cause for messages, and what it means for the next attempt.
+/// A failed connection or transfer: `text` is shown to the user, `kind` decides the next attempt.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) text: String,
@@ -82,7 +82,7 @@ impl From<hyper::Error> for Failure {
             let error = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
             error.is_some_and(|error| error.is::<rustls::Error>())
         });
-        // A user error of hyper means that the file to upload cannot be read, or has changed.
+        // `is_user` marks an error of the request body: the file is unreadable, or has changed.
         if is_tls || error.is_user() { Self::permanent(reason) } else { Self::temporary(reason) }
     }
 }

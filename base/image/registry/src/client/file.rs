@@ -7,7 +7,7 @@ use http::header::{AUTHORIZATION, HeaderValue, LAST_MODIFIED};
 use super::Client;
 use super::connect::{PlainHttp, Rules, Zone};
 use super::failure::{Failure, Kind};
-use super::session::{REDIRECTS_MAX, redirect};
+use super::session::{REDIRECTS_MAX, redirect_target};
 use super::transport::{Request, Response};
 use super::url::Url;
 
@@ -41,7 +41,7 @@ impl RemoteFile {
         self.0.header(LAST_MODIFIED)
     }
 
-    /// The next part of the content.
+    /// The next part of the content, or `None` at its end.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, String> {
         self.0.chunk().await.map_err(|failure| failure.text)
     }
@@ -50,7 +50,7 @@ impl RemoteFile {
 impl Client {
     /// Requests a file, and follows redirects. Only the origin of `url` receives `authorization`.
     /// Loopback and link-local addresses, where clouds serve credentials, are refused unless
-    /// `allows_host` is set.
+    /// `allows_local_addresses` is set.
     ///
     /// # Errors
     /// If the request is invalid, or no server provides the file.
@@ -58,7 +58,7 @@ impl Client {
         &self,
         url: &str,
         authorization: Option<&str>,
-        allows_host: bool,
+        allows_local_addresses: bool,
     ) -> Result<RemoteFile, FileError> {
         let failed = |reason: &str| FileError::Other(reason.to_owned());
         let first_url = Url::parse(url).ok_or_else(|| failed("the URL is invalid"))?;
@@ -70,7 +70,7 @@ impl Client {
         let mut rules = Rules {
             tls: transport.connector.system_tls.clone(),
             plain_http: PlainHttp::Never,
-            closest: if allows_host { Zone::Host } else { Zone::Private },
+            closest: if allows_local_addresses { Zone::Host } else { Zone::Private },
             timeout: self.inner.options.timeouts.connect,
             pause_max: self.pause_max,
         };
@@ -83,18 +83,16 @@ impl Client {
             }
             let response =
                 Box::pin(transport.send(&request, &rules)).await.map_err(FileError::of)?;
-            let Some(next) = redirect(&Method::GET, &response, PlainHttp::Never) else {
-                return if response.status.is_success() {
-                    Ok(RemoteFile(response))
-                } else {
-                    Err(FileError::Other(format!(
-                        "invalid response status {}",
-                        response.status.as_u16()
-                    )))
-                };
+            let Some(target) = redirect_target(&Method::GET, &response, PlainHttp::Never) else {
+                if response.status.is_success() {
+                    return Ok(RemoteFile(response));
+                }
+                let status = response.status.as_u16();
+                return Err(FileError::Other(format!("invalid response status {status}")));
             };
-            url = next.map_err(FileError::Other)?;
-            // Only a server on this host may redirect to this host.
+            url = target.map_err(FileError::Other)?;
+            // Zones are ordered `Public < Private < Host`, and `closest` is the highest allowed
+            // one. So only a server on this host may redirect to this host.
             rules.closest = response.zone.max(Zone::Private);
             response.discard().await;
         }

@@ -1,5 +1,6 @@
 //! The servers of a registry: settings of containerd and Docker in `certs.d`, mirrors, insecure
-//! registries.
+//! registries. A *domain* is the name of a registry in image references, such as `docker.io`. Its
+//! `hosts.toml` can name another `server` for it, and further servers in `[host."URL"]` sections.
 
 mod certificates;
 mod file;
@@ -46,7 +47,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// The URL of an object of a repository.
+    /// The URL of a path below a repository, such as `blobs/DIGEST`.
     pub(crate) fn object(&self, repository: &str, object: &str) -> Url {
         let mut url = self.url.clone();
         url.path = format!("{}/{repository}/{object}", url.path);
@@ -83,13 +84,16 @@ pub(crate) enum Purpose {
     Registry,
 }
 
-/// Where settings come from.
+/// The inputs for loading the servers of a registry: mostly the client's options.
 pub(crate) struct HostOptions<'a> {
+    /// The `certs.d` directories.
     pub(crate) dirs: &'a [PathBuf],
+    /// The registries that may use plain HTTP or invalid certificates.
     pub(crate) insecure: &'a [String],
     pub(crate) hub_mirrors: &'a [String],
     pub(crate) system_certificates: &'a Arc<TrustedCertificates>,
     pub(crate) connect_timeout: Duration,
+    /// Maximum time to wait if a server limits the rate of requests.
     pub(crate) pause_max: Duration,
     /// Receives a warning for each setting of a file that has no effect.
     pub(crate) on_ignored: &'a dyn Fn(String),
@@ -115,10 +119,7 @@ impl HostOptions<'_> {
         let sections: Vec<Section<'_>> = file
             .hosts
             .iter()
-            .map(|(url, settings)| {
-                let url = base_url(url, settings, &path)?;
-                Ok((url, settings))
-            })
+            .map(|(url, settings)| Ok((base_url(url, settings, &path)?, settings)))
             .collect::<Result<_, Error>>()?;
         let registry = self.registry(domain, &file, &server, &sections, &dir)?;
         let mut hosts = Vec::new();
@@ -126,8 +127,9 @@ impl HostOptions<'_> {
             hosts.push(if url.is_same_server(&server) {
                 registry.clone()
             } else {
-                let is_registry_domain = url.origin.to_string() == domain_url.origin.to_string();
-                self.host(url, &[settings], &dir, is_registry_domain.then_some(domain))?
+                // A section at the domain's own address is not a mirror, whatever its path is.
+                let is_mirror = url.origin.to_string() != domain_url.origin.to_string();
+                self.host(url, &[settings], &dir, if is_mirror { None } else { Some(domain) })?
             });
         }
         if domain == DOCKER_HUB {
@@ -179,11 +181,11 @@ impl HostOptions<'_> {
         Ok(registry)
     }
 
-    /// The first `hosts.toml` for the registry, with its directory.
+    /// The first `hosts.toml` for the registry, with its directory. Without one, both are empty.
     fn hosts_file(&self, domain: &str) -> Result<(PathBuf, HostsFile), Error> {
-        let own = self.dirs.iter().flat_map(|dir| own_dirs(dir, domain));
+        let specific = self.dirs.iter().flat_map(|dir| domain_dirs(dir, domain));
         let default = self.dirs.iter().map(|dir| dir.join(DIR_DEFAULT));
-        for dir in own.chain(default) {
+        for dir in specific.chain(default) {
             if let Some(file) = HostsFile::read(&dir.join("hosts.toml"))? {
                 return Ok((dir, file));
             }
@@ -205,8 +207,8 @@ impl HostOptions<'_> {
         names.extend(domain.filter(|domain| *domain != names[0]).map(str::to_owned));
         let mut certificates = Certificates::default();
         for name in &names {
-            for own in self.dirs.iter().flat_map(|dir| own_dirs(dir, name)) {
-                certificates.add_dir(&own)?;
+            for domain_dir in self.dirs.iter().flat_map(|dir| domain_dirs(dir, name)) {
+                certificates.add_dir(&domain_dir)?;
             }
         }
         for settings in settings {
@@ -220,11 +222,11 @@ impl HostOptions<'_> {
         }
         let is_insecure = insecure::is_listed(self.insecure, &url.origin, &names);
         let skip_verify = is_insecure || settings.iter().any(|settings| settings.skip_verify);
-        let can = |capability| settings.iter().all(|settings| settings.can(capability));
+        let allows = |capability| settings.iter().all(|settings| settings.allows(capability));
         Ok(Host {
             is_mirror: domain.is_none(),
-            resolves: can("resolve"),
-            pulls: can("pull"),
+            resolves: allows("resolve"),
+            pulls: allows("pull"),
             headers,
             rules: Rules {
                 tls: certificates.into_tls(self.system_certificates, skip_verify)?,
@@ -240,7 +242,7 @@ impl HostOptions<'_> {
 }
 
 /// Parses a configured server into the URL that precedes repository names. HTTPS is the default.
-/// `path` names the origin of the setting in errors.
+/// `path` is the file or option with the setting, for errors.
 fn base_url(text: &str, settings: &HostSettings, path: &Path) -> Result<Url, Error> {
     let url = if text.contains("://") {
         Url::parse(text)
@@ -263,7 +265,7 @@ fn base_url(text: &str, settings: &HostSettings, path: &Path) -> Result<Url, Err
 }
 
 /// The directories in `certs.d` for a registry: containerd's `host_port_`, then `host:port`.
-fn own_dirs(dir: &Path, domain: &str) -> Vec<PathBuf> {
+fn domain_dirs(dir: &Path, domain: &str) -> Vec<PathBuf> {
     let mut dirs = vec![dir.join(domain)];
     if let Some((host, port)) = domain.rsplit_once(':') {
         dirs.insert(0, dir.join(format!("{host}_{port}_")));

@@ -7,13 +7,13 @@ use super::Client;
 use super::access::Access;
 use super::challenge::Challenge;
 use super::hosts::{DOCKER_HUB, Host, Purpose};
-use super::token::{Challenged, Exchange, TokenUse, basic, registry_token};
+use super::token::{Exchange, ReceivedChallenge, TokenUse, basic_auth, registry_token};
 use super::transport::Request;
 use crate::{Credentials, Error};
 
 impl Client {
-    /// Checks credentials. Returns the ones to store: an identity token if the registry issued one,
-    /// so that the password need not be kept.
+    /// Checks credentials. Returns the ones to store: an identity token (a long-lived replacement
+    /// for the password) if the registry issued one, or else `credentials`.
     pub async fn login(
         &self,
         registry: &str,
@@ -38,22 +38,23 @@ impl Client {
         let session = &self.inner.session;
         let mut request = Request::new(Method::GET, host.url.clone());
         request.url.path.push('/');
+        // The first request has no credentials: its response names the kind that is required.
         let response = session.follow(host, access, &request, None).await?;
-        let Some(challenged) = Challenged::of(&response) else {
+        let Some(received) = ReceivedChallenge::of(&response) else {
             // A registry without authentication accepts any credentials.
             access.check(host, response).await?;
             return Ok(credentials.clone());
         };
         response.discard().await;
         let mut to_store = credentials.clone();
-        let header = match (registry_token(Some(credentials)), &challenged.challenge) {
+        let header = match (registry_token(Some(credentials)), &received.challenge) {
             (Some(token), _) => Some(token.header),
-            (None, Challenge::Basic) => basic(Some(credentials)).map(|basic| basic.header),
+            (None, Challenge::Basic) => basic_auth(Some(credentials)).map(|basic| basic.header),
             (None, Challenge::Bearer(bearer)) => {
                 let exchange = Exchange {
                     host,
                     access,
-                    challenged: &challenged,
+                    received: &received,
                     bearer,
                     credentials: Some(credentials),
                 };
@@ -75,12 +76,13 @@ impl Client {
     }
 }
 
-/// The domain of a registry as users write it, with or without scheme and path.
+/// The domain of a registry as users write it, with or without scheme and path. An empty text
+/// selects Docker Hub.
 pub(crate) fn domain(registry: &str) -> Result<String, Error> {
     let invalid = || Error::InvalidRegistry(oci::printable(registry.as_bytes()));
     let name = registry.split_once("://").map_or(registry, |(_, name)| name);
     let name = name.split('/').next().unwrap_or_default();
-    if name.is_empty() && registry.is_empty() {
+    if registry.is_empty() {
         return Ok(DOCKER_HUB.to_owned());
     }
     // A registry is only usable if an image reference can name it, so parse it as part of one.

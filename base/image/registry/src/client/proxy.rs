@@ -15,9 +15,9 @@ use super::url::Origin;
 /// passwords.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Proxies {
-    /// Proxy of registries with plain HTTP.
+    /// The proxy for servers with plain HTTP.
     pub http: String,
-    /// Proxy of registries with HTTPS.
+    /// The proxy for servers with HTTPS.
     pub https: String,
     /// Hosts that are reached directly, separated by commas.
     pub exceptions: String,
@@ -94,6 +94,7 @@ fn is_exempt(exceptions: &str, target: &Origin) -> bool {
 
 /// Whether `network/len` contains `ip`.
 pub(crate) fn network_contains(network: IpAddr, len: u32, ip: IpAddr) -> bool {
+    // For `::/0`, the shift by 128 bits overflows; the prefix is then empty.
     let prefix = |bits: u128, width: u32| bits.checked_shr(width - len).unwrap_or(0);
     match (network, ip) {
         (IpAddr::V4(network), IpAddr::V4(ip)) if len <= Ipv4Addr::BITS => {
@@ -127,7 +128,7 @@ pub(crate) struct Proxy {
 impl Proxy {
     fn parse(value: &str) -> Option<Self> {
         let (scheme, rest) = value.split_once("://").unwrap_or(("http", value));
-        let (protocol, port) = match scheme.to_ascii_lowercase().as_str() {
+        let (protocol, default_port) = match scheme.to_ascii_lowercase().as_str() {
             "http" => (Protocol::Http, 80),
             "https" => (Protocol::Https, 443),
             "socks5" | "socks5h" => (Protocol::Socks5, 1080),
@@ -143,7 +144,7 @@ impl Proxy {
         let mut origin = Origin::parse(protocol == Protocol::Https, authority)?;
         // Without an explicit port, use the protocol's default: `Origin` does not know SOCKS.
         if !authority.ends_with(&format!(":{}", origin.port)) {
-            origin.port = port;
+            origin.port = default_port;
         }
         Some(Self {
             protocol,
@@ -167,11 +168,11 @@ impl Proxy {
         if self.protocol == Protocol::Socks5 {
             self.socks5(stream, target).await
         } else {
-            self.connect(stream, target).await
+            self.http_connect(stream, target).await
         }
     }
 
-    async fn connect<S>(&self, stream: &mut S, target: &Origin) -> io::Result<()>
+    async fn http_connect<S>(&self, stream: &mut S, target: &Origin) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -184,7 +185,7 @@ impl Proxy {
             authorization.unwrap_or_default()
         );
         stream.write_all(request.as_bytes()).await?;
-        // The bytes after the head belong to the connection, so nothing reads ahead.
+        // The bytes after the headers belong to the tunnel, so read one byte at a time.
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
             if head.len() == HEAD_LEN_MAX {
@@ -207,7 +208,8 @@ impl Proxy {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let failed = |what: &str| Err(io::Error::other(format!("the SOCKS proxy {what}")));
-        // Version 5, with one method: 2 is user name and password, 0 is no authentication.
+        // Version 5, with one method: 2 is user name and password, 0 is no authentication. The
+        // proxy accepts by repeating version and method.
         let method = if self.user.is_some() { 2 } else { 0 };
         stream.write_all(&[5, 1, method]).await?;
         if stream.read_u16().await? != 0x0500 | u16::from(method) {

@@ -1,5 +1,7 @@
 //! Manifests that refer to an image, such as its signatures.
 
+use std::ops::ControlFlow;
+
 use oci::Digest;
 use oci::referrers::Referrers;
 use types::image::Reference;
@@ -10,8 +12,9 @@ use super::hosts::Host;
 use crate::{Credentials, Error};
 
 impl Client {
-    /// Passes each page of the manifests whose subject has this digest to `add`. Returns false if
-    /// the registry cannot list them: clients then keep an index under the tag `sha256-HEX`.
+    /// Lists the manifests that refer to the digest `subject`, and passes each page to `add`.
+    /// Returns false if the registry lacks this API. The OCI specification then expects the list
+    /// under the tag `sha256-HEX`, where the caller has to look.
     pub async fn referrers(
         &self,
         repository: &Reference,
@@ -23,7 +26,7 @@ impl Client {
         let url = |host: &Host| host.object(&access.repository, &format!("referrers/{subject}"));
         let add_page = |page: Referrers| {
             add(page);
-            true // Continue with the next page.
+            ControlFlow::Continue(())
         };
         match self.pages(&access, url, add_page).await {
             Ok(()) => Ok(true),

@@ -33,8 +33,8 @@ use crate::Error;
 
 /// Maximum delay between two attempts.
 const DELAY_MAX: Duration = Duration::from_secs(30);
-/// Maximum time that a server can make requests wait.
-const PAUSE_MAX: Duration = Duration::from_mins(5);
+/// Maximum length of a pause: a longer `Retry-After` is shortened.
+const RETRY_AFTER_MAX: Duration = Duration::from_mins(5);
 /// Time during which an unreachable mirror is only used if the registry fails.
 const MIRROR_PAUSE: Duration = Duration::from_mins(1);
 /// Replaces [`MIRROR_PAUSE`] for a mirror that has sent wrong content.
@@ -51,28 +51,28 @@ impl<K> Default for Pauses<K> {
 }
 
 impl<K: Clone + Eq + Hash> Pauses<K> {
-    /// Extends the pause of a server. Returns whether it had none.
-    pub(crate) fn set(&self, server: &K, duration: Duration) -> bool {
+    /// Starts a pause, or extends a running one. Returns whether none was running.
+    pub(crate) fn start(&self, key: &K, duration: Duration) -> bool {
         let now = Instant::now();
         let mut pauses = self.0.lock();
         pauses.retain(|_, (until, _)| *until > now);
-        let is_new = !pauses.contains_key(server);
-        let (until, _) = pauses.entry(server.clone()).or_insert((now, String::new()));
+        let is_new = !pauses.contains_key(key);
+        let (until, _) = pauses.entry(key.clone()).or_insert((now, String::new()));
         *until = (*until).max(now + duration);
         is_new
     }
 
-    /// Adds the reason to the pause of a server.
-    pub(crate) fn explain(&self, server: &K, reason: &str) {
-        if let Some((_, pause_reason)) = self.0.lock().get_mut(server) {
+    /// Replaces the reason of a pause, which is empty at first.
+    pub(crate) fn explain(&self, key: &K, reason: &str) {
+        if let Some((_, pause_reason)) = self.0.lock().get_mut(key) {
             reason.clone_into(pause_reason);
         }
     }
 
-    /// The rest of the pause of a server, and the reason.
-    pub(crate) fn remaining(&self, server: &K) -> Option<(Duration, String)> {
+    /// The remaining time and the reason of a pause, if one is running.
+    pub(crate) fn remaining(&self, key: &K) -> Option<(Duration, String)> {
         let pauses = self.0.lock();
-        let (until, reason) = pauses.get(server)?;
+        let (until, reason) = pauses.get(key)?;
         let remaining = until.saturating_duration_since(Instant::now());
         (!remaining.is_zero()).then(|| (remaining, reason.clone()))
     }
@@ -109,7 +109,7 @@ pub(crate) fn retry_after(status: StatusCode, headers: &HeaderMap) -> Option<Dur
             difference.try_into().unwrap_or_default()
         }
     };
-    Some(pause.min(PAUSE_MAX))
+    Some(pause.min(RETRY_AFTER_MAX))
 }
 
 /// The servers that are asked for an object: each mirror once, then the registry several times.
@@ -128,8 +128,8 @@ pub(crate) struct Sources {
     /// Whether the current mirror has sent something.
     is_mirror_alive: bool,
     /// Failed attempts at the registry since the last progress.
-    tries: u32,
-    tries_max: u32,
+    failed_attempts: u32,
+    attempts_max: u32,
     backoff: Backoff,
     /// Total time that the registry made the requests wait.
     paused: Duration,
@@ -140,7 +140,7 @@ impl Sources {
         transport: Arc<Transport>,
         mirrors: Vec<Host>,
         registry: Host,
-        tries_max: u32,
+        attempts_max: u32,
         first_delay: Duration,
     ) -> Self {
         let is_paused = |host: &Host| {
@@ -159,8 +159,8 @@ impl Sources {
             registry_error: None,
             mirror_errors: Vec::new(),
             is_mirror_alive: false,
-            tries: 0,
-            tries_max,
+            failed_attempts: 0,
+            attempts_max,
             backoff: Backoff::new(first_delay, DELAY_MAX),
             paused: Duration::ZERO,
         }
@@ -179,13 +179,16 @@ impl Sources {
                 self.on_mirror_failure(&host, &error);
             }
         } else {
-            self.tries += 1;
+            self.failed_attempts += 1;
             self.queued = std::mem::take(&mut self.deferred_mirrors).into_iter();
             self.registry_error = Some(error);
         }
         self.is_mirror_alive = false;
         self.current = self.queued.next();
-        match self.registry_error.take_if(|_| self.current.is_none()) {
+        if self.current.is_some() {
+            return Ok(());
+        }
+        match self.registry_error.take() {
             Some(error) => self.wait_for_retry(error).await,
             None => Ok(()),
         }
@@ -204,7 +207,7 @@ impl Sources {
             }
         }
         let is_too_long = self.paused > self.registry.rules.pause_max;
-        let is_exhausted = self.tries >= self.tries_max || is_too_long;
+        let is_exhausted = self.failed_attempts >= self.attempts_max || is_too_long;
         if !error.is_temporary() || is_exhausted {
             return Err(error.with_mirrors(&self.mirror_errors));
         }
@@ -216,7 +219,7 @@ impl Sources {
 
     /// The transfer made progress: the registry gets all attempts again.
     pub(crate) fn on_progress(&mut self) {
-        self.tries = 0;
+        self.failed_attempts = 0;
         self.backoff.reset();
         self.paused = Duration::ZERO;
         self.is_mirror_alive = true;
@@ -230,14 +233,14 @@ impl Sources {
         };
         let transport = &self.transport;
         let id = mirror.id();
-        transport.failed_mirrors.set(&id, pause);
+        transport.failed_mirrors.start(&id, pause);
         // A mirror need not have every image, so this is not worth reporting.
         if error.is_not_found() {
             return;
         }
         let name = &mirror.url.origin;
         // The warning is limited, because each image needs many requests that fail alike.
-        if transport.reported.set(&id, MIRROR_PAUSE) {
+        if transport.recent_warnings.start(&id, MIRROR_PAUSE) {
             tracing::warn!(mirror = %name, %error, "failed to use registry mirror");
         }
         let message = format!("mirror {name}: {}", error.reason());
@@ -247,10 +250,9 @@ impl Sources {
     }
 }
 
-/// Sets a mirror aside that sent wrong content.
-pub(crate) fn reject_mirror(transport: &Transport, mirror: &str) {
-    let mirror = mirror.to_owned();
-    transport.failed_mirrors.set(&mirror, WRONG_MIRROR_PAUSE);
+/// Defers the mirror with this ID, because it has sent wrong content.
+pub(crate) fn reject_mirror(transport: &Transport, id: &str) {
+    transport.failed_mirrors.start(&id.to_owned(), WRONG_MIRROR_PAUSE);
 }
 
 #[cfg(test)]
@@ -269,7 +271,7 @@ mod tests {
         let limited = StatusCode::TOO_MANY_REQUESTS;
         let seconds = |headers| retry_after(limited, &headers).map(|pause| pause.as_secs());
         assert_eq!(seconds(headers(&[(RETRY_AFTER, " 7 ")])), Some(7));
-        assert_eq!(seconds(headers(&[(RETRY_AFTER, "86400")])), Some(PAUSE_MAX.as_secs()));
+        assert_eq!(seconds(headers(&[(RETRY_AFTER, "86400")])), Some(RETRY_AFTER_MAX.as_secs()));
         assert_eq!(seconds(headers(&[(RETRY_AFTER, "-1")])), None);
         assert_eq!(seconds(headers(&[])), None);
         let date = (DATE, "Sun, 06 Nov 1994 08:49:37 GMT");
@@ -285,12 +287,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn pauses_hold_all_requests_to_a_server() {
         let pauses = Pauses::default();
-        let origin = |port| Origin::parse(true, &format!("reg.example:{port}")).expect("valid");
+        let origin = |port| Origin::parse_https(&format!("reg.example:{port}")).expect("valid");
         let paused = origin(1);
         let other = origin(2);
         let start = Instant::now();
-        assert!(pauses.set(&paused, Duration::from_secs(9)));
-        assert!(!pauses.set(&paused, Duration::from_secs(3)));
+        assert!(pauses.start(&paused, Duration::from_secs(9)), "the pause is new");
+        assert!(!pauses.start(&paused, Duration::from_secs(3)), "the longer pause continues");
         pauses.explain(&paused, "too many requests");
         let limit = Duration::from_secs(10);
         assert!(pauses.wait(&other, limit).await.is_ok());
@@ -298,8 +300,9 @@ mod tests {
         let reason = refused.expect_err("too long").text;
         assert!(reason.starts_with("too many requests"), "{reason}");
         assert_eq!(start.elapsed().as_secs(), 0);
-        let (one, two) = tokio::join!(pauses.wait(&paused, limit), pauses.wait(&paused, limit));
-        assert!(one.is_ok() && two.is_ok());
+        let (first, second) =
+            tokio::join!(pauses.wait(&paused, limit), pauses.wait(&paused, limit));
+        assert!(first.is_ok() && second.is_ok());
         assert_eq!(start.elapsed().as_secs(), 9);
     }
 }

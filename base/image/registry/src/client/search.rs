@@ -1,5 +1,7 @@
 //! Search for repositories.
 
+use std::ops::ControlFlow;
+
 use serde::{Deserialize, Deserializer};
 
 use super::Client;
@@ -24,13 +26,13 @@ pub struct FoundRepository {
 }
 
 #[derive(Deserialize)]
-struct Results {
+struct SearchPage {
     #[serde(default, deserialize_with = "null_as_default")]
     results: Vec<FoundRepository>,
 }
 
 #[derive(Deserialize)]
-struct Catalog {
+struct CatalogPage {
     #[serde(default, deserialize_with = "null_as_default")]
     repositories: Vec<String>,
 }
@@ -45,7 +47,7 @@ where
 
 impl Client {
     /// Searches a registry for repositories. Docker Hub and some other registries have a search of
-    /// their own. For the rest, all names in the catalog that contain the text are returned.
+    /// their own. For the rest, the text is looked up in their list of all names, `_catalog`.
     pub async fn search(
         &self,
         registry: &str,
@@ -54,8 +56,7 @@ impl Client {
         credentials: Option<&Credentials>,
     ) -> Result<Vec<FoundRepository>, Error> {
         let access = Access::search(registry, credentials);
-        let found = self.search_v1(&access, text, count_max).await;
-        let mut found = match found {
+        let mut found = match self.search_v1(&access, text, count_max).await {
             Err(error) if error.is_not_found() && registry != DOCKER_HUB => {
                 self.search_catalog(&access, text, count_max).await?
             }
@@ -79,8 +80,8 @@ impl Client {
                 HUB_SEARCH_HOST.clone_into(&mut host.url.origin.host);
             }
             let url = search_url(&host.url).with_query(&query);
-            match self.page::<Results>(&host, access, &url).await {
-                Ok((page, _)) => return Ok(page.results),
+            match self.page::<SearchPage>(&host, access, &url).await {
+                Ok((page, _next_url)) => return Ok(page.results),
                 Err(error) => sources.prepare_retry(error).await?,
             }
         }
@@ -98,10 +99,10 @@ impl Client {
             url.with_query("n=100")
         };
         let mut found = Vec::new();
-        let add = |page: Catalog| {
+        let add = |page: CatalogPage| {
             let names = page.repositories.into_iter().filter(|name| name.contains(text));
             found.extend(names.map(|name| FoundRepository { name, ..FoundRepository::default() }));
-            found.len() < count_max
+            if found.len() < count_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
         self.pages(access, url, add).await?;
         Ok(found)

@@ -1,8 +1,8 @@
 //! Requests with authorization and redirects.
 //!
-//! A registry names its token server in a challenge. The session remembers challenges and tokens,
-//! so only the first request is refused and repeated. Redirect targets outside of the registry
-//! receive no credentials.
+//! A registry names its token server in a challenge, the header `WWW-Authenticate`. The session
+//! remembers challenges and tokens, so only the first request is refused and repeated. Redirect
+//! targets outside of the registry receive no credentials.
 //!
 //! ```text
 //! GET registry/v2/web/manifests/1                   401, Bearer realm="https://auth/token"
@@ -21,7 +21,7 @@ use super::access::Access;
 use super::challenge::Challenge;
 use super::connect::{PlainHttp, Zone};
 use super::hosts::Host;
-use super::token::{Challenged, Tokens, registry_token};
+use super::token::{ReceivedChallenge, Tokens, registry_token};
 use super::transport::{Request, Response, Transport};
 use super::url::{Origin, Url};
 use crate::Error;
@@ -51,6 +51,7 @@ impl Session {
         access: &Access,
         request: &Request,
     ) -> Result<Response, Error> {
+        // The user may have supplied a finished token, which needs no token server.
         if let Some(token) = registry_token(access.credentials_for(host)) {
             let response = self.follow(host, access, request, Some(&token.header)).await?;
             return self.check_credentials(host, access, response, CheckedBy::Registry).await;
@@ -67,26 +68,26 @@ impl Session {
         if !is_refusal(host, &response) {
             return Ok(response);
         }
-        let challenged = match Challenged::of(&response) {
-            Some(challenged) => Some(challenged),
-            None => self.ping(host, access).await?,
+        let received = match ReceivedChallenge::of(&response) {
+            Some(received) => Some(received),
+            None => self.fetch_challenge(host, access).await?,
         };
-        let Some(challenged) = challenged else {
+        let Some(received) = received else {
             return Ok(response);
         };
-        let checked_by = match challenged.challenge {
+        let checked_by = match received.challenge {
             Challenge::Basic => CheckedBy::Registry,
             Challenge::Bearer(_) => CheckedBy::TokenServer,
         };
-        tokens.remember(host, access, challenged.clone());
+        tokens.remember(host, access, received.clone());
         // If the refused token was new, another one from the same server would have no more rights.
         let is_final = first_authorization.as_ref().is_some_and(|first| first.is_new)
-            && cached_challenge.is_some_and(|cached| cached.is_equivalent(&challenged));
+            && cached_challenge.is_some_and(|cached| cached.is_equivalent(&received));
         if is_final {
             return self.check_credentials(host, access, response, checked_by).await;
         }
         let new_authorization =
-            tokens.authorize(transport, host, access, &challenged, sent_header).await?;
+            tokens.authorize(transport, host, access, &received, sent_header).await?;
         let Some(new_authorization) = new_authorization else {
             return Ok(response);
         };
@@ -111,13 +112,17 @@ impl Session {
     }
 
     /// Fetches the challenge from `/v2/`. Some registries omit it in other 401 responses.
-    async fn ping(&self, host: &Host, access: &Access) -> Result<Option<Challenged>, Error> {
+    async fn fetch_challenge(
+        &self,
+        host: &Host,
+        access: &Access,
+    ) -> Result<Option<ReceivedChallenge>, Error> {
         let mut request = Request::new(Method::GET, host.url.clone());
         request.url.path.push('/');
         let response = self.follow(host, access, &request, None).await?;
-        let challenged = Challenged::of(&response);
+        let received = ReceivedChallenge::of(&response);
         response.discard().await;
-        Ok(challenged)
+        Ok(received)
     }
 
     /// Sends the request, and follows redirects. Only the registry itself receives the
@@ -129,30 +134,31 @@ impl Session {
         request: &Request,
         authorization: Option<&HeaderValue>,
     ) -> Result<Response, Error> {
-        let mut own_headers = request.headers.clone();
-        own_headers.extend(host.headers.clone());
-        own_headers.extend(authorization.map(|value| (AUTHORIZATION, value.clone())));
-        let mut next = Request { headers: own_headers.clone(), ..request.clone() };
+        let mut registry_headers = request.headers.clone();
+        registry_headers.extend(host.headers.clone());
+        registry_headers.extend(authorization.map(|value| (AUTHORIZATION, value.clone())));
+        let mut next = Request { headers: registry_headers.clone(), ..request.clone() };
         let mut rules = host.rules.clone();
         // Origin and zone of the first redirect's sender, which is the registry itself.
         let mut registry: Option<(Origin, Zone)> = None;
         for _ in 0..=REDIRECTS_MAX {
             let response = self.transport.send(&next, &rules).await;
-            let name = next.url.origin.to_string();
-            let response = response.map_err(|failure| access.unreachable(&name, failure))?;
+            let server = next.url.origin.to_string();
+            let response = response.map_err(|failure| access.unreachable(&server, failure))?;
             // An insecure registry may redirect blobs to plain HTTP, because digests protect them.
             let plain_http = if request.is_blob { host.rules.plain_http } else { PlainHttp::Never };
-            let Some(url) = redirect(&next.method, &response, plain_http) else {
+            let Some(url) = redirect_target(&next.method, &response, plain_http) else {
                 return Ok(response);
             };
             let url = url.map_err(|reason| access.invalid(host, reason))?;
-            let (own_origin, own_zone) =
+            let (registry_origin, registry_zone) =
                 registry.get_or_insert_with(|| (response.url.origin.clone(), response.zone));
-            if url.origin == *own_origin {
+            if url.origin == *registry_origin {
                 rules = host.rules.clone();
-                next.headers = own_headers.clone();
+                next.headers = registry_headers.clone();
             } else {
-                rules = host.rules.for_referred((*own_zone).max(Zone::Private));
+                // Only a registry on this host may redirect to this host, the zone above `Private`.
+                rules = host.rules.for_referred((*registry_zone).max(Zone::Private));
                 next.headers = request.headers.clone();
             }
             next.url = url;
@@ -175,7 +181,7 @@ pub(crate) fn is_registry(host: &Host, origin: &Origin) -> bool {
 }
 
 /// The target of a redirect, or the reason why it is refused. `None` for other responses.
-pub(super) fn redirect(
+pub(super) fn redirect_target(
     method: &Method,
     response: &Response,
     plain_http: PlainHttp,
@@ -186,8 +192,10 @@ pub(super) fn redirect(
         301..=303 => matches!(*method, Method::GET | Method::HEAD),
         _other => false,
     };
-    let location = response.header(LOCATION).filter(|_| is_redirect)?;
-    Some(resolve_location(&response.url, location, plain_http))
+    if !is_redirect {
+        return None;
+    }
+    Some(resolve_location(&response.url, response.header(LOCATION)?, plain_http))
 }
 
 /// Resolves the `Location` of a response from `base`. A step from HTTPS to plain HTTP requires

@@ -1,5 +1,7 @@
 //! Lists of tags, and their pages.
 
+use std::ops::ControlFlow;
+
 use http::header::LINK;
 use http::{HeaderMap, Method};
 use serde::Deserialize;
@@ -41,18 +43,18 @@ impl Client {
             let page = page.tags.unwrap_or_default().into_iter().flatten();
             // Some registries also list digests.
             tags.extend(page.filter(|tag| check_tag(tag).is_ok()));
-            true // Continue with the next page.
+            ControlFlow::Continue(())
         };
         self.pages(&access, url, add).await?;
         Ok(tags)
     }
 
-    /// Gets the pages of a list until it ends or `add` returns false.
+    /// Gets the pages of a list until it ends or `add` breaks.
     pub(super) async fn pages<P: DeserializeOwned>(
         &self,
         access: &Access,
         first_url: impl Fn(&Host) -> Url,
-        mut add: impl FnMut(P) -> bool,
+        mut add: impl FnMut(P) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let mut sources = self.sources(access, Purpose::Registry)?;
         let mut url = first_url(sources.host());
@@ -60,9 +62,11 @@ impl Client {
         loop {
             match self.page(sources.host(), access, &url).await {
                 Ok((page, next)) => {
-                    let needs_more = add(page);
+                    if add(page).is_break() {
+                        return Ok(());
+                    }
                     page_count += 1;
-                    match next.filter(|_| needs_more) {
+                    match next {
                         Some(next) if page_count < PAGES_MAX && next != url => url = next,
                         None => return Ok(()),
                         Some(_) => {
@@ -88,8 +92,9 @@ impl Client {
         let response = access.check(host, response).await?;
         let next = next_page(&response.headers, url);
         let content = response.read(PAGE_LEN_MAX).await;
-        let name = host.url.origin.to_string();
-        let content = content.map_err(|failure| access.unreachable(&name, failure))?;
+        let registry = host.url.origin.to_string();
+        let content = content.map_err(|failure| access.unreachable(&registry, failure))?;
+        // A page above the size limit becomes empty, and so is invalid.
         let page = serde_json::from_slice(&content.unwrap_or_default());
         let invalid = |_| access.invalid(host, "it is not the requested list".to_owned());
         Ok((page.map_err(invalid)?, next))
@@ -104,8 +109,10 @@ fn next_page(headers: &HeaderMap, url: &Url) -> Option<Url> {
     links.find_map(|link| {
         let (target, parameters) = link.split_once('>')?;
         let parameters = parameters.to_ascii_lowercase().replace(['"', ' '], "");
-        let next = url.join(target).filter(|_| parameters.contains("rel=next"))?;
-        Some(Url { origin: url.origin.clone(), path: next.path })
+        if !parameters.contains("rel=next") {
+            return None;
+        }
+        Some(Url { origin: url.origin.clone(), path: url.join(target)?.path })
     })
 }
 

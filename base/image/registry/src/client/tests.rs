@@ -3,6 +3,8 @@
 
 mod server;
 
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use oci::Digest;
@@ -10,6 +12,7 @@ use oci::manifest::{Descriptor, OCI_MANIFEST};
 use types::image::Reference;
 
 use self::server::{Server, response};
+use super::session::REDIRECTS_MAX;
 use super::{Client, Options, Proxies, Timeouts, Uploaded};
 use crate::{Credentials, Error};
 
@@ -59,8 +62,8 @@ async fn read(mut download: super::Download) -> Result<String, Error> {
     Ok(String::from_utf8(content).expect("text"))
 }
 
-/// A registry that wants a token from `/token` on its own host.
-fn registry(request: &str, address: std::net::SocketAddr, respond: impl Fn() -> String) -> String {
+/// The response of a registry that demands a token from its own `/token`, and then uses `respond`.
+fn require_token(request: &str, address: SocketAddr, respond: impl Fn() -> String) -> String {
     if request.starts_with("GET /token?") {
         assert!(request.contains("service=reg&client_id=swarm&scope=repository:team/web:pull"));
         return response("200 OK", &[], r#"{"access_token":"t1"}"#);
@@ -76,7 +79,7 @@ fn registry(request: &str, address: std::net::SocketAddr, respond: impl Fn() -> 
 #[tokio::test]
 async fn tokens_are_fetched_once() {
     let server = Server::start("127.0.0.1", |address, request| {
-        registry(request, address, || {
+        require_token(request, address, || {
             let digest = format!("Docker-Content-Digest: {}", Digest::of(MANIFEST.as_bytes()));
             let media_type = format!("Content-Type: {OCI_MANIFEST}; charset=utf-8");
             let content = if request.starts_with("HEAD") { "" } else { MANIFEST };
@@ -92,14 +95,14 @@ async fn tokens_are_fetched_once() {
     assert_eq!(descriptor, blob(MANIFEST));
     let content = client.manifest(&image, &descriptor, Some(&alice)).await;
     assert_eq!(content.expect("found"), MANIFEST.as_bytes());
-    let lines = server.requests();
-    let lines: Vec<_> = lines.iter().filter_map(|request| request.lines().next()).collect();
+    let requests = server.requests();
+    let lines: Vec<_> = requests.iter().filter_map(|request| request.lines().next()).collect();
     let by_digest = format!("GET /v2/team/web/manifests/{} HTTP/1.1", descriptor.digest);
     // The refused HEAD, the token request, the same HEAD again, and a GET with the cached token.
     assert_eq!(lines.len(), 4, "{lines:?}");
     assert_eq!(lines[0], lines[2]);
     assert_eq!(lines[3], by_digest);
-    let password_uses = server.requests().iter().filter(|r| r.contains(ALICE_BASIC)).count();
+    let password_uses = requests.iter().filter(|request| request.contains(ALICE_BASIC)).count();
     assert_eq!(password_uses, 1);
 }
 
@@ -119,7 +122,7 @@ async fn redirect_targets_get_no_secrets() {
     let storage = Server::start("127.0.0.1", |_, _| response("200 OK", &[], "blob")).await;
     let target = format!("Location: http://{}/signed?a=b", storage.address);
     let server = Server::start("127.0.0.1", move |address, request| {
-        registry(request, address, || response("307 Temporary Redirect", &[&target], ""))
+        require_token(request, address, || response("307 Temporary Redirect", &[&target], ""))
     })
     .await;
     let dir = tempfile::tempdir().expect("a directory");
@@ -142,8 +145,7 @@ async fn endless_redirects_end() {
     let download = client().download(&image(&server), &blob("blob"), None);
     let error = read(download).await.expect_err("no end");
     assert!(error.to_string().contains("redirects too often"), "{error}");
-    // The first request and `REDIRECTS_MAX` redirects.
-    assert_eq!(server.requests().len(), 11);
+    assert_eq!(server.requests().len(), 1 + REDIRECTS_MAX);
 }
 
 #[tokio::test]
@@ -153,7 +155,7 @@ async fn mirrors_get_no_credentials() {
     })
     .await;
     let server = Server::start("127.0.0.1", |address, request| {
-        registry(request, address, || response("200 OK", &[], MANIFEST))
+        require_token(request, address, || response("200 OK", &[], MANIFEST))
     })
     .await;
     let dir = tempfile::tempdir().expect("a directory");
@@ -163,6 +165,7 @@ async fn mirrors_get_no_credentials() {
     let client = client_with(|options| options.host_dirs = vec![dir.path().to_owned()]);
     let content = client.manifest(&image(&server), &blob(MANIFEST), Some(&alice())).await;
     assert_eq!(content.expect("found at the registry"), MANIFEST.as_bytes());
+    // A mirror receives the name of the registry in the parameter `ns`.
     assert!(mirror.received("?ns=") && !mirror.received("authorization"));
     assert!(server.received(ALICE_BASIC));
 }
@@ -186,12 +189,12 @@ async fn foreign_upload_locations_get_no_credentials() {
     let image = image(&server);
     let blob = blob("blob");
     let alice = alice();
-    let sent = std::sync::atomic::AtomicU64::new(0);
-    let progress = |bytes| sent.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    let sent = AtomicU64::new(0);
+    let progress = |bytes| sent.store(bytes, Ordering::Relaxed);
     let client = client();
     let uploaded = client.upload(&image, &blob, file.path(), None, Some(&alice), &progress).await;
     assert_eq!(uploaded.expect("uploaded"), Uploaded::Sent);
-    assert_eq!(sent.into_inner(), 4);
+    assert_eq!(sent.into_inner(), blob.size);
     let expected = format!("PUT /upload?state=1&digest={} HTTP/1.1", blob.digest);
     assert!(storage.received(&expected) && storage.received("\r\n\r\nblob"));
     assert!(!storage.received("authorization"));
@@ -213,6 +216,7 @@ async fn documents_have_limits() {
     let image = image(&server);
     let error = client.manifest(&image, &blob("x"), None).await;
     assert!(matches!(error, Err(Error::TooLarge { limit: 4_194_304, .. })), "{error:?}");
+    // Blobs are limited to the size in their descriptor: 5 bytes, but the server sends 20.
     let error = client.document(&image, &blob("short"), None).await;
     assert!(matches!(error, Err(Error::TooLarge { limit: 5, .. })), "{error:?}");
     let error = read(client.download(&image, &blob("short"), None)).await;

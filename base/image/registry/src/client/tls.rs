@@ -16,6 +16,7 @@ pub(crate) struct Tls {
     pub(crate) id: Digest,
     trusted: Arc<TrustedCertificates>,
     client: Option<Arc<SingleCertAndKey>>,
+    /// Whether any certificate of a server is accepted.
     skip_verify: bool,
 }
 
@@ -53,8 +54,7 @@ impl Tls {
         Ok(Self { id, trusted, client: client.transpose()?, skip_verify })
     }
 
-    /// The settings for other servers that a registry refers to: they do not see the client
-    /// certificate.
+    /// The settings for other servers that a registry names, such as the target of a redirect.
     pub(crate) fn without_client_certificate(&self) -> Self {
         // A different ID keeps these requests off connections that have sent the certificate.
         let id = Digest::of(self.id.hex().as_bytes());

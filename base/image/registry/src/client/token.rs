@@ -1,4 +1,7 @@
 //! Authorization of requests: tokens are fetched once, shared, and renewed before they expire.
+//!
+//! A registry names its token server in a challenge, the header `WWW-Authenticate`. That server
+//! exchanges a password, or an identity token from an earlier login, for a short-lived token.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -33,16 +36,17 @@ const RESPONSE_LEN_MAX: u64 = 256 << 10;
 /// Maximum size of each cache. A full one drops all challenges, or all tokens that are not in use.
 const ENTRIES_MAX: usize = 1000;
 
-/// A challenge with the origin and zone of its sender, which restrict the token server.
+/// A challenge with its sender, whose address limits where the token server may be.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Challenged {
+pub(crate) struct ReceivedChallenge {
     pub(crate) challenge: Challenge,
     /// The origin of the response: without `https` if the registry uses plain HTTP.
     registry: Origin,
+    /// Whether the sender is in a public or private network, or on this host.
     zone: Zone,
 }
 
-impl Challenged {
+impl ReceivedChallenge {
     pub(crate) fn of(response: &Response) -> Option<Self> {
         Some(Self {
             challenge: Challenge::select(&response.headers)?,
@@ -55,8 +59,8 @@ impl Challenged {
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         match (&self.challenge, &other.challenge) {
             (Challenge::Basic, Challenge::Basic) => true,
-            (Challenge::Bearer(one), Challenge::Bearer(other)) => {
-                one.realm == other.realm && one.service == other.service
+            (Challenge::Bearer(this), Challenge::Bearer(other)) => {
+                this.realm == other.realm && this.service == other.service
             }
             _different => false,
         }
@@ -66,7 +70,7 @@ impl Challenged {
 /// The value of an `Authorization` header.
 pub(crate) struct Authorization {
     pub(crate) header: HeaderValue,
-    /// Whether the token was fetched for this request.
+    /// False if the header comes from the cache, and so may be outdated.
     pub(crate) is_new: bool,
 }
 
@@ -89,7 +93,7 @@ struct Token {
 pub(crate) struct Tokens {
     /// By registry and first component of the repository: some registries have a token server for
     /// each project.
-    challenges: Mutex<HashMap<(Origin, String), Challenged>>,
+    challenges: Mutex<HashMap<(Origin, String), ReceivedChallenge>>,
     /// The inner lock is held while a token is fetched, so that concurrent requests fetch it only
     /// once.
     tokens: Mutex<HashMap<CacheKey, Arc<tokio::sync::Mutex<Option<Token>>>>>,
@@ -97,17 +101,17 @@ pub(crate) struct Tokens {
 
 impl Tokens {
     /// The last challenge for this registry and project, so that a request can skip the 401.
-    pub(crate) fn challenge(&self, host: &Host, access: &Access) -> Option<Challenged> {
+    pub(crate) fn challenge(&self, host: &Host, access: &Access) -> Option<ReceivedChallenge> {
         let challenges = self.challenges.lock();
         challenges.get(&challenge_key(host, access)).cloned()
     }
 
-    pub(crate) fn remember(&self, host: &Host, access: &Access, challenged: Challenged) {
+    pub(crate) fn remember(&self, host: &Host, access: &Access, received: ReceivedChallenge) {
         let mut challenges = self.challenges.lock();
         if challenges.len() >= ENTRIES_MAX {
             challenges.clear();
         }
-        challenges.insert(challenge_key(host, access), challenged);
+        challenges.insert(challenge_key(host, access), received);
     }
 
     /// The `Authorization` for a challenge, or `None` if there is no password to try for `Basic`.
@@ -117,14 +121,14 @@ impl Tokens {
         transport: &Arc<Transport>,
         host: &Host,
         access: &Access,
-        challenged: &Challenged,
+        received: &ReceivedChallenge,
         refused: Option<&HeaderValue>,
     ) -> Result<Option<Authorization>, Error> {
         let credentials = access.credentials_for(host);
-        let bearer = match &challenged.challenge {
+        let bearer = match &received.challenge {
             Challenge::Bearer(bearer) => bearer,
             Challenge::Basic => {
-                return Ok(basic(credentials).filter(|basic| Some(&basic.header) != refused));
+                return Ok(basic_auth(credentials).filter(|basic| Some(&basic.header) != refused));
             }
         };
         let scopes = access.scopes(host, &bearer.scope);
@@ -142,7 +146,7 @@ impl Tokens {
         {
             return Ok(Some(Authorization { header: token.header.clone(), is_new: false }));
         }
-        let exchange = Exchange { host, access, challenged, bearer, credentials };
+        let exchange = Exchange { host, access, received, bearer, credentials };
         let grant = exchange.token(transport, &scopes, TokenUse::Request).await?;
         let header = grant.header(host, access)?;
         *token = Some(Token {
@@ -179,7 +183,7 @@ fn fingerprint(credentials: &Credentials) -> Digest {
 }
 
 /// The header for a password. Identity tokens are never sent as passwords.
-pub(crate) fn basic(credentials: Option<&Credentials>) -> Option<Authorization> {
+pub(crate) fn basic_auth(credentials: Option<&Credentials>) -> Option<Authorization> {
     let Some(Credentials::Password { username, password }) = credentials else {
         return None;
     };
@@ -187,7 +191,7 @@ pub(crate) fn basic(credentials: Option<&Credentials>) -> Option<Authorization> 
     Some(Authorization { header: secret_header(&format!("Basic {encoded}"))?, is_new: true })
 }
 
-/// The header for a token that needs no exchange.
+/// The header for a token that the user has supplied, and that the registry accepts directly.
 pub(crate) fn registry_token(credentials: Option<&Credentials>) -> Option<Authorization> {
     let Some(Credentials::RegistryToken(token)) = credentials else {
         return None;
@@ -204,6 +208,7 @@ fn secret_header(value: &str) -> Option<HeaderValue> {
 /// The reason for a request to a token server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TokenUse {
+    /// Authorizes a request to the registry.
     Request,
     /// Also requests an identity token, which replaces the password.
     Login,
@@ -213,7 +218,7 @@ pub(crate) enum TokenUse {
 pub(crate) struct Exchange<'a> {
     pub(crate) host: &'a Host,
     pub(crate) access: &'a Access,
-    pub(crate) challenged: &'a Challenged,
+    pub(crate) received: &'a ReceivedChallenge,
     pub(crate) bearer: &'a Bearer,
     pub(crate) credentials: Option<&'a Credentials>,
 }
@@ -229,21 +234,22 @@ impl Exchange<'_> {
         let host = self.host;
         let access = self.access;
         let invalid = |reason: String| access.invalid(host, reason);
-        let realm = realm(&self.bearer.realm, &self.challenged.registry).map_err(invalid)?;
+        let realm =
+            token_server_url(&self.bearer.realm, &self.received.registry).map_err(invalid)?;
         let rules = if realm.origin.host == host.url.origin.host {
             host.rules.clone()
         } else {
-            host.rules.for_referred(self.challenged.zone)
+            host.rules.for_referred(self.received.zone)
         };
         let request = self.request(realm, scopes, token_use);
         let response = transport.send(&request, &rules).await;
-        let name = format!("{} (token server {})", host.url.origin, request.url.origin);
-        let response = response.map_err(|failure| access.unreachable(&name, failure))?;
+        let server = format!("{} (token server {})", host.url.origin, request.url.origin);
+        let response = response.map_err(|failure| access.unreachable(&server, failure))?;
         let status = response.status;
         let content = response
             .read(RESPONSE_LEN_MAX)
             .await
-            .map_err(|failure| access.unreachable(&name, failure))?
+            .map_err(|failure| access.unreachable(&server, failure))?
             .unwrap_or_default();
         if status.is_success() {
             let grant = serde_json::from_slice(&content);
@@ -260,9 +266,9 @@ impl Exchange<'_> {
             }
             // Some registries use 403 for repositories that the user must not see.
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                access.refused(&name, status, reason)
+                access.refused(&server, status, reason)
             }
-            status => access.unexpected(&name, status, reason),
+            status => access.unexpected(&server, status, reason),
         })
     }
 
@@ -291,7 +297,7 @@ impl Exchange<'_> {
             parameters.push(("offline_token", "true"));
         }
         let mut request = Request::new(Method::GET, realm.with_query(&encode_query(&parameters)));
-        if let Some(basic) = basic(self.credentials) {
+        if let Some(basic) = basic_auth(self.credentials) {
             request.headers.insert(AUTHORIZATION, basic.header);
         }
         request
@@ -299,14 +305,12 @@ impl Exchange<'_> {
 }
 
 /// The token server that a registry names. Plain HTTP is only allowed on the registry's own host,
-/// and only if the registry uses it too. [`Zone`] restricts the address.
-fn realm(realm: &str, registry: &Origin) -> Result<Url, String> {
+/// and only if the registry uses it too.
+fn token_server_url(realm: &str, registry: &Origin) -> Result<Url, String> {
     let base = Url { origin: registry.clone(), path: "/".to_owned() };
     let shown = oci::printable(realm.as_bytes());
-    let url = base
-        .join(realm)
-        .filter(|_| realm.contains("://"))
-        .ok_or_else(|| format!("the token server `{shown}` has no valid URL"))?;
+    let absolute_url = if realm.contains("://") { base.join(realm) } else { None };
+    let url = absolute_url.ok_or_else(|| format!("the token server `{shown}` has no valid URL"))?;
     let is_own_host = url.origin.host == registry.host;
     let may_be_plain = !registry.https && is_own_host;
     if url.origin.https || may_be_plain {

@@ -90,13 +90,14 @@ impl Request {
     }
 }
 
-/// Connections are shared between requests with the same key.
+/// Requests share a connection only if they have the same server and the same [`Rules`] for it.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct PoolKey {
     origin: Origin,
+    /// A hash of the TLS settings.
     tls: Digest,
     plain_http: PlainHttp,
-    closest: Zone,
+    closest_allowed: Zone,
 }
 
 struct Connection {
@@ -127,12 +128,12 @@ impl From<SendError> for Failure {
 /// The connection pool, and the state of servers that all operations of a client share.
 pub(crate) struct Transport {
     pub(crate) connector: Connector,
-    /// Servers that have asked for a pause.
+    /// Servers that have demanded a pause with `Retry-After`.
     pub(crate) pauses: Pauses<Origin>,
     /// IDs of mirrors that have failed recently, and are only tried after the registry.
     pub(crate) failed_mirrors: Pauses<String>,
     /// Mirror IDs and warning texts that were logged recently, and are not logged again.
-    pub(crate) reported: Pauses<String>,
+    pub(crate) recent_warnings: Pauses<String>,
     user_agent: HeaderValue,
     timeouts: Timeouts,
     idle: Mutex<HashMap<PoolKey, Vec<Connection>>>,
@@ -146,7 +147,7 @@ impl Transport {
             connector,
             pauses: Pauses::default(),
             failed_mirrors: Pauses::default(),
-            reported: Pauses::default(),
+            recent_warnings: Pauses::default(),
             user_agent: user_agent.parse().unwrap_or(default),
             timeouts,
             idle: Mutex::default(),
@@ -169,7 +170,7 @@ impl Transport {
             origin: origin.clone(),
             tls: rules.tls.id,
             plain_http: rules.plain_http,
-            closest: rules.closest,
+            closest_allowed: rules.closest,
         };
         if let Some(connection) = self.take_idle(&key).await {
             let response = self.send_on(connection, &key, request).await;
@@ -183,6 +184,7 @@ impl Transport {
             .map_err(|_| Failure::temporary("connection timed out"))??;
         let response = self.send_on(connection, &key, request).await;
         response.map_err(|error| {
+            // If plain HTTP has replaced HTTPS for this server, try HTTPS again next time.
             self.connector.forget_plain(origin);
             error.into()
         })
@@ -195,6 +197,7 @@ impl Transport {
         let io = TokioIo::new(connected.stream);
         let (sender, connection) = builder.handshake(io).await?;
         let mut tasks = self.tasks.lock();
+        // Free the tasks of closed connections.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
             // The request that uses the connection receives the error too.
@@ -234,12 +237,11 @@ impl Transport {
             .content
             .await_response(response, &limits)
             .await
-            .map_err(|()| SendError::Other(Failure::temporary("no response")))?;
+            .map_err(|_elapsed| SendError::Other(Failure::temporary("no response")))?;
         let (head, body) = response.map_err(|e| SendError::Closed(e.into()))?.into_parts();
         if let Some(pause) = retry_after(head.status, &head.headers) {
-            self.pauses.set(&key.origin, pause);
-            let reason = "the rate limit is exceeded";
-            self.pauses.explain(&key.origin, reason);
+            self.pauses.start(&key.origin, pause);
+            self.pauses.explain(&key.origin, "the rate limit is exceeded");
         }
         let mut response = Response {
             status: head.status,
@@ -319,18 +321,17 @@ pub(crate) struct Response {
     pub(crate) headers: HeaderMap,
     /// The URL that sent it.
     pub(crate) url: Url,
-    /// The zone of the server that sent it.
+    /// Whether its sender is in a public or private network, or on this host.
     pub(crate) zone: Zone,
     body: Incoming,
     /// Time limit for the first bytes, if it differs from `idle_timeout`.
     first_chunk_timeout: Option<Duration>,
     idle_timeout: Duration,
-    /// The connection, until the content is complete.
+    /// The connection and its pool, to which it returns when the content is complete.
     lease: Option<(Arc<Transport>, PoolKey, Connection)>,
 }
 
 impl Response {
-    /// A header as text.
     pub(crate) fn header(&self, name: impl http::header::AsHeaderName) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
@@ -340,7 +341,7 @@ impl Response {
         self.header(CONTENT_LENGTH)?.trim().parse().ok()
     }
 
-    /// The next part of the content.
+    /// The next part of the content, or `None` at its end.
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
             let limit = self.first_chunk_timeout.take().unwrap_or(self.idle_timeout);
@@ -360,7 +361,7 @@ impl Response {
         }
     }
 
-    /// The content, or nothing if it has more than `limit` bytes.
+    /// The content, or `None` if it has more than `limit` bytes.
     pub(crate) async fn read(mut self, limit: u64) -> Result<Option<Vec<u8>>, Failure> {
         if self.content_length().is_some_and(|len| len > limit) {
             return Ok(None);

@@ -1,7 +1,7 @@
 //! Uploads of blobs and manifests.
 //!
-//! A blob is only sent if the repository lacks it and cannot mount it from another one. After a
-//! temporary error, the whole sequence starts again:
+//! A blob is only sent if the repository lacks it and cannot mount it, that is, share it with
+//! another repository. After a temporary error, the whole sequence starts again:
 //!
 //! ```text
 //! HEAD blobs/DIGEST                         200: present, done
@@ -81,8 +81,8 @@ impl Client {
         }
     }
 
-    /// Makes a blob of another repository in the same registry available. Returns false if the
-    /// registry wants an upload instead.
+    /// Mounts a blob from the repository `from` of the same registry, unless it is present. Returns
+    /// false if the registry wants an upload instead.
     pub async fn mount(
         &self,
         image: &Reference,
@@ -126,9 +126,9 @@ impl Client {
                 if self.has_blob_at(host, &access, digest).await? {
                     return Ok(());
                 }
-                let session = self.start_upload(host, &access).await?;
+                let opening = self.start_upload(host, &access).await?;
                 let content = Content::Bytes(Bytes::copy_from_slice(bytes));
-                self.send_blob(host, &access, &session, digest, content).await
+                self.send_blob(host, &access, &opening, digest, content).await
             };
             match uploaded.await {
                 Ok(()) => return Ok(()),
@@ -195,7 +195,7 @@ impl Client {
         if self.has_blob_at(host, access, content.digest).await? {
             return Ok(Uploaded::Present);
         }
-        let session = match &access.mount_from {
+        let opening = match &access.mount_from {
             Some(from) => {
                 let response = self.request_mount(host, access, content.digest, from).await?;
                 if response.status == StatusCode::CREATED {
@@ -206,12 +206,12 @@ impl Client {
             }
             None => None,
         };
-        let session = match session {
-            Some(session) => session,
+        let opening = match opening {
+            Some(opening) => opening,
             None => self.start_upload(host, access).await?,
         };
         let file = Content::File(content.clone());
-        let send = self.send_blob(host, access, &session, content.digest, file);
+        let send = self.send_blob(host, access, &opening, content.digest, file);
         with_progress(send, content, progress).await?;
         Ok(Uploaded::Sent)
     }
@@ -238,16 +238,16 @@ impl Client {
     }
 
     /// Sends a blob in one request, because several registries do not support chunked uploads.
-    /// `session` is the response that has opened the upload.
+    /// `opening` is the response that has opened the upload.
     async fn send_blob(
         &self,
         host: &Host,
         access: &Access,
-        session: &Response,
+        opening: &Response,
         digest: Digest,
         content: Content,
     ) -> Result<(), Error> {
-        let url = upload_url(session, digest).map_err(|reason| access.invalid(host, reason))?;
+        let url = upload_url(opening, digest).map_err(|reason| access.invalid(host, reason))?;
         let is_at_registry = is_registry(host, &url.origin);
         let mut request = Request::new(Method::PUT, url);
         let octets = HeaderValue::from_static("application/octet-stream");
@@ -256,11 +256,12 @@ impl Client {
         let response = if is_at_registry {
             self.send(host, access, &request).await?
         } else {
-            // Another server receives the blob, but no credentials.
-            let rules = host.rules.for_referred(session.zone.max(Zone::Private));
+            // Another server receives the blob, but no credentials. It may be on this host, the
+            // zone above `Private`, only if the registry is.
+            let rules = host.rules.for_referred(opening.zone.max(Zone::Private));
             let response = self.inner.session.transport.send(&request, &rules).await;
-            let name = request.url.origin.to_string();
-            response.map_err(|failure| access.unreachable(&name, failure))?
+            let server = request.url.origin.to_string();
+            response.map_err(|failure| access.unreachable(&server, failure))?
         };
         // The registry no longer knows the upload. The error is temporary, so a new one starts.
         if matches!(response.status, StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE) {
@@ -290,12 +291,12 @@ async fn with_progress<T>(
     }
 }
 
-/// Where the blob goes: the `Location` of the session, with the digest in the query.
-fn upload_url(session: &Response, digest: Digest) -> Result<Url, String> {
+/// Where the blob goes: the `Location` of the response that has opened the upload, with the digest.
+fn upload_url(opening: &Response, digest: Digest) -> Result<Url, String> {
     let location =
-        session.header(LOCATION).ok_or_else(|| "it did not say where to upload".to_owned())?;
+        opening.header(LOCATION).ok_or_else(|| "it did not say where to upload".to_owned())?;
     let digest = encode_query(&[("digest", &digest.to_string())]);
-    Ok(resolve_location(&session.url, location, PlainHttp::Never)?.with_query(&digest))
+    Ok(resolve_location(&opening.url, location, PlainHttp::Never)?.with_query(&digest))
 }
 
 async fn check_file_size(content: &FileContent) -> Result<(), Error> {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 const HTTP_PORT: u16 = 80;
-const HTTPS_PORT: u16 = 443;
+pub(crate) const HTTPS_PORT: u16 = 443;
 
 /// Scheme, host and port: the unit by which the client decides where credentials may go.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -18,11 +18,11 @@ pub(crate) struct Origin {
 impl Origin {
     /// Parses `host`, `host:port`, `[address]` or `[address]:port`.
     pub(crate) fn parse(https: bool, authority: &str) -> Option<Self> {
-        let (host, port) = match authority.strip_prefix('[') {
+        let (host, after_host) = match authority.strip_prefix('[') {
             Some(rest) => {
-                let (host, port) = rest.split_once(']')?;
+                let (host, after_host) = rest.split_once(']')?;
                 host.parse::<std::net::Ipv6Addr>().ok()?;
-                (host, port)
+                (host, after_host)
             }
             None => authority.split_at(authority.find(':').unwrap_or(authority.len())),
         };
@@ -30,13 +30,18 @@ impl Origin {
         if host.is_empty() || !host.bytes().all(is_host_byte) {
             return None;
         }
-        let port = match port.strip_prefix(':') {
+        let port = match after_host.strip_prefix(':') {
             Some(port) if port.bytes().all(|b| b.is_ascii_digit()) => port.parse().ok()?,
             Some(_) => return None,
-            None if port.is_empty() => default_port(https),
+            None if after_host.is_empty() => default_port(https),
             None => return None,
         };
         Some(Self { https, host: host.to_ascii_lowercase(), port })
+    }
+
+    /// Like [`Self::parse`], with the scheme `https`.
+    pub(crate) fn parse_https(authority: &str) -> Option<Self> {
+        Self::parse(true, authority)
     }
 
     /// The address, if the host is not a name.
@@ -110,12 +115,10 @@ impl Url {
         }
         if location.contains("://") {
             let mut url = Self::parse(location)?;
-            let own = &self.origin;
-            let other = &url.origin;
-            let is_own_port = [own.port, HTTP_PORT].contains(&other.port);
-            let drops_tls = own.https && !other.https;
-            if drops_tls && own.host == other.host && is_own_port {
-                url.origin = own.clone();
+            let is_own_port = [self.origin.port, HTTP_PORT].contains(&url.origin.port);
+            let drops_tls = self.origin.https && !url.origin.https;
+            if drops_tls && self.origin.host == url.origin.host && is_own_port {
+                url.origin = self.origin.clone();
             }
             return Some(url);
         }
@@ -133,10 +136,10 @@ impl Url {
         self
     }
 
-    /// Whether both have the same host, port and path. The scheme can differ.
+    /// Whether both have the same host, port and path. The scheme can differ, and so can the port
+    /// if each has the default of its scheme.
     pub(crate) fn is_same_server(&self, other: &Self) -> bool {
-        let names = [self, other].map(|url| url.origin.to_string());
-        names[0] == names[1] && self.path == other.path
+        self.origin.to_string() == other.origin.to_string() && self.path == other.path
     }
 
     fn with_path(&self, path: String) -> Self {
@@ -224,7 +227,7 @@ mod tests {
     #[test]
     fn plain_registries_use_port_80_by_default() {
         let plain = |authority| {
-            let origin = Origin::parse(true, authority).expect("valid");
+            let origin = Origin::parse_https(authority).expect("valid");
             origin.without_tls().host_and_port()
         };
         assert_eq!(plain("reg.example"), "reg.example:80");

@@ -1,4 +1,5 @@
-//! Programs named `docker-credential-*`, which keep credentials outside of files.
+//! Programs named `docker-credential-*`, which keep credentials outside of files. They find
+//! an entry by its key, which is the name or URL of a registry.
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -7,7 +8,6 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Duration;
 
-use oci::explanation;
 use serde::Deserialize;
 use serde_json::json;
 use zeroize::Zeroizing;
@@ -50,6 +50,7 @@ impl<'a> Helper<'a> {
         };
         let entry: Entry = serde_json::from_slice(&output)
             .map_err(|_| self.error("it sent no valid credentials".to_owned()))?;
+        // `None` if the name or the secret is empty.
         let credentials = Credentials::password(entry.username, entry.secret);
         Ok(credentials.map(|credentials| match &credentials {
             Credentials::Password { username, password } if username == TOKEN_USER => {
@@ -72,7 +73,7 @@ impl<'a> Helper<'a> {
         self.run("store", &input)?.map(|_| ()).map_err(|reason| self.error(reason))
     }
 
-    /// Erases the entry. Like Docker, also erases the keys with a URL scheme of old versions.
+    /// Erases the entry. Like Docker, also erases it under the URL keys that older Dockers wrote.
     pub(super) fn erase(&self, key: &str) -> Result<(), ConfigError> {
         self.run("erase", key)?.map_err(|reason| self.error(reason))?;
         if !key.contains("://") {
@@ -115,7 +116,7 @@ impl<'a> Helper<'a> {
         Ok(if status.success() {
             Ok(output)
         } else {
-            match explanation(&output) {
+            match oci::explanation(&output) {
                 reason if reason.is_empty() => Err(status.to_string()),
                 reason => Err(reason),
             }

@@ -125,6 +125,7 @@ fn helpers_come_before_the_file_and_after_the_environment() {
     assert_eq!(config.credentials("reg.example").expect("valid"), Some(password("c", "d")));
     let file = fs::read_to_string(dir.path().join("config.json")).expect("read");
     assert!(!file.contains("Yzpk"), "{file}");
+    // As the content of `DOCKER_AUTH_CONFIG`, the initial `auths` take precedence over the helper.
     config.environment = settings.as_object().expect("an object").clone();
     assert_eq!(config.credentials("reg.example").expect("valid"), Some(password("a", "b")));
     assert!(config.erase("reg.example").expect("erased"));
@@ -155,11 +156,12 @@ fn files_of_other_programs_are_read() {
     let empty = json!({"auths": null, "credsStore": null, "credHelpers": null});
     for (settings, expected) in [(podman, Some(password("a", "b"))), (empty, None)] {
         let text = serde_json::to_string_pretty(&settings).expect("JSON");
+        // As on Windows, the file has a byte order mark and CRLF line endings.
         let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         fs::write(dir.path().join("config.json"), text).expect("written");
         let mut config = DockerConfig::load_from(dir.path()).expect("valid");
         assert_eq!(config.credentials("docker.io").expect("valid"), expected);
-        config.store("reg.example", &password("c", "d")).expect("stored");
+        config.store("reg.example", &password("c", "d")).expect("such a file can be updated");
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! `add_fault` takes effects, such as `cut=N` (disconnect after N bytes), and conditions, such as
 //! `on=ENDPOINT` or `times=N`: see `test_registry::Fault`. Rights are `USER=REPOSITORY:ACTIONS`.
+//! A `Fixture` is a registry with the image `test/web`, and a client. `alice` is a valid user.
 
 use http::{Method, StatusCode};
 use registry::{Credentials, Error};
@@ -29,7 +30,7 @@ async fn one_token_is_enough_for_a_pull() {
         let credentials = credentials.as_ref();
         let layer = fixture.pull(credentials).await.unwrap();
         assert_eq!(layer, fixture.content);
-        fixture.pull(credentials).await.unwrap();
+        fixture.pull(credentials).await.expect("a second pull reuses the token");
         let requests = fixture.requests(Endpoint::Token);
         assert_eq!(requests.len(), 1);
         assert_eq!(requests[0].has_credentials(), credentials.is_some());
@@ -42,8 +43,8 @@ async fn one_token_is_enough_for_a_pull() {
 async fn simultaneous_requests_share_a_token() {
     let fixture = Fixture::with(bearer()).await;
     let resolve = || fixture.client.resolve(&fixture.image, None);
-    let (one, two, three) = tokio::join!(resolve(), resolve(), resolve());
-    assert!(one.is_ok() && two.is_ok() && three.is_ok());
+    let (first, second, third) = tokio::join!(resolve(), resolve(), resolve());
+    assert!(first.is_ok() && second.is_ok() && third.is_ok());
     assert_eq!(fixture.requests(Endpoint::Token).len(), 1);
 }
 
@@ -67,10 +68,10 @@ async fn token_servers_may_omit_fields() {
 async fn tokens_are_renewed_during_a_download() {
     let fixture = Fixture::with(bearer()).await;
     fixture.pull(Some(&alice())).await.unwrap();
+    // The token expires after the first bytes, so the request that resumes the download is refused.
     fixture.registry.add_fault("cut=300000 on=blob times=1");
     let credentials = alice();
-    let mut download =
-        (fixture.client).download(&fixture.image, &fixture.layer, Some(&credentials));
+    let mut download = fixture.client.download(&fixture.image, &fixture.layer, Some(&credentials));
     let mut content = Vec::new();
     while let Some(bytes) = download.chunk().await.unwrap() {
         if content.is_empty() {
@@ -103,7 +104,7 @@ async fn refused_credentials_are_reported() {
         let fixture = Fixture::with(Settings { auth, ..bearer() }).await;
         let error = fixture.pull(Some(&with_password("wrong"))).await.unwrap_err();
         assert!(error.is_denied(), "{error:?}");
-        assert!(!format!("{error:?}").contains("wrong"), "{error:?}");
+        assert!(!format!("{error:?}").contains("wrong"), "no password in {error:?}");
         // Some registries lock accounts after three attempts.
         let requests = fixture.registry.requests();
         let attempts = requests.iter().filter(|request| request.has_credentials());
@@ -114,9 +115,9 @@ async fn refused_credentials_are_reported() {
 #[tokio::test]
 async fn missing_rights_are_reported() {
     for auth in [Auth::Basic, Auth::Bearer] {
-        let settings =
-            Settings { auth, rights: vec!["*=test/*:".parse().unwrap()], ..Settings::default() };
-        let fixture = Fixture::with(settings).await;
+        let no_actions = vec!["*=test/*:".parse().unwrap()];
+        let fixture =
+            Fixture::with(Settings { auth, rights: no_actions, ..Settings::default() }).await;
         for credentials in [None, Some(alice())] {
             let error = fixture.pull(credentials.as_ref()).await.unwrap_err();
             assert!(matches!(error, Error::Denied { .. }), "{error:?}");
@@ -164,8 +165,9 @@ async fn other_hosts_cannot_request_the_password() {
 async fn the_storage_cannot_request_the_password() {
     let thief = Registry::start(Settings::default()).await.unwrap();
     let fixture = Fixture::new().await;
+    // Blobs are redirected to a storage server, which demands a token from the thief. The thief has
+    // the IP address of the registry, but another port.
     fixture.registry.add_fault("redirect on=blob");
-    // The named token server has the IP address of the registry, but another port.
     fixture.registry.add_fault(&format!(
         "status=401 header=www-authenticate:Bearer%20realm=http://{}/token on=storage",
         thief.host()

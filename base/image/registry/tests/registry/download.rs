@@ -1,7 +1,8 @@
 //! Tests of layer downloads with interruptions, wrong content and redirects.
 //!
 //! Faults of the registry (see `test_registry::Fault`): `cut=N` disconnects and `stall=N` stops
-//! after N bytes; `short` and `long` change the size; `skip=N` and `times=N` select requests.
+//! after N bytes; `short` and `long` change the size; `skip=N` and `times=N` select requests;
+//! `redirect` leads to a storage server. The layer of a `Fixture` has about 1.6 MB.
 
 use std::time::{Duration, Instant};
 
@@ -58,8 +59,8 @@ async fn only_missing_parts_are_requested() {
     fixture.registry.add_fault("cut=300000 times=2");
     let mut download = fixture.client.download(&fixture.image, &fixture.layer, None);
     while download.chunk().await.unwrap().is_some() {}
-    // `reject` recommends a second download, because this one was resumed.
-    assert!(download.reject(), "a download without interruption can succeed");
+    // `reject` reports a wrong digest, and returns whether a second download can succeed.
+    assert!(download.reject(), "a resumed download is worth repeating");
     let requests = fixture.requests(Endpoint::Blob);
     let ranges: Vec<&str> = requests.iter().map(|request| request.header("range")).collect();
     assert_eq!(ranges, ["", "bytes=300000-", "bytes=600000-"]);
@@ -84,6 +85,7 @@ async fn wrong_sizes_are_refused() {
 async fn endless_downloads_end_at_the_expected_size() {
     let mut fixture = Fixture::new().await;
     fixture.registry.add_fault("endless");
+    // The registry sends data without end, so the download must stop at whatever size it expects.
     fixture.layer.size += 1_000_000;
     let content = fixture.download(None).await.unwrap();
     assert_eq!(content.len() as u64, fixture.layer.size);
@@ -110,7 +112,7 @@ async fn a_rate_limit_pauses_all_requests_to_the_registry() {
     assert!(download.is_err(), "the download waits");
     fixture.client.resolve(&fixture.image, None).await.unwrap();
     assert!(start.elapsed() >= Duration::from_secs(2));
-    assert_eq!(fixture.registry.requests().len(), 2);
+    assert_eq!(fixture.registry.requests().len(), 2, "the limited download and the resolve");
 }
 
 #[tokio::test]
@@ -136,8 +138,8 @@ async fn redirects_carry_no_credentials() {
         assert!(!requests.is_empty());
         assert!(!requests.iter().any(|request| request.has_credentials()), "{faults:?}");
         // A first request without credentials may have been needed to get the challenge.
-        let requests = fixture.requests(Endpoint::Blob).len();
-        assert!(requests == blob_requests || requests == blob_requests + 1, "{faults:?}");
+        let count = fixture.requests(Endpoint::Blob).len();
+        assert!(count == blob_requests || count == blob_requests + 1, "{faults:?}");
     }
 }
 
@@ -147,7 +149,7 @@ async fn endless_redirects_are_refused() {
     fixture.registry.add_fault("redirect");
     let error = fixture.download(Some(&alice())).await.unwrap_err();
     assert!(matches!(error, Error::InvalidResponse { .. }), "{error:?}");
-    assert!(fixture.requests(Endpoint::Storage).len() <= 10);
+    assert!(fixture.requests(Endpoint::Storage).len() <= 10, "the limit is 10 redirects");
 }
 
 #[tokio::test]

@@ -106,7 +106,8 @@ async fn mirrors_that_sent_wrong_layers_are_set_aside() {
     let manifest: oci::manifest::Manifest = serde_json::from_slice(&manifest).unwrap();
     hub.mirror.add_fault("flip on=blob");
     let credentials = alice();
-    // `reject` returns whether the mirror took part. After the first call, it is no longer used.
+    // `reject` reports a wrong digest, and returns whether a mirror took part. After the first
+    // report, the client avoids that mirror.
     for is_from_mirror in [true, false] {
         let layer = &manifest.layers[0];
         let mut download = hub.client.download(&hub.image, layer, Some(&credentials));
@@ -117,13 +118,13 @@ async fn mirrors_that_sent_wrong_layers_are_set_aside() {
 
 #[tokio::test]
 async fn errors_of_mirrors_are_shown_until_their_settings_are_corrected() {
-    let hub = Registry::start(Settings::default()).await.unwrap();
+    let upstream = Registry::start(Settings::default()).await.unwrap();
     let mirror = Registry::start(Settings::default()).await.unwrap();
     mirror.push("library/web", "latest", &image());
-    hub.add_fault("status=503");
+    upstream.add_fault("status=503");
     let settings = TempDir::new().unwrap();
     let file = settings.path().join("docker.io/hosts.toml");
-    let server = format!("server = \"http://{}\"\n", hub.host());
+    let server = format!("server = \"http://{}\"\n", upstream.host());
     let client = Client::new(Options { host_dirs: vec![settings.path().to_owned()], ..options() });
     let image: Reference = "web".parse().unwrap();
     mirror.add_fault("reset");
@@ -135,14 +136,14 @@ async fn errors_of_mirrors_are_shown_until_their_settings_are_corrected() {
     }
     // A mirror that failed before comes after the registry, but is still asked.
     mirror.clear_faults();
-    hub.clear_requests();
+    upstream.clear_requests();
     client.resolve(&image, None).await.unwrap();
-    assert_eq!(hub.requests().len(), 1);
+    assert_eq!(upstream.requests().len(), 1);
     // With other settings, it comes first again.
     write(&file, &format!("{server}[host.\"http://{}\"]\ndial_timeout = \"9s\"", mirror.host()));
-    hub.clear_requests();
+    upstream.clear_requests();
     client.resolve(&image, None).await.unwrap();
-    assert!(hub.requests().is_empty());
+    assert!(upstream.requests().is_empty());
 }
 
 #[tokio::test]
@@ -194,8 +195,8 @@ async fn proxy(target: SocketAddr) -> (SocketAddr, JoinSet<()>) {
     (addr, tasks)
 }
 
-/// Pulls `reg.example/test/web` through a proxy. Returns the error message, or an empty text.
-async fn pull_through_proxy(registry: &Registry, options: Options) -> String {
+/// Pulls `reg.example/test/web` through a proxy. The error is the message of the client.
+async fn pull_through_proxy(registry: &Registry, options: Options) -> Result<(), String> {
     registry.push("test/web", "latest", &image());
     let (proxy, _tasks) = proxy(registry.addr()).await;
     let client = Client::new(Options {
@@ -207,8 +208,7 @@ async fn pull_through_proxy(registry: &Registry, options: Options) -> String {
         ..options
     });
     let image = "reg.example/test/web".parse().unwrap();
-    let pulled = pull(&client, &image, None).await;
-    pulled.err().map(|error| error.to_string()).unwrap_or_default()
+    pull(&client, &image, None).await.map(drop).map_err(|error| error.to_string())
 }
 
 #[tokio::test]
@@ -249,26 +249,26 @@ async fn certificates_are_verified() {
         ..Settings::default()
     };
     let registry = Registry::start(settings("reg.example")).await.unwrap();
-    let error = pull_through_proxy(&registry, options()).await;
+    let error = pull_through_proxy(&registry, options()).await.unwrap_err();
     assert!(error.contains("unknown authority"), "{error}");
 
     let directory = TempDir::new().unwrap();
     let file = |name: &str| directory.path().join("reg.example").join(name);
     let with_directory = || Options { host_dirs: vec![directory.path().to_owned()], ..options() };
     write(&file("ca.crt"), &authority.pem());
-    let error = pull_through_proxy(&registry, with_directory()).await;
+    let error = pull_through_proxy(&registry, with_directory()).await.unwrap_err();
     assert!(error.contains("CertificateRequired"), "{error}");
     let identity = client_ca.issue(&["client"]);
     write(&file("client.cert"), &identity.certificate);
     write(&file("client.key"), &identity.key);
-    assert_eq!(pull_through_proxy(&registry, with_directory()).await, "");
+    pull_through_proxy(&registry, with_directory()).await.unwrap();
 
-    let other = Registry::start(settings("other.example")).await.unwrap();
-    let error = pull_through_proxy(&other, with_directory()).await;
+    let wrong_name = Registry::start(settings("other.example")).await.unwrap();
+    let error = pull_through_proxy(&wrong_name, with_directory()).await.unwrap_err();
     assert!(error.contains("not valid for name"), "{error}");
     let insecure =
         Options { insecure_registries: vec!["reg.example".to_owned()], ..with_directory() };
-    assert_eq!(pull_through_proxy(&other, insecure).await, "");
+    pull_through_proxy(&wrong_name, insecure).await.unwrap();
 }
 
 #[tokio::test]
@@ -278,35 +278,35 @@ async fn self_signed_certificates_are_trusted_if_listed() {
         let settings = Settings { tls, ..Settings::default() };
         Registry::start(settings).await.unwrap()
     };
-    let own = Identity::self_signed("reg.example");
+    let listed = Identity::self_signed("reg.example");
     let directory = TempDir::new().unwrap();
     let ca = directory.path().join("reg.example/ca.crt");
-    write(&ca, &own.certificate);
+    write(&ca, &listed.certificate);
     let options = || Options { host_dirs: vec![directory.path().to_owned()], ..options() };
-    let registry = start(own).await;
-    assert_eq!(pull_through_proxy(&registry, options()).await, "");
-    let other = start(Identity::self_signed("reg.example")).await;
-    let error = pull_through_proxy(&other, options()).await;
+    let registry = start(listed).await;
+    pull_through_proxy(&registry, options()).await.unwrap();
+    let unlisted = start(Identity::self_signed("reg.example")).await;
+    let error = pull_through_proxy(&unlisted, options()).await.unwrap_err();
     assert!(error.contains("unknown authority"), "{error}");
 }
 
 #[tokio::test]
 async fn plain_http_needs_permission() {
     let registry = Registry::start(Settings::default()).await.unwrap();
-    let error = pull_through_proxy(&registry, options()).await;
+    let error = pull_through_proxy(&registry, options()).await.unwrap_err();
     assert!(error.contains("--insecure-registry reg.example"), "{error}");
     let with_own_advice = Options { insecure_advice: |_| "use --insecure".to_owned(), ..options() };
-    let error = pull_through_proxy(&registry, with_own_advice).await;
+    let error = pull_through_proxy(&registry, with_own_advice).await.unwrap_err();
     assert!(error.ends_with("plain HTTP, use --insecure"), "{error}");
     assert!(registry.requests().is_empty());
     let insecure =
         || Options { insecure_registries: vec!["http://reg.example/".to_owned()], ..options() };
-    assert_eq!(pull_through_proxy(&registry, insecure()).await, "");
+    pull_through_proxy(&registry, insecure()).await.unwrap();
 
     // A remote registry cannot make the client send requests to this machine.
     registry.clear_requests();
     registry.add_fault("redirect on=blob");
-    let error = pull_through_proxy(&registry, insecure()).await;
+    let error = pull_through_proxy(&registry, insecure()).await.unwrap_err();
     assert!(error.contains("internal address"), "{error}");
     let requests = registry.requests();
     assert!(requests.iter().all(|request| request.endpoint != Endpoint::Storage));

@@ -37,7 +37,7 @@ impl Fixture {
         Self::with(Settings::default()).await
     }
 
-    /// A client with short time limits.
+    /// A fixture whose client has short time limits.
     async fn impatient(settings: Settings) -> Self {
         Self { client: Client::new(impatient_options()), ..Self::with(settings).await }
     }
@@ -105,8 +105,8 @@ fn options() -> Options {
     }
 }
 
-/// Short time limits, only for tests with silent servers: on a slow machine, even working servers
-/// can exceed them.
+/// Short time limits, only for tests with servers that stop responding: on a slow machine, even
+/// working servers can exceed them.
 fn impatient_options() -> Options {
     Options {
         timeouts: Timeouts {
@@ -119,6 +119,7 @@ fn impatient_options() -> Options {
     }
 }
 
+/// The user that the fake registry knows by default.
 fn alice() -> Credentials {
     Credentials::Password { username: "alice".to_owned(), password: "secret".to_owned() }
 }

@@ -1,7 +1,8 @@
 //! Tests of manifests, configurations and tags.
 //!
 //! `add_fault` makes the registry misbehave (see `test_registry::Fault`): `flip` corrupts a byte,
-//! `cut=N` disconnects after N bytes; `on=ENDPOINT`, `skip=N` and `times=N` select requests.
+//! `cut=N` disconnects after N bytes; `on=ENDPOINT`, `skip=N` and `times=N` select requests. A
+//! `Fixture` is a registry with one image, and a client. The argument `None` means no credentials.
 
 use http::Method;
 use oci::Digest;
@@ -19,7 +20,7 @@ async fn a_pull_needs_four_requests() {
     assert_eq!(fixture.pull(None).await.unwrap(), fixture.content);
     let requests = fixture.registry.requests();
     let summary: Vec<_> =
-        (requests.iter()).map(|request| (request.method.as_str(), request.endpoint)).collect();
+        requests.iter().map(|request| (request.method.as_str(), request.endpoint)).collect();
     let expected = [
         ("HEAD", Endpoint::Manifest),
         ("GET", Endpoint::Manifest),
@@ -105,14 +106,14 @@ async fn silent_registries_time_out() {
 #[tokio::test]
 async fn long_rate_limits_are_reported_at_once() {
     let fixture = Fixture::new().await;
-    (fixture.registry).add_fault("status=429 header=retry-after:60 on=manifest times=2");
-    for pause_notes in [0, 1, 1] {
+    fixture.registry.add_fault("status=429 header=retry-after:60 on=manifest times=2");
+    // Later pulls fail during the pause: they repeat the registry's explanation, and add one note.
+    for expected_notes in [0, 1, 1] {
         let error = fixture.pull(None).await.unwrap_err();
         assert!(error.is_unavailable());
         let error = error.to_string();
-        // Later pulls fail during the pause, and repeat the fake registry's explanation.
         assert!(error.contains("requested by a fault"), "{error}");
-        assert_eq!(error.matches("next request in").count(), pause_notes, "{error}");
+        assert_eq!(error.matches("next request in").count(), expected_notes, "{error}");
     }
     // Only the first pull has sent requests: HEAD, and a GET for the explanation.
     assert_eq!(fixture.registry.requests().len(), 2);
@@ -136,6 +137,7 @@ async fn digests_take_precedence_over_tags() {
     let image: Reference = format!("{}:missing@{digest}", fixture.image).parse().unwrap();
     let layer = pull(&fixture.client, &image, None).await.unwrap();
     assert_eq!(layer, fixture.content);
+    // Without a digest in the headers, the content is still compared with the requested digest.
     fixture.registry.add_fault("flip on=manifest");
     fixture.registry.add_fault("no-header=docker-content-digest");
     let error = pull(&fixture.client, &image, None).await.unwrap_err();
@@ -145,7 +147,8 @@ async fn digests_take_precedence_over_tags() {
 #[tokio::test]
 async fn an_index_leads_to_the_image_of_a_platform() {
     let fixture = Fixture::new().await;
-    let image = |architecture| TestImage::new().platform("linux", architecture, "");
+    let no_variant = "";
+    let image = |architecture| TestImage::new().platform("linux", architecture, no_variant);
     for (tag, images) in [
         ("oci", [image("amd64"), image("arm64")]),
         ("docker", [image("amd64").docker(), image("arm64").docker()]),
@@ -186,6 +189,7 @@ async fn all_pages_of_tags_are_listed() {
     for tag in ["1.0", "1.1", "2"] {
         fixture.registry.push_manifest(IMAGE, tag, OCI_MANIFEST, "{}");
     }
+    // The request for the second page fails once, and is repeated.
     fixture.registry.add_fault("status=503 on=tags skip=1 times=1");
     let tags = fixture.client.tags(&fixture.image, None).await.unwrap();
     assert_eq!(tags, ["1.0", "1.1", "2", "latest"]);

@@ -1,7 +1,8 @@
 //! Tests of uploads of blobs and manifests.
 //!
 //! `add_fault` makes the registry misbehave (see `test_registry::Fault`): `reset` drops the
-//! connection, `no-mount` refuses mounts; `on=ENDPOINT`, `method=` and `times=N` select requests.
+//! connection, `no-mount` refuses to mount, that is, to share a blob between repositories;
+//! `on=ENDPOINT`, `method=` and `times=N` select requests.
 
 use std::io::Write as _;
 
@@ -30,6 +31,7 @@ fn blob() -> (Vec<u8>, Descriptor, NamedTempFile) {
 }
 
 impl Fixture {
+    /// Uploads a blob as the user `alice`, or mounts it from the repository `mount_from`.
     async fn upload(
         &self,
         repository: &str,
@@ -41,7 +43,7 @@ impl Fixture {
         let from = mount_from.map(|name| reference(&self.registry, name));
         let path = file.path();
         let credentials = alice();
-        (self.client).upload(&image, blob, path, from.as_ref(), Some(&credentials), &|_| {}).await
+        self.client.upload(&image, blob, path, from.as_ref(), Some(&credentials), &|_| {}).await
     }
 }
 
@@ -73,10 +75,7 @@ async fn images_are_pushed_with_the_fewest_uploads() {
             "schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": layer, "layers": [layer],
         });
         let manifest = serde_json::to_vec_pretty(&manifest).unwrap();
-        (fixture.client)
-            .put_manifest(&image, OCI_MANIFEST, &manifest, Some(&alice()))
-            .await
-            .unwrap();
+        fixture.client.put_manifest(&image, OCI_MANIFEST, &manifest, Some(&alice())).await.unwrap();
         let (_media_type, stored) = fixture.registry.manifest("new", "1").unwrap();
         assert_eq!(stored, manifest);
     }
@@ -115,10 +114,11 @@ async fn refused_uploads_are_final() {
     let requests = fixture.registry.requests();
     assert!(requests.iter().all(|request| request.method != Method::PUT));
 
+    // A manifest is refused if it names a layer that the registry does not have.
     let fixture = Fixture::new().await;
     let image = reference(&fixture.registry, "new");
     let manifest = format!(r#"{{"mediaType":"{OCI_MANIFEST}","layers":[{{}}]}}"#);
-    let put = (fixture.client).put_manifest(&image, OCI_MANIFEST, manifest.as_bytes(), None);
+    let put = fixture.client.put_manifest(&image, OCI_MANIFEST, manifest.as_bytes(), None);
     let error = put.await.unwrap_err();
     assert!(error.to_string().contains("unknown to registry"), "{error}");
 }
@@ -139,16 +139,16 @@ async fn changed_files_are_not_uploaded() {
 #[tokio::test]
 async fn uploads_follow_redirects_without_credentials() {
     let fixture = Fixture::with(Settings { auth: Auth::Basic, ..Settings::default() }).await;
-    let other = Fixture::new().await.registry;
+    let target = Fixture::new().await.registry;
     fixture.registry.add_fault(&format!(
         "redirect=http://{}/v2/new/blobs/uploads/ on=upload method=POST",
-        other.host()
+        target.host()
     ));
     let (content, layer, file) = blob();
     let sent = fixture.upload("new", None, &layer, &file).await.unwrap();
     assert_eq!(sent, Uploaded::Sent);
-    assert_eq!(other.blob("new", &layer.digest).unwrap(), content);
-    let requests = other.requests();
+    assert_eq!(target.blob("new", &layer.digest).unwrap(), content);
+    let requests = target.requests();
     assert!(requests.iter().all(|request| !request.has_credentials()));
 }
 

@@ -66,8 +66,8 @@ pub(super) fn tmp_name(name: &str) -> String {
     format!("{name}.tmp")
 }
 
-/// Writes content to a temporary file for `name`, and renames it to `target`.
-pub(super) fn replace(name: &str, target: &str, mode: u32, bytes: &[u8]) -> [Step; 2] {
+/// Writes `NAME.tmp`, and renames it to `target`, which is `name` itself or a staging name for it.
+pub(super) fn write_and_rename(name: &str, target: &str, mode: u32, bytes: &[u8]) -> [Step; 2] {
     let tmp = tmp_name(name);
     let bytes = Zeroizing::new(bytes.to_vec());
     [
@@ -76,8 +76,8 @@ pub(super) fn replace(name: &str, target: &str, mode: u32, bytes: &[u8]) -> [Ste
     ]
 }
 
-/// Removes all permissions that are not in `mode`. Returns true if there were any.
-pub(super) fn tighten(path: &Path, mode: u32) -> io::Result<bool> {
+/// Sets the file to `mode` if it has permissions beyond that. Returns whether it had any.
+pub(super) fn restrict_mode(path: &Path, mode: u32) -> io::Result<bool> {
     let permissions = match std::fs::metadata(path) {
         Ok(metadata) => metadata.permissions(),
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),

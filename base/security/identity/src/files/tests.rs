@@ -1,4 +1,6 @@
-//! Tests of the identity files: crashes at every step of a change, modes, and earlier versions.
+//! Tests of the identity files: crashes at every step of a change, modes, files of older daemons.
+//! Two headers of the key file occur here: `raft_dek` is the data key, which encrypts the Raft log,
+//! and `kek_version` counts the changes of the unlock key, which encrypts the key file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -77,14 +79,15 @@ fn crash_in_step(files: &NodeFiles, steps: &[Step], done: usize) {
 /// subsequent recovery. Exactly one of the two identities must exist afterwards: `new` if at least
 /// `commit_step` steps were done. With `None`, either is accepted.
 fn crash_everywhere(old: Option<&Identity>, new: &Identity, commit_step: Option<usize>) {
-    let dek = DataKey::new([5; 32]);
+    let data_key = DataKey::new([5; 32]);
+    // Creates the files of `old`, and plans the change without running it.
     let start = || {
         let dir = tempfile::tempdir().unwrap();
         let files = NodeFiles::open(dir.path()).unwrap();
         if let Some(old) = old {
             files.save(old).unwrap();
             let change = |key: &mut KeyFile| {
-                key.set_raft_dek(Some(&dek));
+                key.set_raft_dek(Some(&data_key));
                 Ok(())
             };
             files.update_headers(change).unwrap();
@@ -96,27 +99,23 @@ fn crash_everywhere(old: Option<&Identity>, new: &Identity, commit_step: Option<
         let found = files.load().unwrap_or_else(|e| panic!("{step_name}: {e:?}"));
         let is_new = is_same_identity(found.as_ref(), Some(new));
         let is_old = is_same_identity(found.as_ref(), old);
-        assert!(is_new || is_old, "{step_name}: neither old nor new");
+        assert!(is_new || is_old, "{step_name}: expected the old or the new identity");
         if let Some(commit) = commit_step {
             assert_eq!(is_new, done >= commit, "{step_name}");
         }
         if old.is_some() {
             let key = files.key_file().unwrap().unwrap();
-            assert_eq!(
-                key.raft_dek().unwrap().as_ref(),
-                Some(&dek),
-                "{step_name}: the data key is missing"
-            );
+            assert_eq!(key.raft_dek().unwrap().as_ref(), Some(&data_key), "{step_name}");
         }
         let remaining = file_contents(files.dir());
         assert!(
             remaining.keys().all(|name| !name.ends_with(".new") && !name.ends_with(".tmp")),
-            "{step_name}: {:?} left behind",
+            "{step_name}: expected no leftovers in {:?}",
             remaining.keys()
         );
     };
-    let (_dir, _files, steps) = start();
-    for done in 0..=steps.len() {
+    let (_dir, _files, all_steps) = start();
+    for done in 0..=all_steps.len() {
         let (dir, files, steps) = start();
         crash_in_step(&files, &steps, done);
         let recovery = files.plan_recovery().unwrap();
@@ -177,7 +176,7 @@ fn crash_during_header_update_leaves_old_or_new_headers() {
     let mut key = files.key_file().unwrap().unwrap();
     key.set_kek_version(7);
     let text = key.to_text();
-    let steps = step::replace(NODE_KEY, NODE_KEY, KEY_MODE, text.as_bytes());
+    let steps = step::write_and_rename(NODE_KEY, NODE_KEY, KEY_MODE, text.as_bytes());
     for done in 0..=steps.len() {
         crash_in_step(&files, &steps, done);
         let reopened = NodeFiles::open(dir.path()).unwrap();
@@ -208,28 +207,28 @@ fn key_file_is_readable_by_daemon_only() {
 
 #[test]
 fn mismatched_files_are_rejected() {
-    let (one, other) = worker_and_manager();
+    let (worker, manager) = worker_and_manager();
     let load_with_replaced = |name: &str, bytes: &[u8]| {
         let dir = tempfile::tempdir().unwrap();
         let files = NodeFiles::open(dir.path()).unwrap();
-        files.save(&one).unwrap();
+        files.save(&worker).unwrap();
         fs::write(dir.path().join(name), bytes).unwrap();
-        (files.load().unwrap_err(), dir)
+        files.load().unwrap_err()
     };
-    let key = other.key().to_pem();
-    let (error, _dir) = load_with_replaced(NODE_KEY, key.as_bytes());
+    let key = manager.key().to_pem();
+    let error = load_with_replaced(NODE_KEY, key.as_bytes());
     assert!(
         matches!(&error, FilesError::Identity { source: Error::KeyMismatch { .. }, .. }),
         "{error:?}"
     );
-    let (error, _dir) = load_with_replaced(ROOT_CERT, other.roots().pem());
+    let error = load_with_replaced(ROOT_CERT, manager.roots().pem());
     assert!(
         matches!(&error, FilesError::Identity { source: Error::Untrusted(_), .. }),
         "{error:?}"
     );
-    let (error, _dir) = load_with_replaced(NODE_CERT, b"\xff\xfe");
+    let error = load_with_replaced(NODE_CERT, b"\xff\xfe");
     assert!(matches!(&error, FilesError::Identity { .. }), "{error:?}");
-    let (error, _dir) = load_with_replaced(NODE_KEY, b"\xff\xfe");
+    let error = load_with_replaced(NODE_KEY, b"\xff\xfe");
     assert!(matches!(&error, FilesError::KeyFile { .. }), "{error:?}");
 }
 
@@ -248,34 +247,34 @@ fn missing_file_is_reported() {
 
 #[test]
 fn remove_deletes_all_files_and_allows_new_identity() {
-    let (one, other) = worker_and_manager();
+    let (worker, manager) = worker_and_manager();
     let dir = tempfile::tempdir().unwrap();
     let files = NodeFiles::open(dir.path()).unwrap();
-    files.remove().unwrap();
-    files.save(&one).unwrap();
+    files.remove().expect("missing files are not an error");
+    files.save(&worker).unwrap();
     files.remove().unwrap();
     assert!(file_contents(dir.path()).is_empty());
     assert!(files.load().unwrap().is_none());
-    files.save(&other).unwrap();
-    assert!(is_same_identity(files.load().unwrap().as_ref(), Some(&other)));
+    files.save(&manager).unwrap();
+    assert!(is_same_identity(files.load().unwrap().as_ref(), Some(&manager)));
 }
 
 #[test]
 fn concurrent_renewal_and_header_update_keep_both() {
-    let (one, other) = worker_and_manager();
+    let (worker, manager) = worker_and_manager();
     let dir = tempfile::tempdir().unwrap();
     let files = NodeFiles::open(dir.path()).unwrap();
-    files.save(&one).unwrap();
+    files.save(&worker).unwrap();
     let renewing = files.clone();
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            for identity in [&other, &one].into_iter().cycle().take(20) {
+            for identity in [&manager, &worker].into_iter().cycle().take(20) {
                 renewing.save(identity).unwrap();
             }
         });
         for version in 1..=20 {
             let change = |key: &mut KeyFile| {
-                assert_eq!(key.kek_version()?, version - 1, "a renewal wrote an older header");
+                assert_eq!(key.kek_version()?, version - 1, "renewals keep the header");
                 key.set_kek_version(version);
                 Ok(())
             };
@@ -283,36 +282,37 @@ fn concurrent_renewal_and_header_update_keep_both() {
         }
     });
     assert_eq!(files.key_file().unwrap().unwrap().kek_version().unwrap(), 20);
-    assert!(is_same_identity(files.load().unwrap().as_ref(), Some(&one)));
+    assert!(is_same_identity(files.load().unwrap().as_ref(), Some(&worker)));
 }
 
 #[test]
 fn identities_of_earlier_versions_are_read() {
+    // `stored::copies` copies these paths from the saved state of each older daemon.
     for state in ["manager/state/certificates", "worker/state/certificates"] {
-        for (version, dir) in stored::copies(&[state]) {
+        for (release, dir) in stored::copies(&[state]) {
             let dir = dir.path().join("certificates");
             let text = fs::read_to_string(dir.join(NODE_KEY)).unwrap();
             let files = NodeFiles::open(dir).unwrap();
             let identity = files.load().unwrap().expect("an identity");
             let key = files.key_file().unwrap().expect("a key");
-            assert_eq!(*key.to_text(), text, "{version}");
+            assert_eq!(*key.to_text(), text, "{release}");
             let is_manager = identity.role() == NodeRole::Manager;
-            assert_eq!(key.raft_dek().unwrap().is_some(), is_manager, "{version}");
+            assert_eq!(key.raft_dek().unwrap().is_some(), is_manager, "{release}");
         }
     }
 }
 
 #[test]
 fn locked_keys_and_join_tokens_of_earlier_versions_are_accepted() {
-    for (version, dir) in stored::copies(&["locked/state/certificates", "expected"]) {
+    for (release, dir) in stored::copies(&["locked/state/certificates", "expected"]) {
         let expected = |name| fs::read_to_string(dir.path().join("expected").join(name)).unwrap();
         let files = NodeFiles::open(dir.path().join("certificates")).unwrap();
-        assert!(files.is_locked().unwrap(), "{version}");
+        assert!(files.is_locked().unwrap(), "{release}");
         files.unlock(&expected("unlock-key").parse().unwrap()).unwrap();
         let key = files.key_file().unwrap().expect("a key");
-        assert!(key.raft_dek().unwrap().is_some(), "{version}");
-        assert_eq!(key.kek_version().unwrap(), 1, "{version}");
+        assert!(key.raft_dek().unwrap().is_some(), "{release}");
+        assert_eq!(key.kek_version().unwrap(), 1, "{release}");
         let token = expected("join-token-worker");
-        token.trim().parse::<crate::JoinToken>().expect(&version);
+        token.trim().parse::<crate::JoinToken>().expect(&release);
     }
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::RootCa;
 
+/// A fixed time, in nanoseconds since 1970.
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
 const VALIDITY: Duration = Duration::from_hours(9);
 
@@ -29,7 +30,7 @@ fn identity_exposes_certificate_fields() {
     assert_eq!(identity.cluster_id(), ClusterId::from_number(1));
     assert_eq!(identity.role(), NodeRole::Manager);
     assert_eq!(identity.node_id(), NodeId::from_number(2));
-    assert_eq!(identity.not_before().plus(Duration::from_hours(1)), NOW);
+    assert_eq!(identity.not_before().plus(BACKDATE), NOW);
     let end = NOW.plus(VALIDITY);
     assert_eq!(identity.peer().cert_not_after, end);
     assert!(!identity.is_expired(Timestamp(end.0 - 1)));
@@ -55,20 +56,21 @@ fn mismatched_parts_are_rejected() {
     let other_root = RootCa::generate(NOW).unwrap();
     let key = PrivateKey::generate().unwrap();
     let chain = issue(&root, &key);
-    let new = |chain: &str, roots| {
+    let new_identity = |chain: &str, roots| {
         let key = PrivateKey::from_pem(&key.to_pem()).unwrap();
         Identity::new(key, chain, roots)
     };
-    let error = new(&chain, bundle(&[&other_root])).unwrap_err();
+    let error = new_identity(&chain, bundle(&[&other_root])).unwrap_err();
     assert!(matches!(error, Error::Untrusted(_)), "{error}");
-    let error = new(&issue(&root, &PrivateKey::generate().unwrap()), bundle(&[&root])).unwrap_err();
+    let error = new_identity(&issue(&root, &PrivateKey::generate().unwrap()), bundle(&[&root]))
+        .unwrap_err();
     assert!(matches!(error, Error::KeyMismatch { .. }), "{error}");
     let root_pem = std::str::from_utf8(root.bundle().pem()).unwrap();
     let too_long = chain.repeat(CHAIN_LEN_MAX + 1);
     for bad in ["", "nonsense", &chain[..chain.len() / 2], root_pem, &too_long] {
-        new(bad, bundle(&[&root])).unwrap_err();
+        new_identity(bad, bundle(&[&root])).unwrap_err();
     }
-    let both = new(&chain, bundle(&[&other_root, &root])).unwrap();
+    let both = new_identity(&chain, bundle(&[&other_root, &root])).unwrap();
     assert_eq!(both.roots().roots(), 2);
     both.with_roots(bundle(&[&root])).unwrap();
     assert!(matches!(both.with_roots(bundle(&[&other_root])), Err(Error::Untrusted(_))));
@@ -78,6 +80,7 @@ fn mismatched_parts_are_rejected() {
 fn bundle_accepts_only_root_certificates() {
     let root = RootCa::generate(NOW).unwrap();
     let leaf = issue(&root, &PrivateKey::generate().unwrap());
+    // A bundle may have 8 certificates and 64 KiB.
     let too_many = root.bundle().pem().repeat(9);
     let too_long = vec![b'x'; 70_000];
     for bad in [&b""[..], b"nonsense", leaf.as_bytes(), &too_many, &too_long] {

@@ -1,5 +1,6 @@
-//! Encryption of key files with the unlock key: PBES2 for the private key, AEAD for the keys in
-//! headers.
+//! Encryption of key files with the unlock key (`kek` in names). The private key gets PBES2, the
+//! password encryption of PKCS #8, so OpenSSL can read it. The data keys of the Raft log (`dek`)
+//! are in PEM headers, and get authenticated encryption (AEAD).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -133,7 +134,6 @@ fn open(cipher: &XChaCha20Poly1305, aad: &[u8], text: &str) -> Option<Zeroizing<
 
 #[cfg(test)]
 mod tests {
-    use super::super::KEK_VERSION;
     use super::*;
     use crate::{DataKey, PrivateKey};
 
@@ -158,12 +158,12 @@ mod tests {
         assert_eq!(parsed.data_key_epoch().unwrap(), 4);
         for secret in SECRET_HEADERS {
             let value = file.header(secret).unwrap();
-            assert!(!text.contains(value), "{secret} is not encrypted");
+            assert!(!text.contains(value), "{secret} is encrypted");
         }
         assert!(text.contains("BEGIN ENCRYPTED PRIVATE KEY"));
         assert!(PrivateKey::from_pem(&parsed.key_pem()).is_err());
         assert_eq!(parsed.unlock(&key).unwrap(), file);
-        assert_ne!(file.lock(&key).unwrap().to_text(), text, "a nonce was reused");
+        assert_ne!(file.lock(&key).unwrap().to_text(), text, "each lock has new nonces");
         assert!(matches!(locked.lock(&key), Err(KeyFileError::Locked)));
         assert!(matches!(file.unlock(&key), Err(KeyFileError::NotLocked)));
     }
@@ -178,20 +178,14 @@ mod tests {
             assert!(matches!(error, KeyFileError::WrongKey { .. }), "{error:?}");
         };
         assert_refused(&locked, &UnlockKey::generate().unwrap());
-        // Overwrites each protected header, and then takes all headers from another file.
         for header in [RAFT_DEK, RAFT_DEK_PENDING, SEAL_HEADER] {
-            let mut changed = locked.clone();
-            let other = plain().lock(&key).unwrap();
-            changed.headers.insert(
-                header.to_owned(),
-                Zeroizing::new(locked.header(KEK_VERSION).unwrap().to_owned()),
-            );
-            assert_refused(&changed, &key);
-            if header == SEAL_HEADER {
-                changed.headers = other.headers.clone();
-                assert_refused(&changed, &key);
-            }
+            let mut overwritten = locked.clone();
+            overwritten.headers.insert(header.to_owned(), Zeroizing::new("7".to_owned()));
+            assert_refused(&overwritten, &key);
         }
+        let mut with_foreign_headers = locked.clone();
+        with_foreign_headers.headers = plain().lock(&key).unwrap().headers.clone();
+        assert_refused(&with_foreign_headers, &key);
         let mut older = locked.clone();
         older.set_kek_version(6);
         assert_refused(&older, &key);

@@ -1,4 +1,5 @@
-//! Reading and writing of key files. `AQEB` is the Base64 form of the bytes 1, 1, 1.
+//! Reading and writing of key files. `AQEB` is the Base64 form of the bytes 1, 1, 1. In names,
+//! `dek` is the data key of the Raft log, and `kek` the unlock key, which encrypts the file.
 
 use super::*;
 use crate::PrivateKey;
@@ -22,9 +23,9 @@ fn headers_survive_roundtrip_and_key_replacement() {
 
     let mut parsed = KeyFile::parse(&file.to_text()).unwrap();
     assert_eq!(parsed, file);
-    let other = PrivateKey::generate().unwrap();
-    parsed.set_key_pem(&other.to_pem()).unwrap();
-    assert_eq!(parsed.key_pem(), other.to_pem());
+    let new_key = PrivateKey::generate().unwrap();
+    parsed.set_key_pem(&new_key.to_pem()).unwrap();
+    assert_eq!(parsed.key_pem(), new_key.to_pem());
     assert_eq!(parsed.raft_dek().unwrap(), Some(dek));
     assert_eq!(parsed.raft_dek_pending().unwrap(), Some(pending));
     assert_eq!(parsed.kek_version().unwrap(), 42);

@@ -1,4 +1,4 @@
-//! Root rotation: validation of a new root CA, and cross-signing.
+//! Replacing the root CA: validation of the new one, and its cross-signing by the old one.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use super::{RootCa, random_serial};
 use crate::certificate::{ROOT, certificates, parse, parse_authority};
 use crate::{BACKDATE, Error, PrivateKey};
 
-/// Minimum remaining validity period of a new root CA, as in SwarmKit (`minRootExpiration`).
+/// Minimum remaining validity period of a new root CA, as in Docker's swarm mode.
 pub const ROOT_VALIDITY_LEFT_MIN: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Validates a new root CA: a single self-signed CA certificate that is valid now and for at least
-/// a year, and its key. `key_pem` is empty if only an external CA has the key.
+/// a year, and its key. `key_pem` is empty if only a CA outside of the cluster has the key.
 pub fn check_next_root(cert_pem: &str, key_pem: &str, now: Timestamp) -> Result<(), Error> {
     let refuse = |why: String| Error::Certificate { what: ROOT, why };
     let certs = certificates(ROOT, cert_pem.as_bytes())?;

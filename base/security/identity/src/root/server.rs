@@ -12,7 +12,7 @@ use super::{BACKDATE, RootCa, random_serial, validity_period};
 use crate::{Error, PrivateKey};
 
 /// Validity period after the time of issue. Each certificate serves one handshake, so it only has
-/// to cover clients whose clocks are fast.
+/// to cover clients whose clocks are fast, by as much as `BACKDATE` allows for slow ones.
 const VALIDITY: Duration = BACKDATE;
 
 /// A server certificate with its key.

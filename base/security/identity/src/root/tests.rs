@@ -5,12 +5,13 @@ use std::process::Command;
 use proptest::prelude::*;
 use rcgen::{CustomExtension, KeyPair};
 use types::{ClusterId, NodeId};
-use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::*;
 use crate::Identity;
 use crate::certificate::CSR_LEN_MAX;
 
+/// A fixed time, in nanoseconds since 1970. Names that end with `_s` or `_S` are in seconds.
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
 const HOUR_S: i64 = 3600;
 const TWENTY_YEARS_S: i64 = 630_720_000;
@@ -32,6 +33,7 @@ fn der_of(chain: &str) -> Vec<u8> {
 struct Fields {
     subject: String,
     issuer: String,
+    /// The subject alternative names.
     names: Vec<String>,
     not_before: i64,
     not_after: i64,
@@ -71,14 +73,7 @@ fn fields(der: &[u8]) -> Fields {
         key_usage: cert.key_usage().unwrap().unwrap().value.to_string(),
         extended_key_usage,
         is_ca: cert.is_ca(),
-        extensions: cert
-            .extensions()
-            .iter()
-            .map(|e| match e.parsed_extension() {
-                ParsedExtension::UnsupportedExtension { oid } => oid.to_string(),
-                _ => e.oid.to_string(),
-            })
-            .collect(),
+        extensions: cert.extensions().iter().map(|extension| extension.oid.to_string()).collect(),
     }
 }
 
@@ -131,10 +126,10 @@ fn node_certificate_has_expected_fields() {
         let chain = issue(&root, &csr, role).unwrap();
         assert_eq!(fields(&der_of(&chain)), expected(role, 90 * 24 * HOUR_S));
     }
-    let one = der_of(&issue(&root, &csr, NodeRole::Worker).unwrap());
-    let other = der_of(&issue(&root, &csr, NodeRole::Worker).unwrap());
+    let first = der_of(&issue(&root, &csr, NodeRole::Worker).unwrap());
+    let second = der_of(&issue(&root, &csr, NodeRole::Worker).unwrap());
     let serial = |der: &[u8]| X509Certificate::from_der(der).unwrap().1.raw_serial().to_vec();
-    assert_ne!(serial(&one), serial(&other));
+    assert_ne!(serial(&first), serial(&second));
 }
 
 #[test]
@@ -189,6 +184,7 @@ fn requested_fields_are_ignored() {
     requested.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     requested.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::Any, ExtendedKeyUsagePurpose::CodeSigning];
+    // An arbitrary private extension, whose value is a DER `NULL`.
     requested.custom_extensions =
         vec![CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 99_999, 1], vec![5, 0])];
     let csr = requested.serialize_request(&key).unwrap().pem().unwrap();
@@ -235,7 +231,7 @@ fn root_roundtrips_as_pem() {
     assert_eq!(reloaded.bundle().digest(), root.bundle().digest());
     let key = PrivateKey::generate().unwrap();
     let chain = issue(&reloaded, &key.csr_pem().unwrap(), NodeRole::Manager).unwrap();
-    Identity::new(key, &chain, root.bundle().clone()).unwrap();
+    Identity::new(key, &chain, root.bundle().clone()).expect("the original root CA verifies it");
 
     let other = RootCa::generate(NOW).unwrap();
     let error = RootCa::from_pem(text, &other.key_pem()).unwrap_err();
@@ -305,6 +301,7 @@ proptest! {
         let at = at % der.len();
         der[at] ^= 1 << bit;
         let csr = pem::encode(&pem::Pem::new("CERTIFICATE REQUEST", der));
+        // A damaged request is usually refused. Otherwise, the certificate must match the key.
         if let Ok(chain) = issue(&root, &csr, NodeRole::Worker) {
             prop_assert!(Identity::new(key, &chain, root.bundle().clone()).is_ok());
         }

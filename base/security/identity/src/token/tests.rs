@@ -20,7 +20,7 @@ fn token(secret: [u8; 16]) -> JoinToken {
 
 #[test]
 fn token_has_swarm_format() {
-    // Calculated with Python: SHA-256 of "abc", and the number 1.
+    // The expected text was calculated with Python: SHA-256 of "abc" and the number 1, in base 36.
     let digest: [u8; 32] = digest(b"abc");
     let mut secret = Zeroizing::new([0; 16]);
     secret[15] = 1;
@@ -79,6 +79,7 @@ fn digest_and_secret_errors_are_precise() {
     use TokenError::*;
     let digest = "a".repeat(DIGEST_LEN);
     let secret = "b".repeat(SECRET_LEN);
+    // Counted from 1, the digest has the characters 10 to 59, and the secret 61 to 85.
     assert_errors(vec![
         (format!("SWMTKN-1-{digest}"), Truncated { found: 59 }),
         (format!("SWMTKN-1-{digest}-"), Truncated { found: 60 }),
@@ -106,7 +107,7 @@ fn assert_errors(cases: Vec<(String, TokenError)>) {
         let message = found.to_string();
         assert!(message.contains("valid join token"), "{message}");
         // The secrets in all cases consist of the letter `b`.
-        assert!(!message.contains("bbb"), "{message} repeats the secret");
+        assert!(!message.contains("bbb"), "expected no secret in: {message}");
     }
 }
 

@@ -1,4 +1,5 @@
-//! The header of a backup file, and the keys that belong to it. The parent module has its layout.
+//! The header of a backup file, and the keys that belong to it. [`Header::encode`] shows the
+//! layout. The header is followed by the content, and optionally by container images.
 
 use std::io::Read;
 
@@ -10,8 +11,8 @@ use zeroize::Zeroizing;
 use super::Error;
 
 const MAGIC: &[u8; 8] = b"SWARMBAK";
-/// The format of files with images.
-const FORMAT: u8 = 2;
+/// The newest format version, which only files with images get.
+const FORMAT_WITH_IMAGES: u8 = 2;
 /// The format of other files, which earlier releases can read.
 const FORMAT_WITHOUT_IMAGES: u8 = 1;
 /// Position of the format version, after the magic.
@@ -44,15 +45,15 @@ pub struct Header {
     pub(crate) has_images: bool,
     pub(crate) content_bytes: u64,
     pub(crate) cost: Cost,
-    pub(crate) nonce: [u8; 19],
+    pub(crate) nonce_prefix: [u8; 19],
     salt: [u8; 16],
-    /// Digest of the key that detects a wrong passphrase.
+    /// A digest of derived bytes that are not used for encryption. It detects a wrong passphrase.
     key_digest: [u8; DIGEST_BYTES],
 }
 
 /// Keys derived from a passphrase or key file.
 pub(crate) struct Keys {
-    pub(crate) cipher: Zeroizing<[u8; 32]>,
+    pub(crate) cipher_key: Zeroizing<[u8; 32]>,
     digest: [u8; DIGEST_BYTES],
 }
 
@@ -70,12 +71,12 @@ impl Header {
             has_images: false,
             content_bytes,
             cost,
-            nonce: [0; 19],
+            nonce_prefix: [0; 19],
             salt: [0; 16],
             key_digest: [0; DIGEST_BYTES],
         };
-        let random =
-            getrandom::fill(&mut header.nonce).and_then(|()| getrandom::fill(&mut header.salt));
+        let random = getrandom::fill(&mut header.nonce_prefix)
+            .and_then(|()| getrandom::fill(&mut header.salt));
         random.map_err(|error| Error::Key(error.to_string()))?;
         let keys = header.derive(secret)?;
         header.key_digest = keys.digest;
@@ -92,18 +93,18 @@ impl Header {
         if !bytes.starts_with(MAGIC) {
             return Err(Error::NotBackup);
         }
-        if let Some(found) = bytes.get(FORMAT_AT).copied().filter(|found| *found > FORMAT) {
-            let known = FORMAT;
-            return Err(Error::NewerFormat { found, known });
+        if let Some(found) =
+            bytes.get(FORMAT_AT).copied().filter(|found| *found > FORMAT_WITH_IMAGES)
+        {
+            return Err(Error::NewerFormat { found, known: FORMAT_WITH_IMAGES });
         }
+        // The last fixed byte is the length of the ID. The key's and the header's digests follow.
         let id_bytes = bytes.get(FIXED_BYTES - 1).map_or(0, |length| (*length).into());
         let expected = FIXED_BYTES + id_bytes + 2 * DIGEST_BYTES;
         let rest = expected - bytes.len().min(FIXED_BYTES);
         file.by_ref().take(rest as u64).read_to_end(&mut bytes)?;
         if bytes.len() < expected {
-            let found = bytes.len() as u64;
-            let expected = expected as u64;
-            return Err(Error::Truncated { found, expected });
+            return Err(Error::Truncated { found: bytes.len() as u64, expected: expected as u64 });
         }
         let (fields, header_digest) = bytes.split_at(expected - DIGEST_BYTES);
         if digest(fields) != header_digest {
@@ -117,7 +118,7 @@ impl Header {
                 passes: u32::from_be_bytes(fields.next()),
             },
             salt: fields.next(),
-            nonce: fields.next(),
+            nonce_prefix: fields.next(),
             content_bytes: u64::from_be_bytes(fields.next()),
             cluster_id: {
                 let _id_length: [u8; 1] = fields.next();
@@ -134,6 +135,7 @@ impl Header {
         Ok(header)
     }
 
+    /// Derives the keys of an existing file. Fails if the passphrase or key file is wrong.
     pub(crate) fn keys(&self, secret: &[u8]) -> Result<Keys, Error> {
         let keys = self.derive(secret)?;
         if keys.digest.ct_eq(&self.key_digest).into() { Ok(keys) } else { Err(Error::WrongKey) }
@@ -143,11 +145,11 @@ impl Header {
         let id = self.cluster_id.as_bytes();
         let mut bytes = Vec::with_capacity(FIXED_BYTES + id.len() + 2 * DIGEST_BYTES);
         bytes.extend_from_slice(MAGIC);
-        bytes.push(if self.has_images { FORMAT } else { FORMAT_WITHOUT_IMAGES });
+        bytes.push(if self.has_images { FORMAT_WITH_IMAGES } else { FORMAT_WITHOUT_IMAGES });
         bytes.extend_from_slice(&self.cost.memory_kib.to_be_bytes());
         bytes.extend_from_slice(&self.cost.passes.to_be_bytes());
         bytes.extend_from_slice(&self.salt);
-        bytes.extend_from_slice(&self.nonce);
+        bytes.extend_from_slice(&self.nonce_prefix);
         bytes.extend_from_slice(&self.content_bytes.to_be_bytes());
         bytes.push(u8::try_from(id.len()).expect("the ID has at most 63 characters of 4 bytes"));
         bytes.extend_from_slice(id);
@@ -167,8 +169,8 @@ impl Header {
             .hash_password_into(secret, &self.salt, &mut *derived)
             .map_err(failed)?;
         let (cipher, check) = derived.split_at(32);
-        let mut keys = Keys { cipher: Zeroizing::new([0; 32]), digest: digest(check) };
-        keys.cipher.copy_from_slice(cipher);
+        let mut keys = Keys { cipher_key: Zeroizing::new([0; 32]), digest: digest(check) };
+        keys.cipher_key.copy_from_slice(cipher);
         Ok(keys)
     }
 }
@@ -188,6 +190,5 @@ impl Fields<'_> {
 
 fn digest(bytes: &[u8]) -> [u8; DIGEST_BYTES] {
     let digest = Sha256::digest(bytes);
-    let start = digest.first_chunk();
-    *start.expect("SHA-256 has 32 bytes")
+    *digest.first_chunk().expect("SHA-256 has 32 bytes")
 }

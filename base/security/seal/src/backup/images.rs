@@ -1,7 +1,7 @@
-//! The images at the end of a backup file, which need not fit into memory.
+//! The container images at the end of a backup file, which need not fit into memory.
 //!
-//! They are a second stream with the same key and other nonces. Its size is not known in advance:
-//! the first chunk that is not full is the last one.
+//! Like the content before them, they are encrypted in chunks, with the same key but other nonces.
+//! Their size is not known in advance: the first chunk that is not full is the last one.
 
 use std::io::Read;
 
@@ -23,10 +23,10 @@ pub struct ImageEncryptor {
 
 impl ImageEncryptor {
     pub(super) fn new(header: &Header, keys: &Keys) -> Self {
-        let nonce = nonce(header);
+        let nonce = nonce_prefix(header);
         Self {
             cipher: EncryptorBE32::<XChaCha20Poly1305>::new(
-                keys.cipher.as_slice().into(),
+                keys.cipher_key.as_slice().into(),
                 nonce.as_slice().into(),
             ),
             header: header.encode(),
@@ -64,11 +64,11 @@ pub struct ImageDecryptor<R> {
 
 impl<R: Read> ImageDecryptor<R> {
     pub(super) fn new(file: R, header: &Header, keys: &Keys) -> Self {
-        let nonce = nonce(header);
+        let nonce = nonce_prefix(header);
         Self {
             file,
             cipher: Some(DecryptorBE32::<XChaCha20Poly1305>::new(
-                keys.cipher.as_slice().into(),
+                keys.cipher_key.as_slice().into(),
                 nonce.as_slice().into(),
             )),
             header: header.encode(),
@@ -102,8 +102,8 @@ impl<R: Read> ImageDecryptor<R> {
 
 /// The nonce prefix of the images: the inverse of the content's, so that no nonce repeats under the
 /// key. Other files cannot collide, because each has its own key.
-fn nonce(header: &Header) -> [u8; 19] {
-    header.nonce.map(|byte| !byte)
+fn nonce_prefix(header: &Header) -> [u8; 19] {
+    header.nonce_prefix.map(|byte| !byte)
 }
 
 fn too_large() -> Error {

@@ -12,10 +12,11 @@ use crate::{PemFile, client_certificate};
 const HOUR: Duration = Duration::from_hours(1);
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 
+/// A directory in which OpenSSL writes certificates and keys.
 struct Files(tempfile::TempDir);
 
 impl Files {
-    /// Returns nothing if OpenSSL is not installed.
+    /// Returns `None` if OpenSSL is not installed.
     fn new() -> Option<Self> {
         if Command::new("openssl").arg("version").output().is_err() {
             eprintln!("missing: openssl is not installed");
@@ -44,7 +45,7 @@ impl Files {
         assert!(output.status.success(), "openssl {args}: {errors}");
     }
 
-    /// Writes a self-signed `NAME.crt` and `NAME.key`, with the command that registries document.
+    /// Writes a self-signed `NAME.crt` and `NAME.key`, as the manuals of registries recommend.
     fn self_sign(&self, name: &str, host: &str) {
         self.openssl(&format!(
             "req -x509 {NEW_KEY} -days 9 -keyout {name}.key -out {name}.crt -subj /CN={host} \
@@ -64,8 +65,8 @@ impl Files {
     }
 
     /// Verifies the chain in the file `server` for the host `reg.example`, trusting the
-    /// certificates in the file `trusted`. Returns the error, or an empty text on success.
-    fn verify_at(&self, server: &str, trusted: &str, now: UnixTime) -> String {
+    /// certificates in the file `trusted`. The error is the message of the verifier.
+    fn verify_at(&self, server: &str, trusted: &str, now: UnixTime) -> Result<(), String> {
         let mut certificates = TrustedCertificates::default();
         let file = PemFile::read(&self.path(trusted)).expect("read");
         file.add_to(&mut certificates).expect("valid certificates");
@@ -77,10 +78,10 @@ impl Files {
         let sent = sent.certificates().expect("valid certificates");
         let name = ServerName::try_from("reg.example").expect("a name");
         let result = verifier.verify_server_cert(&sent[0], &sent[1..], &name, &[], now);
-        result.err().map(|e| e.to_string()).unwrap_or_default()
+        result.map(drop).map_err(|error| error.to_string())
     }
 
-    fn verify(&self, server: &str, trusted: &str) -> String {
+    fn verify(&self, server: &str, trusted: &str) -> Result<(), String> {
         self.verify_at(server, trusted, UnixTime::now())
     }
 }
@@ -91,18 +92,18 @@ fn self_signed_certificates_are_trusted_only_if_listed() {
     files.self_sign("own", "reg.example");
     files.self_sign("same-names", "reg.example");
     files.self_sign("other", "other.example");
-    assert_eq!(files.verify("own.crt", "own.crt"), "");
-    let error = files.verify("same-names.crt", "own.crt");
+    assert_eq!(files.verify("own.crt", "own.crt"), Ok(()));
+    let error = files.verify("same-names.crt", "own.crt").unwrap_err();
     assert!(error.ends_with("UnknownIssuer"), "{error}");
-    let error = files.verify("other.crt", "other.crt");
+    let error = files.verify("other.crt", "other.crt").unwrap_err();
     assert!(error.contains("not valid for name"), "{error}");
     // The certificate is valid for 9 days, starting now.
     let now = UnixTime::now().as_secs();
     for (seconds, problem) in
-        [(now - HOUR.as_secs(), "not valid yet"), (now + 240 * HOUR.as_secs(), "expired")]
+        [(now - HOUR.as_secs(), "not valid yet"), (now + 10 * 24 * HOUR.as_secs(), "expired")]
     {
         let at = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-        let error = files.verify_at("own.crt", "own.crt", at);
+        let error = files.verify_at("own.crt", "own.crt", at).unwrap_err();
         assert!(error.contains(problem), "{error}");
     }
 }
@@ -114,16 +115,17 @@ fn certificates_of_servers_only_vouch_for_themselves() {
     files.self_sign("ca", "Lab");
     let server = format!("{NAME}basicConstraints=CA:FALSE");
     files.issue("own", "ca", &server);
-    files.issue("second", "ca", &server);
-    files.issue("fake", "own", NAME);
+    files.issue("sibling", "ca", &server);
+    files.issue("issued-by-own", "own", NAME);
     files.issue("client", "ca", &format!("{NAME}extendedKeyUsage=clientAuth"));
-    assert_eq!(files.verify("own.crt", "own.crt"), "");
-    for (server, trusted) in [("second.crt", "own.crt"), ("fake.crt", "own.crt")] {
-        let error = files.verify(server, trusted);
+    assert_eq!(files.verify("own.crt", "own.crt"), Ok(()));
+    for (server, trusted) in [("sibling.crt", "own.crt"), ("issued-by-own.crt", "own.crt")] {
+        let error = files.verify(server, trusted).unwrap_err();
         assert!(error.ends_with("UnknownIssuer"), "{server}: {error}");
     }
+    // A certificate that is only for clients is refused, even if it is listed itself.
     for trusted in ["client.crt", "ca.crt"] {
-        assert_ne!(files.verify("client.crt", trusted), "", "{trusted}");
+        assert!(files.verify("client.crt", trusted).is_err(), "{trusted}");
     }
 }
 
@@ -133,26 +135,26 @@ fn chains_are_verified() {
     const SERVER: &str = "subjectAltName=DNS:reg.example\n";
     let Some(files) = Files::new() else { return };
     files.self_sign("root", "Root");
-    files.self_sign("other", "Root");
+    files.self_sign("impostor", "Root");
     files.issue("middle", "root", CA);
     files.issue("server", "middle", SERVER);
     files.write("chain.crt", files.read("server.crt") + &files.read("middle.crt"));
-    assert_eq!(files.verify("chain.crt", "root.crt"), "");
-    assert_eq!(files.verify("server.crt", "middle.crt"), "");
-    assert_eq!(files.verify("server.crt", "chain.crt"), "");
-    for (server, trusted) in [("server.crt", "root.crt"), ("chain.crt", "other.crt")] {
-        let error = files.verify(server, trusted);
+    assert_eq!(files.verify("chain.crt", "root.crt"), Ok(()));
+    assert_eq!(files.verify("server.crt", "middle.crt"), Ok(()));
+    assert_eq!(files.verify("server.crt", "chain.crt"), Ok(()));
+    for (server, trusted) in [("server.crt", "root.crt"), ("chain.crt", "impostor.crt")] {
+        let error = files.verify(server, trusted).unwrap_err();
         assert!(error.ends_with("UnknownIssuer"), "{server}: {error}");
     }
     // A server certificate that is marked as CA, as `openssl req -x509 -CA` creates it.
     files.issue("as-ca", "root", &format!("{CA}{SERVER}"));
-    assert_eq!(files.verify("as-ca.crt", "root.crt"), "");
-    assert_ne!(files.verify("as-ca.crt", "other.crt"), "");
+    assert_eq!(files.verify("as-ca.crt", "root.crt"), Ok(()));
+    assert!(files.verify("as-ca.crt", "impostor.crt").is_err());
     // That exception must not bypass the name constraints of the issuer.
     let restricted = format!("{CA}nameConstraints=permitted;DNS:other.example");
     files.issue("restricted", "root", &restricted);
     files.issue("outside", "restricted", &format!("{CA}{SERVER}"));
-    assert_ne!(files.verify("outside.crt", "restricted.crt"), "");
+    assert!(files.verify("outside.crt", "restricted.crt").is_err());
 }
 
 #[test]
@@ -160,7 +162,7 @@ fn certificates_without_names_are_explained() {
     let Some(files) = Files::new() else { return };
     files.self_sign("ca", "Lab");
     files.issue("reg.example", "ca", "");
-    let error = files.verify("reg.example.crt", "ca.crt");
+    let error = files.verify("reg.example.crt", "ca.crt").unwrap_err();
     assert!(error.contains("not valid for any names"), "{error}");
 }
 
@@ -171,6 +173,7 @@ fn files_have_many_forms() {
     files.self_sign("other", "other.example");
     let own = files.read("own.crt");
     let other = files.read("other.crt");
+    // Byte order marks, CRLF, a description before the block, no final line break, a key first.
     for content in [
         format!("\u{feff}{own}"),
         own.replace('\n', "\r\n"),
@@ -180,7 +183,7 @@ fn files_have_many_forms() {
         format!("{}{own}", files.read("other.key")),
     ] {
         files.write("ca.crt", &content);
-        assert_eq!(files.verify("own.crt", "ca.crt"), "", "{content}");
+        assert_eq!(files.verify("own.crt", "ca.crt"), Ok(()), "{content}");
     }
 }
 

@@ -39,13 +39,13 @@ impl Certificates {
                 Some("cert") => {
                     let key = file.with_extension("key");
                     if !key.exists() {
-                        return Err(missing(&key, "key", "client certificate", &file));
+                        return Err(incomplete_pair(&key, "key", "client certificate", &file));
                     }
                     self.add_client(&file, &key)?;
                 }
                 Some("key") if !file.with_extension("cert").exists() => {
                     let certificate = file.with_extension("cert");
-                    return Err(missing(&certificate, "client certificate", "key", &file));
+                    return Err(incomplete_pair(&certificate, "client certificate", "key", &file));
                 }
                 Some(_) | None => {}
             }
@@ -64,7 +64,7 @@ impl Certificates {
         }
         for client in settings.client.as_slice() {
             match client {
-                // `[certificate, key]`. Otherwise, each file has both a certificate and its key.
+                // `[certificate, key]`. In other forms, such as `[file, ""]`, each file has both.
                 OneOrMany::Many(pair) if pair.len() == 2 && !pair[1].is_empty() => {
                     self.add_client(&dir.join(&pair[0]), &dir.join(&pair[1]))?;
                 }
@@ -95,17 +95,15 @@ impl Certificates {
 }
 
 /// The error for a client certificate without its key file, or the reverse.
-fn missing(missing: &Path, missing_kind: &str, found_kind: &str, found: &Path) -> Error {
+fn incomplete_pair(missing: &Path, missing_kind: &str, found_kind: &str, found: &Path) -> Error {
     let name = |path: &Path| path.file_name().unwrap_or_default().display().to_string();
     let missing = name(missing);
     let file = name(found);
-    invalid(
-        found,
-        format!(
-            "missing {missing_kind} {missing} for {found_kind} {file}: CA certificates must use \
-             the extension .crt"
-        ),
-    )
+    let reason = format!(
+        "missing {missing_kind} {missing} for {found_kind} {file}: CA certificates must use the \
+         extension .crt"
+    );
+    invalid(found, reason)
 }
 
 fn invalid(path: &Path, reason: String) -> Error {

@@ -13,6 +13,7 @@ use crate::Error;
 /// A `hosts.toml`. The settings of the registry itself are at the top level.
 #[derive(Default)]
 pub(super) struct HostsFile {
+    /// The URL of the registry, if it differs from its name in image references.
     pub(super) server: Option<String>,
     pub(super) settings: HostSettings,
     /// The `[host."URL"]` sections, usually mirrors, with their URLs and in file order.
@@ -35,7 +36,7 @@ pub(super) struct HostSettings {
     /// The allowed operations, such as `pull` and `resolve`. `None` allows all.
     capabilities: Option<Vec<String>>,
     pub(super) ca: OneOrMany<String>,
-    /// Files with certificate and key, or pairs of files.
+    /// Client certificates: each is a file with certificate and key, or a pair of files.
     pub(super) client: OneOrMany<OneOrMany<String>>,
     pub(super) skip_verify: bool,
     /// Whether the URL is the complete API root, so that `/v2` is not appended.
@@ -99,10 +100,7 @@ impl HostsFile {
 
     pub(super) fn parse(text: &str) -> Result<Self, toml::de::Error> {
         let file: RawFile = toml::from_str(text)?;
-        let hosts = file.host.into_iter().map(|(url, settings)| {
-            let settings = settings.try_into()?;
-            Ok((url, settings))
-        });
+        let hosts = file.host.into_iter().map(|(url, settings)| Ok((url, settings.try_into()?)));
         Ok(Self {
             server: file.server.filter(|server| !server.is_empty()),
             settings: file.settings,
@@ -112,7 +110,7 @@ impl HostsFile {
 }
 
 impl HostSettings {
-    pub(super) fn can(&self, capability: &str) -> bool {
+    pub(super) fn allows(&self, capability: &str) -> bool {
         let capabilities = self.capabilities.as_ref();
         capabilities.is_none_or(|list| list.iter().any(|listed| listed == capability))
     }
@@ -132,7 +130,7 @@ impl HostSettings {
         Ok(headers)
     }
 
-    /// The time limit of connections; `None` for the default one.
+    /// The time limit for opening a connection; `None` for the default one.
     pub(super) fn dial_timeout(&self) -> Result<Option<Duration>, String> {
         let Some(text) = self.dial_timeout.as_deref().filter(|text| !text.is_empty()) else {
             return Ok(None);

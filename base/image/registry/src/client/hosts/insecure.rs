@@ -21,7 +21,7 @@ impl Entry {
         let (name, rest) = text.split_once('/').unwrap_or((text, ""));
         Some(match (name.parse(), rest.parse()) {
             (Ok(network), Ok(prefix_len)) => Self::Network(network, prefix_len),
-            _no_network => Self::Name(Origin::parse(true, name)?.to_string()),
+            _no_network => Self::Name(Origin::parse_https(name)?.to_string()),
         })
     }
 }
@@ -37,7 +37,7 @@ pub(super) fn is_listed(list: &[String], origin: &Origin, names: &[String]) -> b
     })
 }
 
-/// Whether a value of the list can match a registry.
+/// Whether a value of `--insecure-registry` has the form of a name or a network.
 pub(crate) fn is_valid(text: &str) -> bool {
     Entry::parse(text).is_some()
 }

@@ -1,12 +1,12 @@
 //! Tests that load registry settings from `certs.d` directories in a temporary directory.
 
 use std::cell::RefCell;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tls_client::TrustedCertificates;
 
+use super::file::HostsFile;
 use super::{Host, HostOptions, Purpose};
 use crate::client::connect::PlainHttp;
 
@@ -27,6 +27,7 @@ impl Fixture {
         Self { dir, insecure: vec![], hub_mirrors: vec![] }
     }
 
+    /// Returns the servers to try first, usually mirrors, and the registry. Panics on a warning.
     fn load(&self, domain: &str, purpose: Purpose) -> Result<(Vec<Host>, Host), crate::Error> {
         self.load_with(domain, purpose, &|warning| panic!("{warning}"))
     }
@@ -39,7 +40,7 @@ impl Fixture {
     ) -> Result<(Vec<Host>, Host), crate::Error> {
         let dirs = ["containerd", "docker"].map(|name| self.dir.path().join(name));
         let options = HostOptions {
-            dirs: &dirs.map(PathBuf::from),
+            dirs: &dirs,
             insecure: &self.insecure,
             hub_mirrors: &self.hub_mirrors,
             system_certificates: &Arc::new(TrustedCertificates::default()),
@@ -112,7 +113,7 @@ fn registries_can_have_their_settings_in_a_section() {
     const PLAIN: &str = "http://reg.example:5000";
     const HUB: &str = "https://registry-1.docker.io";
     let server_line = format!("server = '{REG}'\n");
-    for (domain, server, section, url) in [
+    for (domain, server, section_url, expected_url) in [
         ("reg.example:5000", server_line.as_str(), REG, REG),
         ("reg.example:5000", "", REG, REG),
         ("reg.example:5000", "", PLAIN, PLAIN),
@@ -120,18 +121,18 @@ fn registries_can_have_their_settings_in_a_section() {
         ("docker.io", "server = 'https://docker.io'\n", HUB, HUB),
         ("docker.io", "", "https://docker.io", HUB),
     ] {
-        let section = format!(
-            "{server}header = {{ a = 'top', b = 'top' }}\n[host.'{section}']\n\
+        let unix_text = format!(
+            "{server}header = {{ a = 'top', b = 'top' }}\n[host.'{section_url}']\n\
              capabilities = ['pull', 'resolve']\ndial_timeout = '2s'\nheader.a = 'section'\n"
         );
         // The second variant has a byte order mark and Windows line endings.
-        for text in [section.clone(), format!("\u{feff}{}", section.replace('\n', "\r\n"))] {
+        for text in [unix_text.clone(), format!("\u{feff}{}", unix_text.replace('\n', "\r\n"))] {
             let file = format!("containerd/{domain}/hosts.toml");
             let fixture = Fixture::new(&[(&file, &text)]);
             for purpose in [Purpose::Pull, Purpose::Registry] {
                 let (mirrors, registry) = fixture.load(domain, purpose).expect("valid");
                 assert!(mirrors.is_empty(), "{text}");
-                assert_eq!(registry.url.to_string(), format!("{url}/v2"), "{text}");
+                assert_eq!(registry.url.to_string(), format!("{expected_url}/v2"), "{text}");
                 assert!(!registry.is_mirror);
                 assert_eq!(registry.rules.timeout, Duration::from_secs(2));
                 let headers = ["a", "b"].map(|name| registry.headers[name].to_str().ok());
@@ -172,7 +173,7 @@ fn default_settings_only_apply_without_own_ones() {
     ]);
     let own_urls = ["http://other.example/v2/a/b/tags/list"];
     assert_eq!(fixture.urls("reg.example", Purpose::Pull), own_urls);
-    assert_eq!(fixture.urls("x.example", Purpose::Pull).len(), 2);
+    assert_eq!(fixture.urls("x.example", Purpose::Pull).len(), 2, "mirror and registry");
 }
 
 #[test]
@@ -181,13 +182,14 @@ fn docker_mirrors_are_for_the_hub() {
     fixture.hub_mirrors = vec!["https://m.example/path/".to_owned()];
     let mirror = "https://m.example/path/v2/a/b/tags/list?ns=docker.io";
     assert_eq!(fixture.urls("docker.io", Purpose::Pull)[0], mirror);
-    assert_eq!(fixture.urls("ghcr.io", Purpose::Pull).len(), 1);
+    assert_eq!(fixture.urls("ghcr.io", Purpose::Pull).len(), 1, "only the registry");
 }
 
 #[test]
 fn insecure_registries_have_names_or_networks() {
     let mirror = r#"host."https://m.example" = {}"#;
     let mut fixture = Fixture::new(&[("docker/reg.example:5000/hosts.toml", mirror)]);
+    // `*` is an invalid entry, and matches nothing.
     fixture.insecure = [
         "reg.example:5000",
         "10.0.0.0/8",
@@ -231,16 +233,17 @@ fn settings_without_effect_are_reported() {
     let (mirrors, _registry) = loaded.expect("valid");
     assert_eq!(mirrors.len(), 2);
     let warnings = warnings.into_inner();
-    let [first, second] = ["dial_addr", "plain_http"].map(|name| format!("hosts.toml: `{name}`"));
+    let [dial_addr, plain_http] =
+        ["dial_addr", "plain_http"].map(|name| format!("hosts.toml: `{name}`"));
     assert_eq!(warnings.len(), 2, "{warnings:?}");
-    assert!(warnings[0].contains(&first) && warnings[1].contains(&second));
+    assert!(warnings[0].contains(&dial_addr) && warnings[1].contains(&plain_http));
 }
 
 #[test]
 fn dial_timeouts_have_the_format_of_go() {
     for (text, seconds) in [("1m30s", Some(90)), ("1h", Some(3600)), ("0s", None)] {
-        let file = super::file::HostsFile::parse(&format!("dial_timeout = '{text}'")).unwrap();
-        let expected = seconds.map(std::time::Duration::from_secs);
+        let file = HostsFile::parse(&format!("dial_timeout = '{text}'")).unwrap();
+        let expected = seconds.map(Duration::from_secs);
         assert_eq!(file.settings.dial_timeout(), Ok(expected), "{text}");
     }
 }

@@ -27,8 +27,8 @@ fn the_scheme_of_the_target_selects_the_proxy() {
     assert_eq!(select("http://reg.example"), Some(expected));
     let expected = (Protocol::Https, "secure.example:443".to_owned());
     assert_eq!(select("https://reg.example"), Some(expected));
-    for local in ["http://localhost:5000", "https://127.0.0.2", "http://[::1]"] {
-        assert_eq!(select(local), None, "{local}");
+    for loopback in ["http://localhost:5000", "https://127.0.0.2", "http://[::1]"] {
+        assert_eq!(select(loopback), None, "{loopback}");
     }
 }
 
@@ -88,12 +88,12 @@ async fn handshake(proxy: &str, script: &[(&[u8], &[u8])]) -> std::io::Result<()
 
 #[tokio::test]
 async fn http_proxies_tunnel_with_connect() {
+    // `YUBiOmM6ZA==` is Base64 for `a@b:c:d`, the decoded user name and password of the URL.
     let request = b"CONNECT reg.example:443 HTTP/1.1\r\nHost: reg.example:443\r\n\
         Proxy-Authorization: Basic YUBiOmM6ZA==\r\n\r\n";
     let proxy = "http://a%40b:c%3Ad@proxy.example:3128";
     let accepted = b"HTTP/1.1 200 Connection established\r\nVia: x\r\n\r\n";
-    let result = handshake(proxy, &[(request, accepted)]).await;
-    result.expect("the proxy accepts");
+    handshake(proxy, &[(request, accepted)]).await.expect("the proxy accepts");
     let refused = b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n";
     let error = handshake(proxy, &[(request, refused)]).await.expect_err("refused");
     assert!(error.to_string().contains("407 Proxy"), "{error}");

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 /// The first byte that a TLS client sends.
 const TLS_HANDSHAKE_RECORD: u8 = 0x16;
+const HEAD_END: &[u8] = b"\r\n\r\n";
 
 /// The received requests, each with its head, a blank line and the content.
 pub(super) type Log = Arc<Mutex<Vec<String>>>;
@@ -21,7 +22,8 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Listens on a loopback address. `respond` gets each request and returns a complete response.
+    /// Listens on a loopback address. `respond` turns the server's own address and a request into a
+    /// complete response.
     pub(super) async fn start<F>(ip: &str, respond: F) -> Self
     where
         F: Fn(SocketAddr, &str) -> String + Send + Sync + 'static,
@@ -65,17 +67,17 @@ async fn serve(
 ) -> std::io::Result<()> {
     let mut received = Vec::new();
     loop {
-        let head_len = received.windows(4).position(|end| end == b"\r\n\r\n");
-        let head = String::from_utf8_lossy(&received).to_lowercase();
+        let head_len = received.windows(HEAD_END.len()).position(|window| window == HEAD_END);
+        let text = String::from_utf8_lossy(&received).to_lowercase();
         if received.first() == Some(&TLS_HANDSHAKE_RECORD) {
             // This server only knows plain HTTP, so the client has to fall back to it.
             return stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         }
-        let content_len = head
+        let content_len = text
             .split("content-length: ")
             .nth(1)
             .and_then(|rest| rest.split("\r\n").next()?.parse().ok());
-        let len = head_len.map(|len| len + 4 + content_len.unwrap_or(0));
+        let len = head_len.map(|len| len + HEAD_END.len() + content_len.unwrap_or(0));
         if let Some(len) = len.filter(|len| received.len() >= *len) {
             let request: Vec<u8> = received.drain(..len).collect();
             let request = String::from_utf8_lossy(&request).into_owned();

@@ -9,7 +9,7 @@ fn origin(url: &str) -> Origin {
 #[test]
 fn credentials_only_go_to_https_or_the_own_plain_host() {
     let [https, plain] = ["https://reg.example:5000", "http://reg.example:5000"].map(origin);
-    for (realm_text, registry, expected_url) in [
+    for (realm, registry, expected_url) in [
         ("https://auth.example/t", &https, Some("https://auth.example/t")),
         ("https://auth.example/t", &plain, Some("https://auth.example/t")),
         ("http://auth.example/t", &https, None),
@@ -23,8 +23,8 @@ fn credentials_only_go_to_https_or_the_own_plain_host() {
         ("file:///etc/passwd", &https, None),
         ("/token", &https, None),
     ] {
-        let found = realm(realm_text, registry).ok().map(|url| url.to_string());
-        assert_eq!(found.as_deref(), expected_url, "{realm_text} from {registry:?}");
+        let found = token_server_url(realm, registry).ok().map(|url| url.to_string());
+        assert_eq!(found.as_deref(), expected_url, "{realm} from {registry:?}");
     }
 }
 
@@ -37,7 +37,7 @@ fn fingerprints_distinguish_all_parts() {
     let token = Credentials::IdentityToken { username: "a".to_owned(), token: "b".to_owned() };
     let all = [password("a", "b"), password("a", "c"), password("b", "b"), token];
     let fingerprints: std::collections::HashSet<_> = all.iter().map(fingerprint).collect();
-    assert_eq!(fingerprints.len(), 4);
+    assert_eq!(fingerprints.len(), all.len());
     assert_eq!(fingerprint(&password("a", "b")), fingerprint(&all[0]));
 }
 
@@ -48,7 +48,7 @@ fn lifetimes_have_a_default() {
         grant.lifetime().as_secs()
     };
     assert_eq!(seconds(r#"{"token":"a","expires_in":300}"#), 300);
-    assert_eq!(seconds(r#"{"token":"a"}"#), 60);
-    assert_eq!(seconds(r#"{"token":"a","expires_in":0}"#), 60);
-    assert_eq!(seconds(r#"{"token":"a","expires_in":1e300}"#), 60);
+    assert_eq!(seconds(r#"{"token":"a"}"#), 60, "the default of the specification");
+    assert_eq!(seconds(r#"{"token":"a","expires_in":0}"#), LIFETIME_DEFAULT.as_secs());
+    assert_eq!(seconds(r#"{"token":"a","expires_in":1e300}"#), LIFETIME_DEFAULT.as_secs());
 }

@@ -1,4 +1,6 @@
-//! Locked key files: access before and after unlocking, and crashes.
+//! Key files that are locked, that is, encrypted with an unlock key: access before and after
+//! unlocking, and crashes. `kek_version` is the version of the unlock key, and `raft_dek` the data
+//! key of the Raft log. `crash_in_step` runs the first `done` steps, and half of a following write.
 
 use super::*;
 
@@ -11,12 +13,12 @@ fn locked_files(identity: &Identity, key: &UnlockKey) -> (tempfile::TempDir, Nod
     let dir = tempfile::tempdir().unwrap();
     let files = NodeFiles::open(dir.path()).unwrap();
     files.save(identity).unwrap();
-    let set = |file: &mut KeyFile| {
+    let set_headers = |file: &mut KeyFile| {
         file.set_raft_dek(Some(&DataKey::new([5; 32])));
         file.set_kek_version(3);
         Ok(())
     };
-    files.relock(Some(key), set).unwrap();
+    files.relock(Some(key), set_headers).unwrap();
     let files = NodeFiles::open(dir.path()).unwrap();
     (dir, files)
 }
@@ -57,12 +59,11 @@ fn writes_preserve_the_lock() {
     files.unlock(&key).unwrap();
     let renewed = manager();
     files.save(&renewed).unwrap();
-    files
-        .update_headers(|file| {
-            file.set_data_key_epoch(9);
-            Ok(())
-        })
-        .unwrap();
+    let set_epoch = |file: &mut KeyFile| {
+        file.set_data_key_epoch(9);
+        Ok(())
+    };
+    files.update_headers(set_epoch).unwrap();
     let reopened = NodeFiles::open(dir.path()).unwrap();
     assert!(reopened.is_locked().unwrap());
     reopened.unlock(&key).unwrap();
@@ -71,7 +72,7 @@ fn writes_preserve_the_lock() {
     let rotated = UnlockKey::generate().unwrap();
     reopened.relock(Some(&rotated), |_| Ok(())).unwrap();
     let reopened = NodeFiles::open(dir.path()).unwrap();
-    assert!(reopened.unlock(&key).is_err(), "the previous key still works");
+    assert!(reopened.unlock(&key).is_err(), "the previous key no longer works");
     reopened.unlock(&rotated).unwrap();
     reopened.relock(None, |_| Ok(())).unwrap();
     let reopened = NodeFiles::open(dir.path()).unwrap();
@@ -93,7 +94,7 @@ fn demotion_removes_the_lock() {
     let reopened = NodeFiles::open(dir.path()).unwrap();
     assert!(is_same_identity(reopened.load().unwrap().as_ref(), Some(&worker)));
     let version = reopened.key_file().unwrap().unwrap().kek_version().unwrap();
-    assert_eq!(version, 0, "after a promotion it must be locked again");
+    assert_eq!(version, 0, "a later promotion sees that no unlock key is applied");
 }
 
 #[test]
@@ -102,15 +103,14 @@ fn only_a_new_private_key_clears_the_renewal_flag() {
     let key = UnlockKey::generate().unwrap();
     let (_dir, files) = locked_files(&identity, &key);
     files.unlock(&key).unwrap();
-    files
-        .update_headers(|file| {
-            file.set_wants_renewal(true);
-            Ok(())
-        })
-        .unwrap();
+    let request_renewal = |file: &mut KeyFile| {
+        file.set_wants_renewal(true);
+        Ok(())
+    };
+    files.update_headers(request_renewal).unwrap();
     let wants_renewal = || files.key_file().unwrap().unwrap().wants_renewal();
     files.save(&identity).unwrap();
-    assert!(wants_renewal(), "the key is the same");
+    assert!(wants_renewal(), "the private key is the same");
     files.save(&manager()).unwrap();
     assert!(!wants_renewal());
 }
@@ -119,16 +119,20 @@ fn only_a_new_private_key_clears_the_renewal_flag() {
 #[test]
 fn crash_during_relock_leaves_old_or_new_lock() {
     let identity = manager();
-    let keys = [None, Some(UnlockKey::generate().unwrap()), Some(UnlockKey::generate().unwrap())];
-    // Indices into `keys`: lock the file, rotate the unlock key, remove the lock.
-    for (before, after) in [(0, 1), (1, 2), (1, 0)] {
+    let first = UnlockKey::generate().unwrap();
+    let second = UnlockKey::generate().unwrap();
+    for (change, before, after) in [
+        ("lock", None, Some(&first)),
+        ("rotate the unlock key", Some(&first), Some(&second)),
+        ("remove the lock", Some(&first), None),
+    ] {
         let start = || {
             let dir = tempfile::tempdir().unwrap();
             let files = NodeFiles::open(dir.path()).unwrap();
             files.save(&identity).unwrap();
-            files.relock(keys[before].as_ref(), |_| Ok(())).unwrap();
+            files.relock(before, |_| Ok(())).unwrap();
             let file = files.key_file().unwrap().unwrap();
-            let steps = files.plan_key_file(&file, keys[after].as_ref()).unwrap();
+            let steps = files.plan_key_file(&file, after).unwrap();
             (dir, files, steps)
         };
         let opens = |dir: &Path, key: Option<&UnlockKey>| {
@@ -144,9 +148,9 @@ fn crash_during_relock_leaves_old_or_new_lock() {
         for done in 0..=all_steps.len() {
             let (dir, files, steps) = start();
             crash_in_step(&files, &steps, done);
-            let old_key_opens = opens(dir.path(), keys[before].as_ref());
-            let new_key_opens = opens(dir.path(), keys[after].as_ref());
-            assert!(old_key_opens != new_key_opens, "{before} to {after}, crash in step {done}");
+            let old_key_opens = opens(dir.path(), before);
+            let new_key_opens = opens(dir.path(), after);
+            assert!(old_key_opens != new_key_opens, "{change}, crash in step {done}");
             has_seen_old_lock |= old_key_opens;
             assert!(done < steps.len() || new_key_opens);
         }

@@ -16,8 +16,7 @@ const FAILURES_KEPT_MAX: usize = 64;
 
 /// Times of task failures, by node and service version.
 ///
-/// Unlike in SwarmKit they survive a leader election, because they are restored from the stored
-/// tasks.
+/// Unlike in Swarm they survive a leader election, because they are restored from the stored tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     times: HashMap<(NodeId, ServiceId, Version), VecDeque<Timestamp>>,
@@ -26,9 +25,10 @@ pub(crate) struct Failures {
 impl Failures {
     /// Records a task that failed on a node. Ignores other tasks.
     pub(crate) fn note(&mut self, task: &Task) {
-        let Some(node) = task.node_id.filter(|_| has_failed(task)) else {
+        let Some(node) = task.node_id else { return };
+        if !has_failed(task) {
             return;
-        };
+        }
         let times = self.times.entry((node, task.service_id, task.spec_version)).or_default();
         // Restored tasks are not ordered by time.
         let index = times.partition_point(|time| *time <= task.status.applied_at);
@@ -47,7 +47,7 @@ impl Failures {
         });
     }
 
-    /// Number of recent failures, or 0 if it is below the threshold.
+    /// The penalty of a node: its number of recent failures, or 0 if that is below `FAILURES_MIN`.
     pub(crate) fn weight(&self, node: NodeId, service: ServiceId, version: Version) -> usize {
         let count = self.times.get(&(node, service, version)).map_or(0, VecDeque::len);
         if count >= FAILURES_MIN { count } else { 0 }

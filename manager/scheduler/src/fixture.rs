@@ -26,7 +26,7 @@ pub(crate) fn task(number: u128, service: u128, spec: &Arc<TaskSpec>) -> Task {
     }
 }
 
-/// A task in `state` on a node.
+/// Like [`task`], but in `state` on a node since second 1000.
 pub(crate) fn placed(
     number: u128,
     service: u128,

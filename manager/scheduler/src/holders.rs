@@ -6,9 +6,9 @@ use store::State;
 use types::volume_move::{MovePhase, VolumeMove};
 use types::{Node, NodeId, Task};
 
-/// The node that now has the volume of a task: the node of the task, or the target of the last
-/// switched move that has taken the volume further from there.
-pub(crate) fn follow(state: &State, task: &Task, volume: &str) -> Option<NodeId> {
+/// The node that now has the volume of a task. The search begins at the node of the task, and
+/// follows each move that has switched the valid copy from there to another node.
+pub(crate) fn current_node(state: &State, task: &Task, volume: &str) -> Option<NodeId> {
     let mut node = task.node_id?;
     let mut has_moved = false;
     for moving in state.volume_moves() {
@@ -26,13 +26,18 @@ pub(crate) fn follow(state: &State, task: &Task, volume: &str) -> Option<NodeId>
     Some(node)
 }
 
-/// The descriptions of nodes lag behind a move until they have finished it. Returns the node whose
-/// description may lack the volumes, and the node whose description may wrongly have them. A daemon
-/// of an earlier release knows no locks, so it also describes a partial copy.
-pub(crate) fn undescribed(moving: &VolumeMove) -> (Option<NodeId>, Option<NodeId>) {
-    let is_pending = |node: &NodeId| moving.pending.contains(node);
+/// The nodes of a move whose descriptions may be wrong, because they have not finished it.
+pub(crate) struct StaleNodes {
+    /// Has the valid copy, but may not list it.
+    pub(crate) holder: Option<NodeId>,
+    /// May list an invalid copy. An older daemon even lists a partial one.
+    pub(crate) non_holder: Option<NodeId>,
+}
+
+pub(crate) fn stale_nodes(moving: &VolumeMove) -> StaleNodes {
+    let if_pending = |node: NodeId| moving.pending.contains(&node).then_some(node);
     let non_holder = if moving.phase == MovePhase::Switched { moving.from } else { moving.to };
-    (Some(moving.holder()).filter(is_pending), Some(non_holder).filter(is_pending))
+    StaleNodes { holder: if_pending(moving.holder()), non_holder: if_pending(non_holder) }
 }
 
 /// The volumes of which a node has the valid copy, and which no other node reaches.
@@ -41,10 +46,10 @@ pub(crate) fn volumes_of(state: &State, node: &Node) -> BTreeSet<String> {
     let unshared = described.filter(|volume| !volume.is_shared);
     let mut names: BTreeSet<_> = unshared.map(|volume| volume.name.clone()).collect();
     for moving in state.volume_moves() {
-        let (arrived, left) = undescribed(moving);
-        if arrived == Some(node.id) {
+        let stale = stale_nodes(moving);
+        if stale.holder == Some(node.id) {
             names.extend(moving.volumes.iter().cloned());
-        } else if left == Some(node.id) {
+        } else if stale.non_holder == Some(node.id) {
             names.retain(|name| !moving.volumes.contains(name));
         }
     }

@@ -36,7 +36,7 @@ pub fn note_missing_volumes(
     new: &mut NodeDescription,
     occasion: Occasion,
 ) {
-    let removed = std::mem::take(&mut new.removed_volumes);
+    let removed_on_purpose = std::mem::take(&mut new.removed_volumes);
     let mut missing: BTreeSet<String> = stored.missing_volumes().iter().cloned().collect();
     // A description lists at most `NODE_VOLUMES_MAX` volumes. If it is full, a volume that is not
     // listed may still exist.
@@ -45,10 +45,10 @@ pub fn note_missing_volumes(
         for volume in &new.volumes {
             vanished.remove(&volume.name);
         }
-        vanished.retain(|name| !removed.contains(name));
+        vanished.retain(|name| !removed_on_purpose.contains(name));
         missing.extend(vanished);
     }
-    let has_moved = |name: &String| {
+    let has_moved_away = |name: &String| {
         state.volume_moves().iter().any(|moving| {
             moving.phase == MovePhase::Switched
                 && moving.from == stored.id
@@ -56,13 +56,13 @@ pub fn note_missing_volumes(
                 && moving.volumes.contains(name)
         })
     };
-    let old: BTreeSet<_> =
+    let listed_before: BTreeSet<_> =
         stored.description.iter().flat_map(|old| &old.volumes).map(|volume| &volume.name).collect();
     // A listed volume is no longer missing if it was imported, if the node has returned with it, or
     // if no service mounts it.
     let is_back = |volume: &NodeVolume| {
         volume.imported_at.is_set()
-            || occasion == Occasion::Registration && !old.contains(&volume.name)
+            || occasion == Occasion::Registration && !listed_before.contains(&volume.name)
             || !is_needed(state, &volume.name)
     };
     for volume in &new.volumes {
@@ -70,7 +70,7 @@ pub fn note_missing_volumes(
             missing.remove(&volume.name);
         }
     }
-    new.missing_volumes = missing.into_iter().filter(|name| !has_moved(name)).collect();
+    new.missing_volumes = missing.into_iter().filter(|name| !has_moved_away(name)).collect();
     if new.missing_volumes.len() > NODE_VOLUMES_MAX {
         // Volumes that services need come first, and so survive the truncation.
         new.missing_volumes.sort_by_cached_key(|name| !is_needed(state, name));
@@ -84,6 +84,8 @@ fn directory_mounts(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
     named_volumes(spec).filter(|mount| mount.volume.driver_config.is_directory())
 }
 
+/// Whether a service mounts the volume. A source with placeholders counts if it can expand to
+/// `name`.
 fn is_needed(state: &State, name: &str) -> bool {
     let mut mounts = state.services().flat_map(|service| directory_mounts(&service.spec.task));
     mounts.any(|mount| !is_of_one_task(mount) && can_name(&mount.source, name))
@@ -109,7 +111,10 @@ pub fn reject_without_volumes(state: &State, node: &Node, now: Timestamp) -> Vec
 
 /// The reason why a task must not start on this node.
 pub(crate) fn obstacle(node: &Node, task: &Task) -> Option<String> {
-    let missing = Some(node.missing_volumes()).filter(|names| !names.is_empty())?;
+    let missing = node.missing_volumes();
+    if missing.is_empty() {
+        return None;
+    }
     let mut names = directory_mounts(&task.spec).filter_map(|mount| name_on(node, mount, task));
     let name = names.find(|name| missing.contains(name))?;
     Some(format!(

@@ -1,4 +1,5 @@
-//! One plan of the scheduler: assigns tasks, or explains why they wait.
+//! A pass computes one plan of the scheduler: it assigns tasks, or explains why they wait. It
+//! handles them in groups of equal tasks, until its budget is used up.
 
 use store::{Action, State, TASKS_PER_PLAN};
 use types::{NodeId, Task, TaskState, TaskStatus, Timestamp};
@@ -6,13 +7,23 @@ use types::{NodeId, Task, TaskState, TaskStatus, Timestamp};
 use crate::failures::Failures;
 use crate::filter::{RejectionCounts, Requirements};
 use crate::load::{Loads, PlannedNode};
+use crate::missing;
 use crate::order::Orders;
 use crate::queue::{Group, GroupKey};
-use crate::spread::{Nodes, Spread};
+use crate::spread::{SelectionInputs, Spread};
 use crate::volumes::{Volumes, has_volumes};
 
 /// Number of nodes whose evaluation takes as long as the assignment of a task.
 const NODES_PER_TASK: usize = 4;
+
+/// When a group needs the next pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// Its changes are not stored yet, and the store ignores an assignment if the node has changed.
+    InNextPlan,
+    /// There was nothing to do, so the group waits for a change of a node or its load.
+    AfterChange,
+}
 
 pub(crate) struct Pass<'a> {
     state: &'a State,
@@ -53,19 +64,15 @@ impl<'a> Pass<'a> {
         self.budget == 0
     }
 
-    /// Assigns the tasks of a group, or stores why they wait. Returns true if there was nothing to
-    /// do, so that the group can wait for a change. Otherwise the group stays due until its changes
-    /// are stored, because the store ignores an assignment if the node has changed.
-    pub(crate) fn decide(&mut self, key: GroupKey, group: &'a Group) -> bool {
-        let Some(oldest) = group.tasks().next() else {
-            return true;
-        };
+    /// Assigns the tasks of a group, or stores why they wait.
+    pub(crate) fn decide(&mut self, key: GroupKey, group: &'a Group) -> Retry {
+        let Some(oldest) = group.tasks().next() else { return Retry::AfterChange };
         let keys = self.state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
         let mut requirements =
             Requirements::new(oldest.service_id, &oldest.spec, &oldest.host_ports)
-                .trusting(keys, &oldest.spec);
+                .with_trusted_keys(keys, &oldest.spec);
         let claims_before = self.claims.len();
-        let reason = if let Some(reason) = self.volumes.awaited_user(oldest) {
+        let wait_reason = if let Some(reason) = self.volumes.wait_for_leaving_task(oldest) {
             Some(reason)
         } else if let Some(node) = key.node {
             self.confirm_preassigned(oldest, node, &requirements)
@@ -73,10 +80,10 @@ impl<'a> Pass<'a> {
             let with_volumes = self.volumes.nodes_for(oldest);
             requirements.volumes = with_volumes.as_ref();
             let is_full = self.spread(group, oldest, &requirements);
-            is_full.then(|| self.explain(&requirements))
+            if is_full { Some(self.explain(&requirements)) } else { None }
         };
         let placed = self.claims.len() - claims_before;
-        let Some(reason) = reason else { return false };
+        let Some(reason) = wait_reason else { return Retry::InNextPlan };
         if !group.all_wait_for(&reason) {
             let rest = group.tasks().skip(placed);
             // Finding the reason may have used up the budget. Some tasks get the reason anyway, or
@@ -85,9 +92,9 @@ impl<'a> Pass<'a> {
             for task in rest.filter(|task| task.status.err != reason).take(limit) {
                 self.push(waiting_status(task, reason.clone(), self.now));
             }
-            return false;
+            return Retry::InNextPlan;
         }
-        placed == 0
+        if placed == 0 { Retry::AfterChange } else { Retry::InNextPlan }
     }
 
     /// Returns the actions, and removes the assignments from the loads. They count there again once
@@ -95,26 +102,25 @@ impl<'a> Pass<'a> {
     pub(crate) fn finish(self) -> Vec<Action> {
         for (node, task) in self.claims {
             self.loads.release(node, task);
-            self.orders.mark_load(node);
+            self.orders.mark_load_changed(node);
         }
         self.actions
     }
 
-    /// Checks the only node on which a preassigned task can run, and returns the reason if it
-    /// cannot.
+    /// Assigns a task that was created for one node, or returns the reason why it cannot run there.
     fn confirm_preassigned(
         &mut self,
         task: &'a Task,
         node: NodeId,
-        needs: &Requirements<'_>,
+        requirements: &Requirements<'_>,
     ) -> Option<String> {
-        let view = self.state.node(node).map(|node| PlannedNode::new(node, self.loads));
-        if let Some(obstacle) = view.and_then(|view| crate::missing::obstacle(view.node, task)) {
+        let planned = self.state.node(node).map(|node| PlannedNode::new(node, self.loads));
+        if let Some(obstacle) = planned.and_then(|planned| missing::obstacle(planned.node, task)) {
             return Some(obstacle);
         }
-        if view.is_none_or(|view| needs.check(view).is_err()) {
+        if planned.is_none_or(|planned| requirements.check(planned).is_err()) {
             self.budget = self.budget.saturating_sub(1);
-            return Some(RejectionCounts::of(needs, view).explain());
+            return Some(RejectionCounts::of(requirements, planned).explain());
         }
         self.loads.claim(node, task);
         let message = "scheduler confirmed task can run on preassigned node";
@@ -126,11 +132,11 @@ impl<'a> Pass<'a> {
     /// not fit, in which case the rest of its group does not fit either.
     fn spread(&mut self, group: &'a Group, oldest: &Task, requirements: &Requirements<'_>) -> bool {
         let all_failures = self.failures;
-        let failures = |node| all_failures.weight(node, oldest.service_id, oldest.spec_version);
+        let failures = &|node| all_failures.weight(node, oldest.service_id, oldest.spec_version);
         let order = self.orders.of(&oldest.spec.placement, self.state, self.loads);
-        let nodes =
-            Nodes { state: self.state, loads: self.loads, requirements, failures: &failures };
-        let mut spread = Spread::new(order, nodes);
+        let state = self.state;
+        let inputs = SelectionInputs { state, loads: self.loads, requirements, failures };
+        let mut spread = Spread::new(order, inputs);
         let tasks = || group.tasks().take(self.budget);
         let placed: Vec<_> = tasks().map_while(|task| Some((task, spread.place(task)?))).collect();
         let is_full = tasks().nth(placed.len()).is_some();
@@ -145,17 +151,17 @@ impl<'a> Pass<'a> {
 
     fn explain(&mut self, requirements: &Requirements<'_>) -> String {
         let nodes = self.state.nodes();
-        let views: Vec<_> = nodes.map(|node| PlannedNode::new(node, self.loads)).collect();
-        self.budget = self.budget.saturating_sub(1 + views.len() / NODES_PER_TASK);
+        let planned: Vec<_> = nodes.map(|node| PlannedNode::new(node, self.loads)).collect();
+        self.budget = self.budget.saturating_sub(1 + planned.len() / NODES_PER_TASK);
         match requirements.volumes {
-            Some(nodes) => nodes.explain(requirements, &views),
-            None => RejectionCounts::of(requirements, views).explain(),
+            Some(nodes) => nodes.explain(requirements, &planned),
+            None => RejectionCounts::of(requirements, planned).explain(),
         }
     }
 
     fn assign(&mut self, task: &'a Task, node: NodeId, message: &str) {
         self.claims.push((node, task));
-        self.orders.mark_load(node);
+        self.orders.mark_load_changed(node);
         let status = TaskStatus {
             state: TaskState::Assigned,
             timestamp: self.now,

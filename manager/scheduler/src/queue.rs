@@ -12,7 +12,7 @@ use crate::volumes::has_volumes;
 pub(crate) struct GroupKey {
     service: ServiceId,
     version: Version,
-    /// The only node on which a preassigned task can run.
+    /// Set if the task is preassigned: it was created for this node, and can run on no other.
     pub(crate) node: Option<NodeId>,
     /// Set if the task forms a group of its own, because it belongs to a node or to the data of its
     /// volumes.
@@ -58,8 +58,8 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// Replaces the old version of a task by the new one. A version is `None` if it does not exist
-    /// or does not need a node.
+    /// Follows a change of a task. `old` and `new` are `None` if the task does not exist or does
+    /// not need a node, before and after the change respectively.
     pub(crate) fn replace(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
         let rank = |task: &Task| (task.meta.created_at, task.slot, task.id);
         let [old_key, new_key] = [old, new].map(|task| task.map(|task| GroupKey::of(task)));

@@ -35,9 +35,9 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_mins(30);
 const ARRIVALS_MAX: usize = 2;
 /// Delays after a change, for services whose tasks are moving and for the others. Each plan of a
 /// service looks at all nodes.
-const ACTIVE_DELAY: Duration = Duration::from_millis(200);
+const MOVING_DELAY: Duration = Duration::from_millis(200);
 const IDLE_DELAY: Duration = Duration::from_secs(10);
-/// Lengthens `ACTIVE_DELAY` in a large swarm, because each plan counts all tasks.
+/// Lengthens `MOVING_DELAY` in a large swarm, because each plan counts all tasks.
 const DELAY_PER_TASK: Duration = Duration::from_micros(10);
 
 /// Moves tasks to nodes with fewer tasks.
@@ -49,13 +49,14 @@ pub struct Rebalancer {
     ready_since: HashMap<NodeId, Timestamp>,
     /// Nodes that were seen ready since the last plan, which adds them to `ready_since`.
     newly_ready: BTreeSet<NodeId>,
-    /// For each service that waits, its best target, to which `ARRIVALS_MAX` tasks were moving.
+    /// For each waiting service, its best target, to which `ARRIVALS_MAX` tasks are moving.
     awaited_targets: HashMap<ServiceId, NodeId>,
+    /// Whether a service, node or task has changed since the last plan.
     is_changed: bool,
     /// The next plan of the services whose tasks are moving.
-    active_at: Option<Timestamp>,
+    plan_moving_at: Option<Timestamp>,
     /// The next plan of all services.
-    idle_at: Option<Timestamp>,
+    plan_all_at: Option<Timestamp>,
 }
 
 impl Planner for Rebalancer {
@@ -70,7 +71,7 @@ impl Planner for Rebalancer {
                 self.awaited_targets.remove(&service.id);
             }
             Object::Node(node) if exists && is_ready(node) => {
-                drop(self.newly_ready.insert(node.id))
+                self.newly_ready.insert(node.id);
             }
             Object::Node(node) => {
                 self.newly_ready.remove(&node.id);
@@ -101,8 +102,9 @@ impl Planner for Rebalancer {
             self.ready_since.entry(node).or_insert(now);
         }
         let mut plan = Plan::default();
-        // A manager of an earlier version stores the label for automatic rebalancing without
-        // raising the feature level. No moves are stored until the cluster has reached that level.
+        // An older daemon stores the label for automatic rebalancing without raising the feature
+        // level of the cluster. No moves are stored below `RELEASE_LEVEL`, which has introduced
+        // them.
         if self.services.is_empty()
             || state.cluster().is_some_and(|cluster| cluster.feature_level < RELEASE_LEVEL)
         {
@@ -110,14 +112,18 @@ impl Planner for Rebalancer {
         }
         if std::mem::take(&mut self.is_changed) {
             let tasks = u32::try_from(state.tasks_count()).unwrap_or(u32::MAX);
-            at_latest(&mut self.active_at, now.plus(ACTIVE_DELAY.max(DELAY_PER_TASK * tasks)));
-            at_latest(&mut self.idle_at, now.plus(IDLE_DELAY));
+            schedule_at_latest(
+                &mut self.plan_moving_at,
+                now.plus(MOVING_DELAY.max(DELAY_PER_TASK * tasks)),
+            );
+            schedule_at_latest(&mut self.plan_all_at, now.plus(IDLE_DELAY));
         }
-        let includes_idle = self.idle_at.take_if(|at| *at <= now).is_some();
-        if self.active_at.take_if(|at| *at <= now).is_some() || includes_idle {
+        let are_all_due = self.plan_all_at.take_if(|at| *at <= now).is_some();
+        let are_moving_due = self.plan_moving_at.take_if(|at| *at <= now).is_some();
+        if are_moving_due || are_all_due {
             let services = self.services.iter().filter_map(|id| state.service(*id));
             let due: Vec<&Service> = services
-                .filter(|service| includes_idle || service.rebalancing.is_active())
+                .filter(|service| are_all_due || service.rebalancing.is_active())
                 .map(|service| &**service)
                 .collect();
             if !due.is_empty() {
@@ -126,7 +132,7 @@ impl Planner for Rebalancer {
                     without_delaying_raft(work, || self.plan_services(state, &due, now));
             }
         }
-        plan.wake_at = self.active_at.into_iter().chain(self.idle_at).min();
+        plan.wake_at = self.plan_moving_at.into_iter().chain(self.plan_all_at).min();
         plan
     }
 }
@@ -150,7 +156,7 @@ impl Rebalancer {
         let ready_long_enough = self.ready_since.values().map(|since| since.plus(READY_MIN));
         let pause_ends = services.iter().map(|service| service.rebalancing.rests_until);
         if let Some(at) = ready_long_enough.chain(pause_ends).filter(|at| *at > now).min() {
-            at_latest(&mut self.idle_at, at);
+            schedule_at_latest(&mut self.plan_all_at, at);
         }
         transactions
     }
@@ -174,14 +180,14 @@ impl Rebalancer {
             None => {}
         }
         let mut moves = vec![];
-        // The number of moves that count toward the parallelism of updates.
+        // Moves count toward the parallelism of updates until their new task is only monitored.
         let mut busy = 0;
         for moving in &stored.moves {
             match outcome(state, service, moving, now) {
                 Outcome::Failed(error) => return given_up(error, now.plus(PAUSE_AFTER_FAILURE)),
                 Outcome::Done => {}
                 Outcome::Open { is_busy, until } => {
-                    at_latest(&mut self.active_at, until);
+                    schedule_at_latest(&mut self.plan_moving_at, until);
                     busy += u64::from(is_busy);
                     moves.push(*moving);
                 }
@@ -224,8 +230,9 @@ impl Rebalancer {
         };
         let mut movable = Movable::new(state, service, moves);
         let parallelism = service.spec.update_config.parallelism;
-        while parallelism == 0 || busy < parallelism {
-            let Some((task, to)) = movable.next(projection, &is_target) else {
+        let is_unlimited = parallelism == 0;
+        while is_unlimited || busy < parallelism {
+            let Some((task, to)) = movable.take_next(projection, &is_target) else {
                 return false;
             };
             // The move waits for the best node: a move to the second best would cause another one
@@ -234,7 +241,7 @@ impl Rebalancer {
                 self.awaited_targets.insert(service.id, to);
                 break;
             }
-            projection.start(task, to);
+            projection.add_move(task, to);
             moves.push(TaskMove { task: task.id, slot: task.slot, to, started_at: now });
             busy += 1;
         }
@@ -250,6 +257,6 @@ fn takes_part(service: &Service) -> bool {
     service.rebalancing.is_active() || is_automatic(service)
 }
 
-fn at_latest(time: &mut Option<Timestamp>, at: Timestamp) {
+fn schedule_at_latest(time: &mut Option<Timestamp>, at: Timestamp) {
     *time = Some(time.map_or(at, |known| known.min(at)));
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use store::State;
 use types::constraint::all_match;
 use types::node::{Availability, NodeState};
-use types::{Node, Service, ServiceSpec, Task, TaskId, TaskState};
+use types::{Node, Service, ServiceSpec, Task, TaskId, TaskSpec, TaskState};
 
 use crate::filter::{RejectionCounts, Requirements, has_platform};
 use crate::load::{Loads, PlannedNode};
@@ -22,15 +22,6 @@ pub fn rollback_obstacle(
     service: &Service,
     earlier: &ServiceSpec,
 ) -> Option<String> {
-    let placement = &earlier.task.placement;
-    let fits = |node: &Node| {
-        all_match(&placement.constraints, node) && has_platform(&placement.platforms, node)
-    };
-    let survives_rollback = |task: &Task| {
-        let node = task.node_id.and_then(|id| state.node(id));
-        (task.spec.is_same_work(&earlier.task) || task.spec.is_only_behind(&earlier.task))
-            && node.is_some_and(|node| fits(node))
-    };
     // The slots of a global service all have the number 0, so one node is enough for it.
     let mut slots: BTreeMap<u64, Vec<&Task>> = BTreeMap::new();
     for task in state.tasks_of_service(service.id) {
@@ -40,35 +31,47 @@ pub fn rollback_obstacle(
     }
     let mut volumes = Volumes::new(state);
     for tasks in slots.values() {
-        if tasks.iter().any(|task| survives_rollback(task)) {
+        if tasks.iter().any(|task| survives_rollback(state, task, &earlier.task)) {
             continue;
         }
         // The task that the rollback would create. Tasks of global services (slot 0) belong to
         // their node, so they do not follow volumes.
         let next = Task { id: TaskId::MIN, spec: earlier.task.clone(), ..Task::clone(tasks[0]) };
-        let holders = (next.slot != 0).then(|| volumes.nodes_for(&next)).flatten();
+        let volume_nodes = if next.slot == 0 { None } else { volumes.nodes_for(&next) };
         let is_serving = tasks
             .iter()
             .any(|task| task.status.state == TaskState::Running && is_node_up(state, task));
         let is_suitable = |node: &Node| {
             let is_available = node.status.state != NodeState::Down
                 && node.spec.availability == Availability::Active;
-            fits(node)
+            fits(&earlier.task, node)
                 && (is_available || !is_serving)
-                && holders.as_ref().is_none_or(|holders| holders.contain(node.id))
+                && volume_nodes.as_ref().is_none_or(|volume_nodes| volume_nodes.contain(node.id))
         };
         if state.nodes().any(|node| is_suitable(node)) {
             continue;
         }
         let loads = Loads::default();
-        let views = state.nodes().map(|node| PlannedNode::new(node, &loads));
+        let planned = state.nodes().map(|node| PlannedNode::new(node, &loads));
         let requirements = Requirements::new(service.id, &earlier.task, &[]);
-        return Some(match holders {
-            Some(holders) => holders.explain(&requirements, &views.collect::<Vec<_>>()),
-            None => RejectionCounts::of(&requirements, views).explain(),
+        return Some(match volume_nodes {
+            Some(volume_nodes) => volume_nodes.explain(&requirements, &planned.collect::<Vec<_>>()),
+            None => RejectionCounts::of(&requirements, planned).explain(),
         });
     }
     None
+}
+
+fn fits(spec: &TaskSpec, node: &Node) -> bool {
+    all_match(&spec.placement.constraints, node) && has_platform(&spec.placement.platforms, node)
+}
+
+/// Whether the rollback keeps a task: its node fits, and its spec differs from `earlier` only in
+/// the placement, or in older versions of secrets or a lower count of forced updates.
+fn survives_rollback(state: &State, task: &Task, earlier: &TaskSpec) -> bool {
+    let node = task.node_id.and_then(|id| state.node(id));
+    (task.spec.is_same_work(earlier) || task.spec.is_only_behind(earlier))
+        && node.is_some_and(|node| fits(earlier, node))
 }
 
 fn is_node_up(state: &State, task: &Task) -> bool {

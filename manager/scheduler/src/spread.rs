@@ -27,8 +27,9 @@ struct Branch<'a> {
     /// Number of the service's tasks in this branch, including those on unsuitable nodes.
     tasks: u64,
     /// True after a task did not fit into this branch.
-    full: bool,
-    values: BTreeMap<&'a str, Branch<'a>>,
+    is_full: bool,
+    /// The branches of the next level, by the value of its preference.
+    children: BTreeMap<&'a str, Branch<'a>>,
     /// Only at the last level.
     leaf: Option<Leaf>,
 }
@@ -38,15 +39,15 @@ struct Branch<'a> {
 /// no unused node is suitable.
 #[derive(Debug)]
 struct Leaf {
+    /// Identifies the leaf in [`SortedNodes`].
     index: usize,
-    /// The position in the sorted nodes at which the search for an unused node continues.
+    /// The number of active tasks and the node after which the search for an unused node continues.
     resume_at: Bound<(u64, NodeId)>,
     /// The used nodes, the best first. `None` until the unused ones have run out.
     used_nodes: Option<BinaryHeap<Reverse<Candidate>>>,
 }
 
-/// The inputs of a selection.
-pub(crate) struct Nodes<'a> {
+pub(crate) struct SelectionInputs<'a> {
     pub(crate) state: &'a State,
     pub(crate) loads: &'a mut Loads,
     pub(crate) requirements: &'a Requirements<'a>,
@@ -58,17 +59,17 @@ pub(crate) struct Nodes<'a> {
 pub(crate) struct Spread<'a> {
     root: Branch<'a>,
     sorted: &'a mut SortedNodes,
-    nodes: Nodes<'a>,
+    inputs: SelectionInputs<'a>,
 }
 
 impl<'a> Spread<'a> {
-    pub(crate) fn new(order: &'a mut Order, nodes: Nodes<'a>) -> Self {
+    pub(crate) fn new(order: &'a mut Order, inputs: SelectionInputs<'a>) -> Self {
         let leaves = &order.leaves;
         let sorted = &mut order.nodes;
         let mut tasks = vec![0; leaves.len()];
         // The numbers of tasks are only needed to choose between several branches.
         if leaves.len() > 1 {
-            for (node, count) in nodes.loads.nodes_of(nodes.requirements.service) {
+            for (node, count) in inputs.loads.nodes_of(inputs.requirements.service) {
                 if let Some(leaf) = sorted.leaf_of(node) {
                     tasks[leaf] += count;
                 }
@@ -78,24 +79,24 @@ impl<'a> Spread<'a> {
         for (values, &index) in leaves {
             let mut branch = &mut root;
             for value in values {
-                branch = branch.values.entry(value).or_default();
+                branch = branch.children.entry(value).or_default();
                 branch.tasks += tasks[index];
             }
             branch.leaf = Some(Leaf { index, resume_at: Bound::Unbounded, used_nodes: None });
         }
-        Self { root, sorted, nodes }
+        Self { root, sorted, inputs }
     }
 
     /// Adds a task to the load of a node. Returns `None` if it does not fit on any.
     pub(crate) fn place(&mut self, task: &Task) -> Option<NodeId> {
-        let node = self.root.select(self.sorted, &self.nodes)?;
-        self.nodes.loads.claim(node, task);
-        self.sorted.set_load(node, self.nodes.loads.live(node));
+        let node = self.root.select(self.sorted, &self.inputs)?;
+        self.inputs.loads.claim(node, task);
+        self.sorted.set_load(node, self.inputs.loads.active_tasks(node));
         Some(node)
     }
 }
 
-impl Nodes<'_> {
+impl SelectionInputs<'_> {
     fn candidate(&self, (active_tasks, id): (u64, NodeId)) -> Candidate {
         Candidate {
             failures: (self.failures)(id),
@@ -112,47 +113,47 @@ impl Nodes<'_> {
 }
 
 impl Branch<'_> {
-    fn select(&mut self, sorted: &SortedNodes, nodes: &Nodes<'_>) -> Option<NodeId> {
+    fn select(&mut self, sorted: &SortedNodes, inputs: &SelectionInputs<'_>) -> Option<NodeId> {
         let selected = match &mut self.leaf {
-            Some(leaf) => leaf.select(sorted, nodes),
+            Some(leaf) => leaf.select(sorted, inputs),
             None => loop {
                 // The branch with the fewest tasks, or the first of equal ones.
-                let open = self.values.values_mut().filter(|branch| !branch.full);
+                let open = self.children.values_mut().filter(|branch| !branch.is_full);
                 let Some(branch) = open.min_by_key(|branch| branch.tasks) else {
                     break None;
                 };
-                if let Some(node) = branch.select(sorted, nodes) {
+                if let Some(node) = branch.select(sorted, inputs) {
                     break Some(node);
                 }
             },
         };
         match selected {
             Some(_) => self.tasks += 1,
-            None => self.full = true,
+            None => self.is_full = true,
         }
         selected
     }
 }
 
 impl Leaf {
-    fn select(&mut self, sorted: &SortedNodes, nodes: &Nodes<'_>) -> Option<NodeId> {
+    fn select(&mut self, sorted: &SortedNodes, inputs: &SelectionInputs<'_>) -> Option<NodeId> {
         let all = sorted.of_leaf(self.index);
         let is_unused =
             |candidate: &Candidate| candidate.failures == 0 && candidate.service_tasks == 0;
         if self.used_nodes.is_none() {
             let rest = all.range((self.resume_at, Bound::Unbounded));
-            let mut unused = rest.map(|entry| nodes.candidate(*entry)).filter(is_unused);
-            if let Some(best) = unused.find(|candidate| nodes.is_suitable(candidate.id)) {
+            let mut unused = rest.map(|entry| inputs.candidate(*entry)).filter(is_unused);
+            if let Some(best) = unused.find(|candidate| inputs.is_suitable(candidate.id)) {
                 self.resume_at = Bound::Excluded((best.active_tasks, best.id));
                 return Some(best.id);
             }
         }
         let used_nodes = self.used_nodes.get_or_insert_with(|| {
-            let candidates = all.iter().map(|entry| nodes.candidate(*entry));
+            let candidates = all.iter().map(|entry| inputs.candidate(*entry));
             candidates.filter(|candidate| !is_unused(candidate)).map(Reverse).collect()
         });
         while let Some(Reverse(best)) = used_nodes.pop() {
-            if nodes.is_suitable(best.id) {
+            if inputs.is_suitable(best.id) {
                 used_nodes.push(Reverse(Candidate {
                     service_tasks: best.service_tasks + 1,
                     active_tasks: best.active_tasks + 1,

@@ -15,7 +15,7 @@ pub(crate) struct Authority {
     backend: SigningBackend,
     /// Appended to each chain during a root rotation, so that nodes that only trust the old root
     /// accept certificates of the new one.
-    cross_signed_pem: String,
+    cross_signed_pem: Option<String>,
     /// Root CAs to which a chain must lead.
     roots: RootBundle,
 }
@@ -40,11 +40,11 @@ impl Authority {
         let invalid = |error: identity::Error| IssueError::Authority(error.to_string());
         let current = &cluster.root_ca;
         let (cert_pem, key_pem, cross_signed_pem) = match &current.rotation {
-            Some(next) => (&next.cert_pem, &next.key_pem, next.cross_signed_pem.as_str()),
-            None => (&current.cert_pem, &current.key_pem, ""),
+            Some(next) => (&next.cert_pem, &next.key_pem, Some(&next.cross_signed_pem)),
+            None => (&current.cert_pem, &current.key_pem, None),
         };
         // An external CA without a certificate of its own belongs to the current root.
-        let is_for_root = |ca: &&ExternalCa| {
+        let is_for_signing_root = |ca: &&ExternalCa| {
             let root = match ca.ca_cert_pem.trim() {
                 "" => current.cert_pem.trim(),
                 root => root,
@@ -52,7 +52,7 @@ impl Authority {
             root == cert_pem.trim()
         };
         let external_cas: Vec<_> =
-            cluster.spec.external_cas.iter().filter(is_for_root).cloned().collect();
+            cluster.spec.external_cas.iter().filter(is_for_signing_root).cloned().collect();
         let backend = if !external_cas.is_empty() {
             SigningBackend::External(external_cas)
         } else if key_pem.is_empty() {
@@ -66,7 +66,7 @@ impl Authority {
         };
         Ok(Self {
             backend,
-            cross_signed_pem: cross_signed_pem.to_owned(),
+            cross_signed_pem: cross_signed_pem.filter(|pem| !pem.is_empty()).cloned(),
             roots: RootBundle::from_pem(current.bundle_pem()).map_err(invalid)?,
         })
     }
@@ -99,11 +99,11 @@ impl Authority {
     }
 
     fn append_cross_signed(&self, mut chain: String) -> String {
-        if !self.cross_signed_pem.is_empty() {
+        if let Some(cross_signed_pem) = &self.cross_signed_pem {
             if !chain.ends_with('\n') {
                 chain.push('\n');
             }
-            chain.push_str(&self.cross_signed_pem);
+            chain.push_str(cross_signed_pem);
         }
         chain
     }
@@ -117,13 +117,12 @@ impl Authority {
     ) -> Result<String, IssueError> {
         let mut reason = String::new();
         for ca in external_cas {
-            let authority = external_ca::ExternalCa {
+            let client = external_ca::ExternalCa {
                 url: &ca.url,
                 profile: ca.options.get("profile").map_or("", String::as_str),
                 roots: self.roots.clone(),
             };
-            let signed = authority.sign(tls, request.csr_pem, request.subject).await;
-            match signed {
+            match client.sign(tls, request.csr_pem, request.subject).await {
                 Ok(chain) => {
                     let checked =
                         check_issued(&chain, request.csr_pem, request.subject, &self.roots);

@@ -21,7 +21,8 @@ pub(crate) const WINDOW: Duration = Duration::from_secs(60);
 /// Maximum number of remembered addresses, about 40 bytes each.
 const ADDRESSES_MAX: usize = 16_384;
 
-/// Invalid tokens of the last minute. `subscriber` makes an IPv6 network count as one address.
+/// Invalid tokens of the last minute. The keys come from [`subscriber`], which reduces an IPv6
+/// address to its /64 network.
 #[derive(Debug, Default)]
 pub(crate) struct BadTokens {
     tries: HashMap<IpAddr, Tries>,
@@ -87,54 +88,54 @@ mod tests {
         let guesser = IpAddr::from([10, 0, 0, 1]);
         let other = IpAddr::from([10, 0, 0, 2]);
         let start = Timestamp::from_secs(1000);
-        let mut bad = BadTokens::default();
+        let mut tokens = BadTokens::default();
         for number in 0..TRIES_MAX {
-            assert!(!bad.must_wait(guesser, start));
-            assert_eq!(bad.note(guesser, start), number == 0, "only the first is logged");
+            assert!(!tokens.must_wait(guesser, start));
+            assert_eq!(tokens.note(guesser, start), number == 0, "only the first is logged");
         }
-        assert!(bad.must_wait(guesser, start));
-        assert!(!bad.must_wait(other, start));
+        assert!(tokens.must_wait(guesser, start));
+        assert!(!tokens.must_wait(other, start));
         let later = start.plus(WINDOW);
-        assert!(!bad.must_wait(guesser, later));
-        assert!(bad.note(guesser, later));
-        assert!(!bad.must_wait(guesser, later), "a new window begins at one");
+        assert!(!tokens.must_wait(guesser, later));
+        assert!(tokens.note(guesser, later));
+        assert!(!tokens.must_wait(guesser, later), "a new window begins at one");
     }
 
     #[test]
     fn distributed_guessing_does_not_block_other_addresses() {
         let now = Timestamp::from_secs(1000);
-        let mut bad = BadTokens::default();
+        let mut tokens = BadTokens::default();
         for number in 0..TRIES_OVERALL_MAX {
-            let guesser = Ipv4Addr::from(0x0b00_0000 + number).into();
-            assert!(!bad.must_wait(guesser, now));
-            bad.note(guesser, now);
+            let guesser = Ipv4Addr::from(u32::from_be_bytes([11, 0, 0, 0]) + number).into();
+            assert!(!tokens.must_wait(guesser, now));
+            tokens.note(guesser, now);
         }
-        assert!(bad.must_wait([11, 0, 0, 7].into(), now), "it has used its single attempt");
-        assert!(!bad.must_wait([10, 0, 0, 1].into(), now));
-        assert!(!bad.must_wait([11, 0, 0, 7].into(), now.plus(WINDOW)));
+        assert!(tokens.must_wait([11, 0, 0, 7].into(), now), "it has used its single attempt");
+        assert!(!tokens.must_wait([10, 0, 0, 1].into(), now));
+        assert!(!tokens.must_wait([11, 0, 0, 7].into(), now.plus(WINDOW)));
     }
 
     #[test]
     fn ipv6_addresses_are_grouped_by_network() {
         let now = Timestamp::from_secs(1000);
-        let mut bad = BadTokens::default();
+        let mut tokens = BadTokens::default();
         for number in 0..u128::from(TRIES_MAX) {
             let addr = Ipv6Addr::from_bits((0x2001_0db8_u128 << 96) + number);
-            bad.note(addr.into(), now);
+            tokens.note(addr.into(), now);
         }
-        let wait = |text: &str| bad.must_wait(text.parse().unwrap(), now);
-        assert!(wait("2001:db8::ffff"));
-        assert!(!wait("2001:db8:0:1::1"));
-        assert!(!wait("10.0.0.1"));
-        assert!(!wait("::ffff:10.0.0.1"));
+        let must_wait = |text: &str| tokens.must_wait(text.parse().unwrap(), now);
+        assert!(must_wait("2001:db8::ffff"));
+        assert!(!must_wait("2001:db8:0:1::1"));
+        assert!(!must_wait("10.0.0.1"));
+        assert!(!must_wait("::ffff:10.0.0.1"));
     }
 
     #[test]
     fn memory_is_bounded() {
-        let mut bad = BadTokens::default();
+        let mut tokens = BadTokens::default();
         for number in 0..3 * u32::try_from(ADDRESSES_MAX).unwrap() {
-            bad.note(Ipv4Addr::from(number).into(), Timestamp::from_secs(1));
-            assert!(bad.tries.len() <= ADDRESSES_MAX);
+            tokens.note(Ipv4Addr::from(number).into(), Timestamp::from_secs(1));
+            assert!(tokens.tries.len() <= ADDRESSES_MAX);
         }
     }
 }

@@ -18,7 +18,6 @@ const AFTER_DEMOTION: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct PendingCertificate {
     pub(crate) subject: Subject,
-    /// The node object to store.
     pub(crate) node: Node,
     pub(crate) issued_at: Timestamp,
 }
@@ -27,7 +26,6 @@ pub(crate) struct PendingCertificate {
 #[derive(Debug)]
 pub struct Issued {
     pub subject: Subject,
-    /// The node object to store.
     pub node: Node,
     pub chain_pem: String,
     pub bundle_pem: String,
@@ -39,10 +37,8 @@ pub enum IssueError {
     /// The request has neither a token nor a certificate.
     #[error("a valid join token is necessary to join this cluster")]
     NoCredential,
-    /// The token is invalid.
     #[error("a valid join token is necessary to join this cluster: {0}")]
     Token(String),
-    /// The node was removed from the cluster.
     #[error("node {0} was removed from this cluster: join again with a token")]
     Removed(NodeId),
     /// The cluster neither contains the node nor a record of its removal.
@@ -51,7 +47,6 @@ pub enum IssueError {
          from an older copy, or the node was off for months, run swarmctl leave and join again"
     )]
     Unknown(NodeId),
-    /// The node has another key.
     #[error(
         "the last certificate of node {0} is for a different key: if its state directory was \
          replaced by an older copy, leave the swarm and join again"
@@ -66,7 +61,6 @@ pub enum IssueError {
          shows the node as down"
     )]
     InUse(NodeId),
-    /// The certificate request is invalid.
     #[error("certificate request: {0}")]
     Request(String),
     /// The cluster's key or root certificate is invalid.
@@ -95,7 +89,7 @@ pub(crate) fn join(
     pending(cluster, node, now)
 }
 
-/// Decides on a renewed certificate, in the current role of the node.
+/// Decides on a renewed certificate, in the desired role of the node.
 ///
 /// `old_key` is the key of the current certificate, `new_key` the requested one. Both stay valid
 /// until the next request, because the response can be lost.

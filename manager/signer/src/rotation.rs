@@ -8,7 +8,7 @@
 //! leader   sets `renew_now` for up to 30 ready nodes with a certificate of the old root
 //! node     renews its certificate, and reports the new issuer in its description
 //! leader   continues with further nodes; a slow node no longer counts after 10 s
-//! leader   makes the new root the only one, when all awaited nodes report it
+//! leader   makes the new root the only one, when all nodes report it or may be skipped
 //! ```
 
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ pub struct RootRotator {
     /// The time at which this leader has set `renew_now` for each node.
     notified: BTreeMap<NodeId, Timestamp>,
     /// The PEM of the new root and its parsed form, so that it is only parsed once.
-    issuer: Option<(String, Issuer)>,
+    cached_issuer: Option<(String, Issuer)>,
 }
 
 impl Planner for RootRotator {
@@ -61,9 +61,7 @@ impl Planner for RootRotator {
         };
         let on_old_root: Vec<_> =
             context.state.nodes().filter(|node| !is_issued_by(node, &issuer)).collect();
-        let is_waited_for =
-            |node: &&std::sync::Arc<Node>| !(next.skip_unreachable && is_down(node));
-        if !on_old_root.iter().any(is_waited_for) {
+        if on_old_root.iter().all(|node| next.skip_unreachable && is_down(node)) {
             match with_new_root(cluster, next) {
                 Ok(cluster) => {
                     tracing::info!("root CA rotation complete");
@@ -73,19 +71,19 @@ impl Planner for RootRotator {
             }
             return plan;
         }
-        let is_due = |notified: &BTreeMap<NodeId, Timestamp>, id| {
-            notified.get(&id).is_none_or(|at| context.now.since(*at) >= RENEWAL_TIMEOUT)
+        let is_renewing = |node: &Node| {
+            self.notified.get(&node.id).is_some_and(|at| context.now.since(*at) < RENEWAL_TIMEOUT)
         };
         let ready: Vec<_> =
             on_old_root.into_iter().filter(|node| node.status.state == NodeState::Ready).collect();
-        let under_way = ready.iter().filter(|node| !is_due(&self.notified, node.id)).count();
+        let renewing_count = ready.iter().filter(|node| is_renewing(node)).count();
         let mut actions = vec![];
-        for node in ready.iter().filter(|node| is_due(&self.notified, node.id)) {
+        for node in ready.iter().filter(|node| !is_renewing(node)) {
             // This node was already notified, by a previous leader or too long ago.
             if node.certificate.renew_now {
                 continue;
             }
-            if under_way + actions.len() >= BATCH_MAX {
+            if renewing_count + actions.len() >= BATCH_MAX {
                 break;
             }
             let mut notified = Node::clone(node);
@@ -111,11 +109,11 @@ impl Planner for RootRotator {
 
 impl RootRotator {
     fn issuer(&mut self, next: &RootRotation) -> Option<Issuer> {
-        match &self.issuer {
+        match &self.cached_issuer {
             Some((pem, issuer)) if *pem == next.cert_pem => Some(issuer.clone()),
             Some(_) | None => match Issuer::of_root(&next.cert_pem) {
                 Ok(issuer) => {
-                    self.issuer = Some((next.cert_pem.clone(), issuer.clone()));
+                    self.cached_issuer = Some((next.cert_pem.clone(), issuer.clone()));
                     Some(issuer)
                 }
                 Err(error) => {
@@ -140,8 +138,9 @@ fn is_down(node: &Node) -> bool {
     matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
 }
 
-/// Returns the cluster with the new root CA only. The join tokens get its digest, and the lineage
-/// gets its cross-signed certificate, so that nodes that only trust the old root can follow.
+/// Returns the cluster with the new root CA only. The join tokens get its digest. Its cross-signed
+/// certificate joins those of earlier rotations (`lineage`), through which nodes that only trust an
+/// old root accept it.
 fn with_new_root(cluster: &Cluster, next: &RootRotation) -> Result<Cluster, identity::Error> {
     let mut cluster = cluster.clone();
     let bundle = RootBundle::from_pem(next.cert_pem.clone())?;

@@ -26,9 +26,9 @@ use crate::issue::{self, IssueError, Issued, PendingCertificate};
 use crate::token_grant;
 
 /// Number of attempts if the node object changes at the same time, as in SwarmKit.
-const TRIES_MAX: usize = 3;
+const UPDATE_TRIES_MAX: usize = 3;
 /// Number of attempts for a join, which is repeated if the generated node ID is in use, or if
-/// another node has used the same limited token at the same time.
+/// another node has joined at the same time with the same token of limited uses.
 const JOIN_TRIES_MAX: usize = 16;
 
 /// Metadata key of the response to a removed node, with the node's ID. Only a response with this
@@ -214,20 +214,20 @@ impl Signer {
         basis: Basis,
         decide: impl Fn(&State) -> Result<PendingCertificate, IssueError>,
     ) -> Result<Issued, Status> {
-        for _ in 0..TRIES_MAX {
+        for _ in 0..UPDATE_TRIES_MAX {
             let state = self.state(basis).await?;
             let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(to_status)?;
             let pending = decide(&state).map_err(to_status)?;
             let issued = self.sign(cluster, pending, csr_pem).await?;
             let node_id = issued.subject.node_id;
-            let role_changes = state.node(node_id).is_none_or(|node| node.role != issued.node.role);
-            let changed = state.node(node_id).is_none_or(|node| **node != issued.node);
-            if !changed {
+            let has_new_role = state.node(node_id).is_none_or(|node| node.role != issued.node.role);
+            let has_changed = state.node(node_id).is_none_or(|node| **node != issued.node);
+            if !has_changed {
                 return Ok(issued);
             }
             match self.proposer.propose(vec![Action::Update(issued.node.clone().into())]).await {
                 Ok(_) => {
-                    if role_changes {
+                    if has_new_role {
                         tracing::info!(node = %node_id, role = %issued.node.role, "role changed");
                     }
                     return Ok(issued);
@@ -262,7 +262,7 @@ impl Ca for Signer {
         &self,
         request: Request<ReissueNodeCertificateRequest>,
     ) -> Result<Response<IssueNodeCertificateResponse>, Status> {
-        let from = address(authorize::origin(&request)?);
+        let from = source_address(authorize::origin(&request)?);
         let ReissueNodeCertificateRequest { node_id, csr_pem } = request.into_inner();
         let now = self.system.now();
         if self.bad_tokens.lock().must_wait(from, now) {
@@ -287,13 +287,12 @@ impl Ca for Signer {
     ) -> Result<Response<IssueNodeCertificateResponse>, Status> {
         let origin = *authorize::origin(&request)?;
         let peer = origin.node().copied();
-        let from = address(&origin);
+        let from = source_address(&origin);
         let connection = request.extensions().get::<ConnInfo>();
         // A forwarded request does not use the node's own connection, so the connection's key is
         // not the node's.
-        let key = connection
-            .filter(|_| origin.forwarded_by.is_none())
-            .and_then(|connection| connection.key);
+        let is_direct = origin.forwarded_by.is_none();
+        let key = if is_direct { connection.and_then(|connection| connection.key) } else { None };
         let request = request.into_inner();
         let issued = match (request.token.as_str(), &peer) {
             ("", None) => return Err(to_status(IssueError::NoCredential)),
@@ -335,14 +334,14 @@ impl Signer {
             role: proto::objects::NodeRole::from(issued.subject.role).into(),
             chain_pem: issued.chain_pem,
             bundle_pem: issued.bundle_pem,
-            managers: managers(&self.store.state()),
+            managers: manager_addresses(&self.store.state()),
         }
     }
 }
 
 /// Source address of a request. Only requests from the local socket have none, and this service
 /// does not accept those, so the fallback has no effect.
-fn address(origin: &Origin) -> IpAddr {
+fn source_address(origin: &Origin) -> IpAddr {
     let addr = origin.remote_addr;
     addr.map_or(Ipv4Addr::LOCALHOST.into(), |addr| addr.ip())
 }
@@ -353,8 +352,7 @@ fn key_of(csr_pem: &str) -> Result<KeyDigest, Status> {
     key.map_err(|error| to_status(IssueError::Request(error.to_string())))
 }
 
-/// Returns the addresses of the managers.
-fn managers(state: &State) -> Vec<String> {
+fn manager_addresses(state: &State) -> Vec<String> {
     let managers = state.nodes().filter(|node| node.role == NodeRole::Manager);
     managers.filter_map(|node| Some(node.manager_status.as_ref()?.addr.clone())).collect()
 }

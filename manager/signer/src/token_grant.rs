@@ -1,12 +1,11 @@
-//! Checks a join token against the permanent and the named tokens of the cluster, and returns the
-//! rights that it grants.
+//! Checks a join token, and returns the rights that it grants. A cluster has one permanent token
+//! for each role, and named tokens, which can expire or be limited to a number of uses.
 
-use identity::{JoinToken, RootBundle};
+use identity::{JoinToken, RootBundle, TokenError};
 use types::{Cluster, NodeId, NodeRole, Timestamp};
 
 use crate::IssueError;
 
-/// Rights of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TokenGrant {
     /// Role of the joining node.
@@ -17,16 +16,15 @@ pub(crate) struct TokenGrant {
     pub(crate) replaced_node: Option<NodeId>,
 }
 
-/// Returns the rights of a token at `now`.
 pub(crate) fn token_grant(
     cluster: &Cluster,
     text: &str,
     now: Timestamp,
 ) -> Result<TokenGrant, IssueError> {
     let token: JoinToken =
-        text.parse().map_err(|e: identity::TokenError| IssueError::Token(e.to_string()))?;
+        text.parse().map_err(|error: TokenError| IssueError::Token(error.to_string()))?;
     let parse_stored = |text: &str| -> Result<JoinToken, IssueError> {
-        text.parse().map_err(|e: identity::TokenError| IssueError::Authority(e.to_string()))
+        text.parse().map_err(|error: TokenError| IssueError::Authority(error.to_string()))
     };
     let bundle = RootBundle::from_pem(cluster.root_ca.cert_pem.clone())
         .map_err(|error| IssueError::Authority(error.to_string()))?;

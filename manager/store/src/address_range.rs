@@ -14,7 +14,8 @@ pub struct AddressRange {
     /// First and last address as numbers. The range is empty if the first is greater than the last.
     first: u128,
     last: u128,
-    /// Addresses in the range that are never allocated: the gateway and auxiliary addresses.
+    /// Addresses in the range that are never allocated: the gateway, and the auxiliary ones of
+    /// `--aux-address`.
     reserved: BTreeSet<u128>,
 }
 
@@ -64,11 +65,10 @@ impl AddressRange {
         self.after(None).next()
     }
 
-    /// All addresses once, in a circle that starts after `last`. Without `last` it starts at the
-    /// first address.
-    pub fn after(&self, last: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
-        let start = last
-            .map(|last| to_number(last).saturating_add(1))
+    /// All addresses once, in a circle that starts after `previous`, or else at the first address.
+    pub fn after(&self, previous: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
+        let start = previous
+            .map(|previous| to_number(previous).saturating_add(1))
             .filter(|start| (self.first..=self.last).contains(start))
             .unwrap_or(self.first);
         (start..=self.last)
@@ -113,9 +113,9 @@ fn to_number(address: IpAddr) -> u128 {
 mod tests {
     use super::*;
 
-    fn in_order(range: &AddressRange, last: Option<&str>) -> Vec<String> {
-        let last = last.map(|last| last.parse().unwrap());
-        range.after(last).map(|a| a.to_string()).collect()
+    fn in_order(range: &AddressRange, after: Option<&str>) -> Vec<String> {
+        let previous = after.map(|text| text.parse().unwrap());
+        range.after(previous).map(|address| address.to_string()).collect()
     }
 
     fn range_of(subnet: &str, range: Option<&str>, gateway: &str, aux: &[&str]) -> AddressRange {
@@ -124,7 +124,7 @@ mod tests {
             subnet,
             range: range.map(|range| range.parse().unwrap()),
             gateway: None,
-            aux: aux.iter().map(|a| ((*a).to_owned(), a.parse().unwrap())).collect(),
+            aux: aux.iter().map(|text| ((*text).to_owned(), text.parse().unwrap())).collect(),
         };
         let network = Network {
             id: types::NetworkId::from_number(1),
@@ -156,8 +156,8 @@ mod tests {
     fn ip_range_limits_addresses() {
         let range = range_of("10.1.0.0/16", Some("10.1.2.0/30"), "10.1.0.1", &[]);
         assert_eq!(in_order(&range, None), ["10.1.2.0", "10.1.2.1", "10.1.2.2", "10.1.2.3"]);
-        let last = range_of("10.1.0.0/24", Some("10.1.0.252/30"), "10.1.0.1", &[]);
-        assert_eq!(in_order(&last, None), ["10.1.0.252", "10.1.0.253", "10.1.0.254"]);
+        let at_end = range_of("10.1.0.0/24", Some("10.1.0.252/30"), "10.1.0.1", &[]);
+        assert_eq!(in_order(&at_end, None), ["10.1.0.252", "10.1.0.253", "10.1.0.254"]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use types::{Network, NetworkId, Service, ServiceId, Task, TaskId};
 
 use crate::{AddressRange, Object};
 
-/// Owner of an address.
+/// The holder of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AddressOwner {
     /// A task, for one of its interfaces.
@@ -23,7 +23,7 @@ pub enum AddressOwner {
     Service(ServiceId),
 }
 
-/// Allocated resources and their owners.
+/// Allocated resources and their holders.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allocations {
     addresses: OrdMap<(NetworkId, IpAddr), AddressOwner>,
@@ -37,7 +37,6 @@ pub struct Allocations {
 }
 
 impl Allocations {
-    /// The owner of an address.
     pub fn holder(&self, network: NetworkId, address: IpAddr) -> Option<AddressOwner> {
         self.addresses.get(&(network, address)).copied()
     }
@@ -110,11 +109,11 @@ impl Allocations {
     /// least one address family.
     pub fn exhaustion(&self, network: &Network) -> Option<String> {
         let subnets = &network.subnets;
-        let is_full = |member: &Subnet| {
+        let is_segment_full = |member: &Subnet| {
             let mut segment = subnets.iter().filter(|subnet| subnet.vni == member.vni);
             segment.any(|subnet| self.free(network, subnet) == 0)
         };
-        if subnets.is_empty() || !subnets.iter().all(is_full) {
+        if subnets.is_empty() || !subnets.iter().all(is_segment_full) {
             return None;
         }
         let subnets: Vec<String> = subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
@@ -127,11 +126,9 @@ impl Allocations {
 
     /// Allocates a port for a service. Returns false if another service already publishes it.
     pub fn take_port(&mut self, protocol: Protocol, port: u16, service: ServiceId) -> bool {
-        let mut holders = self.port_holders(protocol, port);
-        if holders.any(|(holder, _)| holder != service) {
+        if self.port_holders(protocol, port).any(|(holder, _)| holder != service) {
             return false;
         }
-        drop(holders);
         self.ports.insert((protocol, port, service, PublishMode::Ingress));
         true
     }
@@ -149,7 +146,7 @@ impl Allocations {
     }
 
     /// Updates the index after an object has changed.
-    pub(crate) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
+    pub(crate) fn track_change(&mut self, old: Option<&Object>, new: Option<&Object>) {
         // Most changes are status reports of tasks, which do not affect the index.
         if let (Some(Object::Task(old)), Some(Object::Task(new))) = (old, new)
             && old.attachments == new.attachments
@@ -210,7 +207,7 @@ impl Allocations {
             self.tasks.remove(&(attachment.network, task.id));
             for address in &attachment.addresses {
                 let key = (attachment.network, address.addr());
-                // The address was released when this task ended, so another task may own it now.
+                // The address was released when this task ended, so another task may hold it now.
                 if self.addresses.get(&key) == Some(&AddressOwner::Task(task.id)) {
                     self.addresses.remove(&key);
                 }
@@ -280,10 +277,9 @@ pub fn allocated_port(service: &Service, requested: &PublishedPort) -> Option<u1
 /// Returns the first pair of overlapping address ranges, with the range of `a` first. Ranges of
 /// `macvlan` and `ipvlan` networks may overlap, because these networks use separate devices.
 pub(crate) fn networks_overlap(a: &Network, b: &Network) -> Option<(IpNet, IpNet)> {
-    let a = exclusive_ranges(a);
-    let b = exclusive_ranges(b);
-    a.iter().find_map(|mine| {
-        let theirs = b
+    let ranges_of_b = exclusive_ranges(b);
+    exclusive_ranges(a).iter().find_map(|mine| {
+        let theirs = ranges_of_b
             .iter()
             .find(|theirs| mine.contains(&theirs.network()) || theirs.contains(&mine.network()))?;
         Some((*mine, *theirs))
@@ -301,7 +297,7 @@ fn exclusive_ranges(network: &Network) -> BTreeSet<IpNet> {
     };
     let requested = network.spec.pools.iter().map(|pool| pool.subnet);
     let allocated = network.subnets.iter().map(|subnet| subnet.subnet);
-    requested.chain(allocated).filter(|_| is_exclusive).collect()
+    if is_exclusive { requested.chain(allocated).collect() } else { BTreeSet::new() }
 }
 
 #[cfg(test)]

@@ -5,14 +5,16 @@
 //! one succeeds. The control API also calls them in advance, to respond without a Raft proposal.
 //! The messages are for users: they name the conflicting object and a solution.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use types::network::{
     ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT, NetworkDriver, NetworkTarget, Protocol, PublishMode,
     PublishedPort,
 };
 use types::node::ManagerStatus;
-use types::{Cluster, Network, NetworkId, Service, ServiceSpec};
+use types::{Cluster, Network, NetworkId, Service, ServiceId, ServiceSpec};
 
 use crate::allocations::{networks_overlap, ports_of};
 use crate::{Kind, RefusalReason, State};
@@ -21,7 +23,7 @@ use crate::{Kind, RefusalReason, State};
 const NAMES_MAX: usize = 5;
 
 /// Result of a check: the reason for the rejection, and a message or the name of the object.
-pub(crate) type Refused = Result<(), (RefusalReason, String)>;
+pub(crate) type Checked<T = ()> = Result<T, (RefusalReason, String)>;
 
 /// Networks that exist on every node and are not stored, as in Docker.
 pub const PREDEFINED: [NetworkDriver; 3] =
@@ -30,16 +32,12 @@ pub const PREDEFINED: [NetworkDriver; 3] =
 impl State {
     /// Checks whether a service with this spec can be stored. Its networks must exist, and its
     /// ports and routes must not belong to another service.
-    pub fn check_service(&self, id: types::ServiceId, spec: &ServiceSpec) -> Refused {
+    pub fn check_service(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
         self.check_networks_and_ports(id, spec)?;
         self.check_routes(id, spec)
     }
 
-    pub(crate) fn check_networks_and_ports(
-        &self,
-        id: types::ServiceId,
-        spec: &ServiceSpec,
-    ) -> Refused {
+    pub(crate) fn check_networks_and_ports(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
         for attachment in &spec.task.networks {
             let target = &attachment.target;
             let exists = match target {
@@ -64,11 +62,12 @@ impl State {
     }
 
     /// The ingress network, which implements the routing mesh.
-    pub fn ingress(&self) -> Option<&std::sync::Arc<Network>> {
+    pub fn ingress(&self) -> Option<&Arc<Network>> {
         self.networks().find(|network| network.spec.ingress)
     }
 
-    fn check_port(&self, id: types::ServiceId, port: &PublishedPort) -> Refused {
+    fn check_port(&self, id: ServiceId, port: &PublishedPort) -> Checked {
+        // Port 0 requests a free port, which is allocated later.
         if port.published_port == 0 {
             return Ok(());
         }
@@ -120,8 +119,8 @@ impl State {
             Protocol::Udp if number == GOSSIP_PORT => Some("gossip"),
             Protocol::Udp if number == ENCRYPTED_PORT => Some("encrypted networks"),
             Protocol::Udp => {
-                let cluster = self.cluster().filter(|cluster| is_data_path_port(cluster));
-                cluster.map(|_| "overlay networks")
+                let is_reserved = self.cluster().is_some_and(|cluster| is_data_path_port(cluster));
+                is_reserved.then_some("overlay networks")
             }
             Protocol::Sctp => None,
         }
@@ -129,7 +128,7 @@ impl State {
 
     /// Checks whether a network can be stored. There can only be one ingress network, and address
     /// ranges must not overlap.
-    pub fn check_network(&self, network: &Network) -> Refused {
+    pub fn check_network(&self, network: &Network) -> Checked {
         let conflict = |text| Err((RefusalReason::Conflict, text));
         if let Some(other) = self.ingress()
             && network.spec.ingress
@@ -140,8 +139,8 @@ impl State {
                 other.spec.name
             ));
         }
-        // Below `NODE_CONFIG_LEVEL`, the network of `--config-from` must exist in the swarm. From
-        // that level on, an unknown name refers to a configuration on each node.
+        // Below the feature level `NODE_CONFIG_LEVEL`, the network of `--config-from` must exist in
+        // the swarm. From that level on, an unknown name refers to a configuration on each node.
         let level = self.cluster().map_or(0, |cluster| cluster.feature_level);
         if let Some(source) = &network.spec.config_from
             && (level < types::feature_level::NODE_CONFIG_LEVEL
@@ -176,40 +175,34 @@ impl State {
     }
 
     /// Checks whether a network can be removed. No service or task may use it.
-    pub fn check_network_removal(&self, id: NetworkId) -> Refused {
+    pub fn check_network_removal(&self, id: NetworkId) -> Checked {
         let Some(network) = self.network(id) else {
             return Ok(());
         };
-        let services = self
-            .allocations()
-            .services_on(id)
-            .filter_map(|id| Some(self.service(id)?.spec.name.clone()));
-        let routed = self.routes().filter(|_| network.spec.ingress).map(|(_, service)| service);
-        let publishing = self.services().filter(|service| {
-            network.spec.ingress && ports_of(service).any(|port| port.mode == PublishMode::Ingress)
-        });
-        let names: std::collections::BTreeSet<String> = services
-            .chain(publishing.chain(routed).map(|service| service.spec.name.clone()))
-            .collect();
-        let (local, tasks): (Vec<_>, Vec<_>) = self
+        let mut services: Vec<_> = self.services_on_network(id).collect();
+        if network.spec.ingress {
+            let is_in_mesh = |port: PublishedPort| port.mode == PublishMode::Ingress;
+            services.extend(self.services().filter(|service| ports_of(service).any(is_in_mesh)));
+            services.extend(self.routes().map(|(_, service)| service));
+        }
+        let (containers, tasks): (Vec<_>, Vec<_>) = self
             .allocations()
             .tasks_on(id)
             .filter_map(|id| self.task(id))
             .partition(|task| task.is_local());
-        let names_of = |tasks: Vec<&std::sync::Arc<types::Task>>| {
-            tasks.into_iter().map(|task| task.name()).collect()
+        let hint = if services.is_empty() {
+            "disconnect it, or wait until it has stopped"
+        } else if network.spec.ingress {
+            "update it to have no route and to publish no port in ingress mode first"
+        } else {
+            "remove it, or update it with --network-rm, first"
         };
-        let hint = match (names.is_empty(), network.spec.ingress) {
-            (true, _) => "disconnect it, or wait until it has stopped",
-            (false, true) => {
-                "update it to have no route and to publish no port in ingress mode first"
-            }
-            (false, false) => "remove it, or update it with --network-rm, first",
-        };
-        let (kind, names) = match (names.is_empty(), tasks.is_empty()) {
-            (false, _) => ("service", names),
-            (true, false) => ("task", names_of(tasks)),
-            (true, true) => ("container", names_of(local)),
+        let (kind, names): (_, BTreeSet<String>) = if !services.is_empty() {
+            ("service", services.iter().map(|service| service.spec.name.clone()).collect())
+        } else if !tasks.is_empty() {
+            ("task", tasks.iter().map(|task| task.name()).collect())
+        } else {
+            ("container", containers.iter().map(|task| task.name()).collect())
         };
         if !names.is_empty() {
             return Err((
@@ -221,7 +214,7 @@ impl State {
                 ),
             ));
         }
-        let is_configured_from_it = |other: &&std::sync::Arc<Network>| {
+        let is_configured_from_it = |other: &&Arc<Network>| {
             let from = other.spec.config_from.as_deref();
             from.is_some_and(|from| from.eq_ignore_ascii_case(&network.spec.name))
         };
@@ -254,7 +247,7 @@ impl State {
     }
 }
 
-fn list_names(names: &std::collections::BTreeSet<String>) -> String {
+fn list_names(names: &BTreeSet<String>) -> String {
     let mut text = names.iter().take(NAMES_MAX).cloned().collect::<Vec<_>>().join(", ");
     if names.len() > NAMES_MAX {
         text += &format!(" and {} more", names.len() - NAMES_MAX);

@@ -17,7 +17,7 @@ pub fn without_delaying_raft<T>(tasks: usize, work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Splits the items among the cores, and returns the results in order.
+/// Splits the items among the cores if they are many, and returns the results in order.
 pub(crate) fn in_parts<I: Sync, T: Send>(items: &[I], work: impl Fn(&[I]) -> T + Sync) -> Vec<T> {
     if items.len() <= TASKS_PER_PLAN {
         return vec![work(items)];
@@ -32,7 +32,7 @@ pub(crate) fn in_parts<I: Sync, T: Send>(items: &[I], work: impl Fn(&[I]) -> T +
 }
 
 /// Runs two closures, in parallel if they concern more than [`TASKS_PER_PLAN`] tasks.
-pub(crate) fn both<A: Send, B>(
+pub(crate) fn in_parallel<A: Send, B>(
     tasks: usize,
     first: impl FnOnce() -> A + Send,
     second: impl FnOnce() -> B,

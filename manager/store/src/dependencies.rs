@@ -1,4 +1,6 @@
-//! Dependencies between services: what a task has to wait for before it starts.
+//! Dependencies between services: what a task has to wait for before it starts. A *trial* is a
+//! canary or blue-green deployment. Tasks of global services have slot 0, and their node identifies
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,9 +25,8 @@ impl State {
             return None;
         }
         let tasks = self.tasks_in_slot(service.id, task.slot).map(|other| &**other);
-        // The slots of a global service are nodes.
         let slot = tasks.filter(|other| task.slot != 0 || other.node_id == task.node_id);
-        is_first_start(slot, task.job_iteration).then(|| self.unmet_dependency(service))?
+        if is_first_start(slot, task.job_iteration) { self.unmet_dependency(service) } else { None }
     }
 
     /// The reason why updates and first starts of the service have to wait, such as `waiting for db
@@ -74,6 +75,7 @@ impl State {
         None
     }
 
+    /// Whether a task of the service is up, or the service has no replicas to wait for.
     fn has_task(&self, service: &Service, is_up: fn(&Task) -> bool) -> bool {
         let has_no_replicas = service.spec.mode == ServiceMode::Replicated { replicas: 0 };
         // The state of tasks on nodes that are down is unknown.
@@ -93,7 +95,7 @@ impl State {
         for task in
             tasks.filter(|task| task.job_iteration == run && task.desired_state < TaskState::Remove)
         {
-            let node = task.node_id.filter(|_| task.slot == 0);
+            let node = if task.slot == 0 { task.node_id } else { None };
             let last = slots.entry((task.slot, node)).or_insert(task);
             if task.meta.created_at >= last.meta.created_at {
                 *last = task;
@@ -124,7 +126,7 @@ impl State {
 ///
 /// A canceled task does not show whether its container was started or only prepared. So the
 /// orchestrator gives REMOVE to tasks that it cancels while they wait, and they do not count here.
-/// The reaper keeps the last task with a container, as evidence of the start.
+/// The cleanup of old tasks keeps the last one with a container, as evidence of the start.
 pub fn is_first_start<'t>(
     slot: impl IntoIterator<Item = &'t Task>,
     run: Option<JobIteration>,

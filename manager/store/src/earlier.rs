@@ -20,7 +20,7 @@ pub struct Earlier {
     pub outcome: Outcome,
     /// The spec of a service or the objects of a stack; empty if they were too large to keep.
     pub(crate) settings: SecretBytes,
-    /// The images that the settings use, each with whether it lacks a registry.
+    /// The images that the settings use, each with `true` if only nodes have it, and no registry.
     images: Box<[(Text<ImageName>, bool)]>,
     /// The versions of secrets and configs that the settings use.
     pub(crate) contents: Box<[(ContentId, u64)]>,

@@ -30,9 +30,9 @@ impl State {
 
     /// The service after a user has requested a rollback to the spec `earlier`.
     ///
-    /// If `earlier` is the version that the deployment in progress replaces, the service returns to
-    /// its working version, including the changes that both sides have received since. Otherwise, a
-    /// version that has never passed its trial gets a new trial.
+    /// If `earlier` is the working version that the deployment in progress replaces, the service
+    /// returns to it, with the changes that the old and the new tasks have both received since.
+    /// Otherwise, a version that has never passed its trial (canary or blue-green) gets a new one.
     pub fn rolled_back(&self, service: &Service, earlier: ServiceSpec, now: Timestamp) -> Service {
         let history: Vec<_> = self
             .history(ObjectId::Service(service.id))
@@ -43,11 +43,12 @@ impl State {
         let previous_number = service.rollout().previous_number;
         let mut entries = history.iter();
         let same_deployment = entries.rfind(|(_, spec)| spec.is_same_deployment(&earlier));
-        let mut origin = same_deployment.map(|(entry, _)| entry.deployment.origin());
+        let mut restored_number = same_deployment.map(|(entry, _)| entry.deployment.origin());
         let mut changed = if let Some(working) = service.fallback()
-            && (is_previous || origin == Some(previous_number))
+            && (is_previous || restored_number == Some(previous_number))
         {
-            origin = Some(previous_number).filter(|number| *number > 0);
+            // 0 means that the number is unknown.
+            restored_number = Some(previous_number).filter(|number| *number > 0);
             service.rolled_back(working.clone(), now)
         } else {
             // The history shows whether this version has worked. An unsuccessful rollback to it is
@@ -67,9 +68,10 @@ impl State {
                 Outcome::Unfinished => !is_previous || was_given_up,
                 Outcome::Failed => true,
             });
-            let with_trial = needs_trial.then(|| service.with_spec(earlier.clone()));
-            let with_trial = with_trial.filter(|service| service.open_trial().is_some());
-            let mut changed = with_trial.unwrap_or_else(|| service.rolled_back(earlier, now));
+            let mut changed = match needs_trial.then(|| service.with_spec(earlier.clone())) {
+                Some(updated) if updated.open_trial().is_some() => updated,
+                Some(_) | None => service.rolled_back(earlier, now),
+            };
             let has_worked = verdict.is_some_and(|(entry, _)| entry.outcome == Outcome::Succeeded);
             if let Some(rollout) = &mut changed.rollout {
                 rollout.has_taken_over = has_worked && rollout.working == Working::Previous;
@@ -80,7 +82,7 @@ impl State {
         if let Some(next) = changed.deployment.as_mut()
             && next.number > number
         {
-            next.restores = origin;
+            next.restores = restored_number;
         }
         changed
     }
@@ -126,8 +128,7 @@ impl State {
     }
 
     fn earlier_images(&self, id: ObjectId) -> impl Iterator<Item = &Text<ImageName>> {
-        let history = self.history(id).iter();
-        history.flat_map(Earlier::images)
+        self.history(id).iter().flat_map(Earlier::images)
     }
 
     /// The versions of secrets and configs that earlier deployments use, with repetitions.
@@ -144,8 +145,8 @@ impl State {
             _ => return,
         };
         let Some(present) = present else {
-            // The object has no deployment if it is a stack that is being removed, or if a manager
-            // of an earlier release has written it. Deployments are then numbered from the start.
+            // The object has no deployment if it is a stack that is being removed, or if an older
+            // daemon has written it. Deployments are then numbered from the start.
             self.forget_history(new.id());
             return;
         };
@@ -192,8 +193,8 @@ fn shorten(history: &mut Vec<Earlier>, bytes_max: usize) {
     while history.len() > 2 && (history.len() >= DEPLOYMENTS_MAX || bytes(history) > bytes_max) {
         let mut outcomes = history.iter().map(|earlier| earlier.outcome);
         let last_success = outcomes.rposition(|outcome| outcome == Outcome::Succeeded);
-        // The second entry is removed instead of the first if only the first has worked.
-        history.remove(usize::from(last_success == Some(0)));
+        let has_only_first_worked = last_success == Some(0);
+        history.remove(if has_only_first_worked { 1 } else { 0 });
     }
 }
 
@@ -241,8 +242,7 @@ mod tests {
     }
 
     fn numbers(state: &State) -> Vec<u64> {
-        let history = state.history(ID).iter();
-        history.map(|earlier| earlier.deployment.number).collect()
+        state.history(ID).iter().map(|earlier| earlier.deployment.number).collect()
     }
 
     #[test]

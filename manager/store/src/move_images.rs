@@ -1,4 +1,4 @@
-//! The images that the target of a move needs before the tasks of its volumes stop.
+//! The images that the target of a volume move needs before the tasks with these volumes stop.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +22,7 @@ impl State {
         if !has_same_platform(source, target) {
             return BTreeSet::new();
         }
+        // `can_name` also accepts a source whose placeholders can expand to the name.
         let is_moving = |mount: &Mount| {
             let mut names = moving.volumes.iter();
             mount.kind == MountKind::Volume && names.any(|name| can_name(&mount.source, name))

@@ -8,12 +8,12 @@ use imbl::OrdMap;
 #[derive(Clone, Debug)]
 pub(crate) struct Named<I: Ord, T> {
     objects: OrdMap<I, Arc<T>>,
-    ids: OrdMap<String, I>,
+    ids_by_name: OrdMap<String, I>,
 }
 
 impl<I: Ord, T> Default for Named<I, T> {
     fn default() -> Self {
-        Self { objects: OrdMap::new(), ids: OrdMap::new() }
+        Self { objects: OrdMap::new(), ids_by_name: OrdMap::new() }
     }
 }
 
@@ -23,7 +23,7 @@ impl<I: Ord + Copy, T> Named<I, T> {
     }
 
     pub(crate) fn by_name(&self, name: &str) -> Option<&Arc<T>> {
-        self.objects.get(self.ids.get(&name.to_lowercase())?)
+        self.objects.get(self.ids_by_name.get(&name.to_lowercase())?)
     }
 
     /// All objects, ordered by ID.
@@ -31,14 +31,14 @@ impl<I: Ord + Copy, T> Named<I, T> {
         self.objects.values()
     }
 
-    pub(crate) fn insert(&mut self, id: I, object: Arc<T>, name: impl Fn(&T) -> &str) {
-        self.ids.insert(name(&object).to_lowercase(), id);
+    pub(crate) fn insert(&mut self, id: I, object: Arc<T>, name_of: impl Fn(&T) -> &str) {
+        self.ids_by_name.insert(name_of(&object).to_lowercase(), id);
         self.objects.insert(id, object);
     }
 
-    pub(crate) fn remove(&mut self, id: I, name: impl Fn(&T) -> &str) -> Option<Arc<T>> {
+    pub(crate) fn remove(&mut self, id: I, name_of: impl Fn(&T) -> &str) -> Option<Arc<T>> {
         let object = self.objects.remove(&id)?;
-        self.ids.remove(&name(&object).to_lowercase());
+        self.ids_by_name.remove(&name_of(&object).to_lowercase());
         Some(object)
     }
 }

@@ -93,7 +93,6 @@ macro_rules! kinds {
         }
 
         impl ObjectId {
-            /// The kind of the object.
             #[must_use]
             pub fn kind(self) -> Kind {
                 match self {
@@ -108,7 +107,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// The object of this kind whose ID has this text.
+            /// Parses the text of an ID of this kind.
             pub(crate) fn parse(kind: Kind, text: &str) -> Result<Self, ParseIdError> {
                 Ok(match kind {
                     $(Kind::$kind => Self::$kind(text.parse()?),)+
@@ -137,7 +136,7 @@ impl fmt::Display for ObjectId {
 }
 
 /// A [`Refusal`](crate::Refusal) names its object in a text such as `service web`, because managers
-/// of other versions expect this form. An [`ObjectId`] is displayed in the same form.
+/// of other releases expect this form. An [`ObjectId`] is displayed in the same form.
 impl Kind {
     pub(crate) fn with_name(self, name: impl fmt::Display) -> String {
         format!("{self} {name}")

@@ -1,5 +1,5 @@
-//! Common interface of the leader's control loops: they mark changed keys as dirty, and plan based
-//! on the state alone.
+//! Common interface of the leader's control loops: they mark the keys of changed objects, such as
+//! the IDs of services, as dirty, and plan based on the state alone.
 
 use types::Timestamp;
 use types::id::RandomSource;

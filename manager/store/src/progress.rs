@@ -34,7 +34,7 @@ impl LoopMonitor {
         self.progress.lock().clone()
     }
 
-    /// Shows whether the loop hangs.
+    /// Counts the steps of the loop, and so shows whether it hangs in one.
     pub fn activity(&self) -> &Activity {
         &self.activity
     }

@@ -29,13 +29,11 @@ pub trait Propose: Send + Sync + 'static {
     async fn read_barrier(&self) -> Result<(), ProposeError>;
 }
 
-/// An error of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// A check failed, and nothing changed.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// There is no leader.
     #[error("the swarm does not have a leader: too few managers are online to agree on a change")]
     NoLeader,
     /// The proposal timed out and may still be committed.
@@ -44,7 +42,6 @@ pub enum ProposeError {
     /// The encoded transaction has more than `max` bytes.
     #[error("the request is too large: {bytes} bytes, at most {max} are allowed")]
     TooLarge { bytes: usize, max: usize },
-    /// This manager was demoted or is shutting down.
     #[error("this manager was demoted or is shutting down: use another manager")]
     Shutdown,
 }

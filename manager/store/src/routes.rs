@@ -8,9 +8,9 @@ use types::feature_level::ROUTE_LEVEL;
 use types::network::{Protocol, PublishedPort};
 use types::route::{ProxySettings, Route, Tls};
 use types::secret::{ContentId, ContentKey};
-use types::{Cluster, Node, Service, ServiceId, ServiceSpec, Version};
+use types::{Node, Service, ServiceId, ServiceSpec, Version};
 
-use crate::conflict::Refused;
+use crate::conflict::Checked;
 use crate::{Kind, RefusalReason, State};
 
 /// Routes by host, path and service.
@@ -34,7 +34,7 @@ impl RouteIndex {
     }
 }
 
-/// A certificate chain with its key, encrypted with the content key of the cluster.
+/// A certificate chain with its key, encrypted with the key that also protects secrets.
 pub struct SealedChain<'a> {
     pub sealed: &'a [u8],
     /// Authenticated data of the encryption.
@@ -96,19 +96,15 @@ impl State {
     }
 
     fn routes_from(&self, host: String) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
-        let routes = self
-            .routes
-            .entries
-            .range((host, String::new(), ServiceId::MIN)..)
-            .take_while(|_| self.cluster_with_routes().is_some());
+        let limit = if self.supports_routes() { usize::MAX } else { 0 };
+        let routes = self.routes.entries.range((host, String::new(), ServiceId::MIN)..).take(limit);
         routes.filter_map(|((_, _, id), route)| Some((&**route, self.service(*id)?)))
     }
 
-    /// The cluster, if it has the feature level for routes. Below that level the store ignores
-    /// routes: managers of earlier versions see only a label, and all must apply a transaction
-    /// alike.
-    fn cluster_with_routes(&self) -> Option<&Arc<Cluster>> {
-        self.cluster().filter(|cluster| cluster.feature_level >= ROUTE_LEVEL)
+    /// Whether the cluster has the feature level for routes. Below that level the store ignores
+    /// routes: older daemons see only a label, and all managers must apply a transaction alike.
+    fn supports_routes(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.feature_level >= ROUTE_LEVEL)
     }
 
     /// Whether a node runs a proxy while routes exist.
@@ -120,14 +116,14 @@ impl State {
         self.nodes().filter(|node| self.has_proxy(node))
     }
 
-    pub(crate) fn check_routes(&self, id: ServiceId, spec: &ServiceSpec) -> Refused {
-        self.cluster_with_routes().map_or(Ok(()), |_| self.check_route_conflicts(id, spec))
+    pub(crate) fn check_routes(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
+        if self.supports_routes() { self.check_route_conflicts(id, spec) } else { Ok(()) }
     }
 
     /// Checks routes and proxy ports regardless of the feature level. [`Self::check_service`] only
     /// does so once the cluster has the level for routes, but the first route is validated before
     /// the level is raised.
-    pub fn check_route_conflicts(&self, id: ServiceId, spec: &ServiceSpec) -> Refused {
+    pub fn check_route_conflicts(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
         let settings = self.cluster().map(|cluster| cluster.proxy_settings()).unwrap_or_default();
         let routes = spec.routes();
         let is_proxy_port = |port: &&PublishedPort| {
@@ -159,13 +155,13 @@ impl State {
         routes.iter().try_for_each(|route| self.check_route(id, route))
     }
 
-    fn check_route(&self, id: ServiceId, route: &Route) -> Refused {
+    fn check_route(&self, id: ServiceId, route: &Route) -> Checked {
         if let Tls::Secret(name) = &route.tls
             && self.secret_by_name(name).is_none()
         {
             return Err((RefusalReason::NotFound, Kind::Secret.with_name(name)));
         }
-        for (other, service) in self.routes_of_host(&route.host).filter(|(_, other)| other.id != id)
+        for (other, service) in self.routes_of_host(&route.host).filter(|(_, owner)| owner.id != id)
         {
             let name = other.name();
             let owner = &service.spec.name;
@@ -186,11 +182,13 @@ impl State {
     }
 
     /// Checks whether the present routes can use these settings.
-    pub(crate) fn check_proxy_settings(&self, settings: &ProxySettings) -> Refused {
-        self.routes().next().map_or(Ok(()), |_| self.check_proxy_ports(settings, None))
+    pub(crate) fn check_proxy_settings(&self, settings: &ProxySettings) -> Checked {
+        let has_routes = self.routes().next().is_some();
+        if has_routes { self.check_proxy_ports(settings, None) } else { Ok(()) }
     }
 
-    fn check_proxy_ports(&self, settings: &ProxySettings, ignored: Option<ServiceId>) -> Refused {
+    /// Checks that the ports of the proxy are free. Those of the service `ignored` count as free.
+    fn check_proxy_ports(&self, settings: &ProxySettings, ignored: Option<ServiceId>) -> Checked {
         for published_port in settings.ports() {
             let mut holders = self.allocations().port_holders(Protocol::Tcp, published_port);
             let holder =
@@ -212,6 +210,6 @@ impl State {
     }
 }
 
-fn conflict(text: String) -> Refused {
+fn conflict(text: String) -> Checked {
     Err((RefusalReason::Conflict, text))
 }

@@ -17,7 +17,7 @@ const WATCH_COMMITS_MAX: usize = 4096;
 pub struct Store {
     state: Arc<ArcSwap<State>>,
     commits: broadcast::Sender<Arc<Commit>>,
-    last_change: Arc<AtomicU64>,
+    last_change_index: Arc<AtomicU64>,
 }
 
 /// An applied transaction, or the restoration of a snapshot, which has no changes.
@@ -27,10 +27,9 @@ pub struct Commit {
     pub version: Version,
     /// State after the transaction.
     pub state: Arc<State>,
-    /// Changes in order.
     pub changes: Vec<Change>,
     /// Whether the complete state was replaced.
-    pub(crate) replaced: bool,
+    pub(crate) is_replacement: bool,
 }
 
 /// Notification for a watcher.
@@ -49,7 +48,7 @@ pub enum RestoreError {
     /// The bytes or an object are invalid.
     #[error("failed to restore the store from a snapshot: {0}")]
     Invalid(String),
-    /// The snapshot is from a newer version.
+    /// The snapshot is from a newer daemon.
     #[error("{0}")]
     Newer(String),
 }
@@ -67,13 +66,13 @@ impl Store {
         Self {
             state: Arc::new(ArcSwap::from_pointee(State::default())),
             commits,
-            last_change: Arc::default(),
+            last_change_index: Arc::default(),
         }
     }
 
     /// The version of the last transaction that changed something.
     pub fn last_change(&self) -> Version {
-        let index = self.last_change.load(Ordering::Relaxed);
+        let index = self.last_change_index.load(Ordering::Relaxed);
         Version { index }
     }
 
@@ -99,7 +98,7 @@ impl Store {
         self.state.store(state.clone());
         let changes = result?;
         if !changes.is_empty() {
-            self.publish(Commit { version, state, changes, replaced: false });
+            self.publish(Commit { version, state, changes, is_replacement: false });
         }
         Ok(())
     }
@@ -113,12 +112,13 @@ impl Store {
         assert!(state.version() >= current, "snapshots are never older");
         let state = Arc::new(state);
         self.state.store(state.clone());
-        let commit = Commit { version: state.version(), state, changes: vec![], replaced: true };
+        let commit =
+            Commit { version: state.version(), state, changes: vec![], is_replacement: true };
         self.publish(commit);
     }
 
     fn publish(&self, commit: Commit) {
-        self.last_change.store(commit.version.index, Ordering::Relaxed);
+        self.last_change_index.store(commit.version.index, Ordering::Relaxed);
         // Sending fails if there is no watcher.
         drop(self.commits.send(Arc::new(commit)));
     }
@@ -153,5 +153,5 @@ impl Watch {
 }
 
 fn event(commit: Arc<Commit>) -> Event {
-    if commit.replaced { Event::Resync } else { Event::Commit(commit) }
+    if commit.is_replacement { Event::Resync } else { Event::Commit(commit) }
 }

@@ -25,19 +25,18 @@ pub const POOLS_V4: [Ipv4Net; 3] = [
 /// are hardly ever in use.
 const POOL_INGRESS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(241, 0, 0, 0), 8);
 
-/// Prefix length of subnets from the default address pools.
-const SIZE_DEFAULT_V4: u8 = 24;
-const SIZE_INGRESS: u8 = 16;
-const SIZE_DEFAULT_V6: u8 = 64;
+/// Prefix lengths of subnets from the default address pools.
+const PREFIX_LEN_DEFAULT_V4: u8 = 24;
+const PREFIX_LEN_INGRESS: u8 = 16;
+const PREFIX_LEN_DEFAULT_V6: u8 = 64;
 
 /// Prefix length of the network that probably surrounds a machine's subnet: a machine at 10.0.1.5
 /// can reach others in 10.0.0.0/16 through its gateway.
-const SIZE_SURROUNDINGS: u8 = 16;
+const PREFIX_LEN_SURROUNDINGS: u8 = 16;
 
 /// The reason why a network gets no subnets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The address pools are exhausted.
     #[error(
         "every {family} subnet of the address pools ({pools}) is in use: remove a network, \
          or use a --subnet outside the pools"
@@ -47,14 +46,12 @@ pub enum Error {
         family: &'static str,
         pools: String,
     },
-    /// Another network uses the requested VNI.
     #[error("VXLAN network identifier {vni} is already in use by network {owner}: choose another")]
     VniTaken {
         vni: u32,
         /// Name of the other network.
         owner: String,
     },
-    /// All VNIs are in use.
     #[error("all VXLAN network identifiers are in use: remove a network")]
     Vnis,
 }
@@ -68,7 +65,7 @@ pub fn choose(state: &State, network: &Network) -> Result<Vec<Subnet>, Error> {
 #[derive(Debug)]
 pub struct SubnetAllocator {
     pools: Pools,
-    taken: UsedRanges,
+    used: UsedRanges,
     /// Used VNIs and their networks.
     vnis: BTreeMap<u32, NetworkId>,
     names: BTreeMap<NetworkId, String>,
@@ -83,7 +80,7 @@ impl SubnetAllocator {
             .flat_map(|network| network.subnets.iter().map(|subnet| (subnet.vni, network.id)));
         Self {
             pools: Pools::of(state),
-            taken: UsedRanges::of(state),
+            used: UsedRanges::of(state),
             vnis: vnis.collect(),
             names: networks().map(|network| (network.id, network.spec.name.clone())).collect(),
         }
@@ -104,13 +101,14 @@ impl SubnetAllocator {
         let mut v6 = requested(|net| matches!(net, IpNet::V6(_)));
         if v4.is_empty() {
             let pools = if network.spec.ingress { &self.pools.ingress } else { &self.pools.v4 };
-            v4.push((self.taken.allocate(pools, "IPv4")?, None));
+            v4.push((self.used.allocate(pools, "IPv4")?, None));
         }
+        // Each IPv4 subnet gets an IPv6 subnet, with which it shares its VNI.
         while network.spec.ipv6 && v6.len() < v4.len() {
-            v6.push((self.taken.allocate(&self.pools.v6, "IPv6")?, None));
+            v6.push((self.used.allocate(&self.pools.v6, "IPv6")?, None));
         }
         let vnis = self.allocate_vnis(network, v4.len())?;
-        let subnet = |((subnet, gateway), vni): ((IpNet, Option<IpAddr>), u32)| {
+        let to_subnet = |((subnet, gateway), vni): ((IpNet, Option<IpAddr>), u32)| {
             let first = || AddressRange::within(subnet, None).first();
             Subnet {
                 subnet,
@@ -122,7 +120,7 @@ impl SubnetAllocator {
         };
         let v4 = v4.into_iter().zip(vnis.iter().copied());
         let v6 = v6.into_iter().zip(vnis.iter().copied());
-        Ok(v4.chain(v6).map(subnet).collect())
+        Ok(v4.chain(v6).map(to_subnet).collect())
     }
 
     /// Allocates a VNI for each subnet: those requested by the user, then those after the highest
@@ -172,9 +170,9 @@ impl Pools {
         };
         let unique = unique_local(cluster.map(|cluster| cluster.id));
         Self {
-            ingress: or_default(&v4, &[POOL_INGRESS.into()], SIZE_INGRESS),
-            v4: or_default(&v4, &POOLS_V4.map(IpNet::from), SIZE_DEFAULT_V4),
-            v6: or_default(&v6, &[unique.into()], SIZE_DEFAULT_V6),
+            ingress: or_default(&v4, &[POOL_INGRESS.into()], PREFIX_LEN_INGRESS),
+            v4: or_default(&v4, &POOLS_V4.map(IpNet::from), PREFIX_LEN_DEFAULT_V4),
+            v6: or_default(&v6, &[unique.into()], PREFIX_LEN_DEFAULT_V6),
         }
     }
 }
@@ -219,7 +217,7 @@ impl UsedRanges {
                 used.add(subnet);
             }
             if let IpNet::V4(subnet) = subnet {
-                let size = subnet.prefix_len().min(SIZE_SURROUNDINGS);
+                let size = subnet.prefix_len().min(PREFIX_LEN_SURROUNDINGS);
                 let around = Ipv4Net::new(subnet.addr(), size).expect("the size is below 33");
                 used.nearby.insert(bounds(around.into()));
             }
@@ -237,13 +235,13 @@ impl UsedRanges {
     /// Allocates the lowest free subnet of the pools.
     fn allocate(&mut self, pools: &[SubnetPool], family: &'static str) -> Result<IpNet, Error> {
         let used_or_nearby: Ranges = self.v4.union(&self.nearby).copied().collect();
-        let free = [&used_or_nearby, &self.v4].into_iter().find_map(|used_v4| {
+        let find_free = |used_v4: &Ranges| {
             pools.iter().find_map(|pool| match pool.base {
                 IpNet::V4(_) => lowest_free(*pool, used_v4),
                 IpNet::V6(_) => lowest_free(*pool, &self.v6),
             })
-        });
-        if let Some(subnet) = free {
+        };
+        if let Some(subnet) = find_free(&used_or_nearby).or_else(|| find_free(&self.v4)) {
             self.add(subnet);
             return Ok(subnet);
         }

@@ -94,10 +94,10 @@ pub enum Action {
         endpoint: Endpoint,
     },
     /// Sets the replicas of a service, within its limits. Ignored unless the autoscaler owns the
-    /// number. Neither of the service's versions changes, so that updates continue undisturbed.
+    /// number. `meta.version` and `spec_version` stay, so that updates continue undisturbed.
     Scale { service: ServiceId, replicas: u64, scaling: Scaling },
-    /// Stores the state of a deployment. Ignored unless the service has this version. The version
-    /// does not change, so that updates by clients that have just read the service still succeed.
+    /// Stores the state of the present deployment of a service. Ignored unless the service has this
+    /// version, which does not change, so that updates by clients that have just read it succeed.
     Rollout { service: ServiceId, version: Version, rollout: Rollout },
     /// Updates the state of a node as observed by the dispatcher.
     NodeStatus {

@@ -7,10 +7,8 @@ use ipnet::IpNet;
 use types::network::NetworkAttachment;
 use types::{Network, NetworkId, Task, TaskId, TaskState};
 
+use crate::conflict::Checked;
 use crate::{AddressOwner, AddressRange, Kind, RefusalReason, State};
-
-/// Result of a check: the reason for the rejection, and a message or the name of the object.
-type Refused<T = ()> = Result<T, (RefusalReason, String)>;
 
 impl State {
     /// Checks whether a running task can be connected to a network.
@@ -18,11 +16,10 @@ impl State {
     /// # Errors
     /// The first conflict; [`RefusalReason::Stale`] if only the address was allocated in the
     /// meantime.
-    pub fn check_connection(&self, id: TaskId, attachment: &NetworkAttachment) -> Refused {
+    pub fn check_connection(&self, id: TaskId, attachment: &NetworkAttachment) -> Checked {
         let conflict = |text| Err((RefusalReason::Conflict, text));
         let task = self.connectable_task(id)?;
-        let network = self.network(attachment.network);
-        let Some(network) = network else {
+        let Some(network) = self.network(attachment.network) else {
             return Err((RefusalReason::NotFound, Kind::Network.with_name(attachment.network)));
         };
         let name = &network.spec.name;
@@ -50,16 +47,12 @@ impl State {
         }
         for address in &attachment.addresses {
             let subnet = network.subnets.iter().find(|subnet| subnet.subnet == address.trunc());
-            let is_allocatable = |address| {
-                subnet.is_some_and(|subnet| AddressRange::of(network, subnet).contains(address))
-            };
-            if !is_allocatable(address.addr()) {
-                let subnets: Vec<_> =
-                    network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
+            let range = subnet.map(|subnet| AddressRange::of(network, subnet));
+            if !range.is_some_and(|range| range.contains(address.addr())) {
                 return conflict(format!(
                     "{} is not an available address of network {name}: its subnets are {}",
                     address.addr(),
-                    subnets.join(", ")
+                    list_subnets(network)
                 ));
             }
             if self.allocations().holder(network.id, address.addr()).is_some() {
@@ -80,7 +73,7 @@ impl State {
         network: &Network,
         task: TaskId,
         requested: &[IpAddr],
-    ) -> Refused<Vec<IpNet>> {
+    ) -> Checked<Vec<IpNet>> {
         let name = &network.spec.name;
         let malformed = |text| Err((RefusalReason::Malformed, text));
         for (index, address) in requested.iter().enumerate() {
@@ -90,11 +83,9 @@ impl State {
             }
             let mut subnets = network.subnets.iter();
             if !subnets.any(|subnet| subnet.subnet.contains(address)) {
-                let all: Vec<_> =
-                    network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
                 return malformed(format!(
                     "{address} is not in a subnet of network {name}: valid subnets are {}",
-                    all.join(", ")
+                    list_subnets(network)
                 ));
             }
         }
@@ -132,7 +123,7 @@ impl State {
     ///
     /// # Errors
     /// The task is not connected to the network, or the network is part of its service's spec.
-    pub fn check_disconnection(&self, id: TaskId, network: NetworkId) -> Refused {
+    pub fn check_disconnection(&self, id: TaskId, network: NetworkId) -> Checked {
         let task = self.connectable_task(id)?;
         let found = self.network(network);
         let name = found.map_or_else(|| network.to_string(), |found| found.spec.name.clone());
@@ -155,7 +146,7 @@ impl State {
 
     /// Returns the task if its networks can be changed. It must be running in its own network
     /// namespace.
-    fn connectable_task(&self, id: TaskId) -> Refused<&Task> {
+    fn connectable_task(&self, id: TaskId) -> Checked<&Task> {
         let Some(task) = self.task(id) else {
             return Err((RefusalReason::NotFound, format!("task {id}")));
         };
@@ -177,4 +168,8 @@ impl State {
         }
         Ok(task)
     }
+}
+
+fn list_subnets(network: &Network) -> String {
+    network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect::<Vec<_>>().join(", ")
 }

@@ -1,5 +1,6 @@
 //! Each filter, their order, and the messages. A node of the fixture runs Linux on x86_64, and has
-//! 4 CPUs and 4 GiB of memory.
+//! 4 CPUs and 4 GiB of memory. `placed` takes the numbers of a task and of its service, the spec,
+//! the number of the node, and the state.
 
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use crate::fixture::{labeled, node, placed};
 use crate::load::Loads;
 
 const SERVICE: u128 = 1;
+const OTHER_SERVICE: u128 = 2;
 
 fn check(spec: &TaskSpec, node: &Node, tasks: &[Task]) -> Result<(), Filter> {
     check_with_ports(spec, &[], node, tasks)
@@ -68,9 +70,9 @@ fn reservations_are_held_until_task_ends() {
             spec.resources.reservations = reservations;
         })
     };
-    let held = Arc::new(reserving(3, 1));
+    // A task that leaves 1 CPU and 3 GiB while it holds its reservation.
     let on_node = |state, desired| {
-        let task = placed(1, SERVICE, &held, 1, state);
+        let task = placed(1, SERVICE, &Arc::new(reserving(3, 1)), 1, state);
         vec![Task { desired_state: desired, ..task }]
     };
     use TaskState::{Assigned, Failed, Pending, Running, Shutdown};
@@ -100,6 +102,7 @@ fn reservations_are_held_until_task_ends() {
 
 #[test]
 fn new_options_need_a_node_that_supports_them() {
+    // The option `init` needs feature level 2. `None` stands for a node without a description.
     let with_init = spec(|spec| spec.container.init = true);
     for (level, expected_plain, expected_with_init) in [
         (Some(0), Ok(()), Err(Filter::Version)),
@@ -169,7 +172,7 @@ fn active_tasks_count_towards_max_replicas() {
     for (tasks, expected) in [
         (vec![running(1, SERVICE)], Ok(())),
         (vec![running(1, SERVICE), running(2, SERVICE)], Err(Filter::MaxReplicas)),
-        (vec![running(1, SERVICE), running(2, 9)], Ok(())),
+        (vec![running(1, SERVICE), running(2, OTHER_SERVICE)], Ok(())),
         (vec![running(1, SERVICE), stopping], Ok(())),
         (vec![running(1, SERVICE), placed(2, SERVICE, &max_two, 1, Failed)], Ok(())),
         (vec![running(1, SERVICE), placed(2, SERVICE, &max_two, 1, Complete)], Ok(())),
@@ -180,7 +183,7 @@ fn active_tasks_count_towards_max_replicas() {
 
 #[test]
 fn first_rejecting_filter_is_returned() {
-    let strict = spec(|spec| {
+    let mut spec = spec(|spec| {
         spec.resources.reservations.nano_cpus = 9_000_000_000;
         spec.placement.constraints = vec!["node.labels.zone==a".into()];
         spec.placement.platforms = vec![Platform::new("linux", "arm64")];
@@ -203,7 +206,6 @@ fn first_rejecting_filter_is_returned() {
     unsuitable.description.as_mut().unwrap().feature_level = 1;
     unsuitable.description.as_mut().unwrap().volume_drivers = vec!["local".into()];
     let mut rejected_by = vec![];
-    let mut spec = strict;
     // At first, every filter rejects the node. Each round removes the cause of one rejection.
     for _ in Filter::ALL {
         let filter = check_with_ports(&spec, &ports, &unsuitable, &tasks).unwrap_err();
@@ -254,7 +256,8 @@ fn images_that_need_a_signature_avoid_nodes_that_would_not_verify_it() {
         node.description.get_or_insert_default().feature_level = level;
         let requirements = Requirements::new(ServiceId::from_number(SERVICE), &spec, &[]);
         let loads = Loads::default();
-        let checked = requirements.trusting(&keys, &spec).check(PlannedNode::new(&node, &loads));
+        let checked =
+            requirements.with_trusted_keys(&keys, &spec).check(PlannedNode::new(&node, &loads));
         assert_eq!(checked, expected, "{image} at level {level}");
     }
 }

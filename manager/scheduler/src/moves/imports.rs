@@ -10,13 +10,13 @@ use types::volume_move::{MovePhase, VolumeMove};
 use types::{Node, Task, Timestamp};
 
 use super::phases::tasks_with_volumes;
-use crate::holders::{follow, volumes_of};
+use crate::holders::{current_node, volumes_of};
 use crate::volumes::{is_of_one_node, name_on, named_volumes, predecessor};
 
-/// The move to record for a task whose node has an import of a volume that its predecessor used on
-/// another node. `None` if there is no such volume, or if that node or a manager is too old for
-/// moves.
-pub(super) fn replacement(
+/// The move to record for a task whose node has an import of a volume that the previous task of its
+/// slot used on another node. `None` if there is no such volume, or if that node or a manager is
+/// too old for moves.
+pub(super) fn import_move(
     state: &State,
     task: &Task,
     new_id: impl FnOnce() -> u64,
@@ -30,7 +30,8 @@ pub(super) fn replacement(
     let mounts = named_volumes(&task.spec).filter(|mount| !is_of_one_node(mount));
     let mut replaced = mounts.filter_map(|mount| {
         let name = name_on(target, mount, task).filter(|name| is_imported(target, name))?;
-        let source = state.node(follow(state, predecessor(state, task, mount)?, &name)?)?;
+        let previous_task = predecessor(state, task, mount)?;
+        let source = state.node(current_node(state, previous_task, &name)?)?;
         let had_copy =
             volumes_of(state, source).contains(&name) || source.missing_volumes().contains(&name);
         (had_copy && source.id != target.id).then_some((source, name))

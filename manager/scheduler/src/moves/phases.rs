@@ -1,6 +1,7 @@
-//! The control loop that advances moves of volumes. Each step depends on the stored state only, so
-//! a new leader continues every move.
+//! The control loop that advances moves of volumes from Copying over Stopping to Switched, or
+//! cancels them. Each step depends on the stored state only, so a new leader continues every move.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{Cluster, Node, NodeId, Task, TaskId, Timestamp};
 
-use super::imports::replacement;
+use super::imports::import_move;
 use super::start::{Group, MoveRequest};
 use crate::holders::hostname;
 use crate::volumes::{has_volumes, name_on, named_volumes};
@@ -27,8 +28,8 @@ const ERROR_BYTES_MAX: usize = 500;
 /// Advances moves of volumes, and deletes those that are no longer needed.
 #[derive(Debug, Default)]
 pub struct VolumeMover {
-    /// Tasks with volumes that have received a node, and may have found an imported volume there.
-    assigned: BTreeSet<TaskId>,
+    /// Newly assigned tasks with volumes. Each may use an imported volume, which needs a record.
+    unchecked_tasks: BTreeSet<TaskId>,
 }
 
 impl Planner for VolumeMover {
@@ -38,12 +39,12 @@ impl Planner for VolumeMover {
         if let Some(Object::Task(task)) = &change.new
             && !was_assigned
         {
-            self.mark(task);
+            self.queue_check(task);
         }
     }
 
     fn resync(&mut self, state: &State) {
-        state.tasks().for_each(|task| self.mark(task));
+        state.tasks().for_each(|task| self.queue_check(task));
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
@@ -75,15 +76,13 @@ impl Planner for VolumeMover {
             }
             let next = advance(state, moving, now);
             has_changed |= next.is_some();
-            kept.push((moving, next));
+            kept.push(next.map_or(Cow::Borrowed(moving), Cow::Owned));
         }
         let imported = self.next_import_move(context);
         has_changed |= imported.is_some();
-        if let Some(cluster) = state.cluster().filter(|_| has_changed) {
-            let moves =
-                kept.into_iter().map(|(moving, next)| next.unwrap_or_else(|| moving.clone()));
+        if has_changed && let Some(cluster) = state.cluster() {
             let cluster = Cluster {
-                volume_moves: moves.chain(imported).collect(),
+                volume_moves: kept.into_iter().map(Cow::into_owned).chain(imported).collect(),
                 feature_level: cluster.feature_level.max(VOLUME_MOVE_LEVEL),
                 ..Cluster::clone(cluster)
             };
@@ -94,24 +93,24 @@ impl Planner for VolumeMover {
 }
 
 impl VolumeMover {
-    fn mark(&mut self, task: &Task) {
+    fn queue_check(&mut self, task: &Task) {
         if task.node_id.is_some() && has_volumes(&task.spec) {
-            self.assigned.insert(task.id);
+            self.unchecked_tasks.insert(task.id);
         }
     }
 
     /// The next move that records the use of an imported volume. Each plan adds only one, because
-    /// tasks can share volumes. A task stays marked until it needs no further move.
+    /// tasks can share volumes. A task stays queued until it needs no further move.
     fn next_import_move(&mut self, context: &mut PlanContext<'_>) -> Option<VolumeMove> {
         let state = context.state;
         let now = context.now;
-        while let Some(&id) = self.assigned.first() {
+        while let Some(&id) = self.unchecked_tasks.first() {
             let new_id = || u128::from_le_bytes(context.ids.bytes()) as u64;
             let task = state.task(id);
-            if let Some(moving) = task.and_then(|task| replacement(state, task, new_id, now)) {
+            if let Some(moving) = task.and_then(|task| import_move(state, task, new_id, now)) {
                 return Some(moving);
             }
-            self.assigned.remove(&id);
+            self.unchecked_tasks.remove(&id);
         }
         None
     }
@@ -149,7 +148,7 @@ fn cancel(moving: &mut VolumeMove, mut error: String) {
 /// Cancels a move for a user, and returns its ID.
 ///
 /// # Errors
-/// Unless exactly one undecided move matches the request.
+/// Unless exactly one move that is still copying or stopping matches the request.
 pub fn cancel_move(
     moves: &mut [VolumeMove],
     request: MoveRequest<'_>,
@@ -186,7 +185,7 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
         return Ok(());
     }
     // Services and nodes can have changed during the copy.
-    same_group(state, source, moving)?.check_target(state, target)?;
+    unchanged_group(state, source, moving)?.check_target(state, target)?;
     let mut images = state.images_of_move(moving).into_iter();
     if let Some(image) = images.find(|name| !Holders::of(name, [target]).contains(target)) {
         if now < moving.changed_at.plus(IMAGE_WAIT_MAX) {
@@ -205,7 +204,7 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
 fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
     let target = working_target(state, moving)?;
     if let Some(source) = state.node(moving.from) {
-        same_group(state, source, moving)?;
+        unchanged_group(state, source, moving)?;
         // The scheduler can have assigned another task to the source before it saw this phase.
         let tasks = tasks_with_volumes(state, source, moving);
         moving.tasks.extend(tasks);
@@ -220,6 +219,7 @@ fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
         moving.phase = MovePhase::Switched;
         return Ok(());
     }
+    // Until the switch, the loss of the source cancels the move.
     connected_node(state, moving.from).map(drop)
 }
 
@@ -255,8 +255,8 @@ fn working_target<'s>(state: &'s State, moving: &VolumeMove) -> Result<&'s Node,
     }
 }
 
-/// Fails if tasks now need further volumes together with those of the move.
-fn same_group<'s>(
+/// The volumes of the move with their services. Fails if tasks now need further volumes with them.
+fn unchanged_group<'s>(
     state: &'s State,
     source: &Node,
     moving: &VolumeMove,

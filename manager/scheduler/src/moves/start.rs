@@ -20,7 +20,7 @@ use crate::volumes::{is_of_one_node, is_of_one_task, name_on, named_volumes, nee
 /// Maximum number of stored moves. Every change of the cluster contains all of them.
 const MOVES_MAX: usize = 1_000;
 /// Maximum number of nodes that an error names.
-const REASONS_MAX: usize = 5;
+const NAMED_NODES_MAX: usize = 5;
 
 /// The request of a user to move a volume.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,8 @@ pub fn plan_move(
     if request.to == Some(source.id) {
         return Err(format!("volume {volume} is already on node {}", source.hostname()));
     }
-    check_node(source).map_err(|problem| format!("cannot move volume {volume}: {problem}"))?;
+    check_can_take_part(source)
+        .map_err(|problem| format!("cannot move volume {volume}: {problem}"))?;
     let group = Group::of(state, source, [volume.to_owned()].into())?;
     if let Some(other) =
         group.volumes.iter().find(|name| unfinished_move(state, source.id, name).is_some())
@@ -94,6 +95,7 @@ pub fn movable_volumes(state: &State, node: &Node) -> BTreeSet<String> {
         .filter(|mount| !is_of_one_node(mount))
         .collect();
     let mut names = &needed_volumes(state, node) & &volumes_of(state, node);
+    // `can_name` also accepts a source whose placeholders can expand to the name.
     names.retain(|name| mounts.iter().any(|mount| can_name(&mount.source, name)));
     names
 }
@@ -117,7 +119,7 @@ fn find_source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Nod
         (several, _) => {
             let names = several
                 .iter()
-                .take(REASONS_MAX)
+                .take(NAMED_NODES_MAX)
                 .map(|node| node.hostname())
                 .collect::<Vec<_>>()
                 .join(", ");
@@ -146,11 +148,11 @@ fn best_target(
             None => group.check_target(state, node),
         };
         match checked {
-            Ok(tasks) => suitable.push((tasks, node.id)),
+            Ok(active_tasks) => suitable.push((active_tasks, node.id)),
             Err(reason) => reasons.push(reason),
         }
     }
-    reasons.truncate(REASONS_MAX);
+    reasons.truncate(NAMED_NODES_MAX);
     match suitable.into_iter().min() {
         Some((_, node)) => Ok(node),
         None if reasons.is_empty() => Err("the swarm has no other node".to_owned()),
@@ -158,7 +160,7 @@ fn best_target(
     }
 }
 
-fn check_node(node: &Node) -> Result<(), String> {
+fn check_can_take_part(node: &Node) -> Result<(), String> {
     if node.status.state != NodeState::Ready {
         return Err(format!("node {} is {}", node.hostname(), node.status.state));
     }
@@ -175,7 +177,7 @@ pub(super) struct Group<'s> {
     users: Vec<VolumeUser<'s>>,
 }
 
-/// A task on the source, or the next task of a service.
+/// A task that mounts volumes of the source: an existing one, or the next one of a service.
 struct VolumeUser<'s> {
     service: &'s Service,
     spec: &'s TaskSpec,
@@ -227,7 +229,7 @@ impl<'s> Group<'s> {
     /// Checks that a node can take the volumes and their tasks. Returns the number of active tasks
     /// that it already has.
     pub(super) fn check_target(&self, state: &State, node: &Node) -> Result<u64, String> {
-        check_node(node)?;
+        check_can_take_part(node)?;
         let name = node.hostname();
         if node.spec.availability != Availability::Active {
             return Err(format!("the availability of node {name} is {}", node.spec.availability));
@@ -238,20 +240,20 @@ impl<'s> Group<'s> {
         }
         let mut loads = Loads::default();
         state.tasks_on_node(node.id).for_each(|task| loads.add(task));
-        let view = PlannedNode::new(node, &loads);
+        let planned = PlannedNode::new(node, &loads);
         let keys = state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
         for user in &self.users {
-            let needs = Requirements::new(user.service.id, user.spec, user.host_ports)
-                .trusting(keys, user.spec);
-            if needs.check(view).is_err() {
-                let problem = RejectionCounts::of(&needs, [view]).explain();
+            let requirements = Requirements::new(user.service.id, user.spec, user.host_ports)
+                .with_trusted_keys(keys, user.spec);
+            if requirements.check(planned).is_err() {
+                let problem = RejectionCounts::of(&requirements, [planned]).explain();
                 return Err(format!(
                     "service {} cannot run on node {name}: {problem}",
                     user.service.spec.name
                 ));
             }
         }
-        Ok(loads.live(node.id))
+        Ok(loads.active_tasks(node.id))
     }
 }
 
@@ -269,8 +271,8 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
         if task.is_runnable() || successor_may_mount {
             let mounts = named_volumes(&task.spec).filter(|mount| !is_of_one_task(mount));
             let names = mounts.filter_map(|mount| name_on(node, mount, task));
-            // The target must suit the successor. That has the present spec of the service, unless
-            // the task still waits for its update and is therefore replaced with its own spec.
+            // The target must suit the replacement of this task. That has the present spec of the
+            // service, unless this task still waits for its update and so passes on its own spec.
             let present_spec = &service.spec.task;
             let is_up_to_date = task.spec.is_same_work(present_spec)
                 && all_match(&present_spec.placement.constraints, node);

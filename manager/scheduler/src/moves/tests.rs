@@ -1,9 +1,12 @@
-//! Moves from their start to their end, together with the scheduler.
+//! Moves from their start to their end, together with the scheduler. Nodes and tasks are named by
+//! their numbers, from 1. `task` takes the numbers of a task and of its service; `placed` also that
+//! of a node.
 
 use std::sync::Arc;
 
 use store::{Action, PlanContext, Planner, State, Transaction};
 use types::container_spec::{Mount, MountKind};
+use types::feature_level::VOLUME_MOVE_LEVEL;
 use types::id::OsRandom;
 use types::node::{Availability, NodeImage, NodeState, NodeVolume};
 use types::service::ServiceMode;
@@ -15,8 +18,11 @@ use types::{
 
 use super::*;
 use crate::fixture::{node, placed, task};
-use crate::holders::follow;
+use crate::holders::current_node;
 use crate::{Scheduler, needed_volumes};
+
+const NOW_SECS: u64 = 1000;
+const AFTER_ALL_TIMEOUTS_SECS: u64 = 100_000;
 
 /// Three nodes. Task 1 runs on the first one with the volumes `db` and `wal`.
 struct Bench {
@@ -46,12 +52,12 @@ impl Bench {
 
     fn apply(&mut self, actions: Vec<Action>) {
         let index = self.state.version().index + 1;
-        let now = Timestamp::from_secs(1000);
+        let now = Timestamp::from_secs(NOW_SECS);
         self.state.apply(Version { index }, &Transaction { now, actions }).unwrap();
     }
 
-    fn edit_node(&mut self, number: u128, edit: impl FnOnce(&mut Node)) {
-        let mut node = Node::clone(self.state.node(NodeId::from_number(number)).unwrap());
+    fn edit_node(&mut self, node_number: u128, edit: impl FnOnce(&mut Node)) {
+        let mut node = Node::clone(self.state.node(NodeId::from_number(node_number)).unwrap());
         edit(&mut node);
         self.apply(vec![Action::Update(node.into())]);
     }
@@ -62,19 +68,19 @@ impl Bench {
         self.apply(vec![Action::Update(service.into())]);
     }
 
-    fn set_volumes(&mut self, number: u128, names: &[&str]) {
+    fn set_volumes(&mut self, node_number: u128, names: &[&str]) {
         let volume = |name: &&str| NodeVolume { name: (*name).to_owned(), ..NodeVolume::default() };
-        self.edit_node(number, |node| {
+        self.edit_node(node_number, |node| {
             node.description.as_mut().unwrap().volumes = names.iter().map(volume).collect();
         });
     }
 
     /// Gives the image `db:1` to the service and to a node.
-    fn add_image(&mut self, number: u128) {
+    fn add_image(&mut self, node_number: u128) {
         self.edit_service(|service| {
             Arc::make_mut(&mut service.spec.task).container.image = "db:1".into();
         });
-        self.edit_node(number, |node| {
+        self.edit_node(node_number, |node| {
             node.description.as_mut().unwrap().images = vec![NodeImage {
                 names: vec!["docker.io/library/db:1".to_owned()],
                 digests: vec![format!("sha256:{}", "a".repeat(64))],
@@ -84,10 +90,10 @@ impl Bench {
     }
 
     /// Starts a move of `db` whose ID is the number of its target.
-    fn start(&mut self, to: u8) -> Result<(), String> {
+    fn start_move_to(&mut self, to: u8) -> Result<(), String> {
         let request =
             MoveRequest { volume: "db", from: None, to: Some(NodeId::from_number(to.into())) };
-        let planned = plan_move(&self.state, request, to.into(), Timestamp::from_secs(1000))?;
+        let planned = plan_move(&self.state, request, to.into(), Timestamp::from_secs(NOW_SECS))?;
         let mut cluster = Cluster::clone(self.state.cluster().unwrap());
         if !cluster.volume_moves.contains(&planned) {
             cluster.volume_moves.push(planned);
@@ -99,24 +105,24 @@ impl Bench {
     fn cancel(&mut self) -> Result<(), String> {
         let request = MoveRequest { volume: "wal", from: None, to: None };
         let mut cluster = Cluster::clone(self.state.cluster().unwrap());
-        cancel_move(&mut cluster.volume_moves, request, Timestamp::from_secs(1000))?;
+        cancel_move(&mut cluster.volume_moves, request, Timestamp::from_secs(NOW_SECS))?;
         self.apply(vec![Action::Update(cluster.into())]);
         Ok(())
     }
 
     /// Lets a node report a step of the latest move.
-    fn report(&mut self, number: u128, step: MoveStep) {
+    fn report(&mut self, node_number: u128, step: MoveStep) {
         let id = self.latest_move().id;
-        self.edit_node(number, |node| {
+        self.edit_node(node_number, |node| {
             let report = MoveReport { id, step, ..MoveReport::default() };
             node.description.as_mut().unwrap().volume_moves = vec![report];
         });
-        self.plan_at(1000);
+        self.plan_at(NOW_SECS);
     }
 
     /// Ends task 1, and creates its successor.
     fn replace_task(&mut self) {
-        let old = Task::clone(self.state.task(TaskId::from_number(1)).unwrap());
+        let old = self.task(1).clone();
         let successor = Task { slot: 1, ..task(2, 1, &old.spec) };
         let mut status = old.status.clone();
         status.state = TaskState::Shutdown;
@@ -127,11 +133,10 @@ impl Bench {
             Action::TaskStatus { task, status },
             Action::Create(successor.into()),
         ]);
-        self.plan_at(1000);
+        self.plan_at(NOW_SECS);
     }
 
-    /// Runs the mover and the scheduler once at second `secs`, without memory, as a new leader
-    /// does. Second 1000 is the present, and 100 000 is long after every timeout.
+    /// Runs a new mover and a new scheduler once at second `secs`, as a new leader does.
     fn plan_at(&mut self, secs: u64) {
         let planners: [Box<dyn Planner>; 2] =
             [Box::new(VolumeMover::default()), Box::new(Scheduler::default())];
@@ -151,14 +156,18 @@ impl Bench {
         self.state.volume_moves().last().unwrap()
     }
 
-    fn successor_node(&self) -> Option<NodeId> {
-        self.state.task(TaskId::from_number(2)).unwrap().node_id
+    fn task(&self, number: u128) -> &Task {
+        self.state.task(TaskId::from_number(number)).unwrap()
     }
 
-    /// Starts a move to node 2, and stops the task.
+    fn successor_node(&self) -> Option<NodeId> {
+        self.task(2).node_id
+    }
+
+    /// Starts a move to node 2, and stops the task. The source no longer lists its locked volumes.
     fn stopped() -> Self {
         let mut bench = Self::new();
-        bench.start(2).unwrap();
+        bench.start_move_to(2).unwrap();
         bench.report(2, MoveStep::CaughtUp);
         bench.set_volumes(1, &["other"]);
         bench.replace_task();
@@ -168,7 +177,6 @@ impl Bench {
 
 #[test]
 fn move_is_refused_if_a_task_could_not_follow() {
-    const TOO_OLD: u32 = 4;
     type Edit = fn(&mut Bench);
     let table: [(Edit, &str); 7] = [
         (|bench| bench.edit_node(1, |node| node.status.state = NodeState::Down), "node n1 is down"),
@@ -178,8 +186,9 @@ fn move_is_refused_if_a_task_could_not_follow() {
         ),
         (
             |bench| {
-                bench
-                    .edit_node(2, |node| node.description.as_mut().unwrap().feature_level = TOO_OLD)
+                bench.edit_node(2, |node| {
+                    node.description.as_mut().unwrap().feature_level = VOLUME_MOVE_LEVEL - 1
+                })
             },
             "newer version",
         ),
@@ -197,12 +206,12 @@ fn move_is_refused_if_a_task_could_not_follow() {
             },
             "cannot run on node n2",
         ),
-        (|bench| bench.start(3).unwrap(), "to node n3 has not ended"),
+        (|bench| bench.start_move_to(3).unwrap(), "to node n3 has not ended"),
     ];
     for (edit, expected) in table {
         let mut bench = Bench::new();
         edit(&mut bench);
-        let error = bench.start(2).unwrap_err();
+        let error = bench.start_move_to(2).unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");
     }
 }
@@ -210,34 +219,35 @@ fn move_is_refused_if_a_task_could_not_follow() {
 #[test]
 fn removed_constraint_does_not_prevent_a_move() {
     let mut bench = Bench::new();
-    let mut pinned = Task::clone(bench.state.task(TaskId::from_number(1)).unwrap());
+    // Task 1 is replaced by one from another version of the service, which was pinned to node 1.
+    let mut pinned = bench.task(1).clone();
     let id = store::ObjectId::Task(pinned.id);
     bench.apply(vec![Action::Remove { id, version: None }]);
     Arc::make_mut(&mut pinned.spec).placement.constraints = vec!["node.hostname==n1".into()];
     pinned.spec_version = Version { index: 999 };
     bench.apply(vec![Action::Create(pinned.into())]);
-    bench.start(2).unwrap();
+    bench.start_move_to(2).unwrap();
 }
 
 #[test]
 fn volumes_of_one_task_move_together() {
     let mut bench = Bench::new();
-    bench.start(2).unwrap();
-    bench.start(2).unwrap();
-    assert_eq!(bench.state.volume_moves().len(), 1);
+    bench.start_move_to(2).unwrap();
+    bench.start_move_to(2).unwrap();
+    assert_eq!(bench.state.volume_moves().len(), 1, "a repeated request adds no move");
     assert_eq!(Vec::from_iter(&bench.latest_move().volumes), ["db", "wal"]);
 }
 
 #[test]
 fn copy_is_valid_only_when_it_is_verified_and_the_task_has_ended() {
     let mut bench = Bench::new();
-    bench.start(2).unwrap();
+    bench.start_move_to(2).unwrap();
     bench.report(2, MoveStep::Copying);
     assert_eq!(bench.latest_move().phase, MovePhase::Copying);
     bench.report(2, MoveStep::CaughtUp);
     assert!(bench.latest_move().evicts(TaskId::from_number(1)));
     bench.report(2, MoveStep::Verified);
-    assert_eq!(bench.latest_move().phase, MovePhase::Stopping);
+    assert_eq!(bench.latest_move().phase, MovePhase::Stopping, "the task still runs");
 
     let mut bench = Bench::stopped();
     assert_eq!((bench.latest_move().phase, bench.successor_node()), (MovePhase::Stopping, None));
@@ -256,7 +266,7 @@ fn task_returns_to_the_source_of_a_canceled_move() {
     for fail in failures {
         let mut bench = Bench::stopped();
         fail(&mut bench);
-        bench.plan_at(1000);
+        bench.plan_at(NOW_SECS);
         // A late report changes nothing.
         bench.report(2, MoveStep::Verified);
         assert_eq!(bench.latest_move().phase, MovePhase::Canceled);
@@ -267,17 +277,17 @@ fn task_returns_to_the_source_of_a_canceled_move() {
 #[test]
 fn source_with_an_old_copy_never_gets_the_task() {
     let mut bench = Bench::stopped();
+    // The source is down during the switch, and returns with its copy while the target is down.
     bench.set_volumes(1, &["db", "wal"]);
     bench.edit_node(1, |node| node.status.state = NodeState::Down);
     bench.report(2, MoveStep::Verified);
     bench.edit_node(1, |node| node.status.state = NodeState::Ready);
     bench.edit_node(2, |node| node.status.state = NodeState::Down);
-    bench.plan_at(100_000);
-    let next =
-        Task { slot: 1, ..task(3, 1, &bench.state.task(TaskId::from_number(1)).unwrap().spec) };
+    bench.plan_at(AFTER_ALL_TIMEOUTS_SECS);
+    let next = Task { slot: 1, ..task(3, 1, &bench.task(1).spec) };
     bench.apply(vec![Action::Create(next.into())]);
-    bench.plan_at(100_000);
-    let waiting = &bench.state.task(TaskId::from_number(3)).unwrap().status.err;
+    bench.plan_at(AFTER_ALL_TIMEOUTS_SECS);
+    let waiting = &bench.task(3).status.err;
     assert_eq!(waiting, "waiting for volumes db, wal on node n2, which is down");
     let source = bench.state.node(NodeId::from_number(1)).unwrap();
     assert!(needed_volumes(&bench.state, source).is_empty());
@@ -287,25 +297,25 @@ fn source_with_an_old_copy_never_gets_the_task() {
 fn move_is_stored_as_long_as_tasks_follow_it() {
     let mut bench = Bench::stopped();
     // The volumes move from node 1 to node 2, and then to node 3. Only task 1 stays stored.
-    for to in [2, 3] {
+    for (from, to) in [(1, 2), (2, 3)] {
         if to == 3 {
-            bench.start(3).unwrap();
+            bench.start_move_to(3).unwrap();
             bench.report(3, MoveStep::CaughtUp);
             let successor = store::ObjectId::Task(TaskId::from_number(2));
             bench.apply(vec![Action::Remove { id: successor, version: None }]);
         }
         bench.report(to, MoveStep::Verified);
-        bench.set_volumes(to - 1, &[]);
+        bench.set_volumes(from, &[]);
         bench.set_volumes(to, &["db", "wal"]);
-        bench.report(to - 1, MoveStep::Finished);
+        bench.report(from, MoveStep::Finished);
         bench.report(to, MoveStep::Finished);
     }
-    bench.plan_at(100_000);
-    let oldest_task = bench.state.task(TaskId::from_number(1)).unwrap();
-    assert_eq!(follow(&bench.state, oldest_task, "db"), Some(NodeId::from_number(3)));
+    bench.plan_at(AFTER_ALL_TIMEOUTS_SECS);
+    let oldest_task = bench.task(1);
+    assert_eq!(current_node(&bench.state, oldest_task, "db"), Some(NodeId::from_number(3)));
     let id = store::ObjectId::Task(oldest_task.id);
     bench.apply(vec![Action::Remove { id, version: None }]);
-    bench.plan_at(100_000);
+    bench.plan_at(AFTER_ALL_TIMEOUTS_SECS);
     assert!(bench.state.volume_moves().is_empty());
 }
 
@@ -314,14 +324,14 @@ fn task_runs_until_the_target_has_its_image() {
     for (has_arrived, expected) in [(true, MovePhase::Stopping), (false, MovePhase::Canceled)] {
         let mut bench = Bench::new();
         bench.add_image(1);
-        bench.start(2).unwrap();
+        bench.start_move_to(2).unwrap();
         bench.report(2, MoveStep::CaughtUp);
         assert_eq!(bench.latest_move().phase, MovePhase::Copying);
         if has_arrived {
             bench.add_image(2);
         }
         // By now, the move has waited longer for the image than it may.
-        bench.plan_at(2000);
+        bench.plan_at(NOW_SECS + 1000);
         assert_eq!(bench.latest_move().phase, expected);
     }
 }
@@ -337,8 +347,9 @@ fn switched_move_cannot_be_canceled() {
 #[test]
 fn partial_copy_on_a_downgraded_target_is_no_volume() {
     let mut bench = Bench::new();
-    bench.start(2).unwrap();
+    bench.start_move_to(2).unwrap();
     bench.report(2, MoveStep::Failed);
+    // An older daemon lists the partial copy as a volume.
     bench.set_volumes(2, &["db"]);
     let target = bench.state.node(NodeId::from_number(2)).unwrap();
     assert!(needed_volumes(&bench.state, target).is_empty());
@@ -352,31 +363,32 @@ fn old_copy_gets_no_task_after_an_import_has_replaced_it() {
     bench.set_volumes(3, &["db", "wal"]);
     bench.edit_node(3, |node| {
         for volume in &mut node.description.as_mut().unwrap().volumes {
-            volume.imported_at = Timestamp::from_secs(1001);
+            volume.imported_at = Timestamp::from_secs(NOW_SECS + 1);
         }
     });
-    (0..3).for_each(|_| bench.plan_at(1002));
+    // The first plan assigns the task, the second records the move, and the third must add none.
+    (0..3).for_each(|_| bench.plan_at(NOW_SECS + 2));
     assert_eq!(bench.successor_node(), Some(NodeId::from_number(3)));
     assert_eq!(bench.state.volume_moves().len(), 1);
     assert_eq!(Vec::from_iter(&bench.latest_move().volumes), ["db", "wal"]);
 
     // The service is created again, and the old node returns with its description.
     bench.edit_node(1, |node| node.status.state = NodeState::Ready);
-    let spec = Arc::clone(&bench.state.task(TaskId::from_number(2)).unwrap().spec);
+    let spec = Arc::clone(&bench.task(2).spec);
     bench.apply(vec![Action::Create(task(3, 2, &spec).into())]);
-    bench.plan_at(5000);
-    let recreated = bench.state.task(TaskId::from_number(3)).unwrap();
+    bench.plan_at(NOW_SECS + 4000);
+    let recreated = bench.task(3);
     assert_eq!(recreated.node_id, Some(NodeId::from_number(3)));
 }
 
 #[test]
 fn move_is_refused_while_a_job_runs_that_must_not_restart() {
     let mut bench = Bench::new();
-    let mut run = Task::clone(bench.state.task(TaskId::from_number(1)).unwrap());
+    let mut run = bench.task(1).clone();
     run.job_iteration = Some(types::service::JobIteration::default());
     Arc::make_mut(&mut run.spec).restart_policy.condition = types::task::RestartCondition::None;
     bench.apply(vec![Action::Update(run.into())]);
-    let error = bench.start(2).unwrap_err();
+    let error = bench.start_move_to(2).unwrap_err();
     assert!(error.contains("must not restart"), "{error}");
 }
 
@@ -403,7 +415,7 @@ fn rollback_needs_a_node_with_the_volume() {
 #[test]
 fn task_waits_until_that_of_a_removed_service_has_left_its_volume() {
     let mut bench = Bench::new();
-    let old = Task::clone(bench.state.task(TaskId::from_number(1)).unwrap());
+    let old = bench.task(1).clone();
     let mut renamed = types::testing::service(2);
     renamed.spec.name = "renamed".into();
     renamed.spec.task = old.spec.clone();
@@ -414,12 +426,12 @@ fn task_waits_until_that_of_a_removed_service_has_left_its_volume() {
         Action::Create(renamed.into()),
         Action::Create(task(2, 2, &old.spec).into()),
     ]);
-    bench.plan_at(1000);
+    bench.plan_at(NOW_SECS);
     assert_eq!(bench.successor_node(), None);
 
     let mut status = old.status;
     status.state = TaskState::Shutdown;
     bench.apply(vec![Action::TaskStatus { task: id, status }]);
-    bench.plan_at(1000);
+    bench.plan_at(NOW_SECS);
     assert_eq!(bench.successor_node(), old.node_id);
 }

@@ -1,4 +1,4 @@
-//! Derives the result of a move from the tasks of its slot.
+//! Derives the result of moving a task to another node from the tasks of its slot.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ const START_MAX: Duration = Duration::from_mins(10);
 
 pub(super) enum Outcome {
     Open {
-        /// Whether the move counts toward the parallelism, or its new task is only monitored.
+        /// Whether it counts toward the parallelism of updates; false once the new task is only
+        /// monitored.
         is_busy: bool,
         /// The time at which the outcome changes even if no task does.
         until: Timestamp,
@@ -39,9 +40,9 @@ pub(super) fn outcome(
             service.spec.name, moving.slot
         ))
     };
-    let has_left = !state.task(moving.task).is_some_and(|old| old.is_runnable());
+    let is_old_task_retired = !state.task(moving.task).is_some_and(|old| old.is_runnable());
     let replacement = other_tasks().find(|task| task.is_runnable());
-    if has_left && replacement.is_none() {
+    if is_old_task_retired && replacement.is_none() {
         // The service was scaled down.
         return Outcome::Done;
     }
@@ -58,7 +59,7 @@ pub(super) fn outcome(
     let config = &service.spec.update_config;
     match replacement.map(|task| &task.status) {
         Some(status) if status.state.is_terminal() => failed("its replacement has ended"),
-        Some(status) if status.state == TaskState::Running && has_left => {
+        Some(status) if status.state == TaskState::Running && is_old_task_retired => {
             let is_busy = now.since(status.applied_at) < config.delay;
             let until = status.applied_at.plus(if is_busy { config.delay } else { config.monitor });
             if now < until { Outcome::Open { is_busy, until } } else { Outcome::Done }

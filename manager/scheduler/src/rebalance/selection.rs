@@ -15,7 +15,7 @@ use types::{Node, NodeId, Service, Task, TaskState};
 use crate::filter::{Requirements, is_ready};
 use crate::load::{Loads, PlannedNode};
 
-/// Maximum number of rounds in a forecast. Each has at most one move per service.
+/// Maximum number of rounds in [`expected_moves`]. Each has at most one move per service.
 const ROUNDS_MAX: usize = 1000;
 
 /// The reason why no task of the service can move.
@@ -47,9 +47,11 @@ pub fn expected_moves<'s>(state: &'s State, services: &[&'s Service]) -> Vec<(&'
         started.filter_map(|moving| Some((&**state.task(moving.task)?, moving.to))).collect();
     for _ in 0..ROUNDS_MAX {
         unfinished.retain_mut(|movable| {
-            let next = movable.next(&projection, &|_| true);
-            moves.extend(next.inspect(|(task, to)| projection.start(task, *to)));
-            next.is_some()
+            let next = movable.take_next(&projection, &|_| true);
+            let Some((task, to)) = next else { return false };
+            projection.add_move(task, to);
+            moves.push((task, to));
+            true
         });
     }
     moves
@@ -68,14 +70,15 @@ impl<'s> Projection<'s> {
         state.tasks().for_each(|task| this.loads.add(task));
         for service in state.services() {
             for moving in &service.rebalancing.moves {
-                let live =
+                let runnable =
                     state.tasks_in_slot(service.id, moving.slot).filter(|task| task.is_runnable());
-                let (old, new): (Vec<_>, Vec<_>) = live.partition(|task| task.id == moving.task);
+                let (old, new): (Vec<_>, Vec<_>) =
+                    runnable.partition(|task| task.id == moving.task);
                 // While the old task runs, the move counts as one task on the target, whether its
                 // replacement exists or not. Afterwards it is an arrival until the new task runs.
                 if let Some(old) = old.first() {
                     new.iter().for_each(|task| this.loads.remove(task));
-                    this.start(old, moving.to);
+                    this.add_move(old, moving.to);
                 } else if new.iter().any(|task| task.status.state < TaskState::Running) {
                     *this.arrivals.entry(moving.to).or_default() += 1;
                 }
@@ -85,7 +88,7 @@ impl<'s> Projection<'s> {
     }
 
     /// Counts a task on the target of its move.
-    pub(super) fn start(&mut self, task: &Task, to: NodeId) {
+    pub(super) fn add_move(&mut self, task: &Task, to: NodeId) {
         self.loads.remove(task);
         // The old task keeps its resources and ports until it has stopped.
         self.loads.add(&Task { desired_state: TaskState::Shutdown, ..task.clone() });
@@ -128,7 +131,7 @@ impl<'s> Movable<'s> {
     }
 
     /// Takes a task from the busiest node for which there is a better one.
-    pub(super) fn next(
+    pub(super) fn take_next(
         &mut self,
         projection: &Projection<'_>,
         is_target: &dyn Fn(&Node) -> bool,
@@ -144,19 +147,21 @@ impl<'s> Movable<'s> {
         sources.sort_by_cached_key(|(node, _)| std::cmp::Reverse(ranking.rank(node, node)));
         let spec = &self.service.spec.task;
         let keys = state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
-        let mut tried = std::collections::HashSet::new();
-        // The other nodes of a branch have even less to gain than its busiest one.
-        for (from, task) in sources.into_iter().filter(|(node, _)| tried.insert(ranking.path(node)))
-        {
-            let needs =
-                Requirements::new(task.service_id, spec, &task.host_ports).trusting(keys, spec);
+        let mut tried_branches = std::collections::HashSet::new();
+        for (from, task) in sources {
+            // The other nodes of a branch have even less to gain than its busiest one.
+            if !tried_branches.insert(ranking.preference_values(from)) {
+                continue;
+            }
+            let requirements = Requirements::new(task.service_id, spec, &task.host_ports)
+                .with_trusted_keys(keys, spec);
             let mut best_rank = ranking.rank(from, from);
             let mut best = from.id;
             for node in state.nodes() {
                 let rank = ranking.rank(node, from);
                 if rank < best_rank
                     && is_target(node)
-                    && needs.check(PlannedNode::new(node, loads)).is_ok()
+                    && requirements.check(PlannedNode::new(node, loads)).is_ok()
                 {
                     best_rank = rank;
                     best = node.id;
@@ -174,7 +179,7 @@ impl<'s> Movable<'s> {
 struct Ranking<'a> {
     service: &'a Service,
     loads: &'a Loads,
-    /// The service's tasks by the values of its first preferences.
+    /// The number of the service's tasks in each branch, by the values that lead to the branch.
     branches: HashMap<Vec<&'a str>, u64>,
 }
 
@@ -182,7 +187,8 @@ impl<'a> Ranking<'a> {
     fn new(service: &'a Service, projection: &'a Projection<'_>) -> Self {
         let mut this = Self { service, loads: &projection.loads, branches: HashMap::new() };
         for (id, count) in projection.loads.nodes_of(service.id) {
-            let path = projection.state.node(id).map_or(vec![], |node| this.path(node));
+            let path =
+                projection.state.node(id).map_or(vec![], |node| this.preference_values(node));
             for depth in 1..=path.len() {
                 *this.branches.entry(path[..depth].to_vec()).or_default() += count;
             }
@@ -190,15 +196,16 @@ impl<'a> Ranking<'a> {
         this
     }
 
-    fn path(&self, node: &'a Node) -> Vec<&'a str> {
+    fn preference_values(&self, node: &'a Node) -> Vec<&'a str> {
         let preferences = self.service.spec.task.placement.preferences.iter();
         preferences.map(|preference| preference.value_on(node)).collect()
     }
 
-    /// The rank of a node if `from` had one task less. Lower is better.
+    /// The rank of a node if `from` had one task less: the service's tasks in each of the node's
+    /// branches, the service's tasks on the node, and all tasks on it. Lower is better.
     fn rank(&self, node: &'a Node, from: &'a Node) -> (Vec<u64>, u64, u64) {
-        let path = self.path(node);
-        let source_path = self.path(from);
+        let path = self.preference_values(node);
+        let source_path = self.preference_values(from);
         let branches = (1..=path.len()).map(|depth| {
             let count = self.branches.get(&path[..depth]).copied().unwrap_or_default();
             count.saturating_sub(u64::from(path[..depth] == source_path[..depth]))
@@ -207,7 +214,7 @@ impl<'a> Ranking<'a> {
         (
             branches.collect(),
             self.loads.tasks_of(self.service.id, node.id).saturating_sub(leaving),
-            self.loads.live(node.id).saturating_sub(leaving),
+            self.loads.active_tasks(node.id).saturating_sub(leaving),
         )
     }
 }

@@ -21,13 +21,13 @@ struct Bench {
 }
 
 impl Bench {
-    fn new(nodes: u128) -> Self {
+    fn with_nodes(count: u128) -> Self {
         let mut bench = Self {
             state: State::default(),
             scheduler: Scheduler::default(),
             now: Timestamp::from_secs(1000),
         };
-        for number in 1..=nodes {
+        for number in 1..=count {
             bench.apply(vec![Action::Create(node(number).into())]);
         }
         bench
@@ -39,6 +39,10 @@ impl Bench {
         for change in self.state.apply(version, &transaction).unwrap() {
             self.scheduler.observe(&change);
         }
+    }
+
+    fn create(&mut self, tasks: Vec<Task>) {
+        self.apply(tasks.into_iter().map(|task| Action::Create(task.into())).collect());
     }
 
     fn plan(&mut self) -> Vec<Action> {
@@ -81,8 +85,8 @@ fn spec(edit: impl FnOnce(&mut TaskSpec)) -> Arc<TaskSpec> {
 
 #[test]
 fn task_is_assigned_once() {
-    let mut bench = Bench::new(2);
-    bench.apply(vec![Action::Create(task(1, 1, &spec(|_| {})).into())]);
+    let mut bench = Bench::with_nodes(2);
+    bench.create(vec![task(1, 1, &spec(|_| {}))]);
     assert_eq!(bench.step().len(), 1);
     assert_eq!(bench.status(1), (TaskState::Assigned, String::new()));
     assert_eq!(bench.plan(), []);
@@ -90,13 +94,13 @@ fn task_is_assigned_once() {
 
 #[test]
 fn ignored_assignment_is_planned_again() {
-    let mut bench = Bench::new(2);
-    bench.apply(vec![Action::Create(task(1, 1, &spec(|_| {})).into())]);
+    let mut bench = Bench::with_nodes(2);
+    bench.create(vec![task(1, 1, &spec(|_| {}))]);
     let decided = bench.plan();
     let [Action::TaskAssign { node, .. }] = decided.as_slice() else { panic!("{decided:?}") };
-    let gone = *node;
+    let failed_node = *node;
     bench.apply(vec![Action::NodeStatus {
-        node: gone,
+        node: failed_node,
         status: types::node::NodeStatus { state: NodeState::Down, ..Default::default() },
         description: None,
     }]);
@@ -104,14 +108,14 @@ fn ignored_assignment_is_planned_again() {
     assert_eq!(bench.state_of(1), TaskState::Pending);
     bench.step();
     assert_eq!(bench.state_of(1), TaskState::Assigned);
-    assert_ne!(bench.state.task(TaskId::from_number(1)).unwrap().node_id, Some(gone));
+    assert_ne!(bench.state.task(TaskId::from_number(1)).unwrap().node_id, Some(failed_node));
 }
 
 #[test]
 fn unschedulable_task_reports_reason_once() {
-    let mut bench = Bench::new(1);
+    let mut bench = Bench::with_nodes(1);
     let big = spec(|spec| spec.resources.reservations.nano_cpus = 8_000_000_000);
-    bench.apply(vec![Action::Create(task(1, 1, &big).into())]);
+    bench.create(vec![task(1, 1, &big)]);
     bench.step();
     let why = "no suitable node (insufficient resources on 1 node)".to_owned();
     assert_eq!(bench.status(1), (TaskState::Pending, why));
@@ -128,10 +132,9 @@ fn unschedulable_task_reports_reason_once() {
 
 #[test]
 fn released_resources_are_reused() {
-    let mut bench = Bench::new(1);
+    let mut bench = Bench::with_nodes(1);
     let big = spec(|spec| spec.resources.reservations.nano_cpus = 3_000_000_000);
-    let tasks = [1, 2].map(|number| Action::Create(task(number, 1, &big).into()));
-    bench.apply(tasks.to_vec());
+    bench.create(vec![task(1, 1, &big), task(2, 1, &big)]);
     bench.step();
     assert_eq!(bench.state_of(2), TaskState::Pending);
     let ended = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() };
@@ -142,16 +145,17 @@ fn released_resources_are_reused() {
 
 #[test]
 fn preassigned_tasks_run_only_on_their_node() {
-    let mut bench = Bench::new(2);
+    let mut bench = Bench::with_nodes(2);
     let preassigned = |number, node_number, spec: &Arc<TaskSpec>| {
-        Action::Create(placed(number, 1, spec, node_number, TaskState::Pending).into())
+        placed(number, 1, spec, node_number, TaskState::Pending)
     };
     let big = spec(|spec| spec.resources.reservations.nano_cpus = 8_000_000_000);
     let small = spec(|_| {});
-    bench.apply(vec![
+    let unknown_node = 9;
+    bench.create(vec![
         preassigned(1, 2, &small),
         preassigned(2, 1, &big),
-        preassigned(3, 9, &small),
+        preassigned(3, unknown_node, &small),
     ]);
     bench.step();
     let confirmed = bench.state.task(TaskId::from_number(1)).unwrap();
@@ -164,40 +168,34 @@ fn preassigned_tasks_run_only_on_their_node() {
 
 #[test]
 fn canceled_unassigned_tasks_are_shut_down() {
-    let mut bench = Bench::new(0);
+    let mut bench = Bench::with_nodes(0);
     let spec = spec(|_| {});
-    let create_desired = |number, desired| {
-        Action::Create(Task { desired_state: desired, ..task(number, 1, &spec) }.into())
-    };
-    bench.apply(vec![create_desired(1, TaskState::Shutdown), create_desired(2, TaskState::Remove)]);
+    let desiring = |number, desired_state| Task { desired_state, ..task(number, 1, &spec) };
+    bench.create(vec![desiring(1, TaskState::Shutdown), desiring(2, TaskState::Remove)]);
     bench.step();
     assert_eq!(bench.state_of(1), TaskState::Shutdown);
-    assert_eq!(bench.state_of(2), TaskState::Pending, "the reaper deletes the task");
+    assert_eq!(bench.state_of(2), TaskState::Pending, "another loop deletes the task as it is");
     assert_eq!(bench.plan(), []);
 }
 
 #[test]
 fn new_leader_makes_same_plan() {
-    let mut bench = Bench::new(3);
+    let mut bench = Bench::with_nodes(3);
     let spec = spec(|spec| spec.resources.reservations.nano_cpus = 1_000_000_000);
-    for number in 1..=8 {
-        bench.apply(vec![Action::Create(task(number, number % 3, &spec).into())]);
-    }
+    (1..=8).for_each(|number| bench.create(vec![task(number, number % 3, &spec)]));
     bench.step();
-    for number in 9..=20 {
-        bench.apply(vec![Action::Create(task(number, number % 3, &spec).into())]);
-    }
-    let mut other = Scheduler::default();
-    other.resync(&bench.state);
+    (9..=20).for_each(|number| bench.create(vec![task(number, number % 3, &spec)]));
+    let mut new_leader = Scheduler::default();
+    new_leader.resync(&bench.state);
     let mut context = PlanContext { state: &bench.state, now: bench.now, ids: &mut OsRandom };
-    let decided = other.plan(&mut context).transactions.concat();
+    let decided = new_leader.plan(&mut context).transactions.concat();
     assert_eq!(decided, bench.plan());
     assert!(!decided.is_empty());
 }
 
 #[test]
 fn incremental_load_equals_restored_load() {
-    let mut bench = Bench::new(3);
+    let mut bench = Bench::with_nodes(3);
     let spec = spec(|spec| spec.resources.reservations.memory_bytes = 1 << 20);
     let states = [
         TaskState::Assigned,
@@ -226,8 +224,7 @@ fn incremental_load_equals_restored_load() {
                 Action::TaskStatus { task: id, status }
             }
         };
-        // `id` is at most `number`, so each round also creates task `number` for actions to refer
-        // to.
+        // Each round also creates task `number`, so that the random `id` refers to a created task.
         let create = Action::Create(task(number, u128::from(roll(4)), &spec).into());
         bench.apply(vec![create, action]);
         if roll(3) == 0 {
@@ -239,7 +236,7 @@ fn incremental_load_equals_restored_load() {
         let mut restored = Scheduler::default();
         restored.resync(&bench.state);
         assert_eq!(bench.scheduler.loads, restored.loads, "after step {number}");
-        assert_eq!(bench.scheduler.abandoned, restored.abandoned, "after step {number}");
+        assert_eq!(bench.scheduler.canceled, restored.canceled, "after step {number}");
         let groups = &bench.scheduler.queue.groups;
         assert_eq!(*groups, restored.queue.groups, "after step {number}");
     }
@@ -276,7 +273,7 @@ fn five_failures_within_five_minutes_count() {
 
 #[test]
 fn host_port_is_used_by_one_task_per_node() {
-    let mut bench = Bench::new(2);
+    let mut bench = Bench::with_nodes(2);
     let spec = spec(|_| {});
     let published = |number: u128, service: u128, port: u16| {
         let mut task = task(number, service, &spec);
@@ -290,7 +287,7 @@ fn host_port_is_used_by_one_task_per_node() {
     };
     // Two services and three tasks in total need the same port, but there are only two nodes.
     let tasks = [published(1, 1, 8080), published(2, 1, 8080), published(3, 2, 8080)];
-    bench.apply(tasks.map(|task| Action::Create(task.into())).to_vec());
+    bench.create(tasks.to_vec());
     bench.step();
     assert_eq!(bench.state_of(1), TaskState::Assigned);
     assert_eq!(bench.state_of(2), TaskState::Assigned);
@@ -300,9 +297,9 @@ fn host_port_is_used_by_one_task_per_node() {
     let (state, err) = bench.status(3);
     assert_eq!(state, TaskState::Pending);
     assert_eq!(err, "no suitable node (host-mode port already in use on 2 nodes)");
-    // Other ports, and ports that the node chooses, do not conflict.
+    // Other ports, and ports that the node chooses (0), do not conflict.
     let others = [published(4, 3, 8081), published(5, 4, 0), published(6, 4, 0)];
-    bench.apply(others.map(|task| Action::Create(task.into())).to_vec());
+    bench.create(others.to_vec());
     bench.step();
     for id in 4..=6 {
         assert_eq!(bench.state_of(id), TaskState::Assigned, "{id}");

@@ -19,7 +19,7 @@ struct Case {
     spec: TaskSpec,
     loads: Loads,
     failures: BTreeMap<NodeId, usize>,
-    tasks: u128,
+    task_count: u128,
 }
 
 impl Case {
@@ -29,16 +29,16 @@ impl Case {
             spec: TaskSpec::default(),
             loads: Loads::default(),
             failures: BTreeMap::new(),
-            tasks: 0,
+            task_count: 0,
         }
     }
 
     /// Adds running tasks of a service to a node.
     fn with_tasks(mut self, node: u128, service: u128, count: u128) -> Self {
         for _ in 0..count {
-            self.tasks += 1;
+            self.task_count += 1;
             let spec = Arc::new(TaskSpec::default());
-            self.loads.add(&placed(self.tasks, service, &spec, node, TaskState::Running));
+            self.loads.add(&placed(self.task_count, service, &spec, node, TaskState::Running));
         }
         self
     }
@@ -48,14 +48,14 @@ impl Case {
         self
     }
 
-    fn spec(mut self, edit: impl FnOnce(&mut TaskSpec)) -> Self {
+    fn with_spec(mut self, edit: impl FnOnce(&mut TaskSpec)) -> Self {
         edit(&mut self.spec);
         self
     }
 
     fn spread_over(self, preferences: &[&str]) -> Self {
         let preferences = preferences.iter().map(|&text| text.into()).collect();
-        self.spec(|spec| spec.placement.preferences = preferences)
+        self.with_spec(|spec| spec.placement.preferences = preferences)
     }
 
     /// Places up to `count` tasks, and returns the number that each node has received.
@@ -68,13 +68,13 @@ impl Case {
         let mut orders = Orders::default();
         let mut loads = self.loads.clone();
         let order = orders.of(&self.spec.placement, &state, &loads);
-        let nodes = Nodes {
+        let inputs = SelectionInputs {
             state: &state,
             loads: &mut loads,
             requirements: &requirements,
             failures: &|node| self.failures.get(&node).copied().unwrap_or(0),
         };
-        let mut spread = Spread::new(order, nodes);
+        let mut spread = Spread::new(order, inputs);
         let task = task(0, SERVICE, &Arc::new(self.spec.clone()));
         let mut distributed: BTreeMap<NodeId, usize> = BTreeMap::new();
         for node in (0..count).filter_map(|_| spread.place(&task)) {
@@ -117,16 +117,16 @@ fn nodes_with_failures_are_used_last() {
     assert_eq!(equal_nodes(2).with_failures(1, 5).distribute(3), [0, 3]);
     assert_eq!(equal_nodes(2).with_failures(1, 7).with_failures(2, 6).distribute(3), [0, 3]);
     assert_eq!(equal_nodes(1).with_failures(1, 9).distribute(3), [3], "it is the only node");
-    let full = equal_nodes(2).with_failures(1, 5).spec(|spec| spec.placement.max_replicas = 2);
+    let full = equal_nodes(2).with_failures(1, 5).with_spec(|spec| spec.placement.max_replicas = 2);
     assert_eq!(full.distribute(3), [1, 2]);
 }
 
 #[test]
 fn filters_apply_after_each_assignment() {
-    let limited = equal_nodes(2).spec(|spec| spec.placement.max_replicas = 2);
+    let limited = equal_nodes(2).with_spec(|spec| spec.placement.max_replicas = 2);
     assert_eq!(limited.distribute(9), [2, 2]);
     let reserving =
-        equal_nodes(2).spec(|spec| spec.resources.reservations.nano_cpus = 1_500_000_000);
+        equal_nodes(2).with_spec(|spec| spec.resources.reservations.nano_cpus = 1_500_000_000);
     assert_eq!(reserving.distribute(9), [2, 2], "two times 1.5 of 4 processors");
 }
 
@@ -156,6 +156,7 @@ fn preferences_are_nested() {
     let case = Case::new(zones()).spread_over(&["node.labels.zone", "node.labels.rack"]);
     assert_eq!(case.distribute(8), [1, 1, 2, 4]);
     let unlabeled = Case::new(zones().into_iter().chain([node(5)]));
+    // Nodes without the label form a branch of their own.
     assert_eq!(unlabeled.spread_over(&["node.labels.zone"]).distribute(6), [1, 1, 0, 2, 2]);
 }
 
@@ -163,11 +164,11 @@ fn preferences_are_nested() {
 fn full_branches_are_skipped() {
     let case = Case::new(zones())
         .spread_over(&["node.labels.zone"])
-        .spec(|spec| spec.placement.max_replicas = 1);
+        .with_spec(|spec| spec.placement.max_replicas = 1);
     assert_eq!(case.distribute(6), [1, 1, 1, 1]);
     let constrained = Case::new(zones())
         .spread_over(&["node.labels.zone"])
-        .spec(|spec| spec.placement.constraints = vec!["node.labels.zone==a".into()]);
+        .with_spec(|spec| spec.placement.constraints = vec!["node.labels.zone==a".into()]);
     assert_eq!(constrained.distribute(4), [2, 1, 1, 0]);
 }
 

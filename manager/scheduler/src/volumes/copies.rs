@@ -11,8 +11,8 @@ use types::node::{Availability, NODE_VOLUMES_MAX, NodeState, NodeVolume};
 use types::volume_move::MovePhase;
 use types::{Node, NodeId, Task, Timestamp};
 
-/// A task that begins to wait within this time after a recovery of the cluster is assumed to wait
-/// because of that recovery.
+/// In a recovery, one manager replaces all others, from its own state or a backup. A task that
+/// begins to wait within this time afterwards is assumed to wait because of it.
 const RECOVERY_EFFECT_MAX: Duration = Duration::from_secs(600);
 /// Maximum number of nodes that a reason names.
 const NAMES_MAX: usize = 5;
@@ -38,9 +38,9 @@ impl Copies<'_> {
         latest.map(|(_, node)| node)
     }
 
-    /// Whether a task from a restored backup had the volume on a node that now reports that it has
-    /// none.
-    pub(super) fn has_left(&self, earlier: &Task, node: &Node) -> bool {
+    /// Whether the task `earlier`, which predates the recovery, had the volume on a node that now
+    /// reports that it has none.
+    pub(super) fn has_left_since_backup(&self, earlier: &Task, node: &Node) -> bool {
         let Some(description) = &node.description else {
             return false;
         };
@@ -58,10 +58,10 @@ impl Copies<'_> {
             && !is_switching
     }
 
-    /// The node to which the volume has gone after [`Self::has_left`].
+    /// The node to which the volume has gone after [`Self::has_left_since_backup`].
     ///
     /// # Errors
-    /// The reason to wait, unless there is a new import, or a single copy that is no import.
+    /// The reason to wait, unless there is a new import, or a single copy that was not imported.
     pub(super) fn find_moved(
         &self,
         source: &Node,
@@ -72,11 +72,11 @@ impl Copies<'_> {
         }
         // The description of a node is that of the backup until it connects.
         let mut nodes = self.state.nodes();
-        let are_known = nodes.all(|node| node.status.state != NodeState::Unknown)
+        let are_reports_current = nodes.all(|node| node.status.state != NodeState::Unknown)
             && self.pending_phases(source.id).next().is_none();
         let copies: Vec<_> = self.reported_copies().collect();
         if let [(node, copy)] = copies.as_slice()
-            && are_known
+            && are_reports_current
             && !copy.imported_at.is_set()
         {
             return Ok(node.id);

@@ -4,13 +4,18 @@ use identity::RootCa;
 use store::{Propose as _, Store, testing::LocalProposer};
 use types::id::OsRandom;
 use types::node::{NodeDescription, NodeStatus, TlsInfo};
-use types::{ClusterId, ClusterSpec};
 
 use super::*;
 
 /// Length of the part of a join token before its secret, which has the digest of the root CA.
 const SECRET_START: usize = 60;
-const WAIT_FOR_ALL: bool = false;
+
+/// How a rotation treats nodes that are down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DownNodes {
+    Await,
+    Skip,
+}
 
 struct World {
     store: Store,
@@ -40,7 +45,7 @@ fn token(root: &RootCa) -> String {
 }
 
 impl World {
-    async fn new(nodes: usize, skip_unreachable: bool) -> Self {
+    async fn new(nodes: usize, down_nodes: DownNodes) -> Self {
         let now = Timestamp::now();
         let old = RootCa::generate(now).unwrap();
         let new = RootCa::generate(now).unwrap();
@@ -56,19 +61,12 @@ impl World {
                     cert_pem: pem(&new),
                     key_pem: new.key_pem().to_string(),
                     cross_signed_pem: old.cross_sign(&pem(&new), now).unwrap(),
-                    skip_unreachable,
+                    skip_unreachable: down_nodes == DownNodes::Skip,
                     started_at: now,
                 }),
                 lineage: vec![],
             },
-            ..proto::objects::Cluster {
-                id: ClusterId::from_number(7).to_string(),
-                spec: Some((&ClusterSpec::default()).into()),
-                root_ca: Some((&RootCaState::default()).into()),
-                ..proto::objects::Cluster::default()
-            }
-            .try_into()
-            .unwrap()
+            ..types::testing::cluster()
         };
         let mut world = Self { store, proposer, old, new, rotator: RootRotator::default(), now };
         world.write(vec![Action::Create(cluster.into())]).await;
@@ -99,11 +97,9 @@ impl World {
             ids: &mut OsRandom,
         });
         let mut notified = 0;
+        let is_notification = |action: &&Action| matches!(action, Action::Update(Object::Node(_)));
         for actions in plan.transactions {
-            notified += actions
-                .iter()
-                .filter(|action| matches!(action, Action::Update(Object::Node(_))))
-                .count();
+            notified += actions.iter().filter(is_notification).count();
             self.write(actions).await;
         }
         notified
@@ -112,13 +108,8 @@ impl World {
     /// Renews the certificates of up to `count` notified nodes.
     async fn renew(&mut self, count: usize) {
         let state = self.store.state();
-        let notified: Vec<_> = state
-            .nodes()
-            .filter(|node| node.certificate.renew_now)
-            .take(count)
-            .map(|node| Node::clone(node))
-            .collect();
-        for mut node in notified {
+        for node in state.nodes().filter(|node| node.certificate.renew_now).take(count) {
+            let mut node = Node::clone(node);
             node.certificate.renew_now = false;
             node.description.as_mut().unwrap().tls = Some(tls_of(&self.new));
             self.write(vec![Action::Update(node.into())]).await;
@@ -138,14 +129,14 @@ impl World {
 
 #[tokio::test]
 async fn nodes_renew_in_batches_of_thirty_until_rotation_completes() {
-    let mut world = World::new(70, WAIT_FOR_ALL).await;
+    let mut world = World::new(70, DownNodes::Await).await;
     let before = world.root();
     assert_eq!(world.step().await, BATCH_MAX);
     assert_eq!(world.step().await, 0, "the batch is full");
     world.renew(10).await;
     assert_eq!(world.step().await, 10);
     world.renew(70).await;
-    assert_eq!(world.step().await, 30);
+    assert_eq!(world.step().await, 30, "the rest of the 70 nodes");
     assert!(world.root().rotation.is_some());
     world.renew(70).await;
     assert_eq!(world.step().await, 0);
@@ -171,22 +162,22 @@ async fn nodes_renew_in_batches_of_thirty_until_rotation_completes() {
 
 #[tokio::test]
 async fn unresponsive_node_delays_others_only_temporarily() {
-    let mut world = World::new(40, WAIT_FOR_ALL).await;
+    let mut world = World::new(40, DownNodes::Await).await;
     assert_eq!(world.step().await, BATCH_MAX);
     world.now = world.now.plus(RENEWAL_TIMEOUT);
-    assert_eq!(world.step().await, 10);
+    assert_eq!(world.step().await, 10, "the rest of the 40 nodes");
 }
 
 #[tokio::test]
 async fn rotation_waits_for_nodes_that_are_down_unless_skipped() {
-    for (skip, state, ends) in [
-        (false, NodeState::Down, false),
-        (true, NodeState::Down, true),
-        (true, NodeState::Disconnected, true),
-        (true, NodeState::Unknown, false),
-        (true, NodeState::Ready, false),
+    for (down_nodes, state, completes) in [
+        (DownNodes::Await, NodeState::Down, false),
+        (DownNodes::Skip, NodeState::Down, true),
+        (DownNodes::Skip, NodeState::Disconnected, true),
+        (DownNodes::Skip, NodeState::Unknown, false),
+        (DownNodes::Skip, NodeState::Ready, false),
     ] {
-        let mut world = World::new(3, skip).await;
+        let mut world = World::new(3, down_nodes).await;
         world.set_state(2, state).await;
         let notified = world.step().await;
         assert_eq!(notified, if state == NodeState::Ready { 3 } else { 2 });
@@ -197,6 +188,6 @@ async fn rotation_waits_for_nodes_that_are_down_unless_skipped() {
         world.write(vec![Action::Update(node.into())]).await;
         world.renew(3).await;
         world.step().await;
-        assert_eq!(world.root().rotation.is_none(), ends, "{skip} {state}");
+        assert_eq!(world.root().rotation.is_none(), completes, "{down_nodes:?} {state}");
     }
 }

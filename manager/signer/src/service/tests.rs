@@ -48,20 +48,32 @@ async fn new_fixture() -> Fixture {
 }
 
 impl Fixture {
+    async fn propose(&self, actions: Vec<Action>) {
+        self.signer.proposer.propose(actions).await.unwrap();
+    }
+
+    fn cluster(&self) -> Cluster {
+        Cluster::clone(self.signer.store.state().cluster().unwrap())
+    }
+
     async fn join(&self) -> Issued {
         let request = request(&self.worker_token);
         self.signer.join(&request, FROM).await.unwrap()
     }
 
     async fn renew(&self, issued: &Issued) -> Result<Issued, tonic::Status> {
-        let csr_pem = request("").csr_pem;
-        self.signer.renew(&peer(issued), None, &csr_pem).await
+        let old_key = None;
+        self.signer.renew(&peer(issued), old_key, &new_csr()).await
     }
+}
+
+fn new_csr() -> String {
+    PrivateKey::generate().unwrap().csr_pem().unwrap()
 }
 
 fn request(token: &str) -> IssueNodeCertificateRequest {
     IssueNodeCertificateRequest {
-        csr_pem: PrivateKey::generate().unwrap().csr_pem().unwrap(),
+        csr_pem: new_csr(),
         token: token.to_owned(),
         availability: proto::objects::Availability::Pause.into(),
     }
@@ -131,6 +143,7 @@ async fn renewal_uses_the_desired_role() {
     let promoted = fixture.renew(&issued).await.unwrap();
     assert_eq!(promoted.subject.role, NodeRole::Manager);
 
+    // A demoted manager gets no certificate until it has left the Raft group.
     change(|node| {
         node.spec.role = NodeRole::Worker;
         node.manager_status = Some(ManagerStatus::default());
@@ -152,7 +165,7 @@ async fn removed_node_gets_no_certificate() {
     let fixture = new_fixture().await;
     let issued = fixture.join().await;
     let id = issued.subject.node_id;
-    fixture.signer.proposer.propose(removal(&fixture, id)).await.unwrap();
+    fixture.propose(removal(&fixture, id)).await;
     let refused = fixture.renew(&issued).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::PermissionDenied);
     assert!(proves_removal(&refused, id));
@@ -161,31 +174,25 @@ async fn removed_node_gets_no_certificate() {
 
 /// Removes a node as the control API does.
 fn removal(fixture: &Fixture, id: NodeId) -> Vec<Action> {
-    let state = fixture.signer.store.state();
-    let mut cluster = Cluster::clone(state.cluster().unwrap());
+    let mut cluster = fixture.cluster();
     cluster.revoked.insert(id, Timestamp(u64::MAX));
     let id = store::ObjectId::Node(id);
     vec![Action::Update(cluster.into()), Action::Remove { id, version: None }]
 }
 
-/// Stores a worker token named `batch` with these limits, and returns its text.
-async fn add_token(
-    fixture: &Fixture,
+/// The limits of a token. The default has none.
+#[derive(Default)]
+struct Limits {
     expires_at: Option<Timestamp>,
     uses_max: Option<u64>,
-) -> String {
-    add_token_for(fixture, expires_at, uses_max, None).await
+    /// The node that the joining machine replaces.
+    node: Option<NodeId>,
 }
 
-/// Like [`add_token`], for a machine that replaces a node.
-async fn add_token_for(
-    fixture: &Fixture,
-    expires_at: Option<Timestamp>,
-    uses_max: Option<u64>,
-    node: Option<NodeId>,
-) -> String {
-    let state = fixture.signer.store.state();
-    let mut cluster = Cluster::clone(state.cluster().unwrap());
+/// Stores a worker token named `batch`, and returns its text.
+async fn add_token(fixture: &Fixture, limits: Limits) -> String {
+    let Limits { expires_at, uses_max, node } = limits;
+    let mut cluster = fixture.cluster();
     let bundle = identity::RootBundle::from_pem(cluster.root_ca.cert_pem.clone()).unwrap();
     let token = JoinToken::generate(&bundle).unwrap().reveal().to_string();
     let named = types::access::NamedToken {
@@ -198,16 +205,14 @@ async fn add_token_for(
         node,
     };
     cluster.access.join_tokens.insert("batch".to_owned(), named);
-    let action = Action::Update(cluster.into());
-    fixture.signer.proposer.propose(vec![action]).await.unwrap();
+    fixture.propose(vec![Action::Update(cluster.into())]).await;
     token
 }
 
 #[tokio::test]
 async fn token_use_limit_holds_for_concurrent_joins() {
     let fixture = new_fixture().await;
-    let uses_max = Some(3);
-    let token = add_token(&fixture, None, uses_max).await;
+    let token = add_token(&fixture, Limits { uses_max: Some(3), ..Limits::default() }).await;
     let mut joins = tokio::task::JoinSet::new();
     for number in 0..8u8 {
         let signer = fixture.signer.clone();
@@ -233,20 +238,17 @@ async fn machine_replaces_a_lost_node_once() {
         node.spec.labels = [("disk".to_owned(), "ssd".to_owned())].into();
         node.spec.availability = Availability::Pause;
         node.status.state = state;
-        let action = Action::Update(node.into());
-        fixture.signer.proposer.propose(vec![action]).await.unwrap();
+        fixture.propose(vec![Action::Update(node.into())]).await;
     };
-    let uses_max = Some(1);
-    let token = add_token_for(&fixture, None, uses_max, Some(id)).await;
+    let limits = Limits { expires_at: None, uses_max: Some(1), node: Some(id) };
+    let token = add_token(&fixture, limits).await;
     set_state(NodeState::Ready).await;
     let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
     assert!(refused.message().contains("still in use"), "{refused}");
     assert!(is_in_use(&refused), "{refused:?}");
 
     set_state(NodeState::Down).await;
-    let new = PrivateKey::generate().unwrap();
-    let joining =
-        IssueNodeCertificateRequest { csr_pem: new.csr_pem().unwrap(), ..request(&token) };
+    let joining = request(&token);
     let joined = fixture.signer.join(&joining, FROM).await.unwrap();
     assert_eq!(joined.subject, lost.subject);
     let state = fixture.signer.store.state();
@@ -266,16 +268,15 @@ async fn machine_replaces_a_lost_node_once() {
 #[tokio::test]
 async fn expired_and_revoked_tokens_are_rejected() {
     let fixture = new_fixture().await;
-    let token = add_token(&fixture, Some(Timestamp::from_secs(1)), None).await;
+    let expires_at = Some(Timestamp::from_secs(1));
+    let token = add_token(&fixture, Limits { expires_at, ..Limits::default() }).await;
     let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
     assert!(refused.message().contains("is expired"), "{refused}");
-    let token = add_token(&fixture, None, None).await;
+    let token = add_token(&fixture, Limits::default()).await;
     fixture.signer.join(&request(&token), FROM).await.unwrap();
-    let state = fixture.signer.store.state();
-    let mut cluster = Cluster::clone(state.cluster().unwrap());
+    let mut cluster = fixture.cluster();
     cluster.access.join_tokens.clear();
-    let action = Action::Update(cluster.into());
-    fixture.signer.proposer.propose(vec![action]).await.unwrap();
+    fixture.propose(vec![Action::Update(cluster.into())]).await;
     let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();
     assert!(refused.message().contains("was revoked"), "{refused}");
 }
@@ -284,20 +285,17 @@ async fn expired_and_revoked_tokens_are_rejected() {
 async fn manager_certificate_is_newer_than_last_demotion() {
     let fixture = new_fixture().await;
     let joined = fixture.signer.join(&request(&fixture.manager_token), FROM).await.unwrap();
-    let state = fixture.signer.store.state();
-    let mut cluster = Cluster::clone(state.cluster().unwrap());
+    let mut cluster = fixture.cluster();
     // The clock of another manager is ahead.
     let demoted_at = Timestamp::now().plus(std::time::Duration::from_secs(30));
-    let demoted = &mut cluster.access.demoted;
-    demoted.insert(joined.subject.node_id, demoted_at);
-    let action = Action::Update(cluster.into());
-    fixture.signer.proposer.propose(vec![action]).await.unwrap();
+    cluster.access.demoted.insert(joined.subject.node_id, demoted_at);
+    fixture.propose(vec![Action::Update(cluster.into())]).await;
     let key = PrivateKey::generate().unwrap();
-    let request = IssueNodeCertificateRequest { csr_pem: key.csr_pem().unwrap(), ..request("") };
-    let again = fixture.signer.renew(&peer(&joined), None, &request.csr_pem).await.unwrap();
+    let again = fixture.signer.renew(&peer(&joined), None, &key.csr_pem().unwrap()).await.unwrap();
     let roots = identity::RootBundle::from_pem(again.bundle_pem).unwrap();
     let identity = identity::Identity::new(key, &again.chain_pem, roots).unwrap();
-    assert!(identity.not_before().plus(identity::BACKDATE) > demoted_at);
+    let issued_at = identity.not_before().plus(identity::BACKDATE);
+    assert!(issued_at > demoted_at);
 }
 
 #[tokio::test]
@@ -310,13 +308,12 @@ async fn certificate_is_reissued_for_known_keys_only() {
     let joined = fixture.signer.join(&joining, FROM).await.unwrap();
     let id = joined.subject.node_id;
     let csr = |key: &PrivateKey| key.csr_pem().unwrap();
-    let known = identity::csr_key_digest(&csr(&first_key)).unwrap();
+    let first_digest = identity::csr_key_digest(&csr(&first_key)).unwrap();
 
     let reissued = fixture.signer.reissue(id, &csr(&first_key), Basis::Committed).await.unwrap();
     assert_eq!(reissued.subject, joined.subject);
-    assert_eq!(identity::chain_key_digest(&reissued.chain_pem).unwrap(), known);
-    let stranger = csr(&PrivateKey::generate().unwrap());
-    let refused = fixture.signer.reissue(id, &stranger, Basis::Committed).await.unwrap_err();
+    assert_eq!(identity::chain_key_digest(&reissued.chain_pem).unwrap(), first_digest);
+    let refused = fixture.signer.reissue(id, &new_csr(), Basis::Committed).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
     assert!(refused.message().contains("a different key"), "{refused}");
 
@@ -325,7 +322,7 @@ async fn certificate_is_reissued_for_known_keys_only() {
         let peer = peer(&joined);
         fixture.signer.renew(&peer, Some(old), &csr(new)).await.unwrap();
     };
-    renew(known, &second_key).await;
+    renew(first_digest, &second_key).await;
     fixture.signer.reissue(id, &csr(&first_key), Basis::Committed).await.unwrap();
     fixture.signer.reissue(id, &csr(&second_key), Basis::Committed).await.unwrap();
     let third_key = PrivateKey::generate().unwrap();
@@ -333,7 +330,7 @@ async fn certificate_is_reissued_for_known_keys_only() {
     let refused = fixture.signer.reissue(id, &csr(&first_key), Basis::Committed).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
 
-    fixture.signer.proposer.propose(removal(&fixture, id)).await.unwrap();
+    fixture.propose(removal(&fixture, id)).await;
     let refused = fixture.signer.reissue(id, &csr(&third_key), Basis::Committed).await;
     assert!(proves_removal(&refused.unwrap_err(), id));
 }

@@ -31,7 +31,7 @@ impl World {
         self.apply(objects.into_iter().map(Action::Create).collect()).unwrap();
     }
 
-    /// Message of a rejected transaction.
+    /// Applies an action that must be rejected, and returns the message.
     fn refusal(&mut self, action: Action) -> String {
         self.apply(vec![action]).unwrap_err().object
     }
@@ -48,6 +48,12 @@ fn network(id: u128, name: &str, subnet: &str) -> Network {
     }
 }
 
+fn ingress(id: u128, subnet: &str) -> Network {
+    let mut network = network(id, "ingress", subnet);
+    network.spec.ingress = true;
+    network
+}
+
 fn published(port: u16, target: u16, mode: PublishMode) -> PublishedPort {
     PublishedPort { published_port: port, target_port: target, mode, ..PublishedPort::default() }
 }
@@ -60,9 +66,9 @@ fn task(id: u128) -> Task {
     Task { service_name: "s1".into(), ..types::testing::task(id) }
 }
 
-fn allocate(id: u128, network: u128, address: &str) -> Action {
+fn allocate(task: u128, network: u128, address: &str) -> Action {
     Action::TaskAllocate {
-        task: TaskId::from_number(id),
+        task: TaskId::from_number(task),
         attachments: vec![NetworkAttachment {
             network: NetworkId::from_number(network),
             addresses: vec![address.parse().unwrap()],
@@ -98,8 +104,7 @@ fn virtual_ip_belongs_to_one_service() {
         }],
         ..Endpoint::default()
     };
-    for service in [&first, &second] {
-        let service = service.id;
+    for service in [first.id, second.id] {
         let endpoint = endpoint.clone();
         world.apply(vec![Action::ServiceEndpoint { service, endpoint }]).unwrap();
     }

@@ -1,4 +1,5 @@
-//! Consistency between secrets, configs and the services that reference them.
+//! Consistency between contents (secrets and configs) and the services that reference them. A
+//! content has numbered versions of its data, unless it is a secret whose driver provides the data.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use super::{Checked, Step};
 use crate::{Object, ObjectId, RefusalReason};
 
 /// Adds the stored data to all versions of a changed secret or config that have none.
-pub(super) fn keep_data(object: Object, old: &Object) -> Result<Object, (RefusalReason, String)> {
+pub(super) fn with_stored_data(object: Object, old: &Object) -> Checked<Object> {
     let id = object.id();
     let completed = match (object, old) {
         (Object::Secret(mut new), Object::Secret(old)) => {
@@ -43,9 +44,10 @@ impl Step {
             Object::Service(service) => {
                 let mut uses = service.spec.task.container.contents();
                 match uses.find(|reference| !self.version_exists(reference)) {
-                    Some(lost) => {
-                        Err((RefusalReason::NotFound, format!("{} {}", lost.id.kind(), lost.name)))
-                    }
+                    Some(missing) => Err((
+                        RefusalReason::NotFound,
+                        format!("{} {}", missing.id.kind(), missing.name),
+                    )),
                     None => Ok(()),
                 }
             }
@@ -80,6 +82,7 @@ impl Step {
             | ObjectId::Certificate(_) => return Ok(()),
         };
         let refers = |spec: &ContainerSpec| spec.contents().any(|used| used.id == content);
+        // During a canary or blue-green deployment, the stable spec is the previous one.
         let mut specs =
             self.state.services().flat_map(|service| [&service.spec, service.stable_spec()]);
         if specs.any(|spec| refers(&spec.task.container))

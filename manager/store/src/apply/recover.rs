@@ -17,7 +17,7 @@ impl Step {
         }
         let mut cluster = Cluster::clone(&cluster);
         let access = &mut cluster.access;
-        // The time must increase with each recovery, even if an earlier manager's clock was ahead.
+        // The time must increase with each recovery, even if a former manager's clock was ahead.
         access.recovered_at = self.now.max(Timestamp(access.recovered_at.0 + 1));
         let nodes: Vec<_> = self.state.nodes().cloned().collect();
         for node in nodes {
@@ -28,12 +28,12 @@ impl Step {
                 continue;
             }
             let mut node = Node::clone(&node);
-            let is_recovered = node.id == id;
-            let role = if is_recovered { NodeRole::Manager } else { NodeRole::Worker };
+            let stays_manager = node.id == id;
+            let role = if stays_manager { NodeRole::Manager } else { NodeRole::Worker };
             node.spec.role = role;
             node.role = role;
-            node.manager_status = is_recovered.then(|| member.clone());
-            if !is_recovered {
+            node.manager_status = stays_manager.then(|| member.clone());
+            if !stays_manager {
                 node.certificate.renew_now = true;
                 access.demoted.insert(node.id, self.now);
             }

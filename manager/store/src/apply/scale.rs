@@ -1,4 +1,5 @@
-//! The number of replicas of services that the autoscaler owns.
+//! The number of replicas of services that the autoscaler owns, which are those with `scaling`.
+//! `Service::keep_scale` sets the given number within the limits of the service, with its reason.
 
 use types::autoscale::Scaling;
 use types::service::ServiceMode;
@@ -20,7 +21,7 @@ impl Step {
 
     /// Keeps the stored number of replicas in an update, if the autoscaler owns it. Scaling does
     /// not change the version of a service, so the update may contain an outdated number.
-    pub(super) fn keep_scale(&self, service: &mut Service, old: &Service) {
+    pub(super) fn keep_autoscaled_replicas(&self, service: &mut Service, old: &Service) {
         if service.scaling.is_some() {
             service.keep_scale(old.spec.mode, old.scaling.as_ref());
         }

@@ -6,6 +6,9 @@ use types::{Node, NodeSpec, Service, ServiceId, ServiceSpec};
 
 use super::*;
 
+mod content;
+mod recover;
+
 const NOW: Timestamp = Timestamp(1_000);
 
 struct Fixture {
@@ -27,6 +30,10 @@ impl Fixture {
     fn refusal(&mut self, actions: Vec<Action>) -> RefusalReason {
         self.apply(actions).expect_err("the transaction is rejected").reason
     }
+
+    fn create(&mut self, objects: Vec<Object>) {
+        self.apply(objects.into_iter().map(Action::Create).collect()).unwrap();
+    }
 }
 
 fn service(id: u128, name: &str) -> Service {
@@ -41,7 +48,7 @@ fn service(id: u128, name: &str) -> Service {
 fn new_spelling_is_stored_without_a_new_spec_version() {
     let mut fixture = Fixture::new();
     let id = ServiceId::from_number(1);
-    fixture.apply(vec![Action::Create(service(1, "web").into())]).unwrap();
+    fixture.create(vec![service(1, "web").into()]);
     let before = Service::clone(fixture.state.service(id).unwrap());
     let mut changed = before.clone();
     changed.spec.spelling.0 = "{}".to_owned();
@@ -74,101 +81,107 @@ fn status(state: TaskState) -> TaskStatus {
 
 #[test]
 fn create_sets_versions_and_rejects_duplicates() {
-    let mut f = Fixture::new();
-    f.apply(vec![Action::Create(service(1, "web").into())]).unwrap();
-    let stored = f.state.service_by_name("Web").expect("names ignore case").clone();
+    let mut fixture = Fixture::new();
+    fixture.create(vec![service(1, "web").into()]);
+    let stored = fixture.state.service_by_name("Web").expect("names ignore case").clone();
     assert_eq!(stored.meta.version.index, 1);
     assert_eq!(stored.meta.created_at, NOW);
     assert_eq!(stored.spec_version.index, 1);
 
     let same_id = vec![Action::Create(service(1, "other").into())];
-    assert_eq!(f.refusal(same_id), RefusalReason::Exists);
+    assert_eq!(fixture.refusal(same_id), RefusalReason::Exists);
     let same_name = vec![Action::Create(service(2, "WEB").into())];
-    assert_eq!(f.refusal(same_name), RefusalReason::NameTaken);
+    assert_eq!(fixture.refusal(same_name), RefusalReason::NameTaken);
 }
 
 #[test]
 fn rejected_transaction_changes_only_the_version() {
-    let mut f = Fixture::new();
+    let mut fixture = Fixture::new();
     let actions = vec![
         Action::Create(service(1, "web").into()),
         Action::Remove { id: ObjectId::Task(TaskId::from_number(5)), version: None },
     ];
-    let refusal = f.apply(actions).unwrap_err();
+    let refusal = fixture.apply(actions).unwrap_err();
     assert_eq!((refusal.action, refusal.reason), (1, RefusalReason::NotFound));
-    assert_eq!(f.state.services().count(), 0);
-    assert_eq!(f.state.version().index, 1);
+    assert_eq!(fixture.state.services().count(), 0);
+    assert_eq!(fixture.state.version().index, 1);
 }
 
 #[test]
 fn update_requires_current_version() {
-    let mut f = Fixture::new();
-    f.apply(vec![Action::Create(service(1, "web").into())]).unwrap();
-    let original = Service::clone(f.state.service(ServiceId::from_number(1)).unwrap());
+    let mut fixture = Fixture::new();
+    fixture.create(vec![service(1, "web").into()]);
+    let original = Service::clone(fixture.state.service(ServiceId::from_number(1)).unwrap());
     let mut changed = original.clone();
     changed.spec.labels.insert("a".into(), "b".into());
 
-    f.apply(vec![Action::Update(changed.clone().into())]).unwrap();
-    assert_eq!(f.refusal(vec![Action::Update(changed.into())]), RefusalReason::Stale);
+    fixture.apply(vec![Action::Update(changed.clone().into())]).unwrap();
+    assert_eq!(fixture.refusal(vec![Action::Update(changed.into())]), RefusalReason::Stale);
     let stale = Some(original.meta.version);
     let id = ObjectId::Service(original.id);
-    assert_eq!(f.refusal(vec![Action::Remove { id, version: stale }]), RefusalReason::Stale);
-    f.apply(vec![Action::Remove { id, version: None }]).unwrap();
-    assert!(f.state.service_by_name("web").is_none());
-    assert_eq!(f.refusal(vec![Action::Update(original.into())]), RefusalReason::NotFound);
+    assert_eq!(fixture.refusal(vec![Action::Remove { id, version: stale }]), RefusalReason::Stale);
+    fixture.apply(vec![Action::Remove { id, version: None }]).unwrap();
+    assert!(fixture.state.service_by_name("web").is_none());
+    assert_eq!(fixture.refusal(vec![Action::Update(original.into())]), RefusalReason::NotFound);
 }
 
 #[test]
 fn spec_version_changes_only_with_spec() {
-    let mut f = Fixture::new();
-    f.apply(vec![Action::Create(service(1, "web").into())]).unwrap();
-    let stored = |f: &Fixture| Service::clone(f.state.service(ServiceId::from_number(1)).unwrap());
+    let mut fixture = Fixture::new();
+    fixture.create(vec![service(1, "web").into()]);
+    let stored = |fixture: &Fixture| {
+        Service::clone(fixture.state.service(ServiceId::from_number(1)).unwrap())
+    };
 
-    let mut progress = stored(&f);
+    let mut progress = stored(&fixture);
     progress.update_status = Some(types::update::UpdateStatus::default());
-    f.apply(vec![Action::Update(progress.into())]).unwrap();
-    assert_eq!(stored(&f).spec_version.index, 1);
+    fixture.apply(vec![Action::Update(progress.into())]).unwrap();
+    assert_eq!(stored(&fixture).spec_version.index, 1);
 
-    let mut relabeled = stored(&f);
+    let mut relabeled = stored(&fixture);
     relabeled.spec.labels.insert("a".into(), "b".into());
-    f.apply(vec![Action::Update(relabeled.into())]).unwrap();
-    assert_eq!(stored(&f).spec_version.index, 3);
-    assert_eq!(stored(&f).meta.created_at, NOW);
+    fixture.apply(vec![Action::Update(relabeled.into())]).unwrap();
+    assert_eq!(stored(&fixture).spec_version.index, 3);
+    assert_eq!(stored(&fixture).meta.created_at, NOW);
 }
 
 #[test]
 fn rename_frees_old_name_and_rejects_taken_one() {
-    let mut f = Fixture::new();
-    let actions =
-        vec![Action::Create(service(1, "a").into()), Action::Create(service(2, "b").into())];
-    f.apply(actions).unwrap();
-    let mut a = Service::clone(f.state.service_by_name("a").unwrap());
-    a.spec.name = "b".into();
-    assert_eq!(f.refusal(vec![Action::Update(a.clone().into())]), RefusalReason::NameTaken);
-    a.spec.name = "c".into();
-    f.apply(vec![Action::Update(a.into())]).unwrap();
-    assert!(f.state.service_by_name("a").is_none());
-    assert!(f.state.service_by_name("c").is_some());
+    let mut fixture = Fixture::new();
+    fixture.create(vec![service(1, "a").into(), service(2, "b").into()]);
+    let mut renamed = Service::clone(fixture.state.service_by_name("a").unwrap());
+    renamed.spec.name = "b".into();
+    assert_eq!(
+        fixture.refusal(vec![Action::Update(renamed.clone().into())]),
+        RefusalReason::NameTaken
+    );
+    renamed.spec.name = "c".into();
+    fixture.apply(vec![Action::Update(renamed.into())]).unwrap();
+    assert!(fixture.state.service_by_name("a").is_none());
+    assert!(fixture.state.service_by_name("c").is_some());
 }
 
 #[test]
 fn task_states_never_decrease() {
-    let mut f = Fixture::new();
-    f.apply(vec![Action::Create(task(7, 1, TaskState::New).into())]).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.create(vec![task(7, 1, TaskState::New).into()]);
     let id = TaskId::from_number(7);
     let report = |state| vec![Action::TaskStatus { task: id, status: status(state) }];
-    f.apply(report(TaskState::Running)).unwrap();
-    assert!(f.apply(report(TaskState::Starting)).unwrap().is_empty());
-    assert_eq!(f.state.task(id).unwrap().status.state, TaskState::Running);
-    assert_eq!(f.state.task(id).unwrap().status.applied_at, NOW);
+    fixture.apply(report(TaskState::Running)).unwrap();
+    assert!(fixture.apply(report(TaskState::Starting)).unwrap().is_empty());
+    assert_eq!(fixture.state.task(id).unwrap().status.state, TaskState::Running);
+    assert_eq!(fixture.state.task(id).unwrap().status.applied_at, NOW);
 
     let desire = |desired| vec![Action::TaskDesired { task: id, desired }];
-    f.apply(desire(TaskState::Shutdown)).unwrap();
-    assert!(f.apply(desire(TaskState::Running)).unwrap().is_empty());
-    assert_eq!(f.state.task(id).unwrap().desired_state, TaskState::Shutdown);
+    fixture.apply(desire(TaskState::Shutdown)).unwrap();
+    assert!(fixture.apply(desire(TaskState::Running)).unwrap().is_empty());
+    assert_eq!(fixture.state.task(id).unwrap().desired_state, TaskState::Shutdown);
 
     let unknown = Action::TaskDesired { task: TaskId::MAX, desired: TaskState::Remove };
-    assert!(f.apply(vec![unknown]).unwrap().is_empty(), "actions for unknown tasks are ignored");
+    assert!(
+        fixture.apply(vec![unknown]).unwrap().is_empty(),
+        "actions for unknown tasks are ignored"
+    );
 }
 
 #[test]
@@ -185,55 +198,40 @@ fn assignment_requires_pending_task_and_ready_node() {
         (TaskState::Pending, None, NodeState::Ready, Drain, false),
     ];
     for (state, preassigned, node_state, availability, assigned) in table {
-        let mut f = Fixture::new();
+        let mut fixture = Fixture::new();
         let mut waiting = task(7, 1, state);
         waiting.node_id = preassigned.map(NodeId::from_number);
-        let actions = vec![
-            Action::Create(node(1, node_state, availability).into()),
-            Action::Create(waiting.into()),
-        ];
-        f.apply(actions).unwrap();
+        fixture.create(vec![node(1, node_state, availability).into(), waiting.into()]);
         let assign = Action::TaskAssign {
             task: TaskId::from_number(7),
             node: NodeId::from_number(1),
             status: status(TaskState::Assigned),
         };
-        let changes = f.apply(vec![assign]).unwrap();
+        let changes = fixture.apply(vec![assign]).unwrap();
         assert_eq!(!changes.is_empty(), assigned, "{state} {preassigned:?} {node_state}");
-        let on_node = f.state.tasks_on_node(NodeId::from_number(1)).count();
+        let on_node = fixture.state.tasks_on_node(NodeId::from_number(1)).count();
         assert_eq!(on_node, usize::from(assigned || preassigned == Some(1)));
     }
 }
 
 #[test]
 fn tasks_of_service_are_ordered_by_slot() {
-    let mut f = Fixture::new();
-    let mut second = task(1, 1, TaskState::New);
-    second.slot = 2;
-    let actions = vec![
-        Action::Create(second.into()),
-        Action::Create(task(2, 1, TaskState::New).into()),
-        Action::Create(task(3, 9, TaskState::New).into()),
-    ];
-    f.apply(actions).unwrap();
-    let slots: Vec<_> =
-        f.state.tasks_of_service(ServiceId::from_number(1)).map(|t| (t.slot, t.id)).collect();
+    let mut fixture = Fixture::new();
+    let in_slot_2 = Task { slot: 2, ..task(1, 1, TaskState::New) };
+    let in_slot_1 = task(2, 1, TaskState::New);
+    let of_other_service = task(3, 9, TaskState::New);
+    fixture.create(vec![in_slot_2.into(), in_slot_1.into(), of_other_service.into()]);
+    let tasks = fixture.state.tasks_of_service(ServiceId::from_number(1));
+    let slots: Vec<_> = tasks.map(|task| (task.slot, task.id)).collect();
     assert_eq!(slots, [(1, TaskId::from_number(2)), (2, TaskId::from_number(1))]);
-    assert_eq!(f.state.tasks_in_slot(ServiceId::from_number(1), 2).count(), 1);
+    assert_eq!(fixture.state.tasks_in_slot(ServiceId::from_number(1), 2).count(), 1);
 }
 
 #[test]
 fn tasks_share_the_service_spec() {
-    let mut f = Fixture::new();
-    let actions = vec![
-        Action::Create(service(1, "web").into()),
-        Action::Create(task(1, 1, TaskState::New).into()),
-    ];
-    f.apply(actions).unwrap();
-    let service = f.state.service(ServiceId::from_number(1)).unwrap();
-    let task = f.state.task(TaskId::from_number(1)).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.create(vec![service(1, "web").into(), task(1, 1, TaskState::New).into()]);
+    let service = fixture.state.service(ServiceId::from_number(1)).unwrap();
+    let task = fixture.state.task(TaskId::from_number(1)).unwrap();
     assert!(Arc::ptr_eq(&service.spec.task, &task.spec));
 }
-
-mod content;
-mod recover;

@@ -63,9 +63,8 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
             scaling: Some(scaling.into()),
         }),
         Action::Rollout { service, version, rollout } => {
-            // Managers of earlier versions do not know the field `rollout`, and fail on an empty
-            // action. So they get one that has no effect: desired states only increase, and NEW is
-            // the lowest.
+            // Older daemons do not know the field `rollout`, and fail on an empty action. So they
+            // get one that has no effect: desired states only increase, and NEW is the lowest.
             let no_op = Action::TaskDesired { task: TaskId::MIN, desired: TaskState::New };
             return wire::Action {
                 rollout: Some(wire::ServiceRollout {
@@ -92,8 +91,8 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
 
 pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeError> {
     use wire::action::Action as Wire;
-    if let Some(stored) = message.rollout {
-        return rollout_from_wire(stored);
+    if let Some(rollout) = message.rollout {
+        return rollout_from_wire(rollout);
     }
     Ok(match message.action.ok_or(DecodeError::Missing("action"))? {
         Wire::Create(object) => Action::Create(object_from_wire(*object)?),
@@ -108,9 +107,9 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
             task: parse_id("task_id", &report.task_id)?,
             status: required("status", report.status)?,
         },
-        Wire::TaskDesired(wanted) => Action::TaskDesired {
-            task: parse_id("task_id", &wanted.task_id)?,
-            desired: u16::try_from(wanted.desired_state)
+        Wire::TaskDesired(request) => Action::TaskDesired {
+            task: parse_id("task_id", &request.task_id)?,
+            desired: u16::try_from(request.desired_state)
                 .ok()
                 .and_then(TaskState::from_number)
                 .ok_or(DecodeError::Missing("a valid desired state"))?,

@@ -1,6 +1,7 @@
 //! Snapshots of the complete state. Their tasks are encoded and decoded on all cores.
 //!
-//! From [`SHARED_SPEC_LEVEL`] on, a task omits its spec if that is the current one of its service.
+//! From the feature level [`SHARED_SPEC_LEVEL`] on, which all managers must support, a task omits
+//! its spec if that is the current one of its service.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use prost::encoding::{self, DecodeContext, WireType};
 use proto::convert::{decode_task_with_spec, encode_task_without_spec};
 use proto::store as wire;
 use types::feature_level::{SHARED_SPEC_LEVEL, check_support};
-use types::{ServiceId, Task, TaskSpec, Version};
+use types::{Service, ServiceId, Task, TaskSpec, Version};
 
 use super::history::{decode_history, encode_histories};
 use super::{DecodeError, object_from_wire, object_to_wire, parse, parse_id};
@@ -60,8 +61,8 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
 fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     for task in tasks {
-        let service = state.service(task.service_id).filter(|_| shares_specs);
-        let task = if service.is_some_and(|service| Arc::ptr_eq(&service.spec.task, &task.spec)) {
+        let is_current = |service: &Arc<Service>| Arc::ptr_eq(&service.spec.task, &task.spec);
+        let task = if shares_specs && state.service(task.service_id).is_some_and(is_current) {
             encode_task_without_spec(task)
         } else {
             (&***task).into()
@@ -76,7 +77,7 @@ fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<
 ///
 /// # Errors
 /// The bytes are not a valid snapshot, an object is invalid, or the cluster uses features of a
-/// newer version.
+/// newer daemon.
 pub fn decode_snapshot(bytes: &[u8]) -> Result<State, RestoreError> {
     let invalid = |error: DecodeError| RestoreError::Invalid(error.to_string());
     let (message, objects) = split_off_objects(bytes).map_err(invalid)?;

@@ -133,14 +133,9 @@ fn results_roundtrip() {
 #[test]
 fn snapshot_restores_objects_indexes_and_shared_specs() {
     let mut state = State::default();
-    let create = |object: Object| Action::Create(object);
-    let actions = vec![
-        create(service().into()),
-        create(node().into()),
-        create(task(1).into()),
-        create(task(2).into()),
-        create(stack().into()),
-    ];
+    let objects: [Object; 5] =
+        [service().into(), node().into(), task(1).into(), task(2).into(), stack().into()];
+    let actions = objects.map(Action::Create).into();
     state.apply(Version { index: 5 }, &Transaction { now: Timestamp(1), actions }).unwrap();
 
     let restored = decode_snapshot(&encode_snapshot(&state)).unwrap();
@@ -177,17 +172,18 @@ proptest! {
 /// Decoding and encoding the backups that earlier releases wrote must not lose a field.
 #[test]
 fn objects_of_earlier_versions_are_complete() {
-    for (version, dir) in stored::copies(&["swarm.backup"]) {
+    for (release, dir) in stored::copies(&["swarm.backup"]) {
         let file = std::fs::read(dir.path().join("swarm.backup")).unwrap();
         let (_, content) = seal::backup::decrypt(&*file, b"testtest").unwrap();
         let mut old = &**content;
+        // This advances `old` past the header, to the snapshot.
         proto::daemon::BackupHeader::decode_length_delimited(&mut old).unwrap();
-        let new = encode_snapshot(&decode_snapshot(old).expect(&version));
+        let new = encode_snapshot(&decode_snapshot(old).expect(&release));
         let [old, new] = [old, &new].map(|bytes| wire::Snapshot::decode(bytes).unwrap().objects);
-        assert_eq!(old.len(), new.len(), "{version}");
+        assert_eq!(old.len(), new.len(), "{release}");
         for (old, new) in old.iter().zip(&new) {
             let [old, new] = [old, new].map(|bytes| wire::Object::decode(&**bytes).unwrap());
-            assert_eq!(old, new, "{version}");
+            assert_eq!(old, new, "{release}");
         }
     }
 }
@@ -224,8 +220,8 @@ fn large_snapshots_roundtrip_with_and_without_shared_specs() {
         assert!(decoded.tasks_on_node(node).eq(state.tasks_on_node(node)));
         let specs: std::collections::BTreeSet<_> =
             decoded.tasks().map(|task| Arc::as_ptr(&task.spec)).collect();
-        assert_eq!(specs.len(), 2);
+        assert_eq!(specs.len(), 2, "the current and the earlier spec");
         sizes.push(bytes.len());
     }
-    assert!(sizes[1] < sizes[0], "{sizes:?}");
+    assert!(sizes[1] < sizes[0], "shared specs make the snapshot smaller: {sizes:?}");
 }

@@ -34,14 +34,14 @@ enum OnUpdate {
     Restart,
 }
 
-/// The reason why tasks of `web` wait for `db`, or an empty text if they do not wait. `edit`
-/// changes the service `db`, and `tasks` are its tasks.
+/// The reason why tasks of `web` wait for `db`, if they do. `edit` changes the service `db`, and
+/// `tasks` are its tasks.
 fn reason(
     condition: DependencyCondition,
     on_update: OnUpdate,
     edit: impl FnOnce(&mut Service),
     tasks: Vec<Task>,
-) -> String {
+) -> Option<String> {
     let spec = |name: &str| ServiceSpec { name: name.into(), ..ServiceSpec::default() };
     let mut db = Service::new(DB, spec("db"));
     edit(&mut db);
@@ -66,12 +66,12 @@ fn reason(
             ..task
         }));
     }
-    state.unmet_dependency(&web).unwrap_or_default()
+    state.unmet_dependency(&web)
 }
 
 #[test]
 fn tasks_wait_for_the_condition() {
-    // A task with PID 0 has no running process yet.
+    // `db` has two replicas. A task with PID 0 has no running process yet.
     let starting = |pid| {
         let mut task = task(1, Starting);
         task.status.container_status = Some(ContainerStatus { pid, ..ContainerStatus::default() });
@@ -79,39 +79,37 @@ fn tasks_wait_for_the_condition() {
     };
     let stopping = Task { desired_state: TaskState::Shutdown, ..task(1, Running) };
     for (condition, tasks, expected) in [
-        (Started, vec![], "waiting for db to start"),
-        (Started, vec![starting(0)], "waiting for db to start"),
-        (Started, vec![starting(7)], ""),
-        (Started, vec![stopping], "waiting for db to start"),
-        (Healthy, vec![starting(7)], "waiting for db to be healthy"),
-        (Healthy, vec![task(1, Failed), task(2, Running)], ""),
-        (Completed, vec![task(1, Running)], "waiting for db to complete"),
-        (Completed, vec![task(1, Complete)], "waiting for db to complete"),
-        (Completed, vec![task(1, Complete), task(2, Failed)], "waiting for db to complete"),
-        (Completed, vec![task(1, Complete), task(2, Failed), task(2, Complete)], ""),
+        (Started, vec![], Some("waiting for db to start")),
+        (Started, vec![starting(0)], Some("waiting for db to start")),
+        (Started, vec![starting(7)], None),
+        (Started, vec![stopping], Some("waiting for db to start")),
+        (Healthy, vec![starting(7)], Some("waiting for db to be healthy")),
+        (Healthy, vec![task(1, Failed), task(2, Running)], None),
+        (Completed, vec![task(1, Running)], Some("waiting for db to complete")),
+        (Completed, vec![task(1, Complete)], Some("waiting for db to complete")),
+        (Completed, vec![task(1, Complete), task(2, Failed)], Some("waiting for db to complete")),
+        (Completed, vec![task(1, Complete), task(2, Failed), task(2, Complete)], None),
     ] {
         let case = format!("{condition:?} {tasks:?}");
         let two_replicas =
             |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 2 };
-        assert_eq!(reason(condition, OnUpdate::Keep, two_replicas, tasks), expected, "{case}");
+        let actual = reason(condition, OnUpdate::Keep, two_replicas, tasks);
+        assert_eq!(actual.as_deref(), expected, "{case}");
     }
     let no_replicas = |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 0 };
-    assert_eq!(reason(Healthy, OnUpdate::Keep, no_replicas, vec![]), "");
+    assert_eq!(reason(Healthy, OnUpdate::Keep, no_replicas, vec![]), None);
 }
 
 #[test]
 fn only_the_current_run_of_a_job_counts() {
-    let job = |index| {
-        move |db: &mut Service| {
-            db.spec.mode = ServiceMode::GlobalJob {};
-            db.job_status = Some(types::service::JobStatus {
-                job_iteration: JobIteration { index },
-                ..Default::default()
-            });
-        }
+    let job = |db: &mut Service| {
+        db.spec.mode = ServiceMode::GlobalJob {};
+        let job_iteration = JobIteration { index: 1 };
+        db.job_status = Some(types::service::JobStatus { job_iteration, ..Default::default() });
     };
-    assert_eq!(reason(Completed, OnUpdate::Keep, job(1), vec![task(0, Complete)]), "");
-    assert_eq!(reason(Completed, OnUpdate::Keep, job(1), vec![]), "waiting for db to complete");
+    assert_eq!(reason(Completed, OnUpdate::Keep, job, vec![task(0, Complete)]), None);
+    let without_tasks = reason(Completed, OnUpdate::Keep, job, vec![]);
+    assert_eq!(without_tasks.unwrap(), "waiting for db to complete");
 }
 
 #[test]
@@ -129,9 +127,9 @@ fn restarts_wait_for_the_end_of_an_update() {
             message: String::new(),
         });
     };
-    let update = "waiting for the update of db";
+    let update = Some("waiting for the update of db".to_owned());
     assert_eq!(reason(Started, OnUpdate::Restart, |_| {}, vec![outdated_task()]), update);
-    assert_eq!(reason(Started, OnUpdate::Keep, |_| {}, vec![outdated_task()]), "");
-    assert_eq!(reason(Started, OnUpdate::Restart, |_| {}, vec![task(1, Running)]), "");
-    assert_eq!(reason(Started, OnUpdate::Restart, paused, vec![outdated_task()]), "");
+    assert_eq!(reason(Started, OnUpdate::Keep, |_| {}, vec![outdated_task()]), None);
+    assert_eq!(reason(Started, OnUpdate::Restart, |_| {}, vec![task(1, Running)]), None);
+    assert_eq!(reason(Started, OnUpdate::Restart, paused, vec![outdated_task()]), None);
 }

@@ -10,6 +10,7 @@ fn network(id: u128, name: &str) -> Network {
     Network { id: NetworkId::from_number(id), meta: Meta::default(), spec, subnets: vec![] }
 }
 
+/// Each pool is its base and the prefix length of its subnets. Without any, the defaults apply.
 fn state(pools: &[(&str, u8)], networks: Vec<Network>) -> State {
     let mut spec = ClusterSpec::default();
     let pools =
@@ -29,7 +30,7 @@ fn state(pools: &[(&str, u8)], networks: Vec<Network>) -> State {
 
 fn subnets_and_vnis(state: &State, network: &Network) -> Vec<(String, u32)> {
     let subnets = choose(state, network).unwrap().into_iter();
-    subnets.map(|s| (s.subnet.to_string(), s.vni)).collect()
+    subnets.map(|chosen| (chosen.subnet.to_string(), chosen.vni)).collect()
 }
 
 #[test]
@@ -65,13 +66,13 @@ fn vnis_continue_after_highest_and_wrap() {
 #[test]
 fn exhausted_pools_are_reported() {
     let state = state(&[("10.0.0.0/30", 30), ("10.1.0.0/30", 30)], vec![]);
-    let mut chooser = SubnetAllocator::of(&state);
+    let mut allocator = SubnetAllocator::of(&state);
     let subnets: Vec<_> = (1..=2)
-        .map(|id| chooser.choose(&network(id, "n")).unwrap()[0])
-        .map(|s| (s.subnet.to_string(), s.vni))
+        .map(|id| allocator.choose(&network(id, "n")).unwrap()[0])
+        .map(|chosen| (chosen.subnet.to_string(), chosen.vni))
         .collect();
-    assert_eq!(subnets, [("10.0.0.0/30".into(), 4096), ("10.1.0.0/30".into(), 4097)]);
-    let error = chooser.choose(&network(3, "n")).unwrap_err();
+    assert_eq!(subnets, [("10.0.0.0/30".into(), VNI_MIN), ("10.1.0.0/30".into(), VNI_MIN + 1)]);
+    let error = allocator.choose(&network(3, "n")).unwrap_err();
     assert_eq!(
         error.to_string(),
         "every IPv4 subnet of the address pools (10.0.0.0/30 in /30, 10.1.0.0/30 in /30) is in \
@@ -114,10 +115,8 @@ fn subnets_of_machines_are_avoided() {
     ] {
         let state = with_machine(pools, used);
         assert_eq!(choose(&state, &network(1, "a")).unwrap()[0].subnet.to_string(), expected);
-        let expected = match pools {
-            [] => "241.0.0.0/16",
-            _ => expected,
-        };
+        // The ingress network has a default pool of its own.
+        let expected = if pools.is_empty() { "241.0.0.0/16" } else { expected };
         assert_eq!(choose(&state, &ingress).unwrap()[0].subnet.to_string(), expected);
     }
     // Class E addresses are avoided only as long as there are others.

@@ -1,4 +1,5 @@
-//! The kept orders lead to the same decisions as an evaluation of all nodes.
+//! The scheduler keeps the nodes sorted between plans. These orders must lead to the same decisions
+//! as an evaluation of all nodes.
 
 use super::*;
 use crate::filter::Requirements;
@@ -17,7 +18,7 @@ fn best_node(state: &State, task: &Task) -> Option<NodeId> {
     let rank = |node: &&Arc<Node>| {
         let neighbors = state.nodes().filter(|other| zone(other) == zone(node));
         let in_zone: u64 = neighbors.map(|neighbor| service_tasks(neighbor)).sum();
-        (in_zone, zone(node), service_tasks(node), loads.live(node.id), node.id)
+        (in_zone, zone(node), service_tasks(node), loads.active_tasks(node.id), node.id)
     };
     let is_suitable =
         |node: &&Arc<Node>| requirements.check(PlannedNode::new(node, &loads)).is_ok();
@@ -37,7 +38,7 @@ fn kept_orders_select_the_best_of_all_nodes() {
             task.resources.reservations.nano_cpus = 1_500_000_000;
         }),
     ];
-    let mut bench = Bench::new(0);
+    let mut bench = Bench::with_nodes(0);
     // A linear congruential generator, so that every run has the same random changes.
     let mut dice = 11_usize;
     let mut assigned = 0;
@@ -45,6 +46,8 @@ fn kept_orders_select_the_best_of_all_nodes() {
         dice = dice.wrapping_mul(1_103_515_245).wrapping_add(12_345) % (1 << 31);
         (dice >> 8) % sides
     };
+    // Each round adds, pauses or relabels one of 9 nodes, creates up to 4 tasks of one service,
+    // checks each decision, and removes about every 20th task.
     for round in 0..300_u128 {
         let number = 1 + roll(9) as u128;
         let zone = ["a", "b", "c"][roll(3)];
@@ -60,7 +63,7 @@ fn kept_orders_select_the_best_of_all_nodes() {
         let service = roll(specs.len());
         let new = (0..roll(5) as u128)
             .map(|number| task(round * 10 + number, service as u128, &specs[service]));
-        bench.apply(new.map(|task| Action::Create(task.into())).collect());
+        bench.create(new.collect());
         for action in bench.plan() {
             let (task, node) = match &action {
                 Action::TaskAssign { task, node, .. } => (*task, Some(*node)),
@@ -79,15 +82,14 @@ fn kept_orders_select_the_best_of_all_nodes() {
             .map(|task| Action::Remove { id: store::ObjectId::Task(task.id), version: None });
         bench.apply(ended.collect());
     }
-    assert!(assigned > 300, "{assigned}");
+    assert!(assigned > 300, "enough tasks find a node: {assigned}");
 }
 
 #[test]
 fn many_tasks_are_planned_in_parts() {
-    let mut bench = Bench::new(3);
+    let mut bench = Bench::with_nodes(3);
     let limited = spec(|task| task.placement.max_replicas = 2_000);
-    let tasks = (1..=12_000).map(|number| Action::Create(task(number, 1, &limited).into()));
-    bench.apply(tasks.collect());
+    bench.create((1..=12_000).map(|number| task(number, 1, &limited)).collect());
     let sizes: Vec<usize> = (0..4).map(|_| bench.step().len()).collect();
     // 6000 tasks fit, and the other 6000 get a reason. A plan has a budget of 5000 tasks, and
     // finding the reason costs the second plan one of them.

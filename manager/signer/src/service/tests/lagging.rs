@@ -59,8 +59,7 @@ async fn unknown_node(fixture: &Fixture) -> (Issued, String, Node) {
     let id = joined.subject.node_id;
     let node = Node::clone(fixture.signer.store.state().node(id).unwrap());
     let id = store::ObjectId::Node(id);
-    let remove = Action::Remove { id, version: None };
-    fixture.signer.proposer.propose(vec![remove]).await.unwrap();
+    fixture.propose(vec![Action::Remove { id, version: None }]).await;
     (joined, joining.csr_pem, node)
 }
 
@@ -77,8 +76,8 @@ async fn partitioned_manager_does_not_decide_about_unknown_nodes() {
             fixture.signer.reissue(id, &csr_pem, Basis::Committed).await,
         ]
     };
-    for refused in requests().await {
-        let refused = refused.unwrap_err();
+    for result in requests().await {
+        let refused = result.unwrap_err();
         assert_eq!(refused.code(), Code::Unavailable, "{refused}");
         assert!(!proves_removal(&refused, id));
     }
@@ -120,8 +119,8 @@ async fn partitioned_manager_issues_no_certificate_to_a_demoted_one() {
 #[tokio::test]
 async fn lagging_manager_rejects_revoked_tokens() {
     let mut fixture = new_fixture().await;
-    let token = add_token(&fixture, None, None).await;
-    let mut cluster = Cluster::clone(fixture.signer.store.state().cluster().unwrap());
+    let token = add_token(&fixture, Limits::default()).await;
+    let mut cluster = fixture.cluster();
     cluster.access.join_tokens.clear();
     let lagging = partition(&mut fixture, vec![Action::Update(cluster.into())]);
     let refused = fixture.signer.join(&request(&token), FROM).await.unwrap_err();

@@ -26,8 +26,8 @@ fn address_is_released_when_its_task_ends() {
     world.apply(vec![allocate(2, 1, "10.0.0.2/29")]).unwrap();
     let remove = |id| Action::Remove { id: ObjectId::Task(TaskId::from_number(id)), version: None };
     world.apply(vec![remove(1)]).unwrap();
-    let second = Some(AddressOwner::Task(TaskId::from_number(2)));
-    assert_eq!(holder(&world), second, "removing the ended task does not release it");
+    let second_owner = Some(AddressOwner::Task(TaskId::from_number(2)));
+    assert_eq!(holder(&world), second_owner, "removing the ended task does not release it");
     world.apply(vec![remove(2)]).unwrap();
     assert_eq!(world.state.allocations().addresses(net).count(), 0);
 }
@@ -44,11 +44,8 @@ fn allocation_continues_after_last_address_on_new_leader() {
     assert_eq!(restored.allocations(), world.state.allocations());
     let mut allocations = restored.allocations().clone();
     let mut allocated = vec![];
-    while let Some(address) = allocations.take(
-        &net,
-        &net.subnets[0],
-        AddressOwner::Task(TaskId::from_number(allocated.len() as u128)),
-    ) {
+    let owner = AddressOwner::Task(TaskId::from_number(2));
+    while let Some(address) = allocations.take(&net, &net.subnets[0], owner) {
         allocated.push(address.to_string());
     }
     assert_eq!(allocated, ["10.0.0.5", "10.0.0.6", "10.0.0.2", "10.0.0.3", "10.0.0.4"]);

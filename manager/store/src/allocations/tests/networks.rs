@@ -25,25 +25,21 @@ fn overlapping_networks_are_rejected() {
     let mut macvlan = with_pool(3, "lan", "10.0.0.0/24");
     macvlan.spec.driver = NetworkDriver::Macvlan;
     world.create(vec![macvlan.into(), with_pool(4, "db", "10.0.1.0/24").into()]);
-    let mut ingress = network(5, "ingress", "10.0.2.0/24");
-    ingress.spec.ingress = true;
-    world.create(vec![ingress.clone().into()]);
-    ingress.id = NetworkId::from_number(6);
-    ingress.spec.name = "other".into();
-    ingress.subnets.clear();
-    let error = world.refusal(Action::Create(ingress.into()));
+    world.create(vec![ingress(5, "10.0.2.0/24").into()]);
+    // A second ingress network is rejected even if neither its name nor its subnets conflict.
+    let mut second = Network { subnets: vec![], ..ingress(6, "10.0.2.0/24") };
+    second.spec.name = "other".into();
+    let error = world.refusal(Action::Create(second.into()));
     assert!(error.contains("ingress network ingress already exists"), "{error}");
 }
 
 #[test]
 fn network_in_use_cannot_be_removed() {
     let mut world = World::new();
-    let mut ingress = network(9, "ingress", "10.0.9.0/24");
-    ingress.spec.ingress = true;
     world.create(vec![
         network(1, "web", "10.0.0.0/24").into(),
         network(2, "db", "10.0.1.0/24").into(),
-        ingress.into(),
+        ingress(9, "10.0.9.0/24").into(),
         service(1, &[1], vec![]).into(),
         service(2, &[], vec![published(80, 80, PublishMode::Ingress)]).into(),
         task(1).into(),
@@ -51,14 +47,15 @@ fn network_in_use_cannot_be_removed() {
     world.apply(vec![allocate(1, 2, "10.0.1.2/24")]).unwrap();
     let remove =
         |id| Action::Remove { id: ObjectId::Network(NetworkId::from_number(id)), version: None };
-    for (id, user) in
+    for (id, expected) in
         [(1, "in use by service s1"), (2, "in use by task s1.1"), (9, "in use by service s2")]
     {
         let error = world.refusal(remove(id));
-        assert!(error.contains(user), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
-    let unknown = world.refusal(Action::Create(service(3, &[7], vec![]).into()));
-    assert!(unknown.starts_with("network "), "{unknown}");
+    let on_unknown_network = service(3, &[7], vec![]);
+    let error = world.refusal(Action::Create(on_unknown_network.into()));
+    assert!(error.starts_with("network "), "{error}");
     let service_removals = [ServiceId::from_number(1), ServiceId::from_number(2)]
         .map(|id| Action::Remove { id: ObjectId::Service(id), version: None });
     world.apply(service_removals.to_vec()).unwrap();
@@ -85,5 +82,5 @@ fn node_indexes_are_unique_and_permanent() {
     let remove = Action::Remove { id: ObjectId::Node(NodeId::from_number(5)), version: None };
     world.apply(vec![remove]).unwrap();
     world.create(vec![node(9).into()]);
-    assert_eq!(index(&world, 9), Some(1));
+    assert_eq!(index(&world, 9), Some(1), "the index of a removed node is reused");
 }

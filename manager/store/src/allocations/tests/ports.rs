@@ -6,12 +6,10 @@ use super::*;
 #[test]
 fn reserved_ports_cannot_be_published() {
     let mut world = World::new();
-    let mut ingress = network(9, "ingress", "10.0.0.0/24");
-    ingress.spec.ingress = true;
     let mut manager = node(1);
     manager.manager_status =
         Some(types::node::ManagerStatus { raft_id: 1, addr: "192.0.2.1:2377".to_owned() });
-    world.create(vec![ingress.into(), manager.into()]);
+    world.create(vec![ingress(9, "10.0.0.0/24").into(), manager.into()]);
     for (number, protocol, purpose) in [
         (2377, Protocol::Tcp, Some("managers")),
         (2377, Protocol::Udp, None),
@@ -25,10 +23,7 @@ fn reserved_ports_cannot_be_published() {
         let requested = service(unique_id, &[], vec![port]);
         let created = world.apply(vec![Action::Create(requested.into())]);
         let refusal = purpose.map(|purpose| {
-            format!(
-                "port {number}/{protocol} is reserved for {purpose}: publish \
-                 another port"
-            )
+            format!("port {number}/{protocol} is reserved for {purpose}: publish another port")
         });
         assert_eq!(created.err().map(|refusal| refusal.object), refusal);
     }
@@ -37,8 +32,6 @@ fn reserved_ports_cannot_be_published() {
 #[test]
 fn port_is_published_by_one_service() {
     use PublishMode::{Host, Ingress};
-    let mut ingress = network(9, "ingress", "10.0.0.0/24");
-    ingress.spec.ingress = true;
     let cases = [
         (Ingress, Ingress, true),
         (Ingress, Host, true),
@@ -48,7 +41,7 @@ fn port_is_published_by_one_service() {
     for (first, second, clashes) in cases {
         let mut world = World::new();
         world.create(vec![
-            ingress.clone().into(),
+            ingress(9, "10.0.0.0/24").into(),
             service(1, &[], vec![published(80, 8080, first)]).into(),
         ]);
         let other = service(2, &[], vec![published(80, 8081, second)]);
@@ -70,11 +63,9 @@ fn port_is_published_by_one_service() {
 #[test]
 fn port_is_released_when_spec_changes() {
     let mut world = World::new();
-    let mut ingress = network(9, "ingress", "10.0.0.0/24");
-    ingress.spec.ingress = true;
     let requested = published(0, 8080, PublishMode::Ingress);
     let first = service(1, &[], vec![requested.clone()]);
-    world.create(vec![ingress.into(), first.clone().into()]);
+    world.create(vec![ingress(9, "10.0.0.0/24").into(), first.clone().into()]);
     let endpoint = Endpoint {
         spec: first.spec.endpoint.clone(),
         ports: vec![published(30_000, 8080, PublishMode::Ingress)],

@@ -22,26 +22,26 @@ fn member(raft_id: u64) -> ManagerStatus {
 
 #[test]
 fn recovery_leaves_a_single_manager() {
-    let mut f = Fixture::new();
+    let mut fixture = Fixture::new();
     let recover = |node: u128| Action::Recover {
         node: NodeId::from_number(node),
         member: member(NEW_RAFT_ID),
     };
-    assert_eq!(f.refusal(vec![recover(1)]), RefusalReason::NotFound);
+    assert_eq!(fixture.refusal(vec![recover(1)]), RefusalReason::NotFound, "no cluster");
     let worker = Node::new(NodeId::from_number(4));
     let mut objects: Vec<Object> = [1, 2, 3].map(|number| manager(number).into()).into();
     objects.extend([cluster().into(), worker.into()]);
-    f.apply(objects.into_iter().map(Action::Create).collect()).unwrap();
-    assert_eq!(f.refusal(vec![recover(5)]), RefusalReason::NotFound);
+    fixture.create(objects);
+    assert_eq!(fixture.refusal(vec![recover(5)]), RefusalReason::NotFound, "no such node");
 
     for round in 1..=2 {
-        f.apply(vec![recover(2)]).unwrap();
-        let access = &f.state.cluster().unwrap().access;
+        fixture.apply(vec![recover(2)]).unwrap();
+        let access = &fixture.state.cluster().unwrap().access;
         // The clock stands still, so the second recovery is dated one tick after the first.
         let expected = NOW.0 + round - 1;
         assert_eq!(access.recovered_at, Timestamp(expected));
-        assert_eq!(access.demoted.len(), 2);
-        for node in f.state.nodes() {
+        assert_eq!(access.demoted.len(), 2, "managers 1 and 3");
+        for node in fixture.state.nodes() {
             let is_manager = node.id == NodeId::from_number(2);
             let role = if is_manager { NodeRole::Manager } else { NodeRole::Worker };
             assert_eq!((node.spec.role, node.role), (role, role));

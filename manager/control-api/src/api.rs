@@ -27,14 +27,18 @@ pub struct ControlApi {
     pub(crate) events: EventLog,
     pub(crate) store: Store,
     pub(crate) proposer: Arc<dyn Propose>,
+    /// Lets concurrent requests share the check that the store of this manager is up to date.
     pub(crate) confirmations: Arc<Confirmations>,
+    /// The state of the Raft group, as this manager sees it.
     pub(crate) status: Arc<dyn MembershipStatus>,
     pub(crate) leader: Arc<dyn LeaderRequests>,
     /// The client for registries; `None` if images are not resolved.
     pub(crate) registry: Option<registry::Client>,
+    /// Looks up images in the image store of this machine, if it has one.
     pub(crate) own_images: Option<crate::OwnImages>,
     /// The access to ACME authorities and to DNS.
     pub(crate) internet: Arc<dyn acme::Internet>,
+    /// The minimum validity that users can set for node certificates.
     pub(crate) cert_expiry_min: Duration,
     /// The identity of this manager for requests to external CAs.
     pub(crate) tls: Option<Tls>,
@@ -87,7 +91,6 @@ impl ControlApi {
         self
     }
 
-    /// Sets the events of the cluster.
     #[must_use]
     pub fn with_events(mut self, events: EventLog) -> Self {
         self.events = events;
@@ -101,7 +104,6 @@ impl ControlApi {
         self
     }
 
-    /// Sets the access to ACME authorities and to DNS.
     #[must_use]
     pub fn with_internet(mut self, internet: Arc<dyn acme::Internet>) -> Self {
         self.internet = internet;
@@ -122,7 +124,7 @@ impl ControlApi {
         self
     }
 
-    /// Returns a join token as the caller may see it.
+    /// Returns the join token, or an empty text if the caller may not see it.
     pub(crate) fn redact_token(&self, token: &str) -> String {
         match self.caller {
             Caller::Local | Caller::Operator => token.to_owned(),
@@ -131,7 +133,7 @@ impl ControlApi {
     }
 
     /// The version of the last change of any object.
-    pub fn state_version(&self) -> types::Version {
+    pub fn state_version(&self) -> Version {
         self.state().version()
     }
 
@@ -139,7 +141,8 @@ impl ControlApi {
         self.store.state()
     }
 
-    /// Commits a transaction. Its services first get their deployment record and the current trace.
+    /// Commits a transaction. Each service in it is first marked with the OpenTelemetry trace of
+    /// the request and, if it begins a deployment, with the user and the time.
     pub(crate) async fn propose(&self, mut actions: Vec<Action>) -> Result<Version, Error> {
         self.record_deployments(&self.state(), &mut actions, self.system.now());
         let trace = self.trace();
@@ -151,9 +154,8 @@ impl ControlApi {
                 Arc::make_mut(service).trace = trace;
             }
         }
-        let proposed = self.proposer.propose_recorded(actions, self.audit_record());
-        let proposed = Span::child("Raft write").run(proposed);
-        proposed.await.map_err(Error::from_propose)
+        let proposal = self.proposer.propose_recorded(actions, self.audit_record());
+        Span::child("Raft write").run(proposal).await.map_err(Error::from_propose)
     }
 
     /// Proposes the actions that `plan` derives from the current state, and returns the value that
@@ -207,7 +209,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_operators_and_local_users_see_join_tokens() {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         let new = NewJoinToken {
             name: "batch".to_owned(),
             role: types::NodeRole::Worker,
@@ -228,11 +230,11 @@ mod tests {
 
     #[tokio::test]
     async fn no_caller_sees_credentials_and_contents() {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         let id = ServiceId::from_number(9);
         let stored =
             Service { registry_auth: SecretBytes::new(vec![7]), ..Service::new(id, spec("web")) };
-        fixture.put(stored).await;
+        fixture.insert(stored).await;
         let api = &fixture.api;
         let progress = api.watch_service("web").unwrap().next().await.unwrap();
         let read = api.get_service("web").unwrap().service;
@@ -245,7 +247,7 @@ mod tests {
         ];
         assert!(views.iter().all(|service| service.registry_auth.is_empty()));
         let stored = fixture.store.state().service(id).cloned().unwrap();
-        assert_eq!(stored.registry_auth.bytes(), [7], "updates keep them");
+        assert_eq!(stored.registry_auth.bytes(), [7], "updates keep the stored credentials");
 
         let sealed = api.seal_key().seal(b"db", seal::Plain::new(vec![7]));
         let secret = types::SecretSpec { name: "db".to_owned(), ..Default::default() };
@@ -253,7 +255,7 @@ mod tests {
         let secrets = [created.unwrap(), api.get_secret("db").unwrap()];
         let listed = api.list_secrets(&[]).unwrap();
         let mut versions = secrets.iter().chain(&listed).flat_map(|secret| &secret.versions);
-        assert_eq!(versions.clone().count(), 3);
+        assert_eq!(versions.clone().count(), 3, "one each from create, get and list");
         assert!(versions.all(|version| version.data.is_empty()));
 
         let config = ConfigSpec { name: "app".to_owned(), ..Default::default() };

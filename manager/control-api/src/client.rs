@@ -13,15 +13,13 @@ const CLIENTS_MAX: usize = 256;
 /// Minimum validity of a client certificate.
 const EXPIRY_MIN: Duration = Duration::from_secs(60);
 
-/// The kind of entry in error messages.
+/// The word for a client in error messages.
 const ENTRY_KIND: &str = "client";
 
 /// Request for a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewClient {
-    /// Name of the client.
     pub name: String,
-    /// Permissions of the client.
     pub role: ClientRole,
     /// Validity of the certificate. Zero means the default validity of node certificates.
     pub expires_in: Duration,
@@ -29,7 +27,7 @@ pub struct NewClient {
     pub csr_pem: String,
 }
 
-/// A client, for users.
+/// A client with its ID, as it is shown to users.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientView {
     /// ID of the client, which is the CN of its certificate.
@@ -45,7 +43,6 @@ pub struct IssuedClient {
     pub certificate_pem: String,
     /// PEM bundle of the trusted root CA certificates.
     pub root_cert_pem: String,
-    /// ID of the cluster.
     pub cluster_id: ClusterId,
     /// Addresses of the managers. The leader is first.
     pub managers: Vec<String>,
@@ -78,7 +75,7 @@ impl ControlApi {
         };
         let (certificate_pem, cluster) = self
             .change_cluster(|cluster| {
-                add(cluster, id, &client, now)?;
+                add_client(cluster, id, &client, now)?;
                 let subject =
                     ClientSubject { cluster_id: cluster.id, role: new.role, client_id: id };
                 let signed = signer(cluster)?
@@ -106,7 +103,7 @@ impl ControlApi {
         issued.map_err(|error| Invalid::new("Names", error).into())
     }
 
-    /// Lists all clients by name.
+    /// Lists all clients, sorted by name.
     pub fn list_clients(&self) -> Result<Vec<ClientView>, Error> {
         let cluster = self.stored_cluster()?;
         let clients = cluster.access.clients.iter();
@@ -128,7 +125,12 @@ impl ControlApi {
 }
 
 /// Adds a client and removes expired ones.
-fn add(cluster: &mut Cluster, id: ClientId, client: &Client, now: Timestamp) -> Result<(), Error> {
+fn add_client(
+    cluster: &mut Cluster,
+    id: ClientId,
+    client: &Client,
+    now: Timestamp,
+) -> Result<(), Error> {
     let clients = &mut cluster.access.clients;
     clients.retain(|_, client| client.expires_at > now);
     if clients.values().any(|existing| existing.name == client.name) {
@@ -144,6 +146,7 @@ fn add(cluster: &mut Cluster, id: ClientId, client: &Client, now: Timestamp) -> 
     Ok(())
 }
 
+/// The root CA with its private key. Fails if only an external CA has that key.
 fn signer(cluster: &Cluster) -> Result<RootCa, Error> {
     if cluster.root_ca.key_pem.is_empty() {
         return Err(Error::Precondition(
@@ -182,7 +185,7 @@ mod tests {
     use super::*;
     use crate::testing::Fixture;
 
-    fn new(name: &str) -> NewClient {
+    fn request(name: &str) -> NewClient {
         NewClient {
             name: name.to_owned(),
             role: ClientRole::Reader,
@@ -193,11 +196,13 @@ mod tests {
 
     #[tokio::test]
     async fn removal_selects_a_client_by_id_then_name_then_prefix() {
-        let fixture = Fixture::new(1, 0).await;
-        let create = async |name: &str| fixture.api.create_client(new(name)).await.unwrap().view;
+        let fixture = Fixture::single_manager().await;
+        let create =
+            async |name: &str| fixture.api.create_client(request(name)).await.unwrap().view;
         let first = create("ci").await;
         let id = first.id.as_str();
         let prefix = &first.id.as_str()[..12];
+        // Two more clients are named like the full ID and the ID prefix of the first one.
         let named_like_id = create(id).await;
         let named_like_prefix = create(prefix).await;
         assert_eq!(fixture.api.remove_client(prefix).await, Ok(named_like_prefix.id));
@@ -207,30 +212,30 @@ mod tests {
 
     #[tokio::test]
     async fn clients_are_created_listed_and_revoked() {
-        let fixture = Fixture::new(1, 0).await;
-        let created = fixture.api.create_client(new("ci")).await.unwrap();
+        let fixture = Fixture::single_manager().await;
+        let created = fixture.api.create_client(request("ci")).await.unwrap();
         assert!(created.certificate_pem.contains("BEGIN CERTIFICATE"));
         let listed = fixture.api.list_clients().unwrap();
         assert_eq!(listed, std::slice::from_ref(&created.view));
-        let again = fixture.api.create_client(new("ci")).await.unwrap_err();
+        let again = fixture.api.create_client(request("ci")).await.unwrap_err();
         assert_eq!(again.to_string(), "client ci already exists");
         let prefix = &created.view.id.as_str()[..12];
         assert_eq!(fixture.api.remove_client(prefix).await.unwrap(), created.view.id);
         let missing = fixture.api.remove_client("ci").await.unwrap_err();
         assert_eq!(missing.to_string(), "client ci not found");
         // An empty key matches nothing.
-        fixture.api.create_client(new("ci")).await.unwrap();
+        fixture.api.create_client(request("ci")).await.unwrap();
         assert!(fixture.api.remove_client("").await.is_err());
     }
 
     #[tokio::test]
     async fn invalid_requests_get_no_certificate() {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         for (client, expected) in [
-            (NewClient { csr_pem: "no".to_owned(), ..new("a") }, "CSR: "),
-            (new("a b"), "Name: "),
+            (NewClient { csr_pem: "no".to_owned(), ..request("a") }, "CSR: "),
+            (request("a b"), "Name: "),
             (
-                NewClient { expires_in: Duration::from_secs(1), ..new("a") },
+                NewClient { expires_in: Duration::from_secs(1), ..request("a") },
                 "Expires: 1s is too short",
             ),
         ] {

@@ -16,20 +16,18 @@ use crate::{ControlApi, Error};
 /// The cluster without its private keys, and without join tokens if the caller may not see them.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
-    /// ID of the cluster.
     pub id: ClusterId,
     pub meta: Meta,
-    /// Settings of the cluster.
     pub spec: ClusterSpec,
     /// PEM bundle of the trusted root CA certificates.
     pub root_cert_pem: String,
-    /// Join token for workers.
+    /// Join token for workers; empty if the caller may not see it.
     pub worker_token: String,
-    /// Join token for managers.
+    /// Join token for managers; empty if the caller may not see it.
     pub manager_token: String,
     /// Addresses of the managers. The leader is first.
     pub managers: Vec<String>,
-    /// The current root rotation, if any.
+    /// The replacement of the root CA that is in progress, if any.
     pub root_rotation: Option<RootRotationView>,
     /// Digest of the current root CA, comparable with the trust root that each node reports.
     pub trust_root_digest: String,
@@ -78,7 +76,8 @@ impl ControlApi {
         let cluster = self.stored_cluster()?;
         let leader = self.status.leader();
         let mut managers = self.status.managers();
-        managers.sort_by_key(|manager| (Some(manager.raft_id) != leader, manager.addr.clone()));
+        let is_follower = |raft_id| Some(raft_id) != leader;
+        managers.sort_by_key(|manager| (is_follower(manager.raft_id), manager.addr.clone()));
         let rotation = cluster.root_ca.rotation.as_ref();
         let root_rotation = rotation.map(RootRotationView::new).transpose()?;
         Ok(ClusterView {
@@ -90,6 +89,7 @@ impl ControlApi {
             manager_token: self.redact_token(&cluster.root_ca.manager_token),
             managers: managers.into_iter().map(|manager| manager.addr).collect(),
             root_rotation,
+            // A stored factor of 0 means 1.
             timeout_factor: cluster.timeout_factor.max(1),
             trust_root_digest: digest_of(&cluster.root_ca.cert_pem),
             issuer: Issuer::of_root(&cluster.root_ca.cert_pem).ok(),
@@ -128,6 +128,7 @@ impl ControlApi {
     }
 }
 
+/// Generates a join token for the cluster with this root CA.
 pub(crate) fn new_token(root_pem: &str) -> Result<String, Error> {
     let token = RootBundle::from_pem(root_pem).and_then(|bundle| JoinToken::generate(&bundle));
     token.map(|token| token.reveal().to_string()).map_err(|error| Error::Token(error.to_string()))

@@ -23,7 +23,7 @@ impl ControlApi {
         self.create_content::<ConfigId>(spec, Some(Plain::new(data))).await
     }
 
-    /// Lists the configs by ID, without their content.
+    /// Lists the configs, sorted by ID and without their content.
     pub fn list_configs(&self, filters: &[Filter]) -> Result<Vec<Arc<Config>>, Error> {
         list(self.state().configs(), filters)
     }
@@ -44,18 +44,18 @@ impl ControlApi {
         update: UpdateContent<ConfigId>,
     ) -> Result<ContentChanged<ConfigId>, Error> {
         let (stored, services) = self.check_update(&update)?;
-        let mut new_version = None;
+        let mut new_content = None;
         if let Some(data) = &update.data {
             validate::data_size(data.len(), CONFIG_BYTES_MAX)?;
             let newest = stored.versions.last();
             if newest.is_none_or(|newest| newest.data.bytes() != data) {
-                new_version = Some(data.clone());
+                new_content = Some(data.clone());
             }
         }
-        self.write_update(update, &stored, services, new_version).await
+        self.write_update(update, &stored, services, new_content).await
     }
 
-    /// Removes a config by name, ID or unique ID prefix.
+    /// Removes a config by name, ID or unique ID prefix, and returns its ID.
     pub async fn remove_config(&self, key: &str) -> Result<String, Error> {
         self.remove_content::<ConfigId>(key).await
     }

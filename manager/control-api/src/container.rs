@@ -1,4 +1,5 @@
-//! Finds the containers of tasks, and requests permissions for requests to them.
+//! Finds the containers of tasks, and obtains the permission to send requests such as `exec` to
+//! their nodes.
 
 use std::net::IpAddr;
 
@@ -39,7 +40,8 @@ impl ControlApi {
         Ok(ContainerTarget { node: task.node_id.ok_or_else(pending)?, task: Some(task.id) })
     }
 
-    /// Finds the first task of any service whose ID satisfies `is_match`. Skips local containers.
+    /// Finds the first task of any service whose ID satisfies `is_match`. Skips containers
+    /// without a service.
     pub fn find_task_id(&self, is_match: impl Fn(TaskId) -> bool) -> Option<TaskId> {
         let state = self.state();
         let mut tasks = state.tasks().filter(|task| !task.is_local());
@@ -55,7 +57,7 @@ impl ControlApi {
     /// The address of a node for requests to its containers. `None` for the node of this manager.
     ///
     /// # Errors
-    /// Fails if the node does not run, or the node or the leader has an earlier version.
+    /// Fails if the node does not run, or the daemon of the node or the leader is too old.
     pub fn container_node(&self, id: NodeId) -> Result<Option<ContainerNode>, Error> {
         let self_id = self.status.self_id();
         if id == self_id {
@@ -73,15 +75,15 @@ impl ControlApi {
         if let Some(reason) = reason {
             return Err(Error::Precondition(format!("node {hostname} {reason}")));
         }
-        let leader = self.status.leader();
+        let leader_id = self.status.leader();
         let is_remote_leader = |node: &Node| {
             let raft_id = node.manager_status.as_ref().map(|status| status.raft_id);
-            raft_id.is_some() && raft_id == leader && node.id != self_id
+            raft_id.is_some() && raft_id == leader_id && node.id != self_id
         };
-        let leader = state.nodes().find(|node| is_remote_leader(node));
+        let remote_leader = state.nodes().find(|node| is_remote_leader(node));
         // The leader permits the request and the node serves it, so both must support it.
         let is_too_old = |node: &&Node| !supports(node, CONTAINER_REQUESTS_LEVEL);
-        let mut involved = leader.into_iter().chain([node]).map(|node| -> &Node { node });
+        let mut involved = remote_leader.into_iter().chain([node]).map(|node| -> &Node { node });
         if let Some(too_old) = involved.find(is_too_old) {
             let too_old = too_old.hostname();
             return Err(Error::Precondition(format!(
@@ -109,8 +111,8 @@ impl ControlApi {
         )))
     }
 
-    /// Requests a permission of the leader to send a request to a node. The leader records the
-    /// user.
+    /// Obtains the leader's permission to send a request to a node, and returns the ID of that
+    /// permission. The leader records the user.
     pub async fn permit_container(
         &self,
         node: NodeId,
@@ -130,7 +132,7 @@ impl ControlApi {
 fn find_task<'a>(state: &'a State, key: &str) -> Result<&'a Task, Error> {
     // In Docker, containers of tasks have the name `service.slot.ID`.
     let id = key.rsplit('.').next().and_then(|id| id.parse().ok());
-    // Local containers belong to the users of their node.
+    // The task of a container without a service is hidden: only users of its node may access it.
     let exact = id.and_then(|id| state.task(id));
     if let Some(task) = exact.filter(|task| !task.is_local()) {
         return Ok(task);
@@ -166,39 +168,36 @@ mod tests {
     use types::node::NodeDescription;
 
     use super::*;
-    use crate::testing::Fixture;
+    use crate::testing::{Fixture, node_id};
 
     #[tokio::test]
     async fn containers_are_found_on_their_node() {
-        let fixture = Fixture::new(2, 1).await;
-        let web = fixture.service("web").await;
-        let db = fixture.service("db").await;
-        fixture.service("new").await;
-        // Arguments: ID, service, slot, node, state. The shift gives each ID its own prefix.
+        let fixture = Fixture::with_managers_and_workers(2, 1).await;
+        let web = fixture.add_service("web").await;
+        let db = fixture.add_service("db").await;
+        fixture.add_service("new").await;
         let tasks = [
-            fixture.task(1 << 100, &web, 1, 2, TaskState::Running).await,
-            fixture.task(2 << 100, &web, 2, 3, TaskState::Running).await,
-            fixture.task(3 << 100, &db, 1, 3, TaskState::Running).await,
-            fixture.task(4 << 100, &db, 1, 2, TaskState::Failed).await,
+            fixture.task_in_slot(1, &web, "n2", TaskState::Running).await,
+            fixture.task_in_slot(2, &web, "n3", TaskState::Running).await,
+            fixture.task_in_slot(1, &db, "n3", TaskState::Running).await,
+            fixture.task_in_slot(1, &db, "n2", TaskState::Failed).await,
         ];
         let name_in_docker = format!("web.2.{}", tasks[1]);
-        // `Ok` holds the number of the node and the index in `tasks`.
         for (key, expected) in [
-            ("web.1", Ok((2, 0))),
-            (&name_in_docker, Ok((3, 1))),
-            ("db", Ok((3, 2))),
-            (tasks[3].as_str(), Ok((2, 3))),
-            (&tasks[1].as_str()[..12], Ok((3, 1))),
+            ("web.1", Ok(("n2", tasks[0]))),
+            (&name_in_docker, Ok(("n3", tasks[1]))),
+            ("db", Ok(("n3", tasks[2]))),
+            (tasks[3].as_str(), Ok(("n2", tasks[3]))),
+            (&tasks[1].as_str()[..12], Ok(("n3", tasks[1]))),
             ("web", Err("select one of web.1, web.2")),
             ("new", Err("service new has no running task")),
             ("web.3", Err("task web.3 not found")),
             ("", Err("not found")),
         ] {
             match (fixture.api.find_container(key), expected) {
-                (Ok(found), Ok((node, task))) => {
-                    let node = NodeId::from_number(node);
-                    let task = Some(tasks[task]);
-                    assert_eq!(found, ContainerTarget { node, task }, "{key}");
+                (Ok(found), Ok((hostname, task))) => {
+                    let target = ContainerTarget { node: node_id(hostname), task: Some(task) };
+                    assert_eq!(found, target, "{key}");
                 }
                 (Err(error), Err(text)) => assert!(error.to_string().contains(text), "{error}"),
                 (found, _) => panic!("{key}: {found:?}"),
@@ -210,23 +209,22 @@ mod tests {
     async fn only_running_nodes_of_this_version_receive_requests() {
         let addr: IpAddr = [192, 0, 2, 1].into();
         let level = CONTAINER_REQUESTS_LEVEL;
-        // n1 handles the request and n2 leads. `state` and `levels` apply to n2 and n3.
-        for (id, state, levels, expected) in [
-            (1, NodeState::Ready, [0, 0], Ok(false)),
-            (3, NodeState::Ready, [level, level], Ok(true)),
-            (3, NodeState::Unknown, [level, level], Ok(true)),
-            (3, NodeState::Down, [level, level], Err("n3 is down")),
-            (3, NodeState::Disconnected, [level, level], Err("no connection")),
-            (3, NodeState::Ready, [level, level - 1], Err("node n3 has an earlier")),
-            (3, NodeState::Ready, [level - 1, level], Err("node n2 has an earlier")),
-            (4, NodeState::Ready, [level, level], Err("not found")),
+        // n1 handles the request and n2 leads. `state` and the feature `levels` apply to n2 and
+        // n3. `Ok` holds the address of the target, which n1 does not need for itself.
+        for (target, state, levels, expected) in [
+            ("n1", NodeState::Ready, [0, 0], Ok(None)),
+            ("n3", NodeState::Ready, [level, level], Ok(Some(addr))),
+            ("n3", NodeState::Unknown, [level, level], Ok(Some(addr))),
+            ("n3", NodeState::Down, [level, level], Err("n3 is down")),
+            ("n3", NodeState::Disconnected, [level, level], Err("no connection")),
+            ("n3", NodeState::Ready, [level, level - 1], Err("node n3 has an earlier")),
+            ("n3", NodeState::Ready, [level - 1, level], Err("node n2 has an earlier")),
+            ("n4", NodeState::Ready, [level, level], Err("not found")),
         ] {
-            let fixture = Fixture::new(2, 1).await;
-            fixture.group.lead(2);
-            for (number, feature_level) in [2, 3].into_iter().zip(levels) {
-                let stored = fixture.api.state();
-                let stored = stored.node(NodeId::from_number(number)).unwrap();
-                let mut node = Node::clone(stored);
+            let fixture = Fixture::with_managers_and_workers(2, 1).await;
+            fixture.group.set_leader(2);
+            for (hostname, feature_level) in ["n2", "n3"].into_iter().zip(levels) {
+                let mut node = Node::clone(fixture.api.state().node(node_id(hostname)).unwrap());
                 node.status.state = state;
                 node.status.addr = Some(addr);
                 node.description = Some(NodeDescription {
@@ -235,15 +233,13 @@ mod tests {
                     ..NodeDescription::default()
                 });
                 let update = Action::Update(Object::Node(Arc::new(node)));
-                fixture.act(update).await;
+                fixture.commit(update).await;
             }
-            let found = fixture.api.container_node(NodeId::from_number(id));
+            let found = fixture.api.container_node(node_id(target));
             match (found, expected) {
-                (Ok(found), Ok(is_other)) => {
-                    assert_eq!(found.map(|node| node.addr), is_other.then_some(addr));
-                }
+                (Ok(found), Ok(expected)) => assert_eq!(found.map(|node| node.addr), expected),
                 (Err(error), Err(text)) => assert!(error.to_string().contains(text), "{error}"),
-                (found, _) => panic!("{id} {state} {levels:?}: {found:?}"),
+                (found, _) => panic!("{target} {state} {levels:?}: {found:?}"),
             }
         }
     }

@@ -1,4 +1,7 @@
 //! Code that secrets and configs share: versions, usage by services, and updates of these services.
+//!
+//! The type [`Content`] is a secret or a config. Its data has numbered versions, from 1, which are
+//! unrelated to [`Version`], the store index at which the object last changed.
 
 mod kind;
 mod reference;
@@ -27,7 +30,7 @@ pub(crate) use vault::Vault;
 #[derive(Clone, Debug)]
 pub struct UpdateContent<Id> {
     pub id: Id,
-    /// Version of the object that the update is based on. Must be the current version.
+    /// The store version of the object that the update is based on. Must be the current one.
     pub version: Version,
     /// The new spec. Only labels can change.
     pub spec: ContentSpec,
@@ -58,7 +61,7 @@ impl ControlApi {
     }
 
     /// Decrypts data that a user has sealed for `name`, such as the content of the secret `name`.
-    pub(crate) fn open_sent(&self, name: &str, sealed: &[u8]) -> Result<Plain, Error> {
+    pub(crate) fn open_from_user(&self, name: &str, sealed: &[u8]) -> Result<Plain, Error> {
         let opened = self.open_key.open(name.as_bytes(), sealed);
         opened.map_err(|error| Error::Invalid(Invalid::new("Data", error)))
     }
@@ -122,7 +125,8 @@ impl ControlApi {
             versions: vec![],
         };
         if let Some(plain) = plain {
-            let data = vault.encode(content.id.into(), 1, plain)?;
+            let first_version = 1;
+            let data = vault.encode(content.id.into(), first_version, plain)?;
             content.push_version(self.system.now(), data);
         }
         Ok(content)
@@ -155,13 +159,15 @@ impl ControlApi {
         names.dedup();
         let kind = id.kind();
         let name = &content.spec.name;
-        let plural = if names.len() == 1 { "service" } else { "services" };
-        (!names.is_empty()).then(|| {
-            Error::Precondition(format!(
-                "{kind} {name:?} is in use by the following {plural}: {}",
-                names.join(", ")
-            ))
-        })
+        let noun = match names.len() {
+            0 => return None,
+            1 => "service",
+            _ => "services",
+        };
+        let list = names.join(", ");
+        Some(Error::Precondition(format!(
+            "{kind} {name:?} is in use by the following {noun}: {list}"
+        )))
     }
 
     /// Checks an update. Returns the current object, and the services that the update is limited
@@ -171,7 +177,7 @@ impl ControlApi {
         update: &UpdateContent<Id>,
     ) -> Result<CheckedUpdate<Id>, Error> {
         let state = self.state();
-        let stored = at_version(&state, update.id, update.version)?;
+        let stored = find_unchanged(&state, update.id, update.version)?;
         let only_labels = ContentSpec { labels: update.spec.labels.clone(), ..stored.spec.clone() };
         if update.spec != only_labels {
             return Err(Error::Invalid(Invalid::new(
@@ -211,13 +217,13 @@ impl ControlApi {
                 services: vec![],
             });
         }
-        let pending = (changed != unchanged).then_some(changed);
-        self.write_content(stored, pending, services).await
+        let unwritten = (changed != unchanged).then_some(changed);
+        self.write_content(stored, unwritten, services).await
     }
 
     /// Writes an updated secret or config, and updates the services that use it to its newest
-    /// version, in as few transactions as possible. `services` limits them. Repeating an
-    /// interrupted update completes it.
+    /// version, in as few transactions as possible. `changed` is `None` if only services change,
+    /// and `services` is `None` for all of them. Repeating an interrupted update completes it.
     async fn write_content<Id: ContentKind>(
         &self,
         stored: &Content<Id>,
@@ -225,33 +231,33 @@ impl ControlApi {
         services: Option<BTreeSet<ServiceId>>,
     ) -> Result<ContentChanged<Id>, Error> {
         let newest = changed.as_ref().unwrap_or(stored).newest();
-        let mut pending = changed.map(Arc::new);
+        let mut unwritten = changed.map(Arc::new);
         let mut updated = BTreeSet::new();
-        let mut tries = 0;
+        let mut retries = 0;
         loop {
             let state = self.state();
             let id = stored.id.into();
-            let batch = Batch::plan(&state, id, newest, pending.as_ref(), services.as_ref());
+            let batch = Batch::plan(&state, id, newest, unwritten.as_ref(), services.as_ref());
             if batch.actions.is_empty() {
                 break;
             }
-            // Services with update steps start a trial, which all nodes must support.
+            // Services with update steps start a canary deployment, which all nodes must support.
             let mut affected = batch.services.iter().filter_map(|id| state.service(*id));
             if affected.any(|service| !service.spec.update_steps().is_empty()) {
                 settings::check_nodes(&state, RELEASE_LEVEL)?;
             }
-            self.permit_actions(&batch.actions).await?;
+            self.raise_level_for_actions(&batch.actions).await?;
             match self.propose(batch.actions).await {
                 Ok(_) => {
-                    pending = None;
+                    unwritten = None;
                     updated.extend(batch.services);
                 }
                 // A service changed concurrently. If the content is not written yet, it must be
                 // unchanged, too.
-                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => {
-                    tries += 1;
-                    if pending.is_some() {
-                        at_version(&self.state(), stored.id, stored.meta.version)?;
+                Err(Error::Stale { .. }) if retries < STALE_RETRIES_MAX => {
+                    retries += 1;
+                    if unwritten.is_some() {
+                        find_unchanged(&self.state(), stored.id, stored.meta.version)?;
                     }
                 }
                 Err(error) => return Err(error),
@@ -315,8 +321,8 @@ fn selected_services<Id: ContentKind>(
     Ok(services)
 }
 
-/// Returns a secret or config if it still has this version.
-fn at_version<Id: ContentKind>(
+/// Returns a secret or config if it still has this store version.
+fn find_unchanged<Id: ContentKind>(
     state: &State,
     id: Id,
     version: Version,
@@ -336,19 +342,19 @@ struct Batch {
 }
 
 impl Batch {
-    /// Plans the pending change of the content, and as many updates of the selected services as fit
-    /// in the transaction.
+    /// Plans the unwritten change of the content, and as many updates of the selected services as
+    /// fit in the transaction.
     fn plan<Id: ContentKind>(
         state: &State,
         id: ContentId,
         newest: u64,
-        pending: Option<&Arc<Content<Id>>>,
+        unwritten: Option<&Arc<Content<Id>>>,
         selected: Option<&BTreeSet<ServiceId>>,
     ) -> Self {
         let mut actions = vec![];
         // An eighth is left for the field names and lengths that the encoded sizes omit.
         let mut free_bytes = TRANSACTION_BYTES_MAX / 8 * 7;
-        if let Some(changed) = pending {
+        if let Some(changed) = unwritten {
             free_bytes = free_bytes.saturating_sub(Id::encoded_bytes(changed));
             actions.push(Action::Update(Id::object(changed.clone())));
         }
@@ -376,12 +382,12 @@ impl Batch {
 /// The service with this version of a secret or config, unless it needs no change.
 fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Service> {
     let updated = |spec: &ServiceSpec| {
-        let mut uses = spec.task.container.contents();
-        uses.any(|used| used.id == id && used.version != version).then(|| {
-            let mut spec = spec.clone();
-            set_version(&mut Arc::make_mut(&mut spec.task).container, id, version);
-            spec
-        })
+        if !spec.task.container.contents().any(|used| used.id == id && used.version != version) {
+            return None;
+        }
+        let mut spec = spec.clone();
+        set_version(&mut Arc::make_mut(&mut spec.task).container, id, version);
+        Some(spec)
     };
     if uses(&service.spec.task.container, id) {
         return Some(service.with_spec(updated(&service.spec)?));
@@ -394,8 +400,10 @@ fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Servic
 /// The spec to which a running deployment would roll back, if it uses this secret and must get its
 /// new version. `None` for a config: a rollback also restores the version of a config.
 fn fallback_using_secret(service: &Service, id: ContentId) -> Option<&ServiceSpec> {
-    let is_secret = matches!(id, ContentId::Secret(_));
-    service.fallback().filter(|spec| is_secret && uses(&spec.task.container, id))
+    match id {
+        ContentId::Secret(_) => service.fallback().filter(|spec| uses(&spec.task.container, id)),
+        ContentId::Config(_) => None,
+    }
 }
 
 /// Updates the version in all references to a secret or config.

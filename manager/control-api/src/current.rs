@@ -17,7 +17,8 @@ pub struct Unconfirmed {
     pub age: Duration,
 }
 
-/// Confirmations by a quorum, one at a time. Each serves all requests that arrived before it began.
+/// A confirmation is a Raft read barrier: with a quorum, it ensures that the store has all
+/// committed changes. One runs at a time, and serves all requests that arrived before it began.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
     /// The number of confirmations that have begun.
@@ -38,7 +39,8 @@ impl ControlApi {
     /// manager.
     ///
     /// # Errors
-    /// Without a quorum. Requests continue with the old state, so that users can examine the swarm.
+    /// Fails without a quorum. Requests continue with the old state, so that users can examine
+    /// the cluster.
     pub async fn catch_up(&self) -> Result<(), Unconfirmed> {
         let Confirmations { begun, last } = &*self.confirmations;
         let begun_before_request = begun.load(Ordering::SeqCst);
@@ -85,13 +87,13 @@ mod tests {
         async fn read_barrier(&self) -> Result<(), ProposeError> {
             let number = self.barriers.fetch_add(1, Ordering::SeqCst);
             tokio::time::sleep(Duration::from_secs(1)).await;
-            (number < 2).then_some(()).ok_or(ProposeError::NoLeader)
+            if number < 2 { Ok(()) } else { Err(ProposeError::NoLeader) }
         }
     }
 
     async fn slow_api() -> (ControlApi, Arc<SlowQuorum>) {
         let quorum = Arc::new(SlowQuorum::default());
-        let mut api = Fixture::new(1, 0).await.api;
+        let mut api = Fixture::single_manager().await.api;
         api.proposer = quorum.clone();
         (api, quorum)
     }
@@ -103,7 +105,7 @@ mod tests {
         let results = join_all((0..20).map(|_| api.catch_up())).await;
         assert!(results.iter().all(Result::is_ok));
         assert_eq!(quorum.barriers.load(Ordering::SeqCst), 2);
-        api.catch_up().await.unwrap_err();
+        api.catch_up().await.expect_err("a later request needs a third barrier, which fails");
     }
 
     #[tokio::test(start_paused = true)]

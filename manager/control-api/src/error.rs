@@ -16,17 +16,15 @@ pub enum Error {
     /// No object has this ID, name or ID prefix.
     #[error("{kind} {key} not found")]
     NotFound {
-        /// Kind of the object.
         kind: Kind,
-        /// The key in the request.
+        /// The name, ID or ID prefix in the request.
         key: String,
     },
     /// Several objects have this name or ID prefix.
     #[error("{kind} {key} is ambiguous ({count} matches found): use more characters of the ID")]
     Ambiguous {
-        /// Kind of the object.
         kind: Kind,
-        /// The key in the request.
+        /// The name, ID or ID prefix in the request.
         key: String,
         /// Number of matching objects.
         count: usize,
@@ -37,33 +35,27 @@ pub enum Error {
          (scope local): create an overlay network"
     )]
     NoNetwork {
-        /// The key in the request.
+        /// The name, ID or ID prefix in the request.
         key: String,
     },
-    /// No client, join token or registry login has this name.
+    /// No client, join token, registry login or volume move has this name or ID.
     #[error("{what} {key} not found")]
     Unknown {
-        /// Kind of the entry.
+        /// The kind of entry, such as `client`.
         what: &'static str,
-        /// The key in the request.
+        /// The name, ID or ID prefix in the request.
         key: String,
     },
     /// A client or join token with this name exists.
     #[error("{what} {name} already exists")]
     Exists {
-        /// Kind of the entry.
+        /// The kind of entry, such as `client`.
         what: &'static str,
-        /// Name of the entry.
         name: String,
     },
     /// Another object has this name.
     #[error("name conflicts with an existing object: {kind} {name} already exists")]
-    NameTaken {
-        /// Kind of the object.
-        kind: Kind,
-        /// Name of the object.
-        name: String,
-    },
+    NameTaken { kind: Kind, name: String },
     /// The object changed since it was read.
     #[error("update out of sequence: {object} changed since it was read, read it again and retry")]
     Stale {
@@ -73,7 +65,7 @@ pub enum Error {
     /// The current state of the cluster does not allow the request.
     #[error("{0}")]
     Precondition(String),
-    /// Docker Swarm does not support this change either.
+    /// The change, such as renaming a service, is never possible, as in Docker Swarm.
     #[error("{0}")]
     Unsupported(String),
     /// The cluster object does not exist yet, because the first manager is still starting.
@@ -132,7 +124,8 @@ fn one_per_line(problems: &[ObjectProblem]) -> String {
 }
 
 impl Error {
-    /// Converts the result of an early check into the error of a rejected proposal.
+    /// Converts a refusal by a `State::check_*` method, which runs before a proposal, into the
+    /// error that the proposal would have had. The index of the action is irrelevant here.
     pub(crate) fn from_check((reason, object): (RefusalReason, String)) -> Self {
         Self::from_propose(ProposeError::Refused(Refusal { action: 0, reason, object }))
     }

@@ -8,8 +8,8 @@ use transport::authorize::Caller;
 use types::docker_names::TASK_ID_LABEL;
 use types::{Event, EventKind, EventQuery};
 
-/// The events of `watch` as this caller may see them. Readers see neither the audit log, nor
-/// commands, nor containers without a service.
+/// The events of `watch` as this caller may see them. All callers except local users and operators
+/// count as readers: they see no audit log, no `exec` commands and no containers without a service.
 pub fn watch_as<E>(
     caller: Caller,
     mut query: EventQuery,
@@ -29,14 +29,14 @@ pub fn watch_as<E>(
 }
 
 /// Returns the event as a reader may see it, or `None` if it is hidden. The content decides,
-/// because stored events and those of earlier daemons carry no flag for their visibility.
+/// because stored events and those of older daemons carry no flag for their visibility.
 fn for_readers(event: Arc<Recorded>) -> Option<Arc<Recorded>> {
     let is_visible = match event.kind {
         EventKind::Audit => false,
         EventKind::Container => !event.attribute(TASK_ID_LABEL).is_empty(),
         // These events do not show whether their container has a service.
         EventKind::Network | EventKind::Volume => event.attribute("container").is_empty(),
-        // A local container's task has the container's name in both attributes, and is hidden.
+        // The task of a container without a service has the container's name in both attributes.
         EventKind::Task => event.attribute("name") != event.attribute("service"),
         EventKind::Builder
         | EventKind::Config
@@ -46,15 +46,18 @@ fn for_readers(event: Arc<Recorded>) -> Option<Arc<Recorded>> {
         | EventKind::Secret
         | EventKind::Service => true,
     };
+    if !is_visible {
+        return None;
+    }
+    // The action of an `exec` contains its command, as in `exec_start: COMMAND`.
     match event.action.split_once(':') {
-        _ if !is_visible => None,
         Some((action, _command)) if action.starts_with("exec_") => {
             Some(Arc::new(Recorded::new(Event {
                 action: action.to_owned(),
                 ..Event::clone(&event)
             })))
         }
-        // All other attributes are labels of the image, which may belong to no service.
+        // Attributes other than these two are labels of the image, which may belong to no service.
         _ if event.kind == EventKind::Image => {
             let mut event = Event::clone(&event);
             event.attributes.retain(|key, _| matches!(key.as_str(), "name" | "node.name"));
@@ -73,6 +76,7 @@ mod tests {
 
     use super::*;
 
+    /// The action and name of each of nine sample events that the caller gets with these filters.
     async fn visible(caller: Caller, filters: &[&str]) -> Vec<String> {
         let event =
             |kind, action, name| Event::local(Timestamp(1), kind, action, "5a").with("name", name);

@@ -13,7 +13,7 @@ impl ControlApi {
     /// manager, as far as the caller may see them.
     ///
     /// # Errors
-    /// If the first requested events were already deleted.
+    /// Fails if the first requested events were already deleted.
     pub fn watch_events(&self, query: EventQuery) -> Result<EventStream, Error> {
         let watch = |query| self.events.watch(query, self.system.now());
         let events = crate::watch_as(self.caller, query, watch);
@@ -29,12 +29,13 @@ impl ControlApi {
         }
     }
 
-    /// Describes the caller of a request for the audit log.
+    /// Describes the caller for the audit log. `request` names the operation that was called.
     pub fn author(&self, origin: &Origin, request: &str) -> Author {
         let state = self.state();
         let hostname = |id| state.node(id).map(|node| node.hostname()).unwrap_or_default();
         let addr = origin.remote_addr.map(|addr| addr.to_string()).unwrap_or_default();
-        let (user, origin, certificate) = match &origin.peer {
+        // `source` is a hostname or an address. `certificate` is the ID in the certificate.
+        let (user, source, certificate) = match &origin.peer {
             CallerIdentity::Local(user) => {
                 (format!("user {}", user.uid), hostname(self.status.self_id()), String::new())
             }
@@ -48,6 +49,6 @@ impl ControlApi {
             }
             CallerIdentity::Anonymous => ("unknown".to_owned(), addr, String::new()),
         };
-        Author { user, origin, certificate, request: request.to_owned() }
+        Author { user, origin: source, certificate, request: request.to_owned() }
     }
 }

@@ -1,4 +1,5 @@
-//! Raises the feature level of the cluster when a request needs it.
+//! Raises the feature level of the cluster when a request needs it. The level is a number for the
+//! features that all managers can store, so it only rises once all of them are new enough.
 
 use store::{Action, Object};
 use types::feature_level::{STACK_LEVEL, TRACE_LEVEL, required_level, unsupporting_manager};
@@ -12,12 +13,12 @@ const BASE_LEVEL: u32 = 1;
 impl ControlApi {
     /// Raises the cluster's feature level to what this spec needs, or fails if a manager is too
     /// old. A traced request also raises it to the level for traces, if all managers support that.
-    pub(crate) async fn permit_spec(&self, spec: &ServiceSpec) -> Result<(), Error> {
-        self.permit(required_level(spec)).await
+    pub(crate) async fn raise_level_for_spec(&self, spec: &ServiceSpec) -> Result<(), Error> {
+        self.raise_level_also_for_traces(required_level(spec)).await
     }
 
-    /// Like [`Self::permit_spec`], for all objects that a transaction creates or updates.
-    pub(crate) async fn permit_actions(&self, actions: &[Action]) -> Result<(), Error> {
+    /// Like [`Self::raise_level_for_spec`], for all objects that a transaction creates or updates.
+    pub(crate) async fn raise_level_for_actions(&self, actions: &[Action]) -> Result<(), Error> {
         let objects = actions.iter().filter_map(|action| match action {
             Action::Create(object) | Action::Update(object) => Some(object),
             _ => None,
@@ -27,10 +28,10 @@ impl ControlApi {
             Object::Stack(_) => STACK_LEVEL,
             _ => BASE_LEVEL,
         });
-        self.permit(levels.max().unwrap_or(BASE_LEVEL)).await
+        self.raise_level_also_for_traces(levels.max().unwrap_or(BASE_LEVEL)).await
     }
 
-    async fn permit(&self, mut needed: u32) -> Result<(), Error> {
+    async fn raise_level_also_for_traces(&self, mut needed: u32) -> Result<(), Error> {
         if trace::current().is_some() && self.unsupporting_manager(TRACE_LEVEL).is_none() {
             needed = needed.max(TRACE_LEVEL);
         }
@@ -39,7 +40,7 @@ impl ControlApi {
 
     /// Raises the feature level of the cluster to `needed` unless it has this level.
     pub(crate) async fn require_level(&self, needed: u32) -> Result<(), Error> {
-        let must_raise = self.check_level(needed)?;
+        let must_raise = self.check_feature_level(needed)?;
         if !must_raise {
             return Ok(());
         }
@@ -50,9 +51,8 @@ impl ControlApi {
         .await
     }
 
-    /// Whether the cluster must be raised to `needed`. Fails if a manager does not support this
-    /// level.
-    pub(crate) fn check_level(&self, needed: u32) -> Result<bool, Error> {
+    /// Whether the cluster must be raised to `needed`. Fails if a manager does not support it.
+    pub(crate) fn check_feature_level(&self, needed: u32) -> Result<bool, Error> {
         if needed <= BASE_LEVEL || needed <= self.stored_cluster()?.feature_level {
             return Ok(false);
         }
@@ -89,15 +89,15 @@ mod tests {
 
     /// A cluster with this level, whose second manager has reported `second_level`.
     async fn cluster(level: u32, second_level: Option<u32>) -> Fixture {
-        let fixture = Fixture::new(2, 0).await;
+        let fixture = Fixture::with_managers_and_workers(2, 0).await;
         let mut cluster = Cluster::clone(&*fixture.api.stored_cluster().unwrap());
         cluster.feature_level = level;
-        fixture.act(Action::Update(Object::from(cluster))).await;
+        fixture.commit(Action::Update(Object::from(cluster))).await;
         let state = fixture.api.state();
         let mut node = Node::clone(state.node(NodeId::from_number(2)).unwrap());
         node.description = second_level
             .map(|feature_level| NodeDescription { feature_level, ..NodeDescription::default() });
-        fixture.act(Action::Update(Object::from(node))).await;
+        fixture.commit(Action::Update(Object::from(node))).await;
         fixture
     }
 
@@ -111,16 +111,17 @@ mod tests {
             target: "/data".into(),
             ..Mount::default()
         });
+        // `Ok` holds the level afterward. A volume needs level 2, and a refusal keeps level 1.
         for (name, spec, second_level, expected) in [
             ("nothing new", &spec("web"), Some(FEATURE_LEVEL), Ok(1)),
             ("a volume", &with_volume, Some(FEATURE_LEVEL), Ok(2)),
-            ("an earlier manager", &with_volume, Some(0), Err(())),
-            ("a new manager", &with_volume, None, Err(())),
+            ("an older manager", &with_volume, Some(0), Err(())),
+            ("a manager without a report", &with_volume, None, Err(())),
         ] {
             let fixture = cluster(1, second_level).await;
-            let permitted = fixture.api.permit_spec(spec).await;
+            let raised = fixture.api.raise_level_for_spec(spec).await;
             let level = fixture.api.stored_cluster().unwrap().feature_level;
-            match permitted {
+            match raised {
                 Ok(()) => assert_eq!(Ok(level), expected, "{name}"),
                 Err(error) => {
                     let text = error.to_string();

@@ -1,4 +1,5 @@
-//! Selects the objects of lists by filters, as in Docker.
+//! Selects the objects of lists by filters, as in Docker. A function that is named after a kind of
+//! object returns whether the object matches. `Filters::any` is true for a key without a filter.
 
 use store::{Kind, State};
 use types::filter::Filters;
@@ -29,10 +30,12 @@ pub(crate) fn task(filters: &Filters<'_>, state: &State, task: &Task) -> bool {
     let has_desired_state = |value: &str| {
         // `running` also matches tasks that are prepared to start. `complete` matches the tasks of
         // jobs, to which Docker gives this desired state.
-        let is_starting = value.eq_ignore_ascii_case("running") && task.is_runnable();
+        let is_meant_to_run = value.eq_ignore_ascii_case("running") && task.is_runnable();
         let is_job_to_complete =
             value.eq_ignore_ascii_case("complete") && task.is_meant_to_complete();
-        is_starting || is_job_to_complete || value.eq_ignore_ascii_case(task.desired_state.as_str())
+        is_meant_to_run
+            || is_job_to_complete
+            || value.eq_ignore_ascii_case(task.desired_state.as_str())
     };
     let is_on_node = |value: &str| task.node_id.is_some_and(|id| is_node(state, id, value));
     filters.any("id", |value| task.id.as_str().starts_with(value))

@@ -1,4 +1,5 @@
-//! Dates the deployments of services, shows them, and checks whether a rollback can return to one.
+//! Records and shows the deployments of services, and checks whether a rollback can return to one.
+//! A deployment is one change of what the tasks run. Deployments are numbered from 1.
 
 use std::sync::Arc;
 
@@ -57,7 +58,7 @@ impl ControlApi {
             let next = service.deployment.clone().unwrap_or_default();
             let stored = state.service(service.id);
             let is_unchanged = stored.is_some_and(|old| old.deployment == service.deployment);
-            // The deployment of a stack has already dated those of its services.
+            // The time is already set if the service is deployed as part of a stack.
             if next.created_at.is_set() || is_unchanged {
                 continue;
             }
@@ -117,8 +118,8 @@ impl ControlApi {
         let resolved = Box::pin(self.resolve_image(&mut resolved_spec, &options)).await;
         let problem = match resolved {
             Ok(_) if resolved_spec.task.image_without_registry().is_none() => return Ok(()),
-            // Only nodes have the image. `resolve_image` also counts nodes that are down, and has
-            // waited for new reports, so check again whether an available node has it.
+            // The registry lacks the image, but a node has it. That node may be down, or may have
+            // reported the image only while `resolve_image` waited, so check the nodes again.
             Ok(_) => match check_holders(&self.state(), name) {
                 Ok(()) => return Ok(()),
                 Err(absent) => format!("only unavailable nodes have: {}", absent.join(", ")),
@@ -133,7 +134,7 @@ impl ControlApi {
     }
 }
 
-/// Fails with the hostnames of the nodes that have an image, unless one of them is available.
+/// Succeeds if an available node has the image. The error lists the unavailable nodes that have it.
 fn check_holders(state: &State, name: &Reference) -> Result<(), Vec<String>> {
     let holders = Holders::of(name, state.nodes().map(|node| &**node));
     if holders.available().next().is_some() {
@@ -152,6 +153,7 @@ pub(crate) fn rolled_back(
 ) -> Result<(Service, Vec<String>), Error> {
     let changed = state.rolled_back(stored, earlier, now);
     let name = &stored.spec.name;
+    // A rollback to a spec that has not passed its trial, a canary deployment, repeats that trial.
     if changed.open_trial().is_some() {
         crate::service::settings::check(state, Some(stored), &changed)?;
     } else if stored.spec.needs_other_tasks(&changed.spec)
@@ -224,7 +226,7 @@ pub(crate) fn check_references(state: &State, spec: &ServiceSpec) -> Result<(), 
         match versions {
             None if is_name_taken => gone.push(format!("{name} (another one has its name now)")),
             None => gone.push(name),
-            // A driver provides the content.
+            // A secret without stored versions gets its content from a driver.
             Some(versions) if versions.is_empty() => {}
             Some(versions) if versions.iter().any(|kept| kept.number == used.version) => {}
             Some(_) => gone.push(format!("version {} of {name}", used.version)),

@@ -34,7 +34,7 @@ const OWN_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The repository under which an image without a name is pinned. It belongs to no public registry.
 const UNNAMED: &str = "localhost/unnamed";
 
-/// Returns the ID of the image that has a name on this machine.
+/// Returns the ID of the image with this name in the image store of this machine.
 pub type OwnImages = std::sync::Arc<dyn Fn(&Reference) -> Option<String> + Send + Sync>;
 
 /// How the image of a service is resolved.
@@ -64,9 +64,10 @@ impl ControlApi {
         spec: &mut ServiceSpec,
         options: &ImageOptions,
     ) -> Result<Option<String>, Error> {
-        let Some(client) = self.registry.as_ref().filter(|_| !options.no_resolve) else {
+        if options.no_resolve {
             return Ok(None);
-        };
+        }
+        let Some(client) = &self.registry else { return Ok(None) };
         let name = match valid("ContainerSpec.Image", spec.task.container.image.value())? {
             ImageName::Reference(name) => name.clone().with_default_tag(),
             ImageName::Id(id) => {
@@ -84,7 +85,8 @@ impl ControlApi {
             // A node has the image, or reports it during the wait. The registry then only gets one
             // short attempt to provide a newer one.
             _ = self.wait_until_found(|state| self.find_on_nodes(state, &name)) => {
-                let client = client.clone().with_single_attempt().with_connect_timeout(CONNECT_TIMEOUT_SHORT);
+                let single_attempt = client.clone().with_single_attempt();
+                let client = single_attempt.with_connect_timeout(CONNECT_TIMEOUT_SHORT);
                 let query = Box::pin(resolve_in_registry(&client, &name, credentials));
                 tokio::time::timeout(REGISTRY_TIMEOUT_SHORT, query).await
             }
@@ -93,22 +95,22 @@ impl ControlApi {
         // An image from the nodes deserves a warning if the registry may have a newer one. No
         // warning is needed if the registry lacks the image, denies access or refuses at once.
         let is_slow = started.elapsed() >= CONNECT_TIMEOUT_SHORT;
-        let (reason, needs_no_warning) = match answer {
+        let (reason, needs_warning) = match answer {
             Ok(Ok(resolved)) => {
                 pin(spec, name, resolved);
                 return Ok(None);
             }
-            Ok(Err(error)) => (
-                error.to_string(),
-                error.is_not_found() || error.is_denied() || error.is_unavailable() && !is_slow,
-            ),
-            Err(_) => (format!("the registry {} does not respond", name.domain()), false),
+            Ok(Err(error)) => {
+                let refuses_at_once = error.is_unavailable() && !is_slow;
+                (error.to_string(), !(error.is_not_found() || error.is_denied() || refuses_at_once))
+            }
+            Err(_) => (format!("the registry {} does not respond", name.domain()), true),
         };
         let Some(resolved) = self.await_report(|state| self.find_on_nodes(state, &name)).await
         else {
             return Err(Error::NoImage { image: name.to_string(), reason });
         };
-        let warning = (!needs_no_warning).then(|| {
+        let warning = needs_warning.then(|| {
             format!("using image {name} of the nodes, because the registry provides none: {reason}")
         });
         pin(spec, name, resolved);
@@ -131,6 +133,7 @@ impl ControlApi {
         id: String,
     ) -> Result<Option<String>, Error> {
         let found = self.await_report(|state| {
+            // A copy with a name is preferred.
             let copies = node_images(state).filter(|image| image.id == id);
             copies.min_by_key(|image| image.names.is_empty()).cloned()
         });
@@ -223,22 +226,22 @@ impl ControlApi {
 
     /// Opens credentials that a user has sent.
     pub(crate) fn open_credentials(&self, sealed: &[u8]) -> Result<Credentials, Error> {
-        let json = self.open_sent(CREDENTIALS_CONTEXT, sealed)?;
+        let json = self.open_from_user(CREDENTIALS_CONTEXT, sealed)?;
         serde_json::from_slice(&json)
             .map_err(|_| Invalid::new("RegistryAuth", "the credentials are malformed").into())
     }
 
     /// The credentials of the request for the store, if they are to be stored.
-    pub(crate) async fn stored_credentials(
+    pub(crate) async fn credentials_for_store(
         &self,
         service: ServiceId,
         options: &ImageOptions,
     ) -> Result<Option<SecretBytes>, Error> {
-        let sent = options.credentials.as_ref();
-        let Some(sealed) = sent.filter(|_| options.store_credentials) else {
+        if !options.store_credentials {
             return Ok(None);
-        };
-        let json = self.open_sent(CREDENTIALS_CONTEXT, sealed)?;
+        }
+        let Some(sealed) = &options.credentials else { return Ok(None) };
+        let json = self.open_from_user(CREDENTIALS_CONTEXT, sealed)?;
         let key = self.store_key().await?;
         seal_credentials(&key, service, json).map(Some)
     }
@@ -257,7 +260,7 @@ pub(crate) fn seal_credentials(
 fn pin(spec: &mut ServiceSpec, name: Reference, resolved: Resolved) {
     let task = std::sync::Arc::make_mut(&mut spec.task);
     task.placement.platforms = resolved.platforms;
-    // Digests of nodes and registries are valid.
+    // This only fails for a malformed digest, which neither nodes nor registries provide.
     if let Ok(pinned) = name.pinned_to(&resolved.digest) {
         task.container.image = pinned.to_string().into();
     }
@@ -304,7 +307,8 @@ fn for_placement(platforms: Vec<Platform>) -> Vec<Platform> {
     let mut known: Vec<Platform> = Vec::new();
     for Platform { os, architecture, .. } in platforms {
         let architectures = match architecture.as_str() {
-            // Docker omits 32-bit ARM here too, because nodes report it in different ways.
+            // Nodes report 32-bit ARM in different ways, so as in Docker it becomes the empty
+            // architecture, which matches every node.
             "arm" => vec![String::new()],
             // A 64-bit x86 node also runs 32-bit images.
             "386" => vec!["386".to_owned(), "amd64".to_owned()],
@@ -355,7 +359,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_tag_means_the_image_of_this_manager() {
-        let fixture = Fixture::new(0, 0).await;
+        let fixture = Fixture::with_managers_and_workers(0, 0).await;
         let name: Reference = "registry.example/web:1".parse().unwrap();
         let digest = |number: u128| format!("sha256:{number:064}");
         // This manager is node 1, so node 0 comes before it in the state.
@@ -363,7 +367,7 @@ mod tests {
         for number in 0..3 {
             let node = node_with(number, &name.canonical(), &digest(number));
             assert_eq!(node.id == this_node, number == 1);
-            fixture.put(node).await;
+            fixture.insert(node).await;
         }
         let found = fixture.api.find_on_nodes(&fixture.api.state(), &name).unwrap();
         assert_eq!(found.digest, digest(1));
@@ -374,7 +378,7 @@ mod tests {
     async fn services_do_not_wait_for_a_registry_after_image_load() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let name = format!("{}/web:1", silent.local_addr().unwrap());
-        let mut fixture = Fixture::new(1, 0).await;
+        let mut fixture = Fixture::single_manager().await;
         let client = registry::Client::new(registry::Options::default());
         fixture.api = fixture.api.with_registry(Some(client));
         let mut spec = spec("web");
@@ -384,7 +388,7 @@ mod tests {
         let start = tokio::time::Instant::now();
         let reported = async {
             tokio::time::sleep(Duration::from_millis(100)).await;
-            fixture.put(node).await;
+            fixture.insert(node).await;
         };
         let (created, ()) = tokio::join!(fixture.api.create_service(spec), reported);
         assert!(start.elapsed() < 2 * CONNECT_TIMEOUT_SHORT);

@@ -15,7 +15,7 @@ pub struct JobView {
     pub active_runs: u64,
     /// Whether a task of the last run has failed and will not be restarted.
     pub has_failed: bool,
-    /// The next time of its schedule.
+    /// The time of the next scheduled run; `None` if no run is scheduled.
     pub next_run: Option<Timestamp>,
 }
 
@@ -26,23 +26,23 @@ impl ControlApi {
     /// Fails if the service is not a job, or if its schedule forbids a run while another one is
     /// active.
     pub async fn run_job(&self, key: &str) -> Result<Arc<Service>, Error> {
-        let written = self.propose_with_retries(|| {
+        let proposal = self.propose_with_retries(|| {
             let state = self.state();
             let service = key::service(&state, key)?;
             let name = &service.spec.name;
             if service.job_status.is_none() {
                 return Err(Error::Precondition(format!("service {name} is not a job")));
             }
-            let Some(status) = next_run(&state, service, self.system.now()) else {
+            let Some(next_status) = next_run(&state, service, self.system.now()) else {
                 return Err(Error::Precondition(format!(
                     "job {name} is still running: wait for it, or change what happens with \
                      `service update --schedule-overlap`"
                 )));
             };
-            let changed = Service { job_status: Some(status), ..Service::clone(service) };
+            let changed = Service { job_status: Some(next_status), ..Service::clone(service) };
             Ok((vec![Action::Update(Object::from(changed))], service.id))
         });
-        self.stored_service(written.await?)
+        self.stored_service(proposal.await?)
     }
 }
 

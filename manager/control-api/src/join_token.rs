@@ -33,12 +33,12 @@ pub struct NewJoinToken {
     pub node: Option<String>,
 }
 
-/// A join token, for users.
+/// A join token, as it is shown to users.
 #[derive(Clone, Debug)]
 pub struct JoinTokenView {
-    /// Name of the token.
     pub name: String,
-    /// The stored token, with the digest of the current root CA.
+    /// The stored token. The digest in its text is that of the current root CA, even if the token
+    /// was created under an earlier one.
     pub token: NamedToken,
     /// The reason why the token is no longer valid, if any.
     pub ended: Option<&'static str>,
@@ -52,7 +52,8 @@ impl ControlApi {
     pub async fn create_join_token(&self, new: NewJoinToken) -> Result<JoinTokenView, Error> {
         let now = self.system.now();
         let name = match new.name.as_str() {
-            // There is only one try, so the name gets a random number at its end right away.
+            // A name that is in use is not tried again. To make that unlikely, this argument
+            // requests a name that ends with a random number.
             "" => names::random(&mut self.system.random(), names::TRIES_BEFORE_NUMBER),
             name => name.to_owned(),
         };
@@ -141,7 +142,7 @@ mod tests {
     use super::*;
     use crate::testing::Fixture;
 
-    fn new(name: &str) -> NewJoinToken {
+    fn request(name: &str) -> NewJoinToken {
         NewJoinToken {
             name: name.to_owned(),
             role: NodeRole::Worker,
@@ -153,48 +154,51 @@ mod tests {
 
     #[tokio::test]
     async fn token_for_a_replacement_has_the_role_of_its_node() {
-        let fixture = Fixture::new(1, 1).await;
+        let fixture = Fixture::manager_with_workers(1).await;
         let nodes = fixture.api.list_nodes(&[]).unwrap().nodes;
         for view in nodes {
-            let token =
-                NewJoinToken { node: Some(view.node.id.to_string()), expires_in: None, ..new("") };
+            let token = NewJoinToken {
+                node: Some(view.node.id.to_string()),
+                expires_in: None,
+                ..request("")
+            };
             let created = fixture.api.create_join_token(token).await.unwrap().token;
             assert_eq!(created.role, view.node.spec.role);
             assert_eq!(created.node, Some(view.node.id));
             assert_eq!(created.uses_max, Some(1));
             assert!(created.expires_at.is_some());
         }
-        let unknown = NewJoinToken { node: Some("nowhere".to_owned()), ..new("") };
+        let unknown = NewJoinToken { node: Some("nowhere".to_owned()), ..request("") };
         let error = fixture.api.create_join_token(unknown).await.unwrap_err();
         assert!(error.to_string().contains("nowhere"), "{error}");
     }
 
     #[tokio::test]
     async fn tokens_are_created_listed_and_revoked() {
-        let fixture = Fixture::new(1, 0).await;
-        let created = fixture.api.create_join_token(new("batch")).await.unwrap();
+        let fixture = Fixture::single_manager().await;
+        let created = fixture.api.create_join_token(request("batch")).await.unwrap();
         assert!(created.token.token.starts_with("SWMTKN-1-"));
         let listed = fixture.api.list_join_tokens().unwrap();
         assert_eq!(listed.len(), 1);
         assert_eq!(listed[0].token, created.token);
-        let again = fixture.api.create_join_token(new("batch")).await;
+        let again = fixture.api.create_join_token(request("batch")).await;
         assert_eq!(again.unwrap_err().to_string(), "join token batch already exists");
         fixture.api.remove_join_token("batch").await.unwrap();
         let missing = fixture.api.remove_join_token("batch").await.unwrap_err();
         assert_eq!(missing.to_string(), "join token batch not found");
         assert!(fixture.api.list_join_tokens().unwrap().is_empty());
-        let named = fixture.api.create_join_token(new("")).await.unwrap();
+        let named = fixture.api.create_join_token(request("")).await.unwrap();
         assert!(!named.name.is_empty());
     }
 
     #[tokio::test]
     async fn values_out_of_range_are_rejected() {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         for (token, expected) in [
-            (new("no spaces"), "Name: "),
-            (NewJoinToken { uses_max: Some(0), ..new("a") }, "Uses: 0 is not"),
+            (request("no spaces"), "Name: "),
+            (NewJoinToken { uses_max: Some(0), ..request("a") }, "Uses: 0 is not"),
             (
-                NewJoinToken { expires_in: Some(Duration::ZERO), ..new("a") },
+                NewJoinToken { expires_in: Some(Duration::ZERO), ..request("a") },
                 "Expires: 0ns is too short",
             ),
         ] {
@@ -205,20 +209,21 @@ mod tests {
 
     #[tokio::test]
     async fn only_invalid_tokens_are_replaced() {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         for number in 0..TOKENS_MAX {
-            let token = new(&format!("t{number}"));
+            let token = request(&format!("t{number}"));
             fixture.api.create_join_token(token).await.unwrap();
         }
-        let full = fixture.api.create_join_token(new("more")).await;
+        let full = fixture.api.create_join_token(request("more")).await;
         assert!(matches!(full, Err(Error::Precondition(_))), "{full:?}");
+        // Both permitted uses of `t0` are spent, so it can make room.
         let used_up = fixture.api.change_cluster(|cluster| {
             let token = cluster.access.join_tokens.get_mut("t0");
             token.expect("the token exists").uses = 2;
             Ok(())
         });
         used_up.await.unwrap();
-        fixture.api.create_join_token(new("more")).await.unwrap();
+        fixture.api.create_join_token(request("more")).await.unwrap();
         let listed = fixture.api.list_join_tokens().unwrap();
         assert!(!listed.iter().any(|view| view.name == "t0"));
     }

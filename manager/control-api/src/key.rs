@@ -11,7 +11,7 @@ use types::{
 
 use crate::Error;
 
-/// Returns a node. `self` is the node that handles the request.
+/// Returns a node. The key `"self"` selects `self_id`, the node that handles the request.
 pub(crate) fn node<'a>(
     state: &'a State,
     key: &str,
@@ -73,8 +73,8 @@ pub(crate) fn network<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Network
 
 /// Returns a task by ID, by `service.slot` or `service.node`, or by ID prefix.
 ///
-/// A name selects the live task of the slot. It is ambiguous if there are several tasks and not
-/// exactly one of them is live. Local containers are not found.
+/// All tasks of a slot have the same name, which selects the live one: the task that is meant to
+/// run. Without exactly one, several tasks are ambiguous. Containers without a service are omitted.
 pub(crate) fn task<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Error> {
     let exact = key.parse::<TaskId>().ok().and_then(|id| state.task(id));
     if let Some(task) = exact.filter(|task| !task.is_local()) {
@@ -105,6 +105,7 @@ pub(crate) fn task_of_container<'a>(state: &'a State, key: &str) -> Result<&'a A
         return Err(not_found(Kind::Task, key));
     }
     let tasks = state.tasks().filter(|task| !task.is_local());
+    // The ID of a container is a digest of the ID of its task.
     let found = tasks.filter(|task| oci::Digest::of_task(task.id).hex().starts_with(key));
     single_match(found, Kind::Task, key)?.ok_or_else(|| not_found(Kind::Task, key))
 }

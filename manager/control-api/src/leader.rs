@@ -23,8 +23,8 @@ pub trait LeaderRequests: Send + Sync + 'static {
     /// `with_hosts` also checks the machines, their subnets and their connections to each other.
     async fn check_networks(&self, with_hosts: bool) -> Result<Vec<NodeCheck>, Error>;
 
-    /// Allows this manager to send a request to a node, records its user, and returns the ID of the
-    /// permission.
+    /// Allows this manager to send a request, such as `exec`, to the containers of a node. Records
+    /// the user who made the request, and returns the ID of the permission.
     async fn permit_container(
         &self,
         node: NodeId,

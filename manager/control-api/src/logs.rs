@@ -9,8 +9,8 @@ use types::{Task, TaskSpec};
 use crate::{ControlApi, Error, LogStream, key};
 
 impl ControlApi {
-    /// Returns the logs of services or tasks. A key selects a service if there is one, otherwise a
-    /// task.
+    /// Returns the logs of services or tasks. A key is a name, an ID or an ID prefix. It selects a
+    /// service if one matches, and otherwise a task.
     ///
     /// # Errors
     /// Fails if a key matches nothing, there is no key, both streams are excluded, the log driver
@@ -72,6 +72,7 @@ fn check_readable<'a>(
     Err(Error::Precondition(format!("{driver} does not support reading")))
 }
 
+/// An error that reads "service or task NAME not found".
 fn not_found(name: &str) -> Error {
     Error::NotFound { kind: Kind::Service, key: format!("or task {name}") }
 }

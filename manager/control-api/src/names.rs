@@ -12,79 +12,23 @@ const ADJECTIVES: [&str; 64] = [
     "vivid", "warm", "witty",
 ];
 
+#[rustfmt::skip]
 const PEOPLE: [&str; 64] = [
-    "aiken",
-    "allen",
-    "antonelli",
-    "babbage",
-    "backus",
-    "bartik",
-    "bell",
-    "boole",
-    "brooks",
-    "cerf",
-    "church",
-    "cocke",
-    "codd",
-    "cook",
-    "corbato",
-    "dahl",
-    "dijkstra",
-    "eckert",
-    "engelbart",
-    "floyd",
-    "goldberg",
-    "gray",
-    "haibt",
-    "hamilton",
-    "hamming",
-    "hoare",
-    "hopper",
-    "iverson",
-    "johnson",
-    "kahn",
-    "karp",
-    "kay",
-    "kernighan",
-    "kilburn",
-    "kleene",
-    "knuth",
-    "lamport",
-    "liskov",
-    "lovelace",
-    "mauchly",
-    "mccarthy",
-    "meitner",
-    "milner",
-    "minsky",
-    "naur",
-    "noether",
-    "nygaard",
-    "perlis",
-    "perlman",
-    "postel",
-    "rabin",
-    "ritchie",
-    "scott",
-    "shannon",
-    "shaw",
-    "spaerck",
-    "tarjan",
-    "thompson",
-    "turing",
-    "vaughan",
-    "wilkes",
-    "wing",
-    "wirth",
-    "zuse",
+    "aiken", "allen", "antonelli", "babbage", "backus", "bartik", "bell", "boole", "brooks", "cerf",
+    "church", "cocke", "codd", "cook", "corbato", "dahl", "dijkstra", "eckert", "engelbart",
+    "floyd", "goldberg", "gray", "haibt", "hamilton", "hamming", "hoare", "hopper", "iverson",
+    "johnson", "kahn", "karp", "kay", "kernighan", "kilburn", "kleene", "knuth", "lamport",
+    "liskov", "lovelace", "mauchly", "mccarthy", "meitner", "milner", "minsky", "naur", "noether",
+    "nygaard", "perlis", "perlman", "postel", "rabin", "ritchie", "scott", "shannon", "shaw",
+    "spaerck", "tarjan", "thompson", "turing", "vaughan", "wilkes", "wing", "wirth", "zuse",
 ];
 
 /// From this number of earlier tries on, a name ends with a random number to avoid conflicts.
 pub(crate) const TRIES_BEFORE_NUMBER: usize = 2;
 
 /// Generates a name like `brave_hopper`. `tries` counts the earlier names that were already in use.
-pub(crate) fn random(ids: &mut impl RandomSource, tries: usize) -> String {
-    let bytes = ids.bytes();
+pub(crate) fn random(source: &mut impl RandomSource, tries: usize) -> String {
+    let bytes = source.bytes();
     let adjective = ADJECTIVES[usize::from(bytes[0]) % ADJECTIVES.len()];
     let person = PEOPLE[usize::from(bytes[1]) % PEOPLE.len()];
     if tries < TRIES_BEFORE_NUMBER {
@@ -109,9 +53,10 @@ mod tests {
 
     #[test]
     fn generated_names_are_valid() {
-        let mut ids = Counter(0);
-        for tries in 0..600 {
-            let name = random(&mut ids, tries % 5);
+        let mut source = Counter(0);
+        // The counter passes all words several times, both with and without a number at the end.
+        for round in 0..600 {
+            let name = random(&mut source, round % 5);
             assert_eq!(crate::validate::name("Name", &name), Ok(()), "{name}");
         }
     }

@@ -38,8 +38,8 @@ impl ControlApi {
         let config_from = spec.config_from.as_ref();
         if config_from.is_some_and(|name| state.network_by_name(name).is_none()) {
             validate::network_spec(&spec)?;
-            // The swarm has no network with the name in `config_from`, so the name refers to a
-            // local configuration-only network on each node.
+            // `config_from` names no network of the cluster, so each node takes the settings from
+            // its own network of that name. Older managers do not support this.
             self.require_level(NODE_CONFIG_LEVEL).await?;
         }
         let (network, warnings) = self.new_network(&self.state(), spec)?;
@@ -114,8 +114,8 @@ impl ControlApi {
         let network = key::network(&state, key)?;
         let mut details = NetworkDetails::of(&state, network);
         if self.caller == transport::authorize::Caller::Reader {
-            // Readers must not see local containers, which have the service ID `MIN`.
-            details.services.retain(|service| service.id != types::ServiceId::MIN);
+            // Readers must not see containers without a service, which have the service ID `MIN`.
+            details.services.retain(|service| service.id != ServiceId::MIN);
         }
         Ok(details)
     }
@@ -145,7 +145,7 @@ impl ControlApi {
                 removed => return removed,
             };
             let services = self.get_network(key)?.services;
-            // Waiting is useless for a service that still exists, and for local containers (`MIN`).
+            // It is useless to wait for an existing service, or a container without one (ID `MIN`).
             let stays =
                 |id: ServiceId| id == ServiceId::MIN || self.get_service(id.as_str()).is_ok();
             let is_used = services.iter().any(|service| stays(service.id));
@@ -168,7 +168,7 @@ impl ControlApi {
                 })
             })?;
         let mut removed = vec![];
-        let mut tries = 0;
+        let mut retries = 0;
         loop {
             let state = self.state();
             let is_unused = |network: &&Arc<Network>| {
@@ -190,9 +190,9 @@ impl ControlApi {
                 Ok(_) => removed.extend(unused.iter().map(|network| network.spec.name.clone())),
                 // Another user has connected or removed one of them in the meantime.
                 Err(Error::Precondition(_) | Error::NotFound { .. })
-                    if tries < STALE_RETRIES_MAX =>
+                    if retries < STALE_RETRIES_MAX =>
                 {
-                    tries += 1;
+                    retries += 1;
                 }
                 Err(error) => return Err(error),
             }
@@ -213,7 +213,7 @@ pub(crate) fn apply_defaults(state: &State, spec: &mut NetworkSpec) {
     spec.encrypted |= encrypt_all && spec.driver.is_global();
 }
 
-/// The driver of the predefined network with this name.
+/// The driver of the predefined network with this name: `bridge`, `host` or `none`.
 fn predefined(name: &str) -> Option<types::network::NetworkDriver> {
     PREDEFINED.into_iter().find(|driver| driver.to_string().eq_ignore_ascii_case(name))
 }

@@ -22,7 +22,7 @@ use crate::{ControlApi, Error, key, validate};
 const ORPHANS_MAX: usize = TRANSACTION_ACTIONS_MAX - 2;
 
 /// Maximum time to wait until a demoted node has left the Raft group.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+const RAFT_LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node with its current Raft status.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ pub struct NodeView {
 /// All nodes, and the ID of the current one.
 #[derive(Clone, Debug)]
 pub struct NodeList {
-    /// Nodes by ID.
+    /// The nodes, sorted by ID.
     pub nodes: Vec<NodeView>,
     /// ID of the node that handles the request.
     pub self_id: NodeId,
@@ -118,8 +118,8 @@ impl ControlApi {
     }
 
     /// Removes a node: revokes its certificate and marks its tasks as orphaned. Tasks that replace
-    /// them wait for the node's volumes, unless `force` gives these up. For a node that was already
-    /// removed, `force` only gives up its volumes.
+    /// them stay pending if they need a volume of the node. `force` gives these volumes up, so that
+    /// the tasks start without their data; for a node that was already removed, it does only that.
     ///
     /// # Errors
     /// Fails if the node is a manager, or if it is not down and `force` is not set.
@@ -131,7 +131,7 @@ impl ControlApi {
             Err(Error::NotFound { .. }) if force => return self.abandon_all_volumes(key).await,
             found => found?.node.id,
         };
-        self.wait_for_release(id).await;
+        self.wait_until_member_has_left(id).await;
         let mut is_removed = false;
         while !is_removed {
             is_removed = self.propose_with_retries(|| self.removal_step(id, force)).await?;
@@ -172,14 +172,15 @@ impl ControlApi {
 
     /// Waits until the leader has removed the Raft member of a demoted node, so that users can
     /// remove the node right after its demotion.
-    async fn wait_for_release(&self, id: NodeId) {
+    async fn wait_until_member_has_left(&self, id: NodeId) {
         let mut watch = self.store.watch();
-        let released = async {
+        let has_left = async {
             while self.state().node(id).is_some_and(|node| is_leaving(node)) {
                 watch.next().await;
             }
         };
-        drop(tokio::time::timeout(RELEASE_TIMEOUT, released).await);
+        // After a timeout, `check_removal` reports that the node is still a member.
+        drop(tokio::time::timeout(RAFT_LEAVE_TIMEOUT, has_left).await);
     }
 
     fn node_view(&self, node: &Arc<Node>) -> NodeView {
@@ -191,6 +192,7 @@ impl ControlApi {
         }
     }
 
+    /// Fails if the node is the last manager, or the others would have no quorum without it.
     fn check_demotion(&self, state: &State, node: &Node) -> Result<(), Error> {
         let managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager).count();
         if managers <= 1 {
@@ -290,6 +292,7 @@ fn revoke(mut cluster: Cluster, node: NodeId, now: Timestamp) -> Action {
     // The certificate may have been issued before the validity setting was lowered.
     let expiry = cluster.spec.node_cert_expiry.max(identity::NODE_VALIDITY_DEFAULT);
     cluster.revoked.retain(|_, until| *until > now);
+    // The record of a demotion only rejects the old certificate, which the revocation does too.
     cluster.access.demoted.remove(&node);
     cluster.revoked.insert(node, now.plus(expiry + REVOCATION_MARGIN));
     Action::Update(Object::from(cluster))

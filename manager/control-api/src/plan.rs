@@ -1,7 +1,7 @@
 //! Plans changes: what the leader would do after a transaction that is not written.
 //!
-//! The transaction is applied to a copy of the state, on which the real planners then run until
-//! nothing changes (`simulation`). The plan is the difference between the state before and after.
+//! The transaction is applied to a copy of the state, on which the control loops of the leader then
+//! run until nothing changes (`simulation`). The plan is the difference to the original state.
 
 pub(crate) mod fields;
 mod node;
@@ -28,8 +28,8 @@ impl ControlApi {
         mut spec: ServiceSpec,
         image: ImageOptions,
     ) -> Result<ChangePlan, Error> {
-        let tries = 0;
-        self.name_service(&mut spec, tries);
+        let earlier_tries = 0;
+        self.generate_missing_name(&mut spec, earlier_tries);
         let warnings = self.check_new(&mut spec, &image).await?;
         let service = self.new_service(&self.state(), spec)?;
         let plan = self.plan(vec![Action::Create(service.into())]).await?;
@@ -122,16 +122,18 @@ fn object_plans(before: &State, after: &State, actions: &[Action]) -> Vec<Object
     plans
 }
 
-/// The steps of the trial that a change starts.
+/// The steps of the trial, a canary or blue-green deployment, that a change starts.
 fn trial_steps(old: Option<&Object>, new: &Object) -> Vec<FieldChange> {
-    // Each new trial withdraws the tasks of another spec version, which thus identifies the trial.
+    // `withdrawn_version` is the spec version after which the candidates begin. It differs for each
+    // trial, and thus identifies it.
     let trial_identity =
         |object: &Object| Some(object.as_service()?.open_trial()?.withdrawn_version);
     let starts_trial =
         trial_identity(new).is_some() && trial_identity(new) != old.and_then(trial_identity);
-    let Some(Service { spec, .. }) = new.as_service().filter(|_| starts_trial) else {
+    if !starts_trial {
         return vec![];
-    };
+    }
+    let Some(Service { spec, .. }) = new.as_service() else { return vec![] };
     let replicas = spec.mode.replicas().unwrap_or_default();
     let describe = |(number, step): (usize, Step)| {
         let end = step.duration.map_or("until promoted".to_owned(), |time| format!("for {time:?}"));
@@ -177,7 +179,7 @@ fn plan_with_tasks(
         for (id, task) in &new {
             if task.node_id.is_none() || !task.holds_resources() {
                 plan.tasks.push(task_plan(after, task, TaskEffect::Wait));
-            } else if old.get(id).is_some_and(|before| before.holds_resources()) {
+            } else if old.get(id).is_some_and(|old_task| old_task.holds_resources()) {
                 plan.kept_tasks += 1;
             } else {
                 plan.tasks.push(task_plan(after, task, TaskEffect::Start));

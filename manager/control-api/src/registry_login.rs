@@ -19,13 +19,12 @@ pub struct RegistryView {
 }
 
 impl ControlApi {
-    /// Checks credentials and stores them for all nodes. They are sealed like those in
-    /// [`crate::ImageOptions`].
+    /// Checks credentials and stores them for all nodes. `sealed` is their JSON, which the user has
+    /// encrypted with [`ControlApi::seal_key`].
     pub async fn login_registry(&self, registry: &str, sealed: &[u8]) -> Result<(), Error> {
         // Credentials are looked up by the domain of an image name, so `registry` must be one.
         let name: Result<types::image::Reference, _> = format!("{registry}/image").parse();
-        let name = name.ok().filter(|name| name.domain() == registry);
-        if name.is_none() {
+        if !name.is_ok_and(|name| name.domain() == registry) {
             let problem = format!("{registry:?} is not a registry: use HOST[:PORT]");
             return Err(Invalid::new("Registry", problem).into());
         }
@@ -35,12 +34,12 @@ impl ControlApi {
             credentials = checked.map_err(|error| Error::Registry(error.to_string()))?;
         }
         let username = credentials.username().to_owned();
-        let json = serde_json::to_vec(&credentials).expect("texts become JSON");
+        let json = serde_json::to_vec(&credentials).expect("credentials contain only strings");
         let key = self.store_key().await?;
-        let sealed = key.seal(&RegistryLogin::context(registry), json.into());
+        let for_store = key.seal(&RegistryLogin::context(registry), json.into());
         let login = RegistryLogin {
             username,
-            credentials: SecretBytes::new(sealed.map_err(Error::Seal)?),
+            credentials: SecretBytes::new(for_store.map_err(Error::Seal)?),
             updated_at: self.system.now(),
         };
         self.change_cluster(|cluster| {
@@ -86,14 +85,14 @@ mod tests {
 
     #[tokio::test]
     async fn logout_keeps_the_credentials_of_other_registries() {
-        let api = Fixture::new(1, 0).await.api;
+        let api = Fixture::single_manager().await.api;
         for registry in ["reg.example", "reg.example:5000"] {
             let json = br#"{"RegistryToken":"secret"}"#.to_vec();
             let sealed = api.seal_key().seal(seal::CREDENTIALS_CONTEXT.as_bytes(), json.into());
             api.login_registry(registry, &sealed.unwrap()).await.unwrap();
         }
         api.logout_registry("reg.example").await.unwrap();
-        api.logout_registry("reg.example").await.unwrap_err();
+        api.logout_registry("reg.example").await.expect_err("the login is already removed");
         let left: Vec<String> =
             api.list_registries().unwrap().into_iter().map(|login| login.registry).collect();
         assert_eq!(left, ["reg.example:5000"]);

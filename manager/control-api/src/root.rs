@@ -34,9 +34,10 @@ pub struct RotateRoot {
     pub skip_unreachable: bool,
 }
 
-/// The requested root CA and the necessary step.
-struct NewRoot {
+/// The root CA that the user requests, and the step that leads to it.
+struct NextRoot {
     cert_pem: String,
+    /// Empty if only an external CA has the key.
     key_pem: String,
     step: Step,
 }
@@ -97,7 +98,7 @@ impl ControlApi {
         current: &RootCaState,
         spec: &ClusterSpec,
         request: &RotateRoot,
-    ) -> Result<NewRoot, Error> {
+    ) -> Result<NextRoot, Error> {
         let now = self.system.now();
         let (cert_pem, key_pem) = if request.cert_pem.is_empty() {
             if !request.key_pem.is_empty() {
@@ -116,12 +117,12 @@ impl ControlApi {
         let parse = |pem: &str| RootBundle::from_pem(pem.to_owned()).map_err(invalid_root);
         let root = parse(&current.cert_pem)?;
         if bundle.is_same_as(&root) {
-            return Ok(NewRoot { cert_pem, key_pem, step: Step::Cancel });
+            return Ok(NextRoot { cert_pem, key_pem, step: Step::Cancel });
         }
         if let Some(rotation) = &current.rotation
             && bundle.is_same_as(&parse(&rotation.cert_pem)?)
         {
-            return Ok(NewRoot { cert_pem, key_pem, step: Step::Continue });
+            return Ok(NextRoot { cert_pem, key_pem, step: Step::Continue });
         }
         if bundle.has_key_of(&root) {
             return Err(invalid(
@@ -145,7 +146,7 @@ impl ControlApi {
         // Checks that nodes which trust the current root CA will accept the new one.
         root.follow(std::slice::from_ref(&cross_signed_pem), bundle, now)
             .map_err(|error| invalid("SigningCACert", error))?;
-        Ok(NewRoot { cert_pem, key_pem, step: Step::Start { cross_signed_pem } })
+        Ok(NextRoot { cert_pem, key_pem, step: Step::Start { cross_signed_pem } })
     }
 
     /// Checks that an external CA can sign with the new root CA, because the managers do not have
@@ -175,6 +176,8 @@ impl ControlApi {
         )))
     }
 
+    /// Returns the certificate of the next root CA, signed by the current one: with its key if the
+    /// managers have that, and otherwise by an external CA.
     async fn cross_sign(
         &self,
         current: &RootCaState,
@@ -225,7 +228,7 @@ fn updated_spec(spec: &ClusterSpec, request: &RotateRoot) -> ClusterSpec {
     spec
 }
 
-fn apply_step(cluster: &mut Cluster, next: &NewRoot, skip_unreachable: bool, now: Timestamp) {
+fn apply_step(cluster: &mut Cluster, next: &NextRoot, skip_unreachable: bool, now: Timestamp) {
     let root = &mut cluster.root_ca;
     match (&next.step, &mut root.rotation) {
         (Step::Cancel, rotation) => {
@@ -270,7 +273,7 @@ fn invalid(field: &str, problem: impl std::fmt::Display) -> Error {
     Error::Invalid(Invalid::new(format!("CAConfig.{field}"), problem))
 }
 
-/// Converts the key of a root CA to the only format that managers of earlier releases read.
+/// Converts the key of a root CA to the only format that older managers read.
 fn as_pkcs8(key_pem: &str) -> Result<String, Error> {
     if key_pem.is_empty() {
         return Ok(String::new());

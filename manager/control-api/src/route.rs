@@ -1,4 +1,5 @@
-//! Routes with the state of their certificates and proxies.
+//! Lists routes with the state of their certificates and proxies. A route is a host name and path
+//! that lead to a service, and a proxy is the process on a node that serves routes.
 
 pub(crate) mod check;
 
@@ -26,12 +27,9 @@ impl ControlApi {
     pub async fn list_routes(&self, checks_dns: bool) -> RouteList {
         let state = self.state();
         let mut list = route_list(&state);
-        let hosts: BTreeSet<String> = list
-            .routes
-            .iter()
-            .filter(|route| checks_dns && route.route.is_in_dns())
-            .map(|route| route.route.host.clone())
-            .collect();
+        let routes = list.routes.iter().map(|status| &status.route);
+        let to_check = routes.filter(|route| checks_dns && route.is_in_dns());
+        let hosts: BTreeSet<String> = to_check.map(|route| route.host.clone()).collect();
         let lookups = futures::stream::iter(hosts)
             .map(|host| async { (host.clone(), self.internet.resolve(host).await) });
         let found: BTreeMap<_, _> = lookups
@@ -72,6 +70,7 @@ impl ControlApi {
             )));
         }
         let mut changed = Certificate::clone(failed);
+        // The earliest possible time makes the order due at once.
         changed.failures.next_at = Timestamp::default();
         // A client that waits for the new order must not mistake the old error for its result.
         changed.failures.error.clear();
@@ -142,8 +141,8 @@ fn route_status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus
 }
 
 /// The problem if an address `found` in DNS does not lead to a proxy. The address of a NAT gateway
-/// or load balancer counts if the ACME authority has reached a proxy through it. With trusted
-/// proxies, an unknown address may be a load balancer, and is not reported.
+/// or outside load balancer counts if the ACME authority has reached a proxy through it. If the
+/// setting `trusted_proxies` names load balancers, an unknown address may be one, and is accepted.
 fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<String> {
     if found.is_empty() {
         return Some("the host has no address in DNS, or the manager's resolver fails".to_owned());
@@ -156,9 +155,11 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
         .flat_map(|node| addresses_of(node))
         .chain(validated.flat_map(|certificate| certificate.addresses.iter().copied()))
         .collect();
-    let has_balancer = !state.cluster()?.proxy_settings().trusted_proxies.is_empty();
-    // One wrong record is a problem: visitors choose any record, and ACME authorities prefer AAAA.
-    let wrong = found.difference(&known).next().filter(|_| !has_balancer)?;
+    if !state.cluster()?.proxy_settings().trusted_proxies.is_empty() {
+        return None;
+    }
+    // One wrong record is a problem: browsers choose any record, and ACME authorities prefer AAAA.
+    let wrong = found.difference(&known).next()?;
     Some(format!("{host} points to {wrong}, which is not the address of a node with a proxy"))
 }
 
@@ -170,7 +171,7 @@ fn addresses_of(node: &Node) -> impl Iterator<Item = IpAddr> {
 }
 
 /// The address that DNS should have for a node. A public one is preferred, because nodes often
-/// communicate in a private network that visitors do not reach.
+/// communicate in a private network that outside clients do not reach.
 fn address_for_dns(node: &Node) -> Option<IpAddr> {
     let public = addresses_of(node).find(|address| address.is_ipv4() && is_public(*address));
     public.or(node.status.addr)

@@ -21,11 +21,11 @@ impl ControlApi {
         spec: SecretSpec,
         sealed: Option<Vec<u8>>,
     ) -> Result<Arc<Secret>, Error> {
-        let plain = sealed.map(|sealed| self.open_sent(&spec.name, &sealed)).transpose()?;
+        let plain = sealed.map(|sealed| self.open_from_user(&spec.name, &sealed)).transpose()?;
         self.create_content::<SecretId>(spec, plain).await
     }
 
-    /// Lists the secrets by ID, without their content.
+    /// Lists the secrets, sorted by ID and without their content.
     pub fn list_secrets(&self, filters: &[Filter]) -> Result<Vec<Arc<Secret>>, Error> {
         list(self.state().secrets(), filters)
     }
@@ -47,9 +47,9 @@ impl ControlApi {
         update: UpdateContent<SecretId>,
     ) -> Result<ContentChanged<SecretId>, Error> {
         let (stored, services) = self.check_update(&update)?;
-        let mut new_version = None;
+        let mut new_content_to_store = None;
         if let Some(sealed) = &update.data {
-            let plain = self.open_sent(&stored.spec.name, sealed)?;
+            let plain = self.open_from_user(&stored.spec.name, sealed)?;
             // A secret with a driver cannot have content, so this check returns the error for that.
             if stored.spec.driver.is_some() {
                 validate::secret(&stored.spec, Some(plain.len()))?;
@@ -62,17 +62,18 @@ impl ControlApi {
                 None => false,
             };
             if !is_newest {
-                let stack = None;
+                // Routes that take their certificate from this secret must accept the new content.
+                let deployed_stack = None;
                 let now = self.system.now();
-                crate::route::check::new_content(&self.state(), id, &plain, stack, now)?;
-                new_version = Some(vault.encode(id, stored.newest() + 1, &plain)?);
+                crate::route::check::new_content(&self.state(), id, &plain, deployed_stack, now)?;
+                new_content_to_store = Some(vault.encode(id, stored.newest() + 1, &plain)?);
             }
         }
-        self.write_update(update, &stored, services, new_version).await
+        self.write_update(update, &stored, services, new_content_to_store).await
     }
 
-    /// Whether the newest version of a secret has this content. Only for callers that may update
-    /// it.
+    /// Whether the newest version of a secret has this content. Only callers that may update the
+    /// secret may use this, because it lets them test guesses.
     pub async fn secret_has_content(&self, id: SecretId, plain: &Plain) -> Result<bool, Error> {
         let state = self.state();
         let Some(newest) = key::secret(&state, id.as_str())?.versions.last() else {
@@ -81,7 +82,7 @@ impl ControlApi {
         Vault::new(Some(self.store_key().await?)).contains(id.into(), newest, plain)
     }
 
-    /// Removes a secret by name, ID or unique ID prefix.
+    /// Removes a secret by name, ID or unique ID prefix, and returns its ID.
     pub async fn remove_secret(&self, key: &str) -> Result<String, Error> {
         self.remove_content::<SecretId>(key).await
     }

@@ -34,7 +34,8 @@ const NAME_TRIES_MAX: usize = 16;
 pub struct ServiceView {
     /// The stored service without its registry credentials.
     pub service: Arc<Service>,
-    /// Number of running tasks on nodes that are not down, without the candidates of a trial.
+    /// Number of running tasks on nodes that are not down. During a canary or blue-green
+    /// deployment, only the tasks of the old, stable spec count.
     pub running_tasks: u64,
     /// Desired number of tasks; for a job, of those that run at the same time.
     pub desired_tasks: u64,
@@ -70,15 +71,15 @@ impl ControlApi {
     ) -> Result<ServiceChanged, Error> {
         let unnamed = spec.name.is_empty();
         let mut tries = 0;
-        self.name_service(&mut spec, tries);
+        self.generate_missing_name(&mut spec, tries);
         let warnings = self.check_new(&mut spec, &image).await?;
-        self.permit_spec(&spec).await?;
+        self.raise_level_for_spec(&spec).await?;
         loop {
             match self.create_named(&spec, &image).await {
                 Err(Error::NameTaken { .. }) if unnamed && tries < NAME_TRIES_MAX => {
                     tries += 1;
                     spec.name.clear();
-                    self.name_service(&mut spec, tries);
+                    self.generate_missing_name(&mut spec, tries);
                 }
                 Err(error) => return Err(error),
                 Ok(service) => return Ok(ServiceChanged { service, warnings }),
@@ -86,8 +87,8 @@ impl ControlApi {
         }
     }
 
-    /// Generates a name if the spec has none.
-    pub(crate) fn name_service(&self, spec: &mut ServiceSpec, tries: usize) {
+    /// Generates a name if the spec has none. `tries` counts earlier names that were in use.
+    pub(crate) fn generate_missing_name(&self, spec: &mut ServiceSpec, tries: usize) {
         if spec.name.is_empty() {
             spec.name = names::random(&mut self.system.random(), tries);
         }
@@ -102,8 +103,9 @@ impl ControlApi {
         // `new_service` repeats these checks on a newer state. Here they report errors before the
         // slow query of the registry, and before the feature level is raised.
         resolve(&self.state(), &mut spec.clone())?;
-        settings::check(&self.state(), None, &Service::new(ServiceId::MIN, spec.clone()))?;
-        self.check_level(required_level(spec))?;
+        let without_id = Service::new(ServiceId::MIN, spec.clone());
+        settings::check(&self.state(), None, &without_id)?;
+        self.check_feature_level(required_level(spec))?;
         let image_warning = self.resolve_image(spec, image).await?;
         let warnings = validate::warnings(spec).into_iter();
         Ok(warnings
@@ -130,9 +132,10 @@ impl ControlApi {
             .check_service(id, &service.spec)
             .and_then(|()| state.check_route_conflicts(id, &service.spec))
             .map_err(Error::from_check)?;
-        let schedule = service.spec.schedule.as_ref();
         let now = self.system.now();
-        service.job_status = service.job_status.map(|_| JobStatus::new(schedule, now));
+        if service.job_status.is_some() {
+            service.job_status = Some(JobStatus::new(service.spec.schedule.as_ref(), now));
+        }
         Ok(service)
     }
 
@@ -143,19 +146,19 @@ impl ControlApi {
     ) -> Result<Arc<Service>, Error> {
         let mut service = self.new_service(&self.state(), spec.clone())?;
         let id = service.id;
-        let credentials = self.stored_credentials(id, image).await?;
+        let credentials = self.credentials_for_store(id, image).await?;
         service.registry_auth = credentials.unwrap_or_default();
         self.propose(vec![Action::Create(Object::from(service))]).await?;
         self.stored_service(id)
     }
 
-    /// Lists the services by ID.
+    /// Lists the services, sorted by ID.
     pub fn list_services(&self, filters: &[Filter]) -> Result<Vec<ServiceView>, Error> {
         let filters = Filters::new(filters, filter::SERVICE)?;
         let state = self.state();
         let services = state.services().filter(|service| crate::filter::service(&filters, service));
         let now = self.system.now();
-        let views = services.map(|service| ServiceView::with_runs(&state, service, now));
+        let views = services.map(|service| ServiceView::with_job_runs(&state, service, now));
         Ok(views.collect())
     }
 
@@ -163,7 +166,7 @@ impl ControlApi {
     pub fn get_service(&self, key: &str) -> Result<ServiceView, Error> {
         let state = self.state();
         let service = key::service(&state, key)?;
-        Ok(ServiceView::with_runs(&state, service, self.system.now()))
+        Ok(ServiceView::with_job_runs(&state, service, self.system.now()))
     }
 
     /// Removes a service. Its tasks stop afterward.
@@ -238,7 +241,7 @@ impl ServiceView {
         }
     }
 
-    fn with_runs(state: &State, service: &Arc<Service>, now: Timestamp) -> Self {
+    fn with_job_runs(state: &State, service: &Arc<Service>, now: Timestamp) -> Self {
         Self { job: JobView::new(state, service, now), ..Self::new(state, service) }
     }
 }

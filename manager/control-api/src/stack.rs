@@ -44,7 +44,7 @@ pub struct DeployStack {
     /// Only determine what would change.
     pub dry_run: bool,
     pub images: ResolveImages,
-    /// Credentials by registry, as in [`ImageOptions`](crate::ImageOptions).
+    /// Credentials by registry, as JSON that is sealed with [`ControlApi::seal_key`].
     pub credentials: BTreeMap<String, Vec<u8>>,
     /// Store the credentials with the services, so that their nodes can use them.
     pub store_credentials: bool,
@@ -69,11 +69,12 @@ impl ControlApi {
     pub async fn deploy_stack(&self, request: DeployStack) -> Result<ChangePlan, Error> {
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;
-        let has_key = !self.stored_cluster()?.content_key.is_empty();
+        let cluster_has_key = !self.stored_cluster()?.content_key.is_empty();
         let mut inputs = Inputs::read(self, request).await?;
-        if !dry_run && !has_key && inputs.vault.key().is_ok() {
+        let needs_key = inputs.vault.key().is_ok();
+        if !dry_run && !cluster_has_key && needs_key {
             // The cluster's key for secrets does not exist yet. Validate with the temporary key
-            // first, so that an invalid stack does not even create the real one.
+            // in `inputs` first, so that an invalid stack does not even create the real one.
             let mut draft = Draft::new(self, &name);
             deploy::plan(&mut draft, &inputs)?;
             draft.finish()?;
@@ -125,7 +126,8 @@ impl ControlApi {
     }
 
     /// Fills a draft with `plan` and writes it, again after a concurrent change. Returns the
-    /// changes, and the IDs of the objects.
+    /// changes, and the IDs of the objects. If the change needs several transactions, `recording`
+    /// decides which of them records the deployment.
     async fn change_stack(
         &self,
         name: &str,
@@ -133,7 +135,8 @@ impl ControlApi {
         recording: Recording,
         plan: impl Fn(&mut Draft<'_>) -> Result<(), Error>,
     ) -> Result<(ChangePlan, Vec<ObjectId>), Error> {
-        let mut tries = 0;
+        let mut retries = 0;
+        // The changes of the last rejected attempt, which may have completed some removals.
         let mut attempted = Changes::default();
         loop {
             let mut draft = Draft::new(self, name);
@@ -144,8 +147,8 @@ impl ControlApi {
             let transactions = Transactions::new(&before, actions.clone(), recording)?;
             if dry_run {
                 match self.with_effects(changes, actions).await {
-                    Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => {
-                        tries += 1;
+                    Err(Error::Stale { .. }) if retries < STALE_RETRIES_MAX => {
+                        retries += 1;
                         attempted = Changes::default();
                         continue;
                     }
@@ -155,12 +158,14 @@ impl ControlApi {
             if actions.is_empty() {
                 return Ok(changes.into_plan());
             }
-            self.permit_actions(&actions).await?;
+            self.raise_level_for_actions(&actions).await?;
             match self.write_stack(transactions).await {
                 Ok(()) => return Ok(changes.into_plan()),
                 // The draft was valid, so a refusal means that the state has changed since.
-                Err(error) if tries < STALE_RETRIES_MAX && !matches!(error, Error::Propose(_)) => {
-                    tries += 1;
+                Err(error)
+                    if retries < STALE_RETRIES_MAX && !matches!(error, Error::Propose(_)) =>
+                {
+                    retries += 1;
                     attempted = changes;
                 }
                 Err(error) => return Err(error),
@@ -180,7 +185,9 @@ impl ControlApi {
             let mut planned = effects.objects.iter();
             let simulated =
                 planned.find(|planned| planned.kind == object.kind && planned.name == object.name);
-            if let Some(simulated) = simulated.filter(|_| object.effect != ObjectEffect::Remove) {
+            if let Some(simulated) = simulated
+                && object.effect != ObjectEffect::Remove
+            {
                 object.fields.clone_from(&simulated.fields);
             }
         }

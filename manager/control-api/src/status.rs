@@ -7,7 +7,7 @@ use types::NodeId;
 /// Status of the Raft group from the perspective of this manager.
 #[boxed::future]
 pub trait MembershipStatus: Send + Sync + 'static {
-    /// ID of the current node.
+    /// ID of the node of this manager.
     fn self_id(&self) -> NodeId;
     /// Raft ID of the leader. `None` if there is no leader.
     fn leader(&self) -> Option<u64>;
@@ -26,7 +26,6 @@ pub trait MembershipStatus: Send + Sync + 'static {
 /// A voter of the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftMember {
-    /// Raft ID of the member.
     pub raft_id: u64,
     /// Address of the member, as `ip:port`.
     pub addr: String,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use store::State;
-use types::filter::{self as keys, Filter, Filters};
+use types::filter::{Filter, Filters};
 use types::{NodeId, ServiceId, Task};
 
 use crate::{ControlApi, Error, filter, key};
@@ -27,7 +27,7 @@ impl ControlApi {
         {
             filter.value = self.status.self_id().to_string();
         }
-        let filters = Filters::new(&filters, keys::TASK)?;
+        let filters = Filters::new(&filters, types::filter::TASK)?;
         let state = self.state();
         let services = services
             .iter()
@@ -52,6 +52,7 @@ impl ControlApi {
         } else {
             tasks.extend(state.tasks().cloned());
         }
+        // Containers without a service have "local" tasks, which are not listed.
         tasks.retain(|task| !task.is_local() && filter::task(&filters, &state, task));
         // An empty result may come from a filter with an unknown node, which is an error.
         if tasks.is_empty() {
@@ -70,8 +71,8 @@ impl ControlApi {
     pub fn is_up_to_date(&self, task: &Task) -> Option<bool> {
         let state = self.state();
         let service = state.service(task.service_id)?;
-        // During a trial no task counts as up to date. Otherwise Docker's CLI would report the end
-        // of the update as soon as each slot has a candidate.
+        // During a trial (a canary deployment) no task counts as up to date. Otherwise Docker's CLI
+        // would report the end of the update as soon as each slot has a task with the new spec.
         Some(service.open_trial().is_none() && orchestrator::is_up_to_date(&state, service, task))
     }
 }

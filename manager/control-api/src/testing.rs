@@ -12,9 +12,10 @@ use transport::authorize::Caller;
 use types::logs::{LogBatch, LogOptions, LogSelector};
 use types::network_check::NodeCheck;
 use types::node::{Availability, ManagerStatus, NodeDescription, NodeState, NodeStatus};
+use types::secret::{FileTarget, ReferenceTarget};
 use types::{
-    Cluster, ContainerRequest, Labels, Node, NodeId, NodeRole, NodeSpec, Service, ServiceSpec,
-    Task, TaskId, TaskState, TaskStatus, Timestamp, cluster::RootCaState,
+    Cluster, ContainerRequest, Node, NodeId, NodeRole, NodeSpec, Service, ServiceSpec, Task,
+    TaskId, TaskState, TaskStatus, Timestamp, cluster::RootCaState,
 };
 
 use crate::{ControlApi, Error, LeaderRequests, LogStream, MembershipStatus, RaftMember};
@@ -33,12 +34,8 @@ impl FakeMembership {
         self.unreachable.lock().insert(raft_id);
     }
 
-    pub(crate) fn lead(&self, raft_id: u64) {
+    pub(crate) fn set_leader(&self, raft_id: u64) {
         *self.leader.lock() = Some(raft_id);
-    }
-
-    pub(crate) fn leave(&self, raft_id: u64) {
-        self.members.lock().retain(|id| *id != raft_id);
     }
 }
 
@@ -55,6 +52,7 @@ impl MembershipStatus for FakeMembership {
     }
     fn managers(&self) -> Vec<RaftMember> {
         let members = self.members.lock();
+        // The order is reversed, so that tests notice if the API fails to list the leader first.
         members
             .iter()
             .rev()
@@ -62,7 +60,7 @@ impl MembershipStatus for FakeMembership {
             .collect()
     }
     async fn remove_member(&self, raft_id: u64) -> Result<(), String> {
-        self.leave(raft_id);
+        self.members.lock().retain(|id| *id != raft_id);
         Ok(())
     }
 }
@@ -103,12 +101,22 @@ pub(crate) struct Fixture {
     pub(crate) leader: Arc<FakeLeader>,
     pub(crate) store: Store,
     proposer: Arc<LocalProposer>,
+    /// The number of tasks that [`Self::task_in_slot`] has stored.
+    task_count: Mutex<u128>,
 }
 
 impl Fixture {
-    /// Creates `managers` managers and then `workers` workers, with the hostnames n1, n2 and so on.
-    /// These numbers are also their node IDs and Raft IDs. The API belongs to n1.
-    pub(crate) async fn new(managers: u64, workers: u64) -> Self {
+    pub(crate) async fn single_manager() -> Self {
+        Self::with_managers_and_workers(1, 0).await
+    }
+
+    pub(crate) async fn manager_with_workers(workers: u64) -> Self {
+        Self::with_managers_and_workers(1, workers).await
+    }
+
+    /// Creates the managers and then the workers, with the hostnames n1, n2 and so on. These
+    /// numbers are also their node IDs and Raft IDs. The API belongs to n1.
+    pub(crate) async fn with_managers_and_workers(managers: u64, workers: u64) -> Self {
         let store = Store::new();
         let proposer = Arc::new(LocalProposer::new(store.clone()));
         let group = Arc::new(FakeMembership::default());
@@ -116,38 +124,39 @@ impl Fixture {
         group.members.lock().extend(1..=managers);
         let api = ControlApi::new(store.clone(), proposer.clone(), group.clone(), leader.clone())
             .as_caller(Caller::Local);
-        let fixture = Self { api, group, leader, store, proposer };
-        fixture.put(cluster()).await;
+        let fixture = Self { api, group, leader, store, proposer, task_count: Mutex::new(0) };
+        fixture.insert(cluster()).await;
         for number in 1..=managers + workers {
-            fixture.put(node(number, managers)).await;
+            fixture.insert(node(number, managers)).await;
         }
         fixture
     }
 
-    pub(crate) async fn put(&self, object: impl Into<Object>) {
-        self.act(Action::Create(object.into())).await;
+    pub(crate) async fn insert(&self, object: impl Into<Object>) {
+        self.commit(Action::Create(object.into())).await;
     }
 
-    pub(crate) async fn act(&self, action: Action) {
+    pub(crate) async fn commit(&self, action: Action) {
         self.proposer.propose(vec![action]).await.unwrap();
     }
 
-    pub(crate) async fn service(&self, name: &str) -> Arc<Service> {
+    pub(crate) async fn add_service(&self, name: &str) -> Arc<Service> {
         self.api.create_service(spec(name)).await.unwrap().service
     }
 
-    /// Stores a task of the service. `number` becomes its ID, and `node` is the number of its node.
-    pub(crate) async fn task(
+    /// Stores a task of the service on the node with this hostname. Later tasks have higher IDs.
+    pub(crate) async fn task_in_slot(
         &self,
-        number: u128,
-        service: &Service,
         slot: u64,
-        node: u64,
+        service: &Service,
+        hostname: &str,
         state: TaskState,
     ) -> TaskId {
-        let id = TaskId::from_number(number);
-        self.put(Task {
-            node_id: Some(NodeId::from_number(node.into())),
+        *self.task_count.lock() += 1;
+        // The shift gives each ID its own prefix.
+        let id = TaskId::from_number(*self.task_count.lock() << 100);
+        self.insert(Task {
+            node_id: Some(node_id(hostname)),
             status: TaskStatus { state, ..TaskStatus::default() },
             ..Task::new(id, service, slot)
         })
@@ -155,11 +164,22 @@ impl Fixture {
         id
     }
 
-    pub(crate) async fn node_state(&self, number: u64, state: NodeState) {
-        let node = NodeId::from_number(number.into());
+    pub(crate) async fn set_node_state(&self, hostname: &str, state: NodeState) {
+        let node = node_id(hostname);
         let status = NodeStatus { state, ..NodeStatus::default() };
-        self.act(Action::NodeStatus { node, status, description: None }).await;
+        self.commit(Action::NodeStatus { node, status, description: None }).await;
     }
+}
+
+/// The ID of the fixture's node with this hostname, such as `n2`.
+pub(crate) fn node_id(hostname: &str) -> NodeId {
+    NodeId::from_number(hostname.trim_start_matches('n').parse().unwrap())
+}
+
+/// The target of a secret or config: a file of root that all users can read.
+pub(crate) fn file_target(name: &str) -> ReferenceTarget {
+    let file = FileTarget { name: name.into(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
+    ReferenceTarget::File(file)
 }
 
 pub(crate) fn spec(name: &str) -> ServiceSpec {
@@ -183,23 +203,18 @@ pub(crate) fn cluster() -> Cluster {
     }
 }
 
-fn node(number: u64, managers: u64) -> Node {
-    let manager = number <= managers;
-    let role = if manager { NodeRole::Manager } else { NodeRole::Worker };
+fn node(number: u64, manager_count: u64) -> Node {
+    let is_manager = number <= manager_count;
+    let role = if is_manager { NodeRole::Manager } else { NodeRole::Worker };
     Node {
-        spec: NodeSpec {
-            name: String::new(),
-            labels: Labels::new(),
-            role,
-            availability: Availability::Active,
-        },
+        spec: NodeSpec { role, availability: Availability::Active, ..NodeSpec::default() },
         role,
         description: Some(NodeDescription {
             hostname: format!("n{number}"),
             ..NodeDescription::default()
         }),
         status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
-        manager_status: manager
+        manager_status: is_manager
             .then(|| ManagerStatus { raft_id: number, addr: format!("10.0.0.{number}:2377") }),
         ..Node::new(NodeId::from_number(number.into()))
     }

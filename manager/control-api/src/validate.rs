@@ -75,14 +75,14 @@ pub(crate) fn valid<T>(field: impl Display, value: Result<T, impl Display>) -> R
     value.map_err(|problem| Invalid::new(field, problem))
 }
 
-/// Applies `value` to each item of a list, and reports the first error with the item's index.
+/// Applies `parse` to each item of a list, and reports the first error with the item's index.
 fn each<I, T, E: Display>(
     field: &str,
     items: impl IntoIterator<Item = I>,
-    value: impl Fn(I) -> Result<T, E>,
+    parse: impl Fn(I) -> Result<T, E>,
 ) -> Checked {
     let mut items = items.into_iter().enumerate();
-    items.try_for_each(|(index, item)| valid(format!("{field}[{index}]"), value(item)).map(drop))
+    items.try_for_each(|(index, item)| valid(format!("{field}[{index}]"), parse(item)).map(drop))
 }
 
 /// Validates a service, as far as possible without the cluster.
@@ -111,6 +111,7 @@ pub fn service_spec(spec: &ServiceSpec) -> Checked {
 #[must_use]
 pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = placement::warnings(spec);
+    // A step with a share of 1 to 99 percent sends connections to both old and new tasks.
     let divides_connections = spec.update_steps().iter().any(|step| (1..100).contains(&step.share));
     if divides_connections && spec.endpoint.mode == EndpointMode::Dnsrr {
         warnings.push("with the endpoint mode dnsrr, new tasks receive no connections before a step with 100%".to_owned());
@@ -140,7 +141,7 @@ fn check_schedule(schedule: &Schedule, mode: ServiceMode) -> Checked {
     parsed.map_err(|error| Invalid::new(format!("Schedule.{}", error.field), error.problem))
 }
 
-/// Validates the labels of a node. All roles and availabilities are valid.
+/// Validates the name and labels of a node. All roles and availabilities are valid.
 pub fn node_spec(spec: &NodeSpec) -> Checked {
     text::no_nul("Name", &spec.name)?;
     labels("Labels", &spec.labels)

@@ -1,4 +1,6 @@
-//! Starts moves of volumes, and reports their progress. The leader and the two nodes do the rest.
+//! Starts moves of volumes, and reports their progress. The leader and the two nodes do the rest:
+//! the files are copied from the source to the target, and then the move "switches", after which
+//! the copy on the target is the valid one.
 
 use std::collections::BTreeSet;
 
@@ -57,10 +59,10 @@ impl ControlApi {
             })
         };
         // A refused request must not raise the feature level.
-        let planned = plan()?.id;
-        if planned != id {
+        let planned_id = plan()?.id;
+        if planned_id != id {
             // A stored move already does what is requested.
-            return Ok(planned);
+            return Ok(planned_id);
         }
         self.require_level(VOLUME_MOVE_LEVEL).await?;
         // Concurrent requests conflict in the version of the cluster, and are checked again.
@@ -132,7 +134,8 @@ impl ControlApi {
     }
 }
 
-/// A clause for an error if the volume's last move waits for the unready node that has its data.
+/// A clause for an error message, if the last move of the volume still awaits the confirmation of
+/// the node with the valid copy, and that node is not ready.
 fn waiting_move_hint(state: &State, request: MoveRequest<'_>) -> Option<String> {
     state.volume_moves().iter().find_map(|moving| {
         let node = state.node(moving.holder())?;
@@ -159,7 +162,7 @@ mod tests {
 
     #[tokio::test]
     async fn refusal_names_the_node_for_which_the_last_move_waits() {
-        let fixture = Fixture::new(1, 2).await;
+        let fixture = Fixture::manager_with_workers(2).await;
         let source = NodeId::from_number(2);
         let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
         cluster.volume_moves.push(VolumeMove {
@@ -173,8 +176,8 @@ mod tests {
             error: String::new(),
             changed_at: Timestamp::default(),
         });
-        fixture.act(Action::Update(cluster.into())).await;
-        fixture.node_state(2, NodeState::Down).await;
+        fixture.commit(Action::Update(cluster.into())).await;
+        fixture.set_node_state("n2", NodeState::Down).await;
         let error = fixture.api.move_volume("db", None, Some("n3")).await.unwrap_err();
         let expected = "waits for node n2, which is down";
         assert!(error.to_string().ends_with(expected), "{error}");
@@ -182,8 +185,9 @@ mod tests {
 
     #[tokio::test]
     async fn volume_without_a_move_has_not_switched() {
-        let fixture = Fixture::new(1, 0).await;
-        let error = fixture.api.cancel_volume_move("db", "").await.unwrap_err();
+        let fixture = Fixture::single_manager().await;
+        let any_source = "";
+        let error = fixture.api.cancel_volume_move("db", any_source).await.unwrap_err();
         assert_eq!(error.to_string(), "volume db is not moving");
     }
 }

@@ -1,4 +1,5 @@
-//! Updates the settings of the cluster, the unlock key and the data encryption keys.
+//! Updates the settings of the cluster, the data keys and the unlock key. Data keys encrypt the
+//! Raft logs. With autolock, the unlock key encrypts them, and a restarted manager needs it.
 
 use types::certificate::AcmeAccount;
 use types::feature_level::cluster_level;
@@ -14,12 +15,12 @@ pub struct ClusterUpdate {
     pub spec: Option<(ClusterSpec, Version)>,
     /// Replaces the unlock key. A manager that is offline now needs the old key at its next start.
     pub rotate_unlock_key: bool,
-    /// Replaces the keys that encrypt the Raft logs.
+    /// Replaces the data keys of all managers.
     pub rotate_data_keys: bool,
 }
 
 impl ControlApi {
-    /// Updates the settings, the unlock key or the data encryption keys.
+    /// Updates the settings, the unlock key or the data keys.
     ///
     /// # Errors
     /// Fails if a setting is out of range, the settings changed since they were read, or there is
@@ -28,7 +29,7 @@ impl ControlApi {
         let mut account = None;
         if let Some((spec, version)) = &mut update.spec {
             validate::cluster_spec(spec, self.cert_expiry_min)?;
-            self.check_level(cluster_level(spec))?;
+            self.check_feature_level(cluster_level(spec))?;
             account = self.register_acme_account(spec, version).await?;
         }
         let new_key = new_unlock_key()?;
@@ -53,10 +54,10 @@ impl ControlApi {
         version: &mut Version,
     ) -> Result<Option<AcmeAccount>, Error> {
         let before = self.stored_cluster()?;
-        let Some(settings) = spec.routes.as_mut().filter(|_| before.meta.version == *version)
-        else {
+        if before.meta.version != *version {
             return Ok(None);
-        };
+        }
+        let Some(settings) = spec.routes.as_mut() else { return Ok(None) };
         let same_authority = before.acme().filter(|acme| {
             (&acme.acme_directory, &acme.acme_root)
                 == (&settings.acme_directory, &settings.acme_root)
@@ -82,8 +83,8 @@ impl ControlApi {
             ))
         })?;
         settings.acme_terms = terms;
-        // `store_key` may have created the key and thereby changed the version of the cluster. That
-        // must not make the user's update stale, unless the settings have changed too.
+        // `store_key` may have created the cluster's key for secrets, and thereby changed its
+        // version. That must not make the user's update stale, unless the settings changed too.
         let after = self.stored_cluster()?;
         if after.spec == before.spec {
             *version = after.meta.version;
@@ -117,7 +118,7 @@ fn plan(cluster: &Cluster, update: &ClusterUpdate, new_key: &str) -> Result<Clus
             ));
         }
         cluster.spec = ClusterSpec {
-            // Earlier clients do not send these settings, so missing ones keep their values.
+            // Older clients do not send these settings, so missing ones keep their values.
             replace_after: spec.replace_after.or(cluster.spec.replace_after),
             verify_local_images: spec.verify_local_images.or(cluster.spec.verify_local_images),
             routes: spec.routes.clone().or(cluster.spec.routes),
@@ -136,7 +137,7 @@ fn plan(cluster: &Cluster, update: &ClusterUpdate, new_key: &str) -> Result<Clus
     if is_locked && (!has_key || update.rotate_unlock_key) {
         new_key.clone_into(&mut lock.unlock_key);
         lock.key_version += 1;
-        // Re-encrypts data whose key was stored in plaintext or sealed with the old unlock key.
+        // A new epoch replaces the data keys, which were in plaintext or under the old unlock key.
         lock.data_key_epoch += 1;
     } else if !is_locked && has_key {
         lock.unlock_key.clear();
@@ -154,6 +155,9 @@ mod tests {
     use super::*;
     use crate::testing;
 
+    const AUTOLOCK: bool = true;
+    const NO_AUTOLOCK: bool = false;
+
     fn cluster(is_locked: bool, key: &str) -> Cluster {
         let mut cluster = testing::cluster();
         cluster.spec.autolock_managers = is_locked;
@@ -162,48 +166,41 @@ mod tests {
         cluster
     }
 
-    fn lock_after(old: &Cluster, autolock: bool, unlock_key: bool, data_keys: bool) -> ClusterLock {
-        let mut spec = old.spec.clone();
-        spec.autolock_managers = autolock;
-        let update = ClusterUpdate {
-            spec: Some((spec, old.meta.version)),
-            rotate_unlock_key: unlock_key,
-            rotate_data_keys: data_keys,
-        };
-        plan(old, &update, "new_key").unwrap().lock
-    }
-
     #[test]
     fn keys_depend_on_autolock_setting() {
-        let unlocked = cluster(false, "");
-        let locked = cluster(true, "old");
-        // ((cluster, autolock, rotate unlock key, rotate data keys), (key, key version, epoch))
-        let table = [
-            ((&unlocked, false, false, false), ("", 3, 5)),
-            ((&unlocked, false, false, true), ("", 3, 6)),
-            ((&unlocked, true, false, false), ("new_key", 4, 6)),
-            ((&locked, true, false, false), ("old", 3, 5)),
-            ((&locked, true, true, false), ("new_key", 4, 6)),
-            ((&locked, true, false, true), ("old", 3, 6)),
-            ((&locked, false, false, false), ("", 4, 5)),
-        ];
-        for ((before, autolock, unlock_key, data_keys), expected) in table {
-            let after = lock_after(before, autolock, unlock_key, data_keys);
+        let unlocked = cluster(NO_AUTOLOCK, "");
+        let locked = cluster(AUTOLOCK, "old");
+        let no_rotation = ClusterUpdate::default();
+        let new_unlock_key = ClusterUpdate { rotate_unlock_key: true, ..ClusterUpdate::default() };
+        let new_data_keys = ClusterUpdate { rotate_data_keys: true, ..ClusterUpdate::default() };
+        // Expected: the unlock key, its version (3 before), the epoch of the data keys (5 before).
+        for (before, autolock, rotation, expected) in [
+            (&unlocked, NO_AUTOLOCK, &no_rotation, ("", 3, 5)),
+            (&unlocked, NO_AUTOLOCK, &new_data_keys, ("", 3, 6)),
+            (&unlocked, AUTOLOCK, &no_rotation, ("new_key", 4, 6)),
+            (&locked, AUTOLOCK, &no_rotation, ("old", 3, 5)),
+            (&locked, AUTOLOCK, &new_unlock_key, ("new_key", 4, 6)),
+            (&locked, AUTOLOCK, &new_data_keys, ("old", 3, 6)),
+            (&locked, NO_AUTOLOCK, &no_rotation, ("", 4, 5)),
+        ] {
+            let spec = ClusterSpec { autolock_managers: autolock, ..before.spec.clone() };
+            let update = ClusterUpdate { spec: Some((spec, before.meta.version)), ..*rotation };
+            let after = plan(before, &update, "new_key").unwrap().lock;
             let found = (after.unlock_key.as_str(), after.key_version, after.data_key_epoch);
-            assert_eq!(found, expected, "{autolock} {unlock_key} {data_keys}");
+            assert_eq!(found, expected, "{autolock} {rotation:?}");
         }
     }
 
     #[test]
     fn unlock_key_rotation_requires_autolock() {
         let update = ClusterUpdate { rotate_unlock_key: true, ..ClusterUpdate::default() };
-        let error = plan(&cluster(false, ""), &update, "new_key").unwrap_err();
+        let error = plan(&cluster(NO_AUTOLOCK, ""), &update, "new_key").unwrap_err();
         assert!(error.to_string().contains("not turned on"), "{error}");
     }
 
     #[test]
     fn stale_settings_are_rejected() {
-        let before = cluster(false, "");
+        let before = cluster(NO_AUTOLOCK, "");
         let update = ClusterUpdate {
             spec: Some((before.spec.clone(), Version { index: before.meta.version.index + 1 })),
             ..ClusterUpdate::default()

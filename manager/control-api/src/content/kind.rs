@@ -25,6 +25,7 @@ pub(crate) trait ContentKind:
     /// Validates a new secret or config. `size` is the size of its content, if it has any.
     fn check(spec: &ContentSpec, size: Option<usize>) -> Checked;
     fn object(content: Arc<Content<Self>>) -> Object;
+    /// The size of the object as a protobuf message, which counts toward that of a transaction.
     fn encoded_bytes(content: &Content<Self>) -> usize;
 }
 

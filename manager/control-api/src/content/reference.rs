@@ -66,7 +66,7 @@ fn check_name(kind: Kind, requested: &str, stored: &str) -> Result<(), Error> {
 }
 
 /// Checks a reference with this name and version against the secret or config that it selects.
-/// Returns the number of the version.
+/// Returns the number of the version, which is the newest one if `requested` is 0.
 fn resolve_version<Id: ContentKind>(
     content: &Content<Id>,
     name: &str,
@@ -77,7 +77,7 @@ fn resolve_version<Id: ContentKind>(
     let newest = content.newest();
     let version = if requested == 0 { newest } else { requested };
     let exists = content.versions.iter().any(|known| known.number == version);
-    // A secret with a driver has no stored versions.
+    // A secret whose content comes from a driver has no stored versions, and `newest` is 1 for it.
     let has_driver = kind == Kind::Secret && content.spec.driver.is_some();
     if exists || has_driver && version == newest {
         return Ok(version);

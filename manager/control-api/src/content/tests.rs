@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use seal::Plain;
-use types::secret::{ConfigReference, Driver, FileTarget, ReferenceTarget, SecretReference};
+use types::secret::{ConfigReference, Driver, SecretReference};
 use types::{Config, ConfigSpec, Secret, SecretId, SecretSpec, ServiceSpec};
 
-use crate::testing::{Fixture, spec};
+use crate::testing::{Fixture, file_target, spec};
 use crate::{ContentChanged, Error, UpdateContent, UpdateService, key};
 
 fn secret_named(name: &str) -> SecretSpec {
@@ -17,15 +17,7 @@ fn config_named(name: &str) -> ConfigSpec {
     ConfigSpec { name: name.into(), ..ConfigSpec::default() }
 }
 
-fn file(name: &str) -> ReferenceTarget {
-    ReferenceTarget::File(FileTarget {
-        name: name.into(),
-        uid: "0".into(),
-        gid: "0".into(),
-        mode: 0o444,
-    })
-}
-
+/// A service that uses these secrets and configs. Version 0 in a reference selects the newest.
 fn service_using(name: &str, secrets: &[&Secret], configs: &[&Config]) -> ServiceSpec {
     let mut spec = spec(name);
     let container = &mut Arc::make_mut(&mut spec.task).container;
@@ -34,7 +26,7 @@ fn service_using(name: &str, secrets: &[&Secret], configs: &[&Config]) -> Servic
             secret_id: secret.id,
             secret_name: secret.spec.name.clone(),
             version: 0,
-            target: file(&secret.spec.name),
+            target: file_target(&secret.spec.name),
         });
     }
     for config in configs {
@@ -42,7 +34,7 @@ fn service_using(name: &str, secrets: &[&Secret], configs: &[&Config]) -> Servic
             config_id: config.id,
             config_name: config.spec.name.clone(),
             version: 0,
-            target: file(&config.spec.name),
+            target: file_target(&config.spec.name),
         });
     }
     spec
@@ -59,10 +51,12 @@ impl Fixture {
         self.api.create_secret(secret_named(name), sealed).await.unwrap()
     }
 
+    /// Gives the secret, as it was `read`, the new content `text`.
     async fn update(&self, read: &Secret, text: &str) -> Result<ContentChanged<SecretId>, Error> {
         self.update_limited_to(read, Some(text), None).await
     }
 
+    /// Without `text` the content stays. Without `services`, all that use the secret are updated.
     async fn update_limited_to(
         &self,
         read: &Secret,
@@ -91,7 +85,7 @@ impl Fixture {
 
 #[tokio::test]
 async fn stored_secrets_are_encrypted() {
-    let f = Fixture::new(1, 0).await;
+    let f = Fixture::single_manager().await;
     f.secret("db", "hunter2").await;
     let secret = f.stored_secret("db");
     let key = f.api.store_key().await.unwrap();
@@ -108,7 +102,7 @@ async fn stored_secrets_are_encrypted() {
 
 #[tokio::test]
 async fn names_are_unique_and_drivers_provide_content() {
-    let f = Fixture::new(1, 0).await;
+    let f = Fixture::single_manager().await;
     let secret = f.secret("db", "a").await;
     let taken = f.api.create_secret(secret_named("DB"), Some(f.sealed("DB", "b"))).await;
     assert!(matches!(taken, Err(Error::NameTaken { .. })), "{taken:?}");
@@ -122,12 +116,13 @@ async fn names_are_unique_and_drivers_provide_content() {
     assert!(error.to_string().contains("driver"), "{error}");
     let service =
         f.api.create_service(service_using("web", &[&external, &secret], &[])).await.unwrap();
+    // Although it stores no versions, a reference to a secret with a driver gets version 1.
     assert_eq!(service.service.spec.task.container.secrets[0].version, 1);
 }
 
 #[tokio::test]
 async fn references_are_checked_and_used_content_is_kept() {
-    let f = Fixture::new(1, 0).await;
+    let f = Fixture::single_manager().await;
     let secret = f.secret("db", "a").await;
     let config = f.api.create_config(config_named("app"), b"x".to_vec()).await.unwrap();
     for name in ["one", "two"] {
@@ -159,14 +154,14 @@ async fn references_are_checked_and_used_content_is_kept() {
 
 #[tokio::test]
 async fn new_content_updates_services_and_can_be_rolled_back() {
-    let f = Fixture::new(1, 0).await;
+    let f = Fixture::single_manager().await;
     let secret = f.secret("db", "a").await;
     let other = f.secret("other", "o").await;
     for name in ["one", "two"] {
         f.api.create_service(service_using(name, &[&secret], &[])).await.unwrap();
     }
-    f.api.create_service(service_using("aside", &[&other], &[])).await.unwrap();
-    let aside = f.api.get_service("aside").unwrap().service;
+    f.api.create_service(service_using("unrelated", &[&other], &[])).await.unwrap();
+    let unrelated = f.api.get_service("unrelated").unwrap().service;
 
     let same = f.update(&secret, "a").await.unwrap();
     assert!(same.services.is_empty());
@@ -175,12 +170,12 @@ async fn new_content_updates_services_and_can_be_rolled_back() {
     let changed = f.update(&secret, "b").await.unwrap();
     assert_eq!((changed.services.len(), changed.content.newest()), (2, 2));
     assert_eq!((f.secret_version_of("one"), f.secret_version_of("two")), (2, 2));
-    assert_eq!(f.api.get_service("aside").unwrap().service, aside);
+    assert_eq!(f.api.get_service("unrelated").unwrap().service, unrelated);
     let stale = f.update(&secret, "c").await.unwrap_err();
     assert!(matches!(stale, Error::Stale { .. }), "{stale}");
 
-    let one = f.api.get_service("one").unwrap().service;
-    f.api.update_service(UpdateService::rollback(one.id, one.meta.version)).await.unwrap();
+    let service = f.api.get_service("one").unwrap().service;
+    f.api.update_service(UpdateService::rollback(service.id, service.meta.version)).await.unwrap();
     assert_eq!((f.secret_version_of("one"), f.secret_version_of("two")), (1, 2));
     // The same content updates the service that was rolled back.
     let again = f.update(&changed.content, "b").await.unwrap();
@@ -190,7 +185,7 @@ async fn new_content_updates_services_and_can_be_rolled_back() {
 
 #[tokio::test]
 async fn updates_can_be_limited_to_services() {
-    let f = Fixture::new(1, 0).await;
+    let f = Fixture::single_manager().await;
     let secret = f.secret("db", "a").await;
     for name in ["one", "two"] {
         let spec = service_using(name, &[&secret], &[]);
@@ -206,6 +201,7 @@ async fn updates_can_be_limited_to_services() {
     assert!(matches!(unknown, Err(Error::NotFound { .. })), "{unknown:?}");
     assert_eq!(f.api.get_secret("db").unwrap().newest(), 1);
 
+    // An empty selection only stores the new version. A later update switches one service to it.
     let stored = f.update_limited_to(&secret, Some("b"), Some(&[])).await.unwrap();
     assert_eq!((stored.content.newest(), stored.services.len()), (2, 0));
     assert_eq!(versions(), (1, 1));
@@ -216,7 +212,7 @@ async fn updates_can_be_limited_to_services() {
 
 #[tokio::test]
 async fn many_services_are_updated_in_several_transactions() {
-    let f = Fixture::new(1, 0).await;
+    let f = Fixture::single_manager().await;
     let secret = f.secret("db", "a").await;
     // A transaction has at most 200 actions, so 230 services need two transactions.
     for number in 0..230 {
@@ -231,7 +227,7 @@ async fn many_services_are_updated_in_several_transactions() {
 
 #[tokio::test]
 async fn large_configs_get_new_versions() {
-    let f = Fixture::new(1, 0).await;
+    let f = Fixture::single_manager().await;
     let mut config = f.api.create_config(config_named("app"), vec![b'x'; 1_000_000]).await.unwrap();
     for number in 2..5 {
         let update = UpdateContent {
@@ -250,7 +246,7 @@ async fn large_configs_get_new_versions() {
 
 #[tokio::test]
 async fn only_labels_and_content_can_change() {
-    let f = Fixture::new(1, 0).await;
+    let f = Fixture::single_manager().await;
     let secret = f.secret("db", "a").await;
     let update = |spec| UpdateContent {
         id: secret.id,

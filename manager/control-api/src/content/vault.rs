@@ -5,7 +5,7 @@ use types::secret::{ContentId, ContentKey, ContentVersion};
 
 use crate::Error;
 
-/// Reads and writes the data of versions.
+/// Encodes and compares the content of the numbered versions of secrets and configs.
 pub(crate) struct Vault {
     /// The key that encrypts secrets in the store. May be `None` if only configs are handled.
     key: Option<StoreKey>,
@@ -41,10 +41,10 @@ impl Vault {
     ) -> Result<bool, Error> {
         let data = version.data.bytes();
         match id {
-            ContentId::Config(_) => Ok(*data == ***plain),
+            ContentId::Config(_) => Ok(data == plain.as_slice()),
             ContentId::Secret(_) => {
                 let opened = self.key()?.open(&context(id, version.number), data);
-                Ok(*opened.map_err(Error::Seal)? == **plain)
+                Ok(opened.map_err(Error::Seal)?.as_slice() == plain.as_slice())
             }
         }
     }
@@ -55,7 +55,7 @@ impl Vault {
     }
 }
 
-/// The context to which the encrypted content of a version is bound.
+/// The associated data of the encryption, which binds the content to its secret and version.
 fn context(id: ContentId, version: u64) -> Vec<u8> {
     ContentKey { id, version, task: None }.context()
 }

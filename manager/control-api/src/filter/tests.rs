@@ -14,12 +14,13 @@ fn filters(text: &str) -> Vec<Filter> {
 
 #[tokio::test]
 async fn nodes_are_selected() {
-    let fixture = Fixture::new(2, 1).await;
+    let fixture = Fixture::with_managers_and_workers(2, 1).await;
     for (text, expected) in [
         ("", "n1 n2 n3"),
         ("role=manager", "n1 n2"),
         ("name=n1 name=n3 role=Worker", "n3"),
         ("id=0000000000000000000000002", "n2"),
+        // No node has this label, neither from its daemon (`label`) nor from a user.
         ("label=zone", ""),
         ("node.label=zone", ""),
     ] {
@@ -31,7 +32,7 @@ async fn nodes_are_selected() {
 
 #[tokio::test]
 async fn services_and_tasks_are_selected() {
-    let fixture = Fixture::new(1, 1).await;
+    let fixture = Fixture::manager_with_workers(1).await;
     let mut labeled = spec("web");
     labeled.labels.insert("owner".into(), "ops".into());
     let web = fixture.api.create_service(labeled).await.unwrap().service;
@@ -49,9 +50,9 @@ async fn services_and_tasks_are_selected() {
     }
 
     // web.1 runs on n1, and web.2 has failed on n2. Both have the desired state `running`.
-    fixture.task(1, &web, 1, 1, TaskState::Running).await;
-    fixture.task(2, &web, 2, 2, TaskState::Failed).await;
-    for (text, expected) in [
+    fixture.task_in_slot(1, &web, "n1", TaskState::Running).await;
+    fixture.task_in_slot(2, &web, "n2", TaskState::Failed).await;
+    for (text, expected_count) in [
         ("desired-state=running", 2),
         ("desired-state=shutdown", 0),
         ("node=N2", 1),
@@ -61,7 +62,7 @@ async fn services_and_tasks_are_selected() {
         ("id=zz", 0),
     ] {
         let tasks = fixture.api.list_tasks(&[], &[], &filters(text)).unwrap();
-        assert_eq!(tasks.len(), expected, "{text}");
+        assert_eq!(tasks.len(), expected_count, "{text}");
     }
     let missing = fixture.api.list_tasks(&[], &[], &filters("node=n9"));
     assert_eq!(missing.unwrap_err().to_string(), "node n9 not found");
@@ -69,7 +70,7 @@ async fn services_and_tasks_are_selected() {
 
 #[tokio::test]
 async fn networks_are_selected_and_pruned() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let api = &fixture.api;
     for name in ["web", "db", "test"] {
         let mut spec = NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() };
@@ -82,6 +83,7 @@ async fn networks_are_selected_and_pruned() {
     Arc::make_mut(&mut used.task).networks =
         vec![types::network::NetworkAttachmentSpec { target: "web".into(), ..Default::default() }];
     api.create_service(used).await.unwrap();
+    // A service uses `web`, so only `db` and `test` are dangling. Three networks are predefined.
     let names = |text: &str| {
         let networks = api.list_networks(&filters(text)).unwrap();
         let names = networks.iter().map(|view| view.network.spec.name.clone());
@@ -107,7 +109,7 @@ async fn networks_are_selected_and_pruned() {
 
 #[tokio::test]
 async fn configs_are_selected() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     for name in ["app", "web"] {
         let mut spec = ConfigSpec { name: name.to_owned(), ..ConfigSpec::default() };
         spec.labels.insert("for".into(), name.into());

@@ -7,11 +7,11 @@ use crate::testing::Fixture;
 
 #[tokio::test]
 async fn services_are_found_by_id_then_name_then_prefix() {
-    let fixture = Fixture::new(1, 0).await;
-    let web = fixture.service("Web").await;
+    let fixture = Fixture::single_manager().await;
+    let web = fixture.add_service("Web").await;
     // An exact name takes precedence over the ID prefix of another service.
     let prefix = &web.id.as_str()[..4];
-    let named_like_prefix = fixture.service(prefix).await;
+    let named_like_prefix = fixture.add_service(prefix).await;
     let find = |key: &str| fixture.api.get_service(key).map(|view| view.service.id);
     assert_eq!(find(web.id.as_str()), Ok(web.id));
     assert_eq!(find("web"), Ok(web.id), "names are compared without case");
@@ -28,10 +28,11 @@ async fn services_are_found_by_id_then_name_then_prefix() {
 
 #[tokio::test]
 async fn nodes_are_found_by_self_hostname_and_prefix() {
-    let fixture = Fixture::new(1, 2).await;
+    let fixture = Fixture::manager_with_workers(2).await;
     let find = |key: &str| fixture.api.get_node(key).map(|view| view.node.id);
     assert_eq!(find("self"), Ok(NodeId::from_number(1)));
     assert_eq!(find("N2"), Ok(NodeId::from_number(2)));
+    // The IDs of all three nodes start with zeros.
     assert_eq!(
         find("000").unwrap_err().to_string(),
         "node 000 is ambiguous (3 matches found): use more characters of the ID"
@@ -40,7 +41,7 @@ async fn nodes_are_found_by_self_hostname_and_prefix() {
     // Hostnames do not have to be unique.
     let mut twin = types::Node::clone(fixture.store.state().node(NodeId::from_number(2)).unwrap());
     twin.id = NodeId::from_number(1 << 90);
-    fixture.put(twin).await;
+    fixture.insert(twin).await;
     assert_eq!(
         find("n2").unwrap_err().to_string(),
         "node n2 is ambiguous (2 matches found): use more characters of the ID"
@@ -49,14 +50,14 @@ async fn nodes_are_found_by_self_hostname_and_prefix() {
 
 #[tokio::test]
 async fn task_name_selects_live_task() {
-    let fixture = Fixture::new(1, 1).await;
-    let web = fixture.service("web").await;
-    // Both tasks are in slot 1 on n2. Both are live until the old one is meant to shut down.
-    let old = fixture.task(1, &web, 1, 2, TaskState::Failed).await;
-    let new = fixture.task(2, &web, 1, 2, TaskState::Running).await;
+    let fixture = Fixture::manager_with_workers(1).await;
+    let web = fixture.add_service("web").await;
+    // A task is live as long as it is meant to run, even if it has failed. So at first both are.
+    let old = fixture.task_in_slot(1, &web, "n2", TaskState::Failed).await;
+    let new = fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
     let find = |key: &str| fixture.api.get_task(key).map(|task| task.id);
     assert!(find("web.1").unwrap_err().to_string().contains("ambiguous (2 matches"));
-    fixture.act(Action::TaskDesired { task: old, desired: TaskState::Shutdown }).await;
+    fixture.commit(Action::TaskDesired { task: old, desired: TaskState::Shutdown }).await;
     assert_eq!(find("web.1"), Ok(new));
     assert_eq!(find(old.as_str()), Ok(old));
     assert_eq!(find("web.2").unwrap_err().to_string(), "task web.2 not found");

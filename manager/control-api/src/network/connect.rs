@@ -10,7 +10,7 @@ use types::{Network, Task};
 use crate::{ControlApi, Error, Invalid, key, validate};
 
 /// Maximum number of retries if other tasks allocate the same address concurrently.
-const TRIES_MAX: usize = 16;
+const RETRIES_MAX: usize = 16;
 
 /// Request to connect a task to a network.
 #[derive(Clone, Debug, Default)]
@@ -38,10 +38,11 @@ impl ControlApi {
         for (index, alias) in requested.aliases.iter().enumerate() {
             validate::alias(&format!("Aliases[{index}]"), alias)?;
         }
-        let mut tries = 0..TRIES_MAX;
+        let mut retries = 0;
         loop {
             let state = self.state();
-            let (network, task) = find_pair(&state, &requested.network, &requested.task)?;
+            let (network, task) =
+                find_network_and_task(&state, &requested.network, &requested.task)?;
             let addresses = state.free_addresses(&network, task.id, &requested.addresses).map_err(
                 |(reason, text)| match reason {
                     RefusalReason::Malformed => Invalid::new("IPAddress", text).into(),
@@ -60,18 +61,20 @@ impl ControlApi {
                     network.spec.name
                 ))
             };
+            // `Stale` means that the address is taken, and comes with the text of that address.
             match state.check_connection(task.id, &attachment) {
                 Err((RefusalReason::Stale, address)) => return Err(in_use(address)),
                 checked => checked.map_err(Error::from_check)?,
             }
             let action = Action::TaskConnect { task: task.id, attachment: attachment.clone() };
-            match self.proposer.propose_recorded(vec![action], self.record()).await {
+            match self.proposer.propose_recorded(vec![action], self.audit_record()).await {
                 Ok(_) => return Ok(attachment),
                 // Another task got the address first. The next try looks for a free one again.
                 Err(ProposeError::Refused(refusal)) if refusal.reason == RefusalReason::Stale => {
-                    if tries.next().is_none() {
+                    if retries == RETRIES_MAX {
                         return Err(in_use(refusal.object));
                     }
+                    retries += 1;
                 }
                 Err(error) => return Err(Error::from_propose(error)),
             }
@@ -85,14 +88,18 @@ impl ControlApi {
     /// network.
     pub async fn disconnect_network(&self, network: &str, task: &str) -> Result<(), Error> {
         let state = self.state();
-        let (network, task) = find_pair(&state, network, task)?;
+        let (network, task) = find_network_and_task(&state, network, task)?;
         state.check_disconnection(task.id, network.id).map_err(Error::from_check)?;
         let action = Action::TaskDisconnect { task: task.id, network: network.id };
         self.propose(vec![action]).await.map(drop)
     }
 }
 
-fn find_pair(state: &State, network: &str, task: &str) -> Result<(Arc<Network>, Arc<Task>), Error> {
+fn find_network_and_task(
+    state: &State,
+    network: &str,
+    task: &str,
+) -> Result<(Arc<Network>, Arc<Task>), Error> {
     if super::predefined(network).is_some() {
         return Err(Error::Precondition(format!(
             "{network} is a predefined network: use an attachable overlay network, created with \
@@ -139,10 +146,11 @@ mod tests {
                 vni: 4100,
             }],
         };
-        fixture.put(network.clone()).await;
+        fixture.insert(network.clone()).await;
         network
     }
 
+    /// Connects the task to `side`. Returns its address, or the error message.
     async fn outcome(fixture: &Fixture, task: &str, addresses: &[&str]) -> String {
         let attachment = fixture.api.connect_network(&requested(task, addresses)).await;
         attachment.map_or_else(
@@ -153,13 +161,12 @@ mod tests {
 
     #[tokio::test]
     async fn addresses_are_allocated_and_released() {
-        let fixture = Fixture::new(1, 1).await;
+        let fixture = Fixture::manager_with_workers(1).await;
         let network = network(&fixture).await;
-        let service = fixture.service("web").await;
-        for number in 1..=6 {
-            let slot = u64::try_from(number).unwrap();
-            let state = if number == 6 { TaskState::Starting } else { TaskState::Running };
-            fixture.task(number, &service, slot, 2, state).await;
+        let service = fixture.add_service("web").await;
+        for slot in 1..=6 {
+            let state = if slot == 6 { TaskState::Starting } else { TaskState::Running };
+            fixture.task_in_slot(slot, &service, "n2", state).await;
         }
         let connect = async |task: &str, addresses| outcome(&fixture, task, addresses).await;
         assert_eq!(connect("web.1", &[]).await, "10.0.9.2/29");
@@ -176,14 +183,10 @@ mod tests {
             let outcome = connect(task, addresses).await;
             assert!(outcome.contains(expected), "{task} {addresses:?}: {outcome}");
         }
-        assert_eq!(
-            connect("web.3", &[]).await,
-            "10.0.9.5/29",
-            "the address after the last allocated one"
-        );
+        assert_eq!(connect("web.3", &[]).await, "10.0.9.5/29", "it follows the last allocated one");
         assert_eq!(connect("web.4", &[]).await, "10.0.9.6/29");
-        assert_eq!(connect("web.5", &[]).await, "10.0.9.3/29");
-        fixture.task(7, &service, 7, 2, TaskState::Running).await;
+        assert_eq!(connect("web.5", &[]).await, "10.0.9.3/29", "the search wraps around");
+        fixture.task_in_slot(7, &service, "n2", TaskState::Running).await;
         let full = connect("web.7", &[]).await;
         assert!(full.contains("has no free address"), "{full}");
 

@@ -8,7 +8,7 @@ use types::network::NetworkTarget;
 
 use crate::{Error, Invalid, key};
 
-/// Replaces network names in a spec by IDs.
+/// Replaces network names in a spec by IDs. Predefined networks, such as `host`, keep their names.
 pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> {
     let networks = &spec.task.networks;
     let mut resolved = Vec::with_capacity(networks.len());
@@ -50,6 +50,7 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
         };
         resolved.push(target);
     }
+    // `make_mut` copies a shared task spec, which is only necessary if a target changes.
     let is_unchanged = networks.iter().map(|attachment| &attachment.target).eq(resolved.iter());
     if !is_unchanged {
         let networks = &mut Arc::make_mut(&mut spec.task).networks;

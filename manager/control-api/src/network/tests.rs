@@ -26,7 +26,7 @@ fn network(name: &str, change: impl FnOnce(&mut NetworkSpec)) -> NetworkSpec {
     spec
 }
 
-fn option(spec: &mut NetworkSpec, key: &str, value: &str) {
+fn set_option(spec: &mut NetworkSpec, key: &str, value: &str) {
     spec.options.insert(key.into(), value.into());
 }
 
@@ -67,10 +67,10 @@ async fn create_service(fixture: &Fixture, spec: ServiceSpec) -> String {
 /// A change to a valid spec, and a part of the result of [`create`] for the changed spec.
 type Case = (fn(&mut NetworkSpec), &'static str);
 
-/// Checks each case in a new cluster. The three predefined networks are always listed.
-async fn check_errors(table: &[Case]) {
+/// Checks each case in a new cluster. Only a valid network is added to the three predefined ones.
+async fn check_cases(table: &[Case]) {
     for (change, expected) in table {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         let outcome = create(&fixture, network("net", change)).await;
         assert!(outcome.contains(expected), "{outcome:?} does not contain {expected:?}");
         let stored = fixture.api.list_networks(&[]).unwrap().len();
@@ -87,12 +87,15 @@ async fn invalid_drivers_and_options_are_rejected() {
         (|s| s.ipv4 = false, "EnableIPv4: IPv4 cannot be disabled"),
         (|s| s.driver = NetworkDriver::Host, "network \"host\" is predefined on every node"),
         (|s| s.driver = NetworkDriver::Macvlan, "use --opt parent=NAME"),
-        (|s| option(s, "encryption", ""), "valid options are encrypted, com.docker"),
-        (|s| option(s, "mtu", "9"), "it must be 576 to 65535"),
-        (|s| option(s, "mtu", "1400"), "ok"),
-        (|s| option(s, "com.docker.network.driver.overlay.vxlanid_list", "x"), "is not a list of"),
+        (|s| set_option(s, "encryption", ""), "valid options are encrypted, com.docker"),
+        (|s| set_option(s, "mtu", "9"), "it must be 576 to 65535"),
+        (|s| set_option(s, "mtu", "1400"), "ok"),
         (
-            |s| option(s, "com.docker.network.driver.overlay.vxlanid_list", "7,7"),
+            |s| set_option(s, "com.docker.network.driver.overlay.vxlanid_list", "x"),
+            "is not a list of",
+        ),
+        (
+            |s| set_option(s, "com.docker.network.driver.overlay.vxlanid_list", "7,7"),
             "contains duplicates",
         ),
         (
@@ -119,7 +122,7 @@ async fn invalid_drivers_and_options_are_rejected() {
         (|s| s.config_only = true, "configuration-only networks require driver bridge"),
         (|s| s.config_from = Some("x".into()), "overlay networks do not support --config-from"),
     ];
-    check_errors(table).await;
+    check_cases(table).await;
 }
 
 #[tokio::test]
@@ -128,5 +131,5 @@ async fn reserved_names_and_labels_are_rejected() {
         (|s| s.name = "host".into(), "already exists"),
         (|s| drop(s.labels.insert("com.docker.swarm.predefined".into(), String::new())), "omit it"),
     ];
-    check_errors(table).await;
+    check_cases(table).await;
 }

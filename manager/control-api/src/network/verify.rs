@@ -5,9 +5,10 @@ use types::network_check::NodeCheck;
 use crate::{ControlApi, Error, key};
 
 impl ControlApi {
-    /// Compares the networks of all nodes with the store and repairs differences. Unless `key` is
-    /// empty, returns only the nodes that are on this network or could not be checked, without the
-    /// differences of other networks. `with_hosts` also checks the machines and their connections.
+    /// Compares the networks of all nodes with the store and repairs differences. If `key` names a
+    /// network, returns only the nodes that are on it or could not be checked, without the
+    /// differences of other networks; an empty `key` selects all networks. `with_hosts` also checks
+    /// the machines and their connections.
     ///
     /// # Errors
     /// Fails if the key matches no network or several, or if the dispatcher is not available.
@@ -21,10 +22,11 @@ impl ControlApi {
         let mut checks = self.leader.check_networks(with_hosts).await?;
         if let Some(network_id) = network_id {
             checks.retain(|node| {
-                !node.problem.is_empty() || node.check.networks.contains(&network_id)
+                let is_unchecked = !node.problem.is_empty();
+                is_unchecked || node.check.networks.contains(&network_id)
             });
-            for check in &mut checks {
-                let differences = &mut check.check.differences;
+            for node in &mut checks {
+                let differences = &mut node.check.differences;
                 differences.retain(|difference| {
                     difference.network.is_none_or(|network| network == network_id)
                 });
@@ -72,7 +74,7 @@ mod tests {
 
     #[tokio::test]
     async fn key_selects_one_network() {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         let api = &fixture.api;
         let spec = |name: &str| NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() };
         let front = api.create_network(spec("front")).await.unwrap().network.id;
@@ -88,16 +90,17 @@ mod tests {
         };
         let all = difference_counts(api.verify_networks("", with_hosts).await.unwrap());
         assert_eq!(all, [("n1".into(), 3), ("n2".into(), 2), ("n3".into(), 1)]);
-        let one = difference_counts(api.verify_networks("front", with_hosts).await.unwrap());
-        assert_eq!(one, [("n1".into(), 2), ("n3".into(), 1)]);
+        let of_front = difference_counts(api.verify_networks("front", with_hosts).await.unwrap());
+        assert_eq!(of_front, [("n1".into(), 2), ("n3".into(), 1)]);
         let unknown = api.verify_networks("nope", with_hosts).await.unwrap_err();
         assert_eq!(unknown.to_string(), "network nope not found");
     }
 
-    /// The leader has already compared the subnets of networks with those of the machines.
+    /// The subnet of a network overlaps with one of a machine. The leader's answer already reports
+    /// this conflict, so the API must not add it again.
     #[tokio::test]
     async fn findings_of_the_leader_are_not_repeated() {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         let subnet = "10.1.0.0/24".parse().unwrap();
         let pool = AddressPool { subnet, range: None, gateway: None, aux: [].into() };
         let spec =
@@ -110,11 +113,12 @@ mod tests {
             status: NodeStatus::default(),
             description: Some(description),
         };
-        fixture.act(action).await;
+        fixture.commit(action).await;
         let mut check = node(1, "", vec![]);
         check.host.findings = vec![Finding::warning("addresses", "conflict", "")];
         *fixture.leader.checks.lock() = vec![check.clone()];
-        let shown = fixture.api.verify_networks("", true).await.unwrap();
+        let with_hosts = true;
+        let shown = fixture.api.verify_networks("", with_hosts).await.unwrap();
         assert_eq!(shown, [check]);
     }
 }

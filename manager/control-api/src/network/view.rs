@@ -50,9 +50,7 @@ pub struct NetworkDetails {
 /// A service on a network.
 #[derive(Clone, Debug)]
 pub struct NetworkService {
-    /// ID of the service.
     pub id: ServiceId,
-    /// Name of the service.
     pub name: String,
     /// Virtual IPs on the network.
     pub virtual_ips: Vec<IpNet>,
@@ -65,28 +63,24 @@ pub struct NetworkService {
 /// A task on a network.
 #[derive(Clone, Debug)]
 pub struct NetworkTask {
-    /// ID of the task.
     pub id: TaskId,
-    /// Name of the task.
     pub name: String,
     /// Addresses on the network.
     pub addresses: Vec<IpNet>,
     /// ID of the node, if the task is assigned.
     pub node: Option<NodeId>,
-    /// Hostname of the node.
+    /// Hostname of the node; empty if the task is not assigned.
     pub node_name: String,
-    /// State of the task.
     pub state: TaskState,
 }
 
 /// A node with tasks on a network.
 #[derive(Clone, Debug)]
 pub struct NetworkPeer {
-    /// ID of the node.
     pub node: NodeId,
     /// Hostname of the node.
     pub name: String,
-    /// Data path addresses of the node.
+    /// The addresses on which the node exchanges the traffic of overlay networks.
     pub data_path: Vec<IpAddr>,
 }
 
@@ -167,7 +161,7 @@ impl NetworkDetails {
                 view_of_service(network, service, tasks)
             })
             .collect();
-        // Local containers share the service ID `MIN`. Each is listed as a service of its own.
+        // Containers without a service share the service ID `MIN`. Each is listed as a service.
         let local = tasks.remove(&ServiceId::MIN).unwrap_or_default();
         services.extend(local.into_iter().map(|container| NetworkService {
             id: ServiceId::MIN,
@@ -176,7 +170,8 @@ impl NetworkDetails {
             ports: vec![],
             tasks: vec![container],
         }));
-        // Tasks can exist for a short time after their service was removed.
+        // The remaining tasks belong to services that were just removed. The name of such a service
+        // is taken from that of a task, `service.slot`.
         for (id, tasks) in tasks {
             let name = tasks.first().map_or(String::new(), |task| task.name.clone());
             services.push(NetworkService {

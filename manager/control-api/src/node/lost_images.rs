@@ -1,4 +1,5 @@
-//! Remembers the removed nodes that had the last copies of images, for the errors of tasks.
+//! Remembers the removed nodes that had the last copies of images which no registry has, so that
+//! the error of a task that needs such an image can name the node.
 
 use store::State;
 use types::cluster::LostImage;
@@ -21,6 +22,7 @@ pub(super) fn record(cluster: &mut Cluster, state: &State, node: &Node) {
             lost.push(LostImage { digest: digest.to_owned(), hostname: node.hostname() });
         }
     }
+    // The oldest entries are dropped first.
     lost.drain(..lost.len().saturating_sub(LOST_IMAGES_MAX));
 }
 
@@ -37,14 +39,14 @@ mod tests {
     #[tokio::test]
     async fn removed_node_is_recorded_unless_another_copy_runs() {
         for (n3_state, expected) in [(NodeState::Ready, vec![]), (NodeState::Down, vec!["n2"])] {
-            let fixture = Fixture::new(1, 2).await;
+            let fixture = Fixture::manager_with_workers(2).await;
             let digest = format!("sha256:{}", "a".repeat(64));
             for (name, state) in [("n2", NodeState::Down), ("n3", n3_state)] {
                 let mut node = Node::clone(&fixture.api.get_node(name).unwrap().node);
                 node.status.state = state;
                 node.description.as_mut().unwrap().images =
                     vec![NodeImage { digests: vec![digest.clone()], ..NodeImage::default() }];
-                fixture.act(Action::Update(node.into())).await;
+                fixture.commit(Action::Update(node.into())).await;
             }
             let mut web = spec("web");
             Arc::make_mut(&mut web.task).container.image = format!("web:1@{digest}").into();

@@ -1,5 +1,5 @@
-//! Volumes that were lost with a node or with its disk: tasks wait for them until a user gives them
-//! up.
+//! Volumes that were lost with a node or with its disk: tasks wait for them until a user abandons
+//! them ("gives them up" in messages), and then start without their data.
 
 use std::collections::BTreeSet;
 
@@ -13,18 +13,18 @@ use crate::{ControlApi, Error, Invalid, key};
 const LOST_VOLUMES_MAX: usize = 2_000;
 
 impl ControlApi {
-    /// The volumes of a removed node that were not given up.
+    /// The volumes of a removed node that were not abandoned.
     pub fn lost_volumes(&self, node: NodeId) -> Vec<LostVolume> {
         let state = self.state();
         let all = state.cluster().into_iter().flat_map(|cluster| &cluster.lost_volumes);
         all.filter(|lost| lost.node == node).cloned().collect()
     }
 
-    /// Gives up volumes of a removed node, or volumes that a present node reports as missing, so
-    /// that the tasks which wait for them start.
+    /// Abandons volumes of a removed node, or volumes that an existing node reports as missing, so
+    /// that the tasks which wait for them start. `key` is the ID or hostname of the node.
     ///
     /// # Errors
-    /// Fails if one of them is not lost. None is given up then.
+    /// Fails if one of them is not lost. None is abandoned then.
     pub async fn abandon_volumes(&self, key: &str, names: &[String]) -> Result<(), Error> {
         if names.is_empty() {
             return Err(Invalid::new("Volumes", "name at least one volume").into());
@@ -51,7 +51,7 @@ impl ControlApi {
         .await
     }
 
-    /// Gives up all volumes of a removed node, and returns its ID.
+    /// Abandons all volumes of a removed node, and returns its ID.
     pub(super) async fn abandon_all_volumes(&self, key: &str) -> Result<NodeId, Error> {
         self.change_cluster(|cluster| {
             let node =

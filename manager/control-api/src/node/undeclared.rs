@@ -47,6 +47,7 @@ impl ControlApi {
 
     /// Removes the member behind a placeholder node from the Raft group.
     pub(super) async fn remove_undeclared(&self, node: &Node) -> Result<NodeId, Error> {
+        // A placeholder always has a `manager_status`.
         let raft_id = node.manager_status.as_ref().map_or(0, |status| status.raft_id);
         let removed = self.status.remove_member(raft_id).await;
         removed.map_err(Error::Precondition)?;

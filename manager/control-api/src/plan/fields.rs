@@ -20,7 +20,7 @@ const DURATIONS: &[&str] = &[
     "Window",
 ];
 
-/// The fields that differ. Those of a new object are compared with the default values.
+/// The fields that differ. Without `old`, the object is new and is compared with the defaults.
 pub(crate) fn changes(old: Option<&Object>, new: &Object, state: &State) -> Vec<FieldChange> {
     let is_new = old.is_none();
     let mut old = old.map_or_else(|| default_spec_json(new), spec_json);
@@ -87,6 +87,7 @@ fn name_networks(value: &mut Value, state: &State) {
     }
 }
 
+/// Appends the differences below `path`, such as `UpdateConfig.Order`, to `changes`.
 fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<FieldChange>) {
     if old == new {
         return;

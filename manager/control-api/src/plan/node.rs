@@ -53,10 +53,10 @@ impl ControlApi {
     }
 }
 
-/// The warning if this change of a node stops the last proxy that serves.
+/// The warning if this change of a node stops the last running proxy, which serves the routes.
 fn last_proxy_warning(state: &State, changed: &Node) -> Option<String> {
     let (route, _) = state.routes().next()?;
-    // The node takes on the requested role a moment later.
+    // Whether a node has a proxy can depend on its role, which follows the spec a moment later.
     let after = Node { role: changed.spec.role, ..changed.clone() };
     let mut proxies = state.proxy_nodes().filter(|node| node.status.state != NodeState::Down);
     let is_last = proxies.next()?.id == changed.id && proxies.next().is_none();
@@ -74,14 +74,15 @@ fn outages(before: &State, after: &State, service: &Service, node: NodeId) -> Ve
     let name = &service.spec.name;
     let remaining = active_tasks(after, service.id);
     if service.spec.mode.is_global() {
-        let ends = remaining.is_empty() && !active_tasks(before, service.id).is_empty();
-        let reason = || format!("it runs on no other node{}", volumes_clause(service));
-        return Vec::from_iter(
-            ends.then(|| format!("service {name} will stay down: {}", reason())),
-        );
+        if !remaining.is_empty() || active_tasks(before, service.id).is_empty() {
+            return vec![];
+        }
+        let volumes = volumes_clause(service);
+        return vec![format!("service {name} will stay down: it runs on no other node{volumes}")];
     }
     let was_here =
         |slot| before.tasks_in_slot(service.id, slot).any(|task| task.node_id == Some(node));
+    // An active task holds resources as soon as it is assigned to a node.
     let waiting = remaining.values().filter(|task| !task.holds_resources() && was_here(task.slot));
     let reasons: BTreeSet<_> = waiting.map(|task| &task.status.err).collect();
     let running = remaining.values().filter(|task| task.holds_resources()).count();

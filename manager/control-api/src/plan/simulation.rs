@@ -1,5 +1,5 @@
-//! The planners of the leader on a copy of the state, with nodes on which every task starts and
-//! stops at once.
+//! Runs the planners, which are the control loops of the leader, on a copy of the state. On the
+//! simulated nodes every task starts and stops at once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ pub(super) struct Simulation<'a> {
     planners: [Box<dyn Planner>; 4],
     /// Services that have changed so far. The simulated nodes only start and stop their tasks.
     services: BTreeSet<ServiceId>,
-    /// Services that the user changes. Only their trials are promoted; other trials keep waiting.
+    /// Services that the user changes. Only their trials (canary deployments) are promoted to the
+    /// next step without a user; other trials keep waiting.
     changed_by_user: BTreeSet<ServiceId>,
 }
 
@@ -54,11 +55,11 @@ impl<'a> Simulation<'a> {
     /// Applies the change of the user, and returns the state after it.
     pub(super) fn begin(&mut self, actions: &[Action]) -> Result<State, Refusal> {
         // The result shows the specs as requested, whereas the simulation gets faster updates.
-        let mut exact = self.state.clone();
-        exact.apply(next_version(&exact), &self.transaction(actions.to_vec()))?;
+        let mut as_requested = self.state.clone();
+        as_requested.apply(next_version(&as_requested), &self.transaction(actions.to_vec()))?;
         self.apply(actions.iter().cloned().map(with_few_steps).collect())?;
         self.changed_by_user = self.services.clone();
-        Ok(exact)
+        Ok(as_requested)
     }
 
     /// Plans a service even if no change concerns it.
@@ -92,9 +93,11 @@ impl<'a> Simulation<'a> {
                 self.apply(reports).expect("reports are never rejected");
             }
             is_settled &= !self.promote_waiting_trials();
-            // When all is settled, the clock jumps to the next time for which a planner waits.
+            if !is_settled {
+                continue;
+            }
+            // The clock jumps to the next time for which a planner waits.
             match wake_at {
-                _ if !is_settled => {}
                 Some(at) if at > self.now => self.now = at,
                 Some(_) | None => break,
             }
@@ -180,6 +183,7 @@ fn with_few_steps(action: Action) -> Action {
     let at_once = replicas.div_ceil(UPDATE_STEPS_MAX);
     let mut service = Service::clone(service);
     for config in [&mut service.spec.update_config, &mut service.spec.rollback_config] {
+        // A parallelism of 0 already updates all tasks at once.
         if config.parallelism > 0 {
             config.parallelism = config.parallelism.max(at_once);
         }

@@ -14,28 +14,27 @@ use crate::{ImageOptions, UpdateService};
 
 /// A cluster with three nodes of 4 CPUs, and `web` with a running task on each.
 async fn cluster() -> (Fixture, Arc<types::Service>) {
-    let fixture = Fixture::new(1, 2).await;
+    let fixture = Fixture::manager_with_workers(2).await;
     for number in 1..=3 {
         let mut node =
             Node::clone(fixture.store.state().node(NodeId::from_number(number)).unwrap());
         let description = node.description.as_mut().unwrap();
         description.resources =
             Resources { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30, ..Resources::default() };
-        fixture.act(store::Action::Update(node.into())).await;
+        fixture.commit(store::Action::Update(node.into())).await;
     }
-    let web = fixture.api.create_service(replicas(3)).await.unwrap().service;
+    let web = fixture.api.create_service(web_with_replicas(3)).await.unwrap().service;
     for slot in 1..=3 {
-        let number = u128::from(slot);
-        let running = TaskState::Running;
-        fixture.task(number, &web, slot, slot, running).await;
+        fixture.task_in_slot(slot, &web, &format!("n{slot}"), TaskState::Running).await;
     }
     (fixture, web)
 }
 
-fn replicas(replicas: u64) -> ServiceSpec {
+fn web_with_replicas(replicas: u64) -> ServiceSpec {
     ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..spec("web") }
 }
 
+/// Plans an update of `web` with this change of its spec.
 async fn plan(fixture: &Fixture, edit: impl FnOnce(&mut ServiceSpec)) -> ChangePlan {
     let stored = fixture.api.get_service("web").unwrap().service;
     let mut spec = stored.spec.clone();
@@ -67,7 +66,7 @@ async fn updates_list_changed_fields_and_tasks() {
     let (fixture, _) = cluster().await;
     let version = fixture.store.state().version();
 
-    let scaled = plan(&fixture, |spec| spec.mode = replicas(4).mode).await;
+    let scaled = plan(&fixture, |spec| spec.mode = web_with_replicas(4).mode).await;
     assert_eq!(fields(&scaled), ["Mode.Replicated.Replicas: 3 -> 4"]);
     assert_eq!((scaled.kept_tasks, scaled.tasks.len()), (3, 1));
     assert_eq!(scaled.tasks[0].effect, TaskEffect::Start);
@@ -105,14 +104,11 @@ async fn updates_list_changed_fields_and_tasks() {
 #[tokio::test]
 async fn tasks_without_a_node_have_a_reason() {
     let (fixture, _) = cluster().await;
-    fixture.node_state(3, NodeState::Down).await;
-    let large = |spec: &mut ServiceSpec| {
-        let reserved = &mut Arc::make_mut(&mut spec.task).resources.reservations;
-        reserved.nano_cpus = 3_000_000_000;
-    };
-    let mut api = replicas(3);
+    fixture.set_node_state("n3", NodeState::Down).await;
+    let mut api = web_with_replicas(3);
     api.name = "api".to_owned();
-    large(&mut api);
+    // Each task reserves 3 of the 4 CPUs of a node, so the two remaining nodes take only two.
+    Arc::make_mut(&mut api.task).resources.reservations.nano_cpus = 3_000_000_000;
     let created = fixture.api.plan_creation(api, ImageOptions::default()).await.unwrap();
     assert_eq!(created.objects[0].effect, ObjectEffect::Create);
     let waiting: Vec<_> =
@@ -128,7 +124,7 @@ async fn plans_are_rejected_like_changes() {
     let (fixture, web) = cluster().await;
     let version = fixture.store.state().version();
     let create = |spec| fixture.api.plan_creation(spec, ImageOptions::default());
-    let taken = create(replicas(1)).await.unwrap_err();
+    let taken = create(web_with_replicas(1)).await.unwrap_err();
     assert!(taken.to_string().contains("already exists"), "{taken}");
     let stale = UpdateService::to(web.id, types::Version::default(), web.spec.clone());
     let stale = fixture.api.plan_update(stale).await.unwrap_err();
@@ -145,7 +141,7 @@ async fn plans_are_rejected_like_changes() {
 #[tokio::test]
 async fn large_updates_are_planned_quickly() {
     let (fixture, web) = cluster().await;
-    let scaled = UpdateService::to(web.id, web.meta.version, replicas(1000));
+    let scaled = UpdateService::to(web.id, web.meta.version, web_with_replicas(1000));
     fixture.api.update_service(scaled).await.unwrap();
     let service = fixture.store.state().service(web.id).cloned().unwrap();
     for slot in 4..=1000 {
@@ -154,7 +150,7 @@ async fn large_updates_are_planned_quickly() {
             ..Task::new(types::TaskId::from_number(slot.into()), &service, slot)
         };
         task.status.state = TaskState::Running;
-        fixture.put(task).await;
+        fixture.insert(task).await;
     }
     let changed = plan(&fixture, |spec| {
         Arc::make_mut(&mut spec.task).container.image = "web:2".into();

@@ -14,12 +14,13 @@ use types::{Service, ServiceSpec, Timestamp};
 use crate::Invalid;
 
 pub(super) const NO_AUTHORITY: &str = "the swarm has no authority for certificates: accept the terms of one with `swarmctl update --acme letsencrypt`";
-/// Maximum number of constraints, and of trusted proxies.
+/// Maximum length of each of the lists `constraints` and `trusted_proxies` in the settings.
 const LIST_MAX: usize = 100;
 /// The validity of a new certificate may begin this far in the future, because clocks differ.
 const CLOCK_SKEW_MAX: Duration = Duration::from_mins(5);
 
-/// The problem with the routes of a service. The store checks conflicts between services.
+/// The problem with the routes of `service`, which replaces `stored` unless it is new. The store
+/// checks conflicts between services.
 pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service) -> Option<String> {
     let spec = &service.spec;
     if spec.mode.is_job() {
@@ -31,7 +32,8 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
     let stored_routes = stored.map(|stored| stored.spec.routes()).unwrap_or_default();
     let stable = service.stable_spec().routes();
     let has_authority = state.cluster().is_some_and(|cluster| cluster.acme().is_some());
-    // During a trial, the stable tasks also get requests, so their port for a route must be known.
+    // During a trial (a canary deployment) the old, "stable" tasks also get requests. They need a
+    // route with the same port, or with the same host and path.
     let lacks_stable_target = |route: &Route| {
         service.open_trial().is_some()
             && stable.iter().all(|old| old.port != route.port && !old.has_name_of(route))
@@ -59,8 +61,8 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
 
 /// The certificate chain in the secret of a route; `None` if the route uses no secret.
 pub(super) fn secret_chain(state: &State, route: &Route) -> Result<Option<Chain>, String> {
-    // The key is missing in the dry run of a stack with the first secret of the cluster, which uses
-    // a temporary key. Nothing can be checked then.
+    // The cluster gets its key for secrets with its first secret. The dry run of a stack does not
+    // store that key, so nothing can be checked then.
     let key =
         state.cluster().and_then(|cluster| StoreKey::try_from(cluster.content_key.bytes()).ok());
     let (Tls::Secret(name), Some(key)) = (&route.tls, key) else {
@@ -113,13 +115,16 @@ pub(crate) fn new_content(
     Ok(())
 }
 
-/// Warns, for the cluster's first HTTPS route, that an unencrypted ingress network is plaintext.
+/// The warning for the first HTTPS route of a cluster whose ingress network is not encrypted.
 pub(crate) fn plaintext_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_first = spec.routes().iter().any(|route| route.tls != Tls::Off)
         && state.routes().all(|(route, _)| route.tls == Tls::Off);
-    (is_first && !state.ingress()?.spec.encrypted).then(|| {
-        "HTTPS ends at the proxy: between nodes, requests are plaintext unless the ingress network is encrypted".to_owned()
-    })
+    if !is_first || state.ingress()?.spec.encrypted {
+        return None;
+    }
+    let warning = "HTTPS ends at the proxy: between nodes, requests are plaintext unless the \
+                   ingress network is encrypted";
+    Some(warning.to_owned())
 }
 
 pub(crate) fn settings(settings: &RouteSettings) -> Result<(), Invalid> {

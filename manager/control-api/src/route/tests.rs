@@ -1,4 +1,4 @@
-//! Requests with routes, and their conflicts.
+//! Tests for routes, which services declare in a label, and for their conflicts.
 
 use store::Action;
 use types::feature_level::ROUTE_LEVEL;
@@ -15,24 +15,18 @@ use crate::{ClusterUpdate, Error, UpdateContent, UpdateService};
 
 /// A cluster whose nodes support routes, but whose feature level is still too low for them.
 async fn upgraded_cluster() -> Fixture {
-    let fixture = Fixture::new(1, 1).await;
+    let fixture = Fixture::manager_with_workers(1).await;
     let mut cluster = Cluster::clone(&fixture.api.stored_cluster().unwrap());
     cluster.feature_level = ROUTE_LEVEL - 1;
-    fixture.act(Action::Update(cluster.into())).await;
+    fixture.commit(Action::Update(cluster.into())).await;
     for node in fixture.store.state().nodes() {
         let mut node = Node::clone(node);
         node.description.as_mut().unwrap().feature_level = FEATURE_LEVEL;
-        fixture.act(Action::Update(node.into())).await;
+        fixture.commit(Action::Update(node.into())).await;
     }
     let spec = NetworkSpec { ingress: true, ..NetworkSpec::default() };
-    fixture
-        .put(Network {
-            id: NetworkId::from_number(1),
-            meta: Meta::default(),
-            spec,
-            subnets: vec![],
-        })
-        .await;
+    let id = NetworkId::from_number(1);
+    fixture.insert(Network { id, meta: Meta::default(), spec, subnets: vec![] }).await;
     fixture
 }
 
@@ -53,7 +47,7 @@ fn assert_refused<T>(result: Result<T, Error>, problem: &str) {
     assert!(error.contains(problem), "{error}");
 }
 
-async fn set_ports(fixture: &Fixture, http: u16, https: u16) -> Result<(), Error> {
+async fn set_proxy_ports(fixture: &Fixture, http: u16, https: u16) -> Result<(), Error> {
     let mut cluster = fixture.api.cluster()?;
     let proxy = &mut cluster.spec.routes.get_or_insert_default().proxy;
     proxy.http_port = http;
@@ -82,16 +76,12 @@ async fn conflicting_routes_are_refused_with_their_owner() {
     ] {
         assert_refused(api.create_service(spec).await, problem);
     }
-    let web = api
-        .update_service(UpdateService::to(web.id, web.meta.version, spec("web")))
-        .await
-        .unwrap()
-        .service;
+    // After `web` has released its route to `next`, it cannot roll back to that route.
+    let without_route = UpdateService::to(web.id, web.meta.version, spec("web"));
+    let web = api.update_service(without_route).await.unwrap().service;
     api.create_service(labeled("next", ROUTE, "a.test,tls=off")).await.unwrap();
-    assert_refused(
-        api.update_service(UpdateService::rollback(web.id, web.meta.version)).await,
-        "belongs to service next",
-    );
+    let rollback = UpdateService::rollback(web.id, web.meta.version);
+    assert_refused(api.update_service(rollback).await, "belongs to service next");
 }
 
 #[tokio::test]
@@ -99,14 +89,15 @@ async fn routes_use_other_ports_beside_traefik() {
     let fixture = upgraded_cluster().await;
     let api = &fixture.api;
     let web = labeled("web", ROUTE, "a.test,tls=off");
+    // The service `traefik` publishes port 80, which routes use by default.
     api.create_service(publishing("traefik", 80)).await.unwrap();
     assert_refused(api.create_service(web.clone()).await, "service traefik");
-    set_ports(&fixture, 81, 444).await.unwrap();
+    set_proxy_ports(&fixture, 81, 444).await.unwrap();
     api.create_service(web).await.unwrap();
     for (port, problem) in
         [(80, "service traefik"), (2377, "managers"), (444, "must differ"), (30000, "30000 to")]
     {
-        assert_refused(set_ports(&fixture, port, 444).await, problem);
+        assert_refused(set_proxy_ports(&fixture, port, 444).await, problem);
     }
     // An older client omits the settings for routes, which must keep their values.
     let mut cluster = api.cluster().unwrap();
@@ -123,38 +114,37 @@ async fn label_from_an_earlier_manager_is_applied_as_it_was() {
     let fixture = upgraded_cluster().await;
     // Below the feature level for routes, the label has no meaning, so the two do not conflict.
     for (id, name) in [(1, "a"), (2, "b")] {
-        fixture.put(Service::new(ServiceId::from_number(id), labeled(name, ROUTE, "a.test"))).await;
+        fixture
+            .insert(Service::new(ServiceId::from_number(id), labeled(name, ROUTE, "a.test")))
+            .await;
     }
-    assert_eq!(fixture.api.list_routes(false).await.routes, []);
+    let checks_dns = false;
+    assert_eq!(fixture.api.list_routes(checks_dns).await.routes, []);
 }
 
 #[tokio::test]
 async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
     let Fixture { api, .. } = upgraded_cluster().await;
-    let content = |host: &str| {
+    let sealed_certificate = |host: &str| {
         let new = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
         let pem = new.cert.pem() + &new.signing_key.serialize_pem();
         api.seal_key().seal(b"Cert", pem.into_bytes().into()).ok()
     };
     let spec = SecretSpec { name: "Cert".to_owned(), ..SecretSpec::default() };
-    let secret = api.create_secret(spec.clone(), content("a.test")).await.unwrap();
-    assert_refused(
-        api.create_service(labeled("web", ROUTE, "b.test,tls=secret:Cert")).await,
-        "not for b.test",
-    );
+    let secret = api.create_secret(spec.clone(), sealed_certificate("a.test")).await.unwrap();
+    let other_host = labeled("web", ROUTE, "b.test,tls=secret:Cert");
+    assert_refused(api.create_service(other_host).await, "not for b.test");
     let created =
         api.create_service(labeled("web", ROUTE, "a.test,tls=secret:Cert")).await.unwrap();
     assert!(created.warnings.concat().contains("plaintext"));
-    assert_refused(
-        api.create_service(labeled("api", ROUTE, "a.test/api,tls=off")).await,
-        "must agree",
-    );
-    assert_refused(api.remove_secret("Cert").await, "service: web");
+    let same_host_without_tls = labeled("api", ROUTE, "a.test/api,tls=off");
+    assert_refused(api.create_service(same_host_without_tls).await, "must agree");
+    assert_refused(api.remove_secret("Cert").await, "in use by the following service: web");
     let update = |host| UpdateContent {
         id: secret.id,
         version: secret.meta.version,
         spec: spec.clone(),
-        data: content(host),
+        data: sealed_certificate(host),
         services: None,
     };
     assert_refused(api.update_secret(update("b.test")).await, "route a.test of service web");
@@ -164,10 +154,8 @@ async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
     let key = rcgen::KeyPair::generate().unwrap();
     let pem = expired.self_signed(&key).unwrap().pem() + &key.serialize_pem();
     let data = api.seal_key().seal(b"Cert", pem.into_bytes().into()).ok();
-    assert_refused(
-        api.update_secret(UpdateContent { data, ..update("a.test") }).await,
-        "the present one is still valid",
-    );
+    let to_expired = UpdateContent { data, ..update("a.test") };
+    assert_refused(api.update_secret(to_expired).await, "the present one is still valid");
     assert_eq!(api.update_secret(update("a.test")).await.unwrap().services, []);
     let checks_dns = true;
     let list = api.list_routes(checks_dns).await;
@@ -215,6 +203,7 @@ async fn plan_of_a_node_names_the_loss_of_the_last_proxy() {
         ..ClusterUpdate::default()
     };
     api.update_cluster(update).await.unwrap();
+    // The label `inner` takes the proxy from a node, first from n2 and then from n1.
     for (name, is_last) in [("n2", false), ("n1", true)] {
         let node = api.get_node(name).unwrap().node;
         let mut spec = node.spec.clone();
@@ -222,8 +211,7 @@ async fn plan_of_a_node_names_the_loss_of_the_last_proxy() {
         let plan = api.plan_node_update(name, spec.clone()).await.unwrap();
         let warnings = plan.warnings.concat();
         assert_eq!(warnings.contains("a.test"), is_last, "{warnings}");
-        let changed = api.update_node(node.id, node.meta.version, spec);
-        changed.await.unwrap();
+        api.update_node(node.id, node.meta.version, spec).await.unwrap();
     }
 }
 
@@ -236,7 +224,7 @@ async fn dns_must_name_only_addresses_of_proxies() {
     node.status.addr = Some(private);
     node.description.as_mut().unwrap().network.public_addresses = vec![public];
     assert_eq!(super::address_for_dns(&node), Some(public));
-    fixture.act(Action::Update(node.into())).await;
+    fixture.commit(Action::Update(node.into())).await;
     let spec = labeled("web", ROUTE, "a.test,tls=off");
     fixture.api.create_service(spec).await.unwrap();
 

@@ -15,16 +15,17 @@ use crate::{Error, Invalid, key};
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
     for dependency in &spec.depends_on {
         let name = &dependency.service;
-        let invalid = |problem| Err(Invalid::new("DependsOn", problem).into());
-        let Some(other) = state.service_by_name(name).filter(|_| *name != spec.name) else {
-            if dependency.required && *name != spec.name {
-                return Err(key::not_found(Kind::Service, name));
-            } else {
-                continue;
-            }
+        // `check_cycle` reports a service that depends on itself.
+        if *name == spec.name {
+            continue;
+        }
+        let other = match state.service_by_name(name) {
+            Some(other) => other,
+            None if dependency.required => return Err(key::not_found(Kind::Service, name)),
+            None => continue,
         };
         let problem = match dependency.condition {
-            DependencyCondition::Healthy if has_no_healthcheck(other) => {
+            DependencyCondition::Healthy if disables_healthcheck(other) => {
                 "has no health check: add one, or wait until the service has started"
             }
             DependencyCondition::Completed if is_endless(other) => {
@@ -34,7 +35,7 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
             | DependencyCondition::Healthy
             | DependencyCondition::Completed => continue,
         };
-        return invalid(format!("service {name} {problem}"));
+        return Err(Invalid::new("DependsOn", format!("service {name} {problem}")).into());
     }
     let stored = |name: &str| state.service_by_name(name).map(|service| &*service.spec.depends_on);
     check_cycle(
@@ -67,7 +68,7 @@ pub(crate) fn check_cycle<'s>(
     Ok(())
 }
 
-fn has_no_healthcheck(service: &Service) -> bool {
+fn disables_healthcheck(service: &Service) -> bool {
     let check = service.spec.task.container.healthcheck.as_ref();
     check.is_some_and(|check| check.test.first().is_some_and(|word| word == "NONE"))
 }
@@ -120,7 +121,7 @@ mod tests {
 
     #[tokio::test]
     async fn unknown_endless_and_circular_dependencies_are_rejected() {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         let api = &fixture.api;
         for (name, on) in [("db", &[][..]), ("api", &["db"]), ("web", &["api"])] {
             api.create_service(depending(name, on)).await.unwrap();
@@ -145,7 +146,7 @@ mod tests {
 
     #[tokio::test]
     async fn updates_restart_dependent_services_that_request_it() {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         let api = &fixture.api;
         for (name, on) in
             [("db", &[][..]), ("api", &["db!"]), ("web", &["api!"]), ("other", &["db"])]
@@ -158,7 +159,7 @@ mod tests {
         let restart_count =
             |name: &str| api.get_service(name).unwrap().service.spec.task.force_update;
         let restart_counts = || ["db", "api", "web", "other"].map(restart_count);
-        assert_eq!(restart_counts(), [0; 4], "no task changes");
+        assert_eq!(restart_counts(), [0; 4], "a new label replaces no task, so nothing restarts");
         Arc::make_mut(&mut db.task).container.env = vec!["A=1".into()];
         update(&fixture, db).await.unwrap();
         assert_eq!(restart_counts(), [0, 1, 1, 0]);

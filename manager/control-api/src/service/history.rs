@@ -20,7 +20,8 @@ impl ControlApi {
         for (entry, spec) in history::service_entries(&state, service).iter().zip(specs) {
             let number = entry.deployment.number;
             let follows_previous = views.last().is_some_and(|last| last.number + 1 == number);
-            let old = previous_spec.filter(|_| follows_previous);
+            // The history can have gaps, and a spec is only compared with its direct predecessor.
+            let old = if follows_previous { previous_spec } else { None };
             let changes = changes(&state, number, old, spec.clone());
             views.push(self.deployment_view(entry, changes));
             previous_spec = spec;
@@ -71,6 +72,7 @@ fn changes(
     }
     // Scaling is not a deployment, so a different number of replicas is not shown as a change.
     let old = old.map(|old| ServiceSpec { mode: new.mode, ..old });
+    // Only the specs are compared, so the ID does not matter.
     let object = |spec: ServiceSpec| Object::from(Service::new(ServiceId::MIN, spec));
     let name = new.name.clone();
     plan.objects.push(ObjectPlan {

@@ -1,4 +1,5 @@
-//! Promotes the trials of services and stacks.
+//! Promotes the trials of services and stacks. A trial is a canary or blue-green deployment, which
+//! shifts traffic to the new tasks in steps. A promotion advances it to its next step.
 
 use std::sync::Arc;
 
@@ -68,13 +69,13 @@ impl ControlApi {
         selected.iter().map(|service| self.stored_service(service.id)).collect()
     }
 
+    /// The action that promotes a service. `seen` is the service as the request first read it.
     fn promotion(&self, state: &State, seen: &Service, skips_all: bool) -> Result<Action, Error> {
         let service = key::service(state, seen.id.as_str())?;
         let refused = |reason: &str| {
             Error::Precondition(format!("cannot promote service {}: {reason}", seen.spec.name))
         };
-        // A retry must not promote a later step, another spec, or candidates that have failed
-        // meanwhile.
+        // A retry must not promote a later step, another spec, or tasks that have failed since.
         if service.trial != seen.trial {
             return Err(refused("its trial has just changed"));
         }

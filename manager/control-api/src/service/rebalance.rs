@@ -79,19 +79,17 @@ fn plan(
         let name = &service.spec.name;
         let obstacle = scheduler::rebalancing_obstacle(service);
         // An obstacle is an error if the user has named the service, and otherwise only skips it.
-        match obstacle {
-            _ if named.is_empty() => match obstacle.or_else(|| reason_to_skip(service, now)) {
-                Some(reason) => drop(plan.skipped.insert(name.clone(), reason)),
-                None => services.push(&**service),
-            },
-            _ if !named.contains(&service.id) => {}
-            Some(reason) => {
-                return Err(Error::Precondition(format!(
-                    "cannot rebalance service {name}: {reason}"
-                )));
+        if named.is_empty() {
+            if let Some(reason) = obstacle.or_else(|| reason_to_skip(service, now)) {
+                plan.skipped.insert(name.clone(), reason);
+                continue;
             }
-            None => services.push(&**service),
+        } else if !named.contains(&service.id) {
+            continue;
+        } else if let Some(reason) = obstacle {
+            return Err(Error::Precondition(format!("cannot rebalance service {name}: {reason}")));
         }
+        services.push(&**service);
     }
     let hostname = |id: Option<NodeId>| Some(state.node(id?)?.hostname());
     let moves = scheduler::expected_moves(state, &services);
@@ -110,6 +108,7 @@ fn reason_to_skip(service: &Service, now: Timestamp) -> Option<String> {
     if service.spec.update_config.order == UpdateOrder::StopFirst {
         return Some("stop-first; name it to move it with an interruption".to_owned());
     }
+    // After failed moves, a service has a cooldown until `rests_until`.
     let Rebalancing { error, rests_until, .. } = &service.rebalancing;
     (now < *rests_until).then(|| format!("{error}; name it to try again"))
 }

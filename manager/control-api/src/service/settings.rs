@@ -1,5 +1,6 @@
-//! Checks the settings of routes, trials, autoscaling and rebalancing against a service and the
-//! nodes.
+//! Checks the labels for routes, trials, autoscaling and rebalancing against a service and the
+//! nodes. A trial is an update in steps: new tasks, the candidates, run beside the stable ones and
+//! get a growing share of the traffic.
 
 use store::State;
 use types::autoscale::Autoscale;
@@ -16,7 +17,7 @@ use types::{Service, ServiceSpec, cpus};
 use crate::validate::REPLICAS_MAX;
 use crate::{Error, Invalid};
 
-/// Checks a new or changed service.
+/// Checks a service that replaces `stored`, or is new.
 pub(crate) fn check(
     state: &State,
     stored: Option<&Service>,
@@ -76,8 +77,8 @@ fn needs_route(key: &str, settings: &Settings) -> bool {
 }
 
 fn mode_problem(spec: &ServiceSpec) -> Option<String> {
-    let problem = || format!("the mode must be replicated, not {}", spec.mode.as_str());
-    spec.mode.replicas().is_none().then(problem)
+    let is_replicated = spec.mode.replicas().is_some();
+    (!is_replicated).then(|| format!("the mode must be replicated, not {}", spec.mode.as_str()))
 }
 
 /// The reason why stable tasks and candidates of this service cannot run side by side.
@@ -98,7 +99,7 @@ fn steps_problem(service: &Service) -> Option<String> {
             mount.source
         ));
     }
-    // The remaining checks compare the two sides, which only exist during a trial.
+    // The remaining checks compare candidates and stable tasks, which only a trial has.
     service.open_trial()?;
     let mut networks = service.stable_spec().task.networks.iter();
     if networks.any(|old| spec.task.networks.iter().all(|new| new.target != old.target)) {
@@ -117,7 +118,7 @@ fn steps_problem(service: &Service) -> Option<String> {
     ))
 }
 
-/// Once the candidates have all visitors, changed steps must not send any back to the stable tasks.
+/// Once the candidates have all traffic, changed steps must not send any back to the stable tasks.
 /// Returns the problem if they would.
 fn lower_share_problem(stored: &Service, changed: &Service, steps: &[Step]) -> Option<String> {
     let trial = changed.open_trial().filter(|trial| trial.share == 100)?;
@@ -153,8 +154,8 @@ fn rebalance_problem(spec: &ServiceSpec) -> Option<String> {
     interrupts.then(|| "rebalancing needs the update order start-first (--update-order)".to_owned())
 }
 
-/// Fails if a node that is not down lacks this feature level. Nodes of earlier versions ignore
-/// shares and routes, and report no load.
+/// Fails if a node that is not down lacks this feature level. Older daemons ignore traffic shares
+/// and routes, and report no load for autoscaling.
 pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
     let mut nodes = state
         .nodes()

@@ -9,10 +9,10 @@ use types::logs::LogOptions;
 use types::node::{Availability, NodeDescription, NodeState, NodeStatus};
 use types::service::ServiceMode;
 use types::update::{UpdateState, UpdateStatus};
-use types::{NodeId, Service, ServiceSpec, TaskState, TaskStatus};
+use types::{Service, ServiceSpec, TaskState, TaskStatus};
 
 use super::{ServiceProgress, ServiceWatch};
-use crate::testing::{Fixture, spec};
+use crate::testing::{Fixture, node_id, spec};
 use crate::{Error, UpdateService};
 
 fn with_image(spec: &ServiceSpec, image: &str) -> ServiceSpec {
@@ -39,8 +39,8 @@ async fn rollback(fixture: &Fixture, name: &str) -> Result<Arc<Service>, Error> 
 
 #[tokio::test]
 async fn service_names_are_unique() {
-    let fixture = Fixture::new(1, 0).await;
-    fixture.service("web").await;
+    let fixture = Fixture::single_manager().await;
+    fixture.add_service("web").await;
     let error = fixture.api.create_service(spec("WEB")).await.unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -50,9 +50,9 @@ async fn service_names_are_unique() {
 
 #[tokio::test]
 async fn missing_names_are_generated() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     for _ in 0..200 {
-        let service = fixture.service("").await;
+        let service = fixture.add_service("").await;
         assert!(service.spec.name.contains('_'), "{}", service.spec.name);
     }
     assert_eq!(fixture.api.list_services(&[]).unwrap().len(), 200);
@@ -60,7 +60,7 @@ async fn missing_names_are_generated() {
 
 #[tokio::test]
 async fn invalid_specs_fail_and_unusual_ones_warn() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let error = fixture.api.create_service(with_image(&spec("web"), "Web!")).await.unwrap_err();
     assert!(matches!(error, Error::Invalid(_)), "{error}");
     assert!(fixture.api.list_services(&[]).unwrap().is_empty());
@@ -72,8 +72,8 @@ async fn invalid_specs_fail_and_unusual_ones_warn() {
 
 #[tokio::test]
 async fn name_and_mode_cannot_change() {
-    let fixture = Fixture::new(1, 0).await;
-    let web = fixture.service("web").await;
+    let fixture = Fixture::single_manager().await;
+    let web = fixture.add_service("web").await;
     let renamed = ServiceSpec { name: "api".into(), ..web.spec.clone() };
     let renamed = UpdateService::to(web.id, web.meta.version, renamed);
     let global = ServiceSpec { mode: ServiceMode::Global {}, ..web.spec.clone() };
@@ -90,8 +90,8 @@ async fn name_and_mode_cannot_change() {
 
 #[tokio::test]
 async fn stale_versions_are_rejected() {
-    let fixture = Fixture::new(1, 0).await;
-    let web = fixture.service("web").await;
+    let fixture = Fixture::single_manager().await;
+    let web = fixture.add_service("web").await;
     update(&fixture, with_replicas(&web.spec, 2)).await.unwrap();
     let late = UpdateService::to(web.id, web.meta.version, with_replicas(&web.spec, 3));
     let error = fixture.api.update_service(late).await.unwrap_err();
@@ -117,12 +117,12 @@ async fn rollback_reverts_only_last_update() {
         ("scale", |spec| spec.mode = ServiceMode::Replicated { replicas: 4 }),
         ("image", |spec| *spec = with_image(spec, "web:3")),
     ];
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     for (name, change) in changes {
         let name = name.replace(' ', "-");
-        let v1 = fixture.service(&name).await;
-        let first = rollback(&fixture, &name).await;
-        assert!(matches!(first, Err(Error::Precondition(text))
+        let v1 = fixture.add_service(&name).await;
+        let too_early = rollback(&fixture, &name).await;
+        assert!(matches!(too_early, Err(Error::Precondition(text))
             if text.ends_with("does not have a previous spec")));
         let to = with_image(&v1.spec, "web:2");
         let v2 = update(&fixture, to).await.unwrap();
@@ -150,36 +150,37 @@ async fn rollback_reverts_only_last_update() {
 
 #[tokio::test]
 async fn update_resumes_paused_update() {
-    let fixture = Fixture::new(1, 0).await;
-    let mut web = Service::clone(&*fixture.service("web").await);
+    let fixture = Fixture::single_manager().await;
+    let mut web = Service::clone(&*fixture.add_service("web").await);
     web.update_status =
         Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() });
-    fixture.act(Action::Update(web.clone().into())).await;
+    fixture.commit(Action::Update(web.clone().into())).await;
     let web = update(&fixture, web.spec.clone()).await.unwrap();
     assert_eq!(web.update_status, None);
 }
 
 #[tokio::test]
 async fn tasks_that_may_have_stopped_unnoticed_are_not_running() {
-    let fixture = Fixture::new(1, 2).await;
+    let fixture = Fixture::manager_with_workers(2).await;
     let web = fixture.api.create_service(with_replicas(&spec("web"), 3)).await.unwrap().service;
-    // Arguments of `task`: ID, service, slot, node, state.
-    let task = fixture.task(1, &web, 1, 2, TaskState::Running).await;
-    fixture.task(2, &web, 2, 3, TaskState::Running).await;
-    fixture.task(3, &web, 3, 3, TaskState::Starting).await;
+    let task = fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
+    fixture.task_in_slot(2, &web, "n3", TaskState::Running).await;
+    fixture.task_in_slot(3, &web, "n3", TaskState::Starting).await;
     let counts = || {
         let view = fixture.api.get_service("web").unwrap();
         (view.running_tasks, view.desired_tasks)
     };
     assert_eq!(counts(), (2, 3));
-    fixture.node_state(3, NodeState::Down).await;
+    fixture.set_node_state("n3", NodeState::Down).await;
     assert_eq!(counts(), (1, 3));
-    fixture.node_state(2, NodeState::Unknown).await;
+    // On a node in an unknown state, a task counts until it is meant to stop.
+    fixture.set_node_state("n2", NodeState::Unknown).await;
     assert_eq!(counts(), (1, 3));
     let desired = TaskState::Shutdown;
-    fixture.act(Action::TaskDesired { task, desired }).await;
+    fixture.commit(Action::TaskDesired { task, desired }).await;
     assert_eq!(counts(), (0, 3));
-    fixture.node_state(2, NodeState::Ready).await;
+    // A ready node would have reported the stop, so the task still runs.
+    fixture.set_node_state("n2", NodeState::Ready).await;
     assert_eq!(counts(), (1, 3));
 }
 
@@ -192,14 +193,14 @@ async fn next_progress(watch: &mut ServiceWatch) -> ServiceProgress {
 
 #[tokio::test]
 async fn watch_reports_changes_until_service_is_removed() {
-    let fixture = Fixture::new(1, 1).await;
-    let web = fixture.service("web").await;
-    let other = fixture.service("other").await;
+    let fixture = Fixture::manager_with_workers(1).await;
+    let web = fixture.add_service("web").await;
+    let other = fixture.add_service("other").await;
     let mut watch = fixture.api.watch_service("web").unwrap();
     assert!(next_progress(&mut watch).await.tasks.is_empty());
 
-    fixture.task(1, &other, 1, 2, TaskState::Running).await;
-    let old = fixture.task(2, &web, 1, 2, TaskState::Running).await;
+    fixture.task_in_slot(1, &other, "n2", TaskState::Running).await;
+    let old = fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
     let view = next_progress(&mut watch).await;
     assert_eq!(view.tasks.len(), 1, "other services are not included");
     assert!(view.tasks[0].current);
@@ -213,10 +214,10 @@ async fn watch_reports_changes_until_service_is_removed() {
     let web = update(&fixture, with_image(&web.spec, "web:2")).await.unwrap();
     assert!(!next_progress(&mut watch).await.tasks[0].current);
 
-    fixture.act(Action::TaskDesired { task: old, desired: TaskState::Shutdown }).await;
+    fixture.commit(Action::TaskDesired { task: old, desired: TaskState::Shutdown }).await;
     let view = next_progress(&mut watch).await;
     assert_eq!(view.tasks[0].id, old, "a slot without a live task shows its newest");
-    let new = fixture.task(3, &web, 1, 2, TaskState::Starting).await;
+    let new = fixture.task_in_slot(1, &web, "n2", TaskState::Starting).await;
     let view = next_progress(&mut watch).await;
     assert_eq!(view.tasks.iter().map(|task| task.id).collect::<Vec<_>>(), [new]);
 
@@ -224,22 +225,23 @@ async fn watch_reports_changes_until_service_is_removed() {
     assert!(next_progress(&mut watch).await.service.is_none());
     assert!(watch.next().await.is_none());
     assert!(fixture.api.remove_service("web").await.is_err());
-    fixture.act(Action::Remove { id: ObjectId::Task(new), version: None }).await;
+    // The task outlives its service, and the store still accepts its removal.
+    fixture.commit(Action::Remove { id: ObjectId::Task(new), version: None }).await;
 }
 
 #[tokio::test]
 async fn watch_reports_last_failed_task_and_its_replacement() {
-    let fixture = Fixture::new(1, 1).await;
-    let web = fixture.service("web").await;
+    let fixture = Fixture::manager_with_workers(1).await;
+    let web = fixture.add_service("web").await;
     let report_status = |task, state, err: &str| {
         let status = TaskStatus { state, err: err.to_owned(), ..TaskStatus::default() };
-        fixture.act(Action::TaskStatus { task, status })
+        fixture.commit(Action::TaskStatus { task, status })
     };
-    let old = fixture.task(1, &web, 1, 2, TaskState::Preparing).await;
+    let old = fixture.task_in_slot(1, &web, "n2", TaskState::Preparing).await;
     report_status(old, TaskState::Rejected, "No such image: web:1").await;
     let desired = TaskState::Shutdown;
-    fixture.act(Action::TaskDesired { task: old, desired }).await;
-    let new = fixture.task(2, &web, 1, 2, TaskState::Preparing).await;
+    fixture.commit(Action::TaskDesired { task: old, desired }).await;
+    let new = fixture.task_in_slot(1, &web, "n2", TaskState::Preparing).await;
     let mut watch = fixture.api.watch_service("web").unwrap();
     let shown_ids = |view: ServiceProgress| {
         let mut ids: Vec<_> = view.tasks.iter().map(|task| task.id).collect();
@@ -251,19 +253,18 @@ async fn watch_reports_last_failed_task_and_its_replacement() {
     assert_eq!(shown_ids(next_progress(&mut watch).await), [old, new]);
 
     report_status(new, TaskState::Failed, "task: non-zero exit (1)").await;
-    let action = Action::TaskDesired { task: new, desired };
-    fixture.act(action).await;
-    let newest = fixture.task(3, &web, 1, 2, TaskState::Running).await;
+    fixture.commit(Action::TaskDesired { task: new, desired }).await;
+    let newest = fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
     assert_eq!(shown_ids(next_progress(&mut watch).await), [new, newest]);
 }
 
 /// Updates skip paused nodes, so a user would otherwise wait forever for this task.
 #[tokio::test]
 async fn global_task_on_paused_node_counts_as_updated() {
-    let fixture = Fixture::new(1, 1).await;
+    let fixture = Fixture::manager_with_workers(1).await;
     let agent = ServiceSpec { mode: ServiceMode::Global {}, ..spec("agent") };
     let agent = fixture.api.create_service(agent).await.unwrap().service;
-    fixture.task(1, &agent, 0, 2, TaskState::Running).await;
+    fixture.task_in_slot(0, &agent, "n2", TaskState::Running).await;
     let mut changed = agent.spec.clone();
     Arc::make_mut(&mut changed.task).force_update += 1;
     let update = UpdateService::to(agent.id, agent.meta.version, changed);
@@ -274,20 +275,20 @@ async fn global_task_on_paused_node_counts_as_updated() {
     let node = fixture.api.get_node("n2").unwrap().node;
     let mut paused = node.spec.clone();
     paused.availability = Availability::Pause;
-    let update = fixture.api.update_node(node.id, node.meta.version, paused);
-    update.await.unwrap();
+    fixture.api.update_node(node.id, node.meta.version, paused).await.unwrap();
     assert!(next_progress(&mut watch).await.tasks[0].current);
 }
 
 #[tokio::test]
 async fn log_keys_select_services_before_tasks() {
-    let fixture = Fixture::new(1, 1).await;
-    let web = fixture.service("web").await;
-    fixture.task(1, &web, 1, 2, TaskState::Running).await;
+    let fixture = Fixture::manager_with_workers(1).await;
+    let web = fixture.add_service("web").await;
+    fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
     let keys = ["web".to_owned(), "web.1".to_owned()];
     let options = LogOptions { tail: Some(3), ..LogOptions::default() };
     let mut batches = fixture.api.logs(&keys, options).await.unwrap();
     let batch = batches.next().await.unwrap().unwrap();
+    // The fake leader describes the request that it has received in the field `incomplete`.
     assert_eq!(batch.incomplete, ["1 services, 1 tasks, tail Some(3)"]);
     let error = |keys: &[String], options| {
         let api = fixture.api.clone();
@@ -297,8 +298,7 @@ async fn log_keys_select_services_before_tasks() {
     let mut silent = spec("silent");
     Arc::make_mut(&mut silent.task).log_driver =
         Some(types::LogDriver { name: "none".to_owned(), ..types::LogDriver::default() });
-    let created = fixture.api.create_service(silent).await;
-    created.unwrap();
+    fixture.api.create_service(silent).await.unwrap();
     let unreadable = error(&["silent".to_owned()], LogOptions::default()).await;
     assert_eq!(unreadable, "the log driver none of silent does not support reading");
     let missing = error(&["nope".to_owned()], LogOptions::default()).await;
@@ -309,28 +309,23 @@ async fn log_keys_select_services_before_tasks() {
 
 #[tokio::test]
 async fn default_log_driver_without_logs_fails_with_one_message() {
-    let fixture = Fixture::new(1, 2).await;
-    let web = fixture.service("web").await;
-    let make_logs_unreadable = async |node: u64| {
-        let description =
-            NodeDescription { has_unreadable_logs: true, ..NodeDescription::default() };
-        fixture
-            .act(Action::NodeStatus {
-                node: NodeId::from_number(node.into()),
-                status: NodeStatus::default(),
-                description: Some(description),
-            })
-            .await;
+    let fixture = Fixture::manager_with_workers(2).await;
+    let web = fixture.add_service("web").await;
+    let description = NodeDescription { has_unreadable_logs: true, ..NodeDescription::default() };
+    let unreadable_logs_on_n2 = Action::NodeStatus {
+        node: node_id("n2"),
+        status: NodeStatus::default(),
+        description: Some(description),
     };
+    fixture.commit(unreadable_logs_on_n2).await;
     let logs = async |key: &str| {
         let keys = [key.to_owned()];
         let logs = fixture.api.logs(&keys, LogOptions::default()).await;
         logs.map(drop).map_err(|error| error.to_string())
     };
-    make_logs_unreadable(2).await;
     assert_eq!(logs("web").await, Ok(()), "a service without tasks");
-    fixture.task(1, &web, 1, 2, TaskState::Running).await;
-    fixture.task(2, &web, 2, 2, TaskState::Running).await;
+    fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
+    fixture.task_in_slot(2, &web, "n2", TaskState::Running).await;
     let unreadable = |name: &str| {
         let driver = format!("the default log driver of the nodes of {name}");
         Err(format!("{driver} does not support reading"))
@@ -338,18 +333,18 @@ async fn default_log_driver_without_logs_fails_with_one_message() {
     assert_eq!(logs("web").await, unreadable("web"));
     assert_eq!(logs("web.1").await, unreadable("web.1"));
     // One task on a node with readable logs is enough.
-    fixture.task(3, &web, 3, 3, TaskState::Running).await;
+    fixture.task_in_slot(3, &web, "n3", TaskState::Running).await;
     assert_eq!(logs("web").await, Ok(()));
 }
 
 #[tokio::test]
 async fn tasks_are_listed_by_service_and_node() {
-    let fixture = Fixture::new(1, 2).await;
-    let web = fixture.service("web").await;
-    let api = fixture.service("api").await;
-    fixture.task(1, &web, 1, 2, TaskState::Running).await;
-    fixture.task(2, &web, 2, 3, TaskState::Running).await;
-    fixture.task(3, &api, 1, 3, TaskState::Running).await;
+    let fixture = Fixture::manager_with_workers(2).await;
+    let web = fixture.add_service("web").await;
+    let api = fixture.add_service("api").await;
+    fixture.task_in_slot(1, &web, "n2", TaskState::Running).await;
+    fixture.task_in_slot(2, &web, "n3", TaskState::Running).await;
+    fixture.task_in_slot(1, &api, "n3", TaskState::Running).await;
     let count = |services: &[&str], nodes: &[&str]| {
         let owned = |keys: &[&str]| keys.iter().map(ToString::to_string).collect::<Vec<_>>();
         fixture.api.list_tasks(&owned(services), &owned(nodes), &[]).map(|tasks| tasks.len())
@@ -364,7 +359,7 @@ async fn tasks_are_listed_by_service_and_node() {
 
 #[tokio::test]
 async fn token_rotation_keeps_other_token_and_root() {
-    let fixture = Fixture::new(2, 0).await;
+    let fixture = Fixture::with_managers_and_workers(2, 0).await;
     let before = fixture.api.cluster().unwrap();
     assert_eq!(before.managers, ["10.0.0.1:2377", "10.0.0.2:2377"], "the leader comes first");
     let token = fixture.api.rotate_join_token(types::NodeRole::Worker).await.unwrap();
@@ -374,9 +369,5 @@ async fn token_rotation_keeps_other_token_and_root() {
     assert_eq!(after.manager_token, before.manager_token);
     // A token ends with its secret, and the part before contains the digest of the root CA.
     let root = |token: &str| token.rsplit_once('-').unwrap().0.to_owned();
-    assert_eq!(
-        root(&after.worker_token),
-        root(&before.worker_token),
-        "the root CA does not change"
-    );
+    assert_eq!(root(&after.worker_token), root(&before.worker_token));
 }

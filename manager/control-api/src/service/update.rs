@@ -1,4 +1,7 @@
 //! Updates and rolls back services.
+//!
+//! While a spec is being deployed, the service remembers the last one that has worked, its
+//! "fallback", to which a failed update returns. A "trial" is a canary or blue-green deployment.
 
 use std::time::Duration;
 
@@ -14,7 +17,6 @@ use crate::{ControlApi, Error, ImageOptions, history, key, validate};
 /// An update of a service.
 #[derive(Clone, Debug)]
 pub struct UpdateService {
-    /// ID of the service.
     pub id: ServiceId,
     /// Version of the service that the update is based on. Must be the current version.
     pub version: Version,
@@ -54,8 +56,8 @@ impl ControlApi {
     /// was read.
     pub async fn update_service(&self, update: UpdateService) -> Result<ServiceChanged, Error> {
         let (mut changed, warnings) = self.changed_service(&update).await?;
-        self.permit_spec(&changed.spec).await?;
-        if let Some(credentials) = self.stored_credentials(update.id, &update.image).await? {
+        self.raise_level_for_spec(&changed.spec).await?;
+        if let Some(credentials) = self.credentials_for_store(update.id, &update.image).await? {
             changed.registry_auth = credentials;
         }
         self.propose(self.update_actions(changed)).await?;
@@ -74,8 +76,7 @@ impl ControlApi {
             services.extend(dependencies::restarted(&state, &changed.spec.name));
         }
         services.push(changed);
-        let services = services.into_iter();
-        services.map(|service| Action::Update(Object::from(service))).collect()
+        services.into_iter().map(|service| Action::Update(Object::from(service))).collect()
     }
 
     /// Validates an update. Returns the changed service, and warnings.
@@ -107,7 +108,7 @@ impl ControlApi {
         let mut spec = ServiceSpec::clone(spec);
         // This call only reports errors before the slow query of the registry.
         self.with_new_spec(&state, stored, spec.clone())?;
-        self.check_level(required_level(&spec))?;
+        self.check_feature_level(required_level(&spec))?;
         // Only a changed image is resolved. The stored image is pinned to a digest, so a plain tag
         // always differs from it, and gets the newest image.
         let image_warning = if spec.task.container.image == stored.spec.task.container.image {
@@ -117,8 +118,14 @@ impl ControlApi {
         };
         let requested = spec.mode;
         let changed = self.with_new_spec(&state, stored, spec)?;
-        let scale_ignored = (requested != stored.spec.mode && requested != changed.spec.mode).then(|| {
-            format!("service {} scales automatically, so the number of replicas is ignored: change min and max in its label {AUTOSCALE}", stored.spec.name)
+        // The autoscaler keeps its number of replicas, whatever the new spec requests.
+        let is_scale_ignored = requested != stored.spec.mode && requested != changed.spec.mode;
+        let scale_ignored = is_scale_ignored.then(|| {
+            format!(
+                "service {} scales automatically, so the number of replicas is ignored: change min \
+                 and max in its label {AUTOSCALE}",
+                stored.spec.name
+            )
         });
         let warnings = validate::warnings(&changed.spec)
             .into_iter()
@@ -151,7 +158,7 @@ impl ControlApi {
         check_change(&stored.spec, &spec)?;
         super::resolve(state, &mut spec)?;
         let mut changed =
-            with_running_version(state, stored, &spec, self.system.now()).with_spec(spec);
+            with_proven_spec_marked(state, stored, &spec, self.system.now()).with_spec(spec);
         settings::check(state, Some(stored), &changed)?;
         state.check_route_conflicts(changed.id, &changed.spec).map_err(Error::from_check)?;
         // A user's update of the spec repeats a job, whereas `secret update` does not.
@@ -161,46 +168,46 @@ impl ControlApi {
 }
 
 /// Returns the stored service before an update to `new`. If its deployment has no result yet, but a
-/// running task shows that its spec works, that spec is marked as the working version. A rollback
-/// of `new` then returns to it.
-fn with_running_version(
+/// running task shows that its spec works, that spec is marked as working, so that it becomes the
+/// fallback of `new`.
+fn with_proven_spec_marked(
     state: &State,
     stored: &Service,
     new: &ServiceSpec,
     now: Timestamp,
 ) -> Service {
     let rollout = stored.rollout();
-    let task = &stored.spec.task;
+    let task_spec = &stored.spec.task;
     // How long a task must have run to show that the stored spec works; `None` if no time suffices.
     let required_run_time = match stored.fallback() {
         _ if rollout.outcome != Outcome::Unfinished || stored.job_status.is_some() => None,
-        // The stored spec is the first version, so there is no better one to return to.
+        // There is no fallback, so there is no better spec to return to.
         None => Some(Duration::ZERO),
         Some(_) if stored.trial.is_some() => None,
-        // The stored spec has passed its trial, and `new` runs the same version, for example with
-        // another placement. The trial must not be repeated.
+        // The stored spec has passed its trial, and `new` differs only in ways that need none, such
+        // as the placement. The trial must not be repeated.
         Some(_) if !stored.spec.update_steps().is_empty() && stored.spec.is_same_release(new) => {
             Some(Duration::ZERO)
         }
-        // The stored spec only adds newer secrets or a restart to the working version. If `new`
-        // fails, its rollback should not bring the old secrets back.
-        Some(old) if old.task.is_only_behind(task) && old.needs_other_tasks(new) => {
+        // The stored spec only adds newer secrets or a restart to the fallback. If `new` fails,
+        // its rollback should not bring the old secrets back.
+        Some(old) if old.task.is_only_behind(task_spec) && old.needs_other_tasks(new) => {
             Some(stored.spec.update_config.monitor)
         }
         Some(_) => None,
     };
+    // Without a fallback, a task that only lacks newer secrets or a restart also proves the spec.
     let has_run_for = |time| {
-        state.tasks_of_service(stored.id).any(|running| {
-            running.status.state == TaskState::Running
-                && (running.spec == *task
-                    || stored.fallback().is_none() && running.spec.is_only_behind(task))
-                && running.status.applied_at.plus(time) <= now
+        state.tasks_of_service(stored.id).any(|task| {
+            task.status.state == TaskState::Running
+                && (task.spec == *task_spec
+                    || stored.fallback().is_none() && task.spec.is_only_behind(task_spec))
+                && task.status.applied_at.plus(time) <= now
         })
     };
     let mut service = stored.clone();
-    let scales_first_version_to_zero =
-        stored.fallback().is_none() && new.mode.replicas() == Some(0);
-    if (stored.spec.needs_other_tasks(new) || scales_first_version_to_zero)
+    let scales_first_spec_to_zero = stored.fallback().is_none() && new.mode.replicas() == Some(0);
+    if (stored.spec.needs_other_tasks(new) || scales_first_spec_to_zero)
         && required_run_time.is_some_and(has_run_for)
     {
         service.rollout = Some(Rollout { working: Working::Spec, ..rollout });

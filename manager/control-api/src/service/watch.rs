@@ -24,15 +24,14 @@ const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(50);
 pub struct ServiceProgress {
     /// The service. `None` after it was removed.
     pub service: Option<ServiceView>,
-    /// Live tasks by slot. Also contains the newest ended task of a slot if no task is live, or if
-    /// it failed.
+    /// The live tasks, which are those meant to run, sorted by slot. Also contains the newest ended
+    /// task of a slot if no task is live, or if it failed.
     pub tasks: Vec<TaskProgress>,
 }
 
 /// Progress of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskProgress {
-    /// ID of the task.
     pub id: TaskId,
     /// Slot of the task. 0 in a global service.
     pub slot: u64,
@@ -41,7 +40,7 @@ pub struct TaskProgress {
     pub state: TaskState,
     pub desired_state: TaskState,
     pub message: String,
-    /// Error message, if any.
+    /// The error message; empty if there is none.
     pub err: String,
     /// True if the task runs the current task spec of the service, or if updates skip it.
     pub current: bool,
@@ -110,23 +109,11 @@ impl ServiceWatch {
             Object::Service(service) => service.id == self.id,
             Object::Task(task) => task.service_id == self.id,
             // The state of a node affects the number of running tasks.
-            Object::Node(node) => match &change.old {
-                Some(Object::Node(old)) => {
-                    old.status.state != node.status.state
-                        || old.spec.availability != node.spec.availability
-                }
-                Some(
-                    Object::Service(_)
-                    | Object::Task(_)
-                    | Object::Cluster(_)
-                    | Object::Secret(_)
-                    | Object::Config(_)
-                    | Object::Network(_)
-                    | Object::Stack(_)
-                    | Object::Certificate(_),
-                )
-                | None => false,
-            },
+            Object::Node(node) => {
+                let Some(Object::Node(old)) = &change.old else { return false };
+                old.status.state != node.status.state
+                    || old.spec.availability != node.spec.availability
+            }
             Object::Cluster(_)
             | Object::Secret(_)
             | Object::Config(_)
@@ -153,8 +140,8 @@ fn progress(state: &State, id: ServiceId) -> ServiceProgress {
 
 /// Returns the tasks for [`ServiceProgress::tasks`], except those that are about to be removed.
 fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
-    // A global service has one slot per node.
-    let slot = |task: &Task| (task.slot, task.node_id.filter(|_| task.slot == 0));
+    // All tasks of a global service have slot 0, so their node tells their slots apart.
+    let slot = |task: &Task| (task.slot, if task.slot == 0 { task.node_id } else { None });
     let mut live = vec![];
     let mut ended: BTreeMap<_, &Arc<Task>> = BTreeMap::new();
     let tasks = state.tasks_of_service(service.id);
@@ -171,14 +158,19 @@ fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
     let live_slots: BTreeSet<_> = live.iter().map(|task| slot(task)).collect();
     // An ended task is shown beside a live one only for an error of the current spec, and alone
     // only if its slot still exists.
-    live.extend(ended.into_iter().filter_map(|(slot_key, task)| {
-        let has_error = !task.status.err.is_empty() && is_up_to_date(state, service, task);
-        (has_error || !live_slots.contains(&slot_key))
-            .then_some(task)
-            .filter(|task| live_slots.contains(&slot_key) || has_slot(state, service, task))
-    }));
-    live.sort_by_key(|task| (slot(task), task.meta.created_at));
-    live
+    let mut shown = live;
+    for (slot_key, task) in ended {
+        let is_shown = if live_slots.contains(&slot_key) {
+            !task.status.err.is_empty() && is_up_to_date(state, service, task)
+        } else {
+            has_slot(state, service, task)
+        };
+        if is_shown {
+            shown.push(task);
+        }
+    }
+    shown.sort_by_key(|task| (slot(task), task.meta.created_at));
+    shown
 }
 
 /// False if the task belongs to a global service that no longer runs on its node.

@@ -46,11 +46,13 @@ impl Draft<'_> {
                 )?;
                 // An earlier version with the same content is reused. For the certificate of a
                 // route only the newest version qualifies, because routes always use that version.
-                let reusable_count = draft.state.routes_with(id).next().map_or(usize::MAX, |_| 1);
+                let is_certificate = draft.state.routes_with(id).next().is_some();
+                let reusable_count = if is_certificate { 1 } else { stored.versions.len() };
                 let mut same_version = None;
                 for candidate in stored.versions.iter().rev().take(reusable_count) {
-                    if same_version.is_none() && vault.contains(id, candidate, plain)? {
+                    if vault.contains(id, candidate, plain)? {
                         same_version = Some(candidate.number);
+                        break;
                     }
                 }
                 version = match same_version {
@@ -71,8 +73,8 @@ impl Draft<'_> {
         });
     }
 
-    /// Points references without a version to the versions with the content in the compose files.
-    /// After a rollback, these are not the newest versions.
+    /// Points references with version 0, which means the newest, to the versions with the content
+    /// in the compose files. After a rollback, these are not the newest versions.
     pub(super) fn select_versions(&self, container: &mut ContainerSpec) {
         let state = &self.state;
         for reference in container.secrets.iter_mut().filter(|secret| secret.version == 0) {

@@ -45,6 +45,7 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
     draft.check_member(&stored.spec.labels)?;
     let mut spec = spec.clone();
     network::apply_defaults(&draft.state, &mut spec);
+    // Only labels may change, so they are left out of the comparison.
     let labels = std::mem::replace(&mut spec.labels, stored.spec.labels.clone());
     let old = Object::from(stored.clone());
     if spec != stored.spec {
@@ -63,6 +64,7 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
              network, or remove the stack first"
         )));
     }
+    // A network that waits for its removal is used again, and stays.
     draft.leaving.retain(|id| *id != stored.id);
     if labels == stored.spec.labels {
         draft.keep(&old);
@@ -85,7 +87,7 @@ fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
     let reported_names = draft.problems.iter().map(|problem| (problem.kind, problem.name.clone()));
     let invalid: BTreeSet<_> = failed_names.chain(reported_names).collect();
     for (service, error) in failed {
-        let found = match &error {
+        let problem = match &error {
             Error::NotFound { kind, key } if invalid.contains(&(*kind, key.clone())) => {
                 port_problem(&draft.state, &service.spec)
             }
@@ -94,7 +96,7 @@ fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
             }
             error => Some(service_problem(&draft.state, &service.spec, error)),
         };
-        draft.problems.extend(found);
+        draft.problems.extend(problem);
     }
 }
 
@@ -123,6 +125,7 @@ fn deploy_service(
     };
     draft.check_member(&stored.spec.labels)?;
     let base = if restarts { stored.restarted() } else { Service::clone(&stored) };
+    // `force_update` counts restarts. The compose files lack it, so the stored count is kept.
     Arc::make_mut(&mut spec.task).force_update = base.spec.task.force_update;
     let mut changed = draft.api.with_new_spec(&draft.state, &base, spec)?;
     if restarts && changed.spec == base.spec {
@@ -150,7 +153,7 @@ fn deploy_service(
 }
 
 /// True if the service has a paused update, which writing the same spec again resumes. A paused
-/// trial does not count, because only a promotion resumes it.
+/// trial (canary deployment) does not count, because only a promotion resumes it.
 pub(super) fn has_paused_update(service: &Service) -> bool {
     service.trial.is_none() && service.is_paused()
 }

@@ -57,6 +57,7 @@ impl Changes {
 pub(super) struct Draft<'a> {
     pub(super) api: &'a ControlApi,
     pub(super) now: Timestamp,
+    /// The name of the stack.
     pub(super) stack: String,
     /// The state on which the draft is based.
     pub(super) before: Arc<State>,
@@ -98,7 +99,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The stored state of the stack.
+    /// The stack's own record in the store, before this change.
     pub(super) fn stored(&self) -> Option<&Arc<Stack>> {
         self.before.stack_by_name(&self.stack)
     }
@@ -114,7 +115,7 @@ impl<'a> Draft<'a> {
         self.keeps_previous = false;
     }
 
-    /// Checks that an existing object belongs to the stack.
+    /// Checks that the existing object with these labels belongs to the stack.
     pub(super) fn check_member(&self, labels: &Labels) -> Result<(), Error> {
         if labels.get(STACK_LABEL) == Some(&self.stack) {
             return Ok(());
@@ -192,7 +193,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Plans services, and returns those that are invalid.
+    /// Calls `plan` for each service, in an order that works, and returns those that are invalid.
     pub(super) fn attempt_all<'s, S>(
         &mut self,
         services: &'s [S],
@@ -220,6 +221,7 @@ impl<'a> Draft<'a> {
         match self.raise_level(ROUTE_EXCHANGE_LEVEL) {
             Ok(()) => vec![],
             Err(error) => {
+                // Older managers cannot apply an exchange. One service is enough to report that.
                 let (first_service, _) = failed.remove(0);
                 vec![(first_service, error)]
             }
@@ -228,7 +230,7 @@ impl<'a> Draft<'a> {
 
     /// Raises the feature level of the cluster before all other changes, in the same transaction.
     fn raise_level(&mut self, feature_level: u32) -> Result<(), Error> {
-        if self.api.check_level(feature_level)? {
+        if self.api.check_feature_level(feature_level)? {
             let cluster = self.before.cluster().ok_or(Error::NotReady)?;
             let cluster = Cluster { feature_level, ..Cluster::clone(cluster) };
             self.actions.insert(0, Action::Update(cluster.into()));
@@ -327,7 +329,7 @@ impl<'a> Draft<'a> {
         members
     }
 
-    /// Reports the objects in the order of the files, and removed ones last.
+    /// Sorts the reported objects into the order of the compose files, with removed ones last.
     pub(super) fn sort(&mut self, names: &Names) {
         self.changes.objects.sort_by_key(|(id, plan)| {
             let position = names.get(&(id.kind(), plan.name.to_lowercase()));
@@ -342,8 +344,8 @@ impl<'a> Draft<'a> {
             return Err(Error::Objects(self.problems));
         }
         let stored = self.stored().cloned();
-        let is_leaving = |id: &NetworkId| self.state.network(*id).is_some();
-        let leaving: Vec<_> = self.leaving.iter().copied().filter(is_leaving).collect();
+        let still_exists = |id: &NetworkId| self.state.network(*id).is_some();
+        let leaving: Vec<_> = self.leaving.iter().copied().filter(still_exists).collect();
         let stored_leaving = stored.as_ref().map_or(&[][..], |stack| &stack.leaving);
         if self.actions.is_empty() && leaving == stored_leaving && self.keeps_previous {
             return Ok((self.changes, vec![]));

@@ -41,23 +41,23 @@ impl ControlApi {
 }
 
 impl Draft<'_> {
-    /// The record of this change.
+    /// The entry for this change in the history of the stack. Deployments are numbered from 1.
     pub(super) fn deployment(&self) -> Deployment {
-        let first = Deployment {
+        let as_first = Deployment {
             restores: self.restores,
             changes: store::encode_changes(&self.changed_fields()),
             ..self.api.deployment(1, self.now)
         };
         let is_recorded = self.stored().is_some_and(|old| old.deployment.is_some());
         if !is_recorded && !has_members(&self.before, &self.stack) {
-            return first;
+            return as_first;
         }
         let present = present_entry(&self.before, &self.state, &self.stack);
         Deployment {
             number: present.deployment.number + 1,
             replaced: present.outcome,
             rejects: present.is_rejected,
-            ..first
+            ..as_first
         }
     }
 
@@ -77,7 +77,9 @@ impl Draft<'_> {
             }
             let mut object = object.clone();
             let new = self.state.object(*id);
-            if let Some(new) = new.filter(|_| is_complete && object.effect != ObjectEffect::Remove)
+            if let Some(new) = new
+                && is_complete
+                && object.effect != ObjectEffect::Remove
             {
                 let changed = fields::changes(self.before.object(*id).as_ref(), &new, &self.state);
                 bytes += changed.iter().map(size).sum::<usize>();
@@ -102,7 +104,7 @@ fn size(change: &FieldChange) -> usize {
 }
 
 /// The present deployment of a stack. Its result is the worst result among the deployments that its
-/// services had at that time. Docker's CLI and earlier daemons record no deployment of the stack;
+/// services had at that time. Docker's CLI and older daemons record no deployment of the stack;
 /// the present deployments of the services count then.
 ///
 /// `next` is the state after the change being planned, which can end deployments of services. It
@@ -111,14 +113,16 @@ fn present_entry(state: &State, next: &State, name: &str) -> Entry {
     let stack = state.stack_by_name(name);
     let recorded = stack.and_then(|stack| stack.deployment.clone());
     let results = stack_services(state, name).filter_map(|service| {
-        // A paused service counts as failed, even if the change tries it again.
+        // A paused service is read from `state`, so it counts as failed even if `next` resumes it.
         let entries = match next.service(service.id) {
             Some(changed) if !service.is_paused() => history::service_entries(next, changed),
             _ => history::service_entries(state, service),
         };
         let entry = entries.into_iter().rfind(|entry| {
             entry.deployment.number <= service.present_deployment().number
-                && recorded.as_ref().is_none_or(|own| entry.deployment.created_at <= own.created_at)
+                && recorded
+                    .as_ref()
+                    .is_none_or(|of_stack| entry.deployment.created_at <= of_stack.created_at)
         })?;
         Some((entry.outcome, entry.is_rejected))
     });

@@ -25,17 +25,17 @@ pub(super) struct Images {
 /// The image that the tasks of a service use.
 #[derive(Clone, Debug)]
 pub(super) enum ImageChoice {
-    /// Pinned to the current digest, in a spec without other settings.
+    /// The result of the lookup, in a spec of which only the image and its platforms are set.
     Resolved(Arc<TaskSpec>),
     /// The image that the service has already.
     Stored,
 }
 
 impl ImageChoice {
-    /// Sets the image of a task.
+    /// Sets the image and platforms of `task`. `stored` is the present spec of its service, if any.
     pub(super) fn apply(&self, task: &mut TaskSpec, stored: Option<&ServiceSpec>) {
         let source = match (self, stored) {
-            (Self::Resolved(task), _) => task,
+            (Self::Resolved(resolved), _) => resolved,
             (Self::Stored, Some(stored)) => &stored.task,
             // The service was removed in the meantime.
             (Self::Stored, None) => return,
@@ -71,12 +71,12 @@ impl ControlApi {
             .filter(|spec| !is_kept(spec))
             .map(|spec| (image_of(spec), spec))
             .collect();
-        let mut answers = vec![];
+        let mut lookups = vec![];
         for (image, spec) in unresolved {
-            answers.push(async move { (image, self.resolve_service_image(request, spec).await) });
+            lookups.push(async move { (image, self.resolve_service_image(request, spec).await) });
         }
         let answers: BTreeMap<_, _> =
-            futures::stream::iter(answers).buffer_unordered(REQUESTS_MAX).collect().await;
+            futures::stream::iter(lookups).buffer_unordered(REQUESTS_MAX).collect().await;
 
         let mut problems = vec![];
         let mut warnings = vec![];

@@ -22,8 +22,11 @@ pub(super) struct Inputs {
     pub(super) configs: Vec<(ContentSpec, Option<Plain>)>,
     /// Sorted so that each service comes after its dependencies.
     pub(super) services: Vec<ServiceInput>,
+    /// The position of each object in the compose files.
     pub(super) names: Names,
+    /// Encrypts secrets and credentials for the store.
     pub(super) vault: Vault,
+    /// Whether to remove objects of the stack that the compose files do not contain.
     pub(super) prune: bool,
     pub(super) warnings: Vec<String>,
     /// One problem for each service whose image could not be resolved.
@@ -38,7 +41,7 @@ pub(super) struct ServiceInput {
 }
 
 impl Inputs {
-    /// Reads a request, resolves its images and opens its secrets.
+    /// Reads a request, resolves its images and decrypts its secrets.
     pub(super) async fn read(api: &ControlApi, mut request: DeployStack) -> Result<Self, Error> {
         let stack = &mut request.spec;
         if stack.name.trim().is_empty() {
@@ -50,7 +53,9 @@ impl Inputs {
             .map(|content| &mut content.spec.labels)
             .chain(stack.networks.iter_mut().map(|network| &mut network.labels))
             .chain(stack.services.iter_mut().map(|service| &mut service.labels));
-        labels.for_each(|labels| labels.extend([label.clone()]));
+        for object_labels in labels {
+            object_labels.extend([label.clone()]);
+        }
         let names = unique_names(&request)?;
         let images = api.resolve_images(&request).await;
         let vault = api.vault_for(&request).await?;
@@ -62,7 +67,7 @@ impl Inputs {
         }
         let open = |secret: StackContent| {
             let sealed = secret.data.as_ref();
-            let plain = sealed.map(|data| api.open_sent(&secret.spec.name, data.bytes()));
+            let plain = sealed.map(|data| api.open_from_user(&secret.spec.name, data.bytes()));
             Ok((secret.spec, plain.transpose()?))
         };
         let secrets = request.spec.secrets.into_iter().map(open);
@@ -105,8 +110,11 @@ impl ControlApi {
         request: &DeployStack,
         spec: &ServiceSpec,
     ) -> Result<Option<Plain>, Error> {
-        let sealed = request.credentials_for(spec).filter(|_| request.store_credentials);
-        sealed.map(|sealed| self.open_sent(seal::CREDENTIALS_CONTEXT, sealed)).transpose()
+        if !request.store_credentials {
+            return Ok(None);
+        }
+        let sealed = request.credentials_for(spec);
+        sealed.map(|sealed| self.open_from_user(seal::CREDENTIALS_CONTEXT, sealed)).transpose()
     }
 }
 

@@ -77,19 +77,22 @@ impl Draft<'_> {
                     }
                     _ => continue,
                 }
-                objects.removed.extend(is_removed.then(|| id.text().to_owned()));
+                if is_removed {
+                    objects.removed.push(id.text().to_owned());
+                }
             }
         }
         objects
     }
 
-    /// The spec to which a rollback of the stack returns a service. If the service was updated by
-    /// itself since the stack's deployment, that update only counts once it has worked.
+    /// The spec to which a rollback of the stack returns a service. If the service was updated
+    /// alone since the stack's deployment, that update only counts once it has worked. Until then,
+    /// `fallback` returns the spec before it.
     fn deployed_spec<'s>(&self, service: &'s Service) -> &'s ServiceSpec {
         let recorded = self.stored().and_then(|stack| stack.deployment.as_ref());
         let was_updated_alone = recorded
             .is_some_and(|recorded| recorded.created_at < service.present_deployment().created_at);
-        service.fallback().filter(|_| was_updated_alone).unwrap_or(&service.spec)
+        if was_updated_alone { service.fallback().unwrap_or(&service.spec) } else { &service.spec }
     }
 
     /// Whether a transaction can store the data of the secrets and configs that this change
@@ -97,6 +100,7 @@ impl Draft<'_> {
     fn removed_contents_fit(&self, deployment: &Deployment, objects: &StackObjects) -> bool {
         let secrets = objects.secrets.iter().flat_map(|secret| &secret.versions);
         let configs = objects.configs.iter().flat_map(|config| &config.versions);
+        // The record is only measured, so its ID does not matter.
         let record = || Stack {
             id: StackId::MAX,
             meta: Meta::default(),

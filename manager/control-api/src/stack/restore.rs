@@ -19,6 +19,7 @@ use crate::history::{check_references, rolled_back};
 use crate::image::seal_credentials;
 use crate::service::check_change;
 
+/// `to` is the number of the deployment. `None` selects the latest one that has worked.
 pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> {
     let Some(target) = select(&draft.before, &draft.stack, to)? else {
         return Err(Error::Precondition(if draft.is_empty() {
@@ -36,8 +37,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> 
     let secrets = previous.secrets.iter().map(|secret| (Kind::Secret, &secret.spec.name));
     let configs = previous.configs.iter().map(|config| (Kind::Config, &config.spec.name));
     let services = previous.services.iter().map(|service| (Kind::Service, &service.name));
-    let names = networks.chain(secrets).chain(configs).chain(services);
-    let names = numbered(names);
+    let names = numbered(networks.chain(secrets).chain(configs).chain(services));
     draft.remove_services_except(&names);
     for network in &previous.networks {
         draft.attempt(Kind::Network, &network.spec.name, |draft| restore_network(draft, network));
@@ -53,6 +53,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> 
         restore_service(draft, spec, credentials.find(|kept| kept.service_name == spec.name))
     };
     for (spec, error) in draft.attempt_all(&previous.services, |spec| spec, restore) {
+        // This only records the error as a problem of the service.
         draft.attempt(Kind::Service, &spec.name, |_| Err(error));
     }
     draft.remove_all_except(&names);
@@ -131,7 +132,9 @@ fn restore_service(
     draft.changes.warnings.extend(warnings);
     // The earlier credentials are only restored if the registry changes back. For the same
     // registry, the newer credentials are more likely to be valid.
-    if let Some(kept) = credentials.filter(|_| registry(spec) != registry(&stored.spec)) {
+    if let Some(kept) = credentials
+        && registry(spec) != registry(&stored.spec)
+    {
         restored.registry_auth = reseal(&draft.state, kept, stored.id)?;
     }
     draft.update(restored.into())
@@ -144,7 +147,7 @@ fn registry(spec: &ServiceSpec) -> Option<String> {
     }
 }
 
-/// Binds credentials to the ID that their service has now.
+/// Encrypts credentials again for the service `id`, because the encryption binds them to an ID.
 fn reseal(state: &State, kept: &ServiceCredentials, id: ServiceId) -> Result<SecretBytes, Error> {
     let cluster = state.cluster().ok_or(Error::NotReady)?;
     let key = StoreKey::try_from(cluster.content_key.bytes()).map_err(Error::Seal)?;

@@ -18,7 +18,7 @@ const LOOKUPS_MAX: usize = 16;
 /// The goal of a rollback.
 pub(super) struct Target {
     pub(super) objects: StackObjects,
-    /// The number for [`Deployment::restores`], if it is known.
+    /// The number of the deployment that first had these settings; `None` without a history.
     pub(super) origin: Option<u64>,
     /// A warning if the rollback skips deployments that came after the target.
     pub(super) warning: Option<String>,
@@ -59,21 +59,22 @@ pub(super) fn select(state: &State, name: &str, to: Option<u64>) -> Result<Optio
     }))
 }
 
-/// The target for a stack without a history, which an earlier daemon has deployed.
+/// The target for a stack without a history, which an older daemon has deployed.
 fn unrecorded(stack: &Stack) -> Option<Target> {
     Some(Target { objects: stack.previous.clone()?, origin: None, warning: None })
 }
 
 /// The latest deployment that has succeeded, among those whose settings differ from the present
-/// ones. If none has, the latest plausible one: the deployment that a user has just rolled back, or
-/// an unfinished one that directly precedes the present deployment or is older than its settings.
+/// ones. Settings are identified by their `origin`, the number of the deployment that first had
+/// them. If none has succeeded, the result is the latest one that a user has just rolled back, or
+/// that is unfinished and either directly precedes the present one or is older than its origin.
 fn latest_that_worked<'a>(entries: &'a [Earlier], present: &Deployment) -> Option<&'a Earlier> {
     let others =
         || entries.iter().filter(|earlier| earlier.deployment.origin() != present.origin());
     let is_plausible = |earlier: &&Earlier| {
-        let is_last = earlier.deployment.number + 1 == present.number;
-        let was_just_rolled_back = is_last && present.rejects && present.restores.is_some();
-        let precedes_present = is_last || earlier.deployment.number < present.origin();
+        let is_predecessor = earlier.deployment.number + 1 == present.number;
+        let was_just_rolled_back = is_predecessor && present.rejects && present.restores.is_some();
+        let precedes_present = is_predecessor || earlier.deployment.number < present.origin();
         was_just_rolled_back || earlier.outcome == Outcome::Unfinished && precedes_present
     };
     let worked = others().rfind(|earlier| earlier.outcome == Outcome::Succeeded);

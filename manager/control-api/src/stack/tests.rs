@@ -13,7 +13,7 @@ use store::{Action, Kind};
 use types::change_plan::FieldChange;
 use types::dependency::Dependency;
 use types::network::{NetworkAttachmentSpec, PublishedPort};
-use types::secret::{ConfigReference, FileTarget, ReferenceTarget, SecretReference};
+use types::secret::{ConfigReference, SecretReference};
 use types::stack::{STACK_LABEL, StackContent};
 use types::{
     ConfigId, ContainerSpec, NetworkSpec, SecretBytes, SecretId, SecretSpec, ServiceSpec,
@@ -22,19 +22,14 @@ use types::{
 
 use super::*;
 use crate::ObjectProblem;
-use crate::testing::{Fixture, spec};
+use crate::testing::{Fixture, file_target, spec};
 
-fn file(name: &str) -> ReferenceTarget {
-    ReferenceTarget::File(FileTarget {
-        name: name.into(),
-        uid: "0".into(),
-        gid: "0".into(),
-        mode: 0o444,
-    })
-}
+/// The indexes of the two services in the spec of [`shop`].
+const WEB: usize = 0;
+const DB: usize = 1;
 
-/// The stack `shop`: service 0 is a web server with a config, and depends on service 1, a database
-/// with a secret. `secret` and `config` are their contents.
+/// The stack `shop`: a web server with a config, which depends on a database with a secret.
+/// `secret` and `config` are their contents. Both refer to them by name, without ID and version.
 fn shop(fixture: &Fixture, secret: &str, config: &str) -> StackSpec {
     let content = |name: &str, data: Vec<u8>| StackContent {
         spec: SecretSpec { name: name.into(), ..SecretSpec::default() },
@@ -56,14 +51,14 @@ fn shop(fixture: &Fixture, secret: &str, config: &str) -> StackSpec {
         secret_id: SecretId::MIN,
         secret_name: "shop_key".into(),
         version: 0,
-        target: file("key"),
+        target: file_target("key"),
     }];
     let mut web = on_network("shop_web");
     container(&mut web).configs = vec![ConfigReference {
         config_id: ConfigId::MIN,
         config_name: "shop_site".into(),
         version: 0,
-        target: file("site"),
+        target: file_target("site"),
     }];
     web.depends_on = vec![Dependency { service: "shop_db".into(), ..Dependency::default() }];
     StackSpec {
@@ -87,7 +82,7 @@ fn publish(spec: &mut ServiceSpec, port: u16) {
 
 /// Deploys and prunes a stack, and returns each object with its sign.
 async fn deploy(fixture: &Fixture, spec: StackSpec) -> Vec<String> {
-    shown(try_deploy(fixture, spec, Unlisted::Prune).await.unwrap())
+    with_signs(try_deploy(fixture, spec, Unlisted::Prune).await.unwrap())
 }
 
 /// The treatment of objects of the stack that its spec does not contain.
@@ -110,7 +105,7 @@ async fn try_deploy(
     fixture.api.deploy_stack(request).await
 }
 
-fn shown(changed: ChangePlan) -> Vec<String> {
+fn with_signs(changed: ChangePlan) -> Vec<String> {
     let sign = |effect| match effect {
         ObjectEffect::Create => "+",
         ObjectEffect::Update => "~",
@@ -121,7 +116,8 @@ fn shown(changed: ChangePlan) -> Vec<String> {
     objects.map(|object| format!("{}{}", sign(object.effect), object.name)).collect()
 }
 
-async fn problems(fixture: &Fixture, spec: StackSpec) -> Vec<ObjectProblem> {
+/// The problems of a deployment that must be rejected without any change.
+async fn rejected_problems(fixture: &Fixture, spec: StackSpec) -> Vec<ObjectProblem> {
     let before = fixture.store.state();
     let error = try_deploy(fixture, spec, Unlisted::Prune).await.unwrap_err();
     let after = fixture.store.state();
@@ -134,7 +130,7 @@ async fn problems(fixture: &Fixture, spec: StackSpec) -> Vec<ObjectProblem> {
 
 #[tokio::test]
 async fn equal_files_change_nothing_and_new_content_only_its_service() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let created = ["+shop_back", "+shop_key", "+shop_site", "+shop_web", "+shop_db"];
     assert_eq!(deploy(&fixture, shop(&fixture, "a", "1")).await, created);
     let version = fixture.store.state().version();
@@ -150,18 +146,18 @@ async fn equal_files_change_nothing_and_new_content_only_its_service() {
     let db = state.service_by_name("shop_db").unwrap();
     assert_eq!(db.spec.task.container.secrets[0].version, 2);
     assert_eq!(db.spec.labels[STACK_LABEL], "shop");
-    // The earlier content still exists.
+    // The first version of the secret still exists, so only the service changes back to it.
     let again = deploy(&fixture, shop(&fixture, "a", "1")).await;
     assert_eq!(again, ["=shop_back", "=shop_key", "=shop_site", "=shop_web", "~shop_db"]);
 }
 
 #[tokio::test]
 async fn dry_run_lists_fields_and_writes_nothing() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "a", "1")).await;
     let version = fixture.store.state().version();
     let mut spec = shop(&fixture, "a", "1");
-    container(&mut spec.services[0]).env = vec!["A=1".into()];
+    container(&mut spec.services[WEB]).env = vec!["A=1".into()];
     let request = DeployStack { spec, dry_run: true, ..DeployStack::default() };
     let planned = fixture.api.deploy_stack(request).await.unwrap();
     let field = FieldChange {
@@ -169,22 +165,23 @@ async fn dry_run_lists_fields_and_writes_nothing() {
         old: None,
         new: Some("A=1".into()),
     };
-    assert_eq!(planned.objects[3].fields, [field]);
+    let web = &planned.objects[3];
+    assert_eq!((&*web.name, &web.fields[..]), ("shop_web", &[field][..]));
     assert_eq!(fixture.store.state().version(), version);
 }
 
 #[tokio::test]
 async fn all_problems_are_listed_with_their_fields() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let mut other = spec("other");
     publish(&mut other, 8080);
     let ingress = NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() };
     fixture.api.create_network(ingress).await.unwrap();
     fixture.api.create_service(other).await.unwrap();
     let mut spec = shop(&fixture, "a", "1");
-    publish(&mut spec.services[0], 8080);
-    container(&mut spec.services[1]).secrets[0].secret_name = "missing".into();
-    let problems = problems(&fixture, spec).await;
+    publish(&mut spec.services[WEB], 8080);
+    container(&mut spec.services[DB]).secrets[0].secret_name = "missing".into();
+    let problems = rejected_problems(&fixture, spec).await;
     let fields: Vec<_> = problems
         .iter()
         .map(|problem| (problem.kind, &*problem.name, &*problem.field, &*problem.value))
@@ -198,9 +195,10 @@ async fn all_problems_are_listed_with_their_fields() {
     );
 
     let mut spec = shop(&fixture, "a", "1");
-    publish(&mut spec.services[0], 8080);
+    publish(&mut spec.services[WEB], 8080);
+    // The name `-` is invalid.
     spec.configs[0].spec.name = "-".into();
-    let problems = self::problems(&fixture, spec).await;
+    let problems = rejected_problems(&fixture, spec).await;
     let texts: Vec<_> =
         problems.iter().map(|problem| format!("{}: {}", problem.name, problem.problem)).collect();
     assert!(texts.iter().any(|text| text.starts_with("-: ")), "{texts:?}");
@@ -208,25 +206,25 @@ async fn all_problems_are_listed_with_their_fields() {
 
 #[tokio::test]
 async fn occupied_port_names_the_port() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let ingress = NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() };
     fixture.api.create_network(ingress).await.unwrap();
     let mut other = spec("other");
     publish(&mut other, 8080);
     fixture.api.create_service(other).await.unwrap();
     let mut stack = shop(&fixture, "a", "1");
-    publish(&mut stack.services[1], 8080);
-    let problems = problems(&fixture, stack).await;
+    publish(&mut stack.services[DB], 8080);
+    let problems = rejected_problems(&fixture, stack).await;
     let db = problems.iter().find(|problem| problem.name == "shop_db").unwrap();
     assert_eq!((&*db.field, &*db.value), ("EndpointSpec.Ports[0]", "8080"));
     assert!(db.problem.contains("in use by service other"), "{}", db.problem);
 
     // Within a stack, a port can move to another service.
     let mut first = shop(&fixture, "a", "1");
-    publish(&mut first.services[0], 80);
+    publish(&mut first.services[WEB], 80);
     deploy(&fixture, first).await;
     let mut second = shop(&fixture, "a", "1");
-    publish(&mut second.services[1], 80);
+    publish(&mut second.services[DB], 80);
     let moved = deploy(&fixture, second).await;
     assert_eq!(moved[3..], ["~shop_web", "~shop_db"]);
     // The first rollback moves the port back, and the second one moves it again.
@@ -237,35 +235,36 @@ async fn occupied_port_names_the_port() {
 
 #[tokio::test]
 async fn changed_network_and_foreign_objects_are_refused() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "a", "1")).await;
     let mut spec = shop(&fixture, "a", "1");
     spec.networks[0].internal = true;
-    let problem = &problems(&fixture, spec).await[0].problem;
+    let problem = &rejected_problems(&fixture, spec).await[0].problem;
     assert!(problem.contains("Internal is false, and true in the files"), "{problem}");
 
-    fixture.service("shop_cache").await;
+    fixture.add_service("shop_cache").await;
     let mut spec = shop(&fixture, "a", "1");
     spec.services.push(crate::testing::spec("shop_cache"));
-    let problem = &problems(&fixture, spec).await[0].problem;
+    let problem = &rejected_problems(&fixture, spec).await[0].problem;
     assert!(problem.contains("does not belong to stack shop"), "{problem}");
 }
 
 #[tokio::test]
 async fn removal_leaves_networks_until_tasks_end() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "a", "1")).await;
     let state = fixture.store.state();
     let db = state.service_by_name("shop_db").unwrap();
     let network = state.network_by_name("shop_back").unwrap().id;
-    let task = fixture.task(9, db, 1, 1, TaskState::Running).await;
+    // A running task on the network delays its removal, so the stack lists it as `leaving`.
+    let task = fixture.task_in_slot(1, db, "n1", TaskState::Running).await;
     let attachment =
         types::network::NetworkAttachment { network, addresses: vec![], aliases: vec![] };
     let mut attached = types::Task::clone(fixture.store.state().task(task).unwrap());
     attached.attachments = vec![attachment];
-    fixture.act(Action::Update(attached.into())).await;
+    fixture.commit(Action::Update(attached.into())).await;
 
-    let removed = shown(fixture.api.remove_stack("shop", NO_WAIT).await.unwrap());
+    let removed = with_signs(fixture.api.remove_stack("shop", NO_WAIT).await.unwrap());
     assert_eq!(removed.len(), 5);
     let state = fixture.store.state();
     assert_eq!(state.services().count() + state.secrets().count(), 0);
@@ -283,18 +282,20 @@ async fn removal_leaves_networks_until_tasks_end() {
 
 #[tokio::test]
 async fn large_stacks_are_written_in_parts_or_refused() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let mut spec = shop(&fixture, "a", "1");
     let config = |index: usize| StackContent {
         spec: SecretSpec { name: format!("shop_c{index}"), ..SecretSpec::default() },
         data: Some(SecretBytes::new(vec![7; 900_000])),
     };
+    // These configs exceed one transaction, but can be written ahead of the services.
     spec.configs.extend((0..3).map(config));
     deploy(&fixture, spec.clone()).await;
     let state = fixture.store.state();
     assert_eq!((state.configs().count(), state.services().count()), (4, 2));
     fixture.api.remove_stack("shop", NO_WAIT).await.unwrap();
 
+    // All services must be in one transaction, which has at most 200 actions.
     let services = (0..250).map(|index| crate::testing::spec(&format!("shop_s{index}")));
     spec.services.extend(services);
     let error = try_deploy(&fixture, spec, Unlisted::Keep).await.unwrap_err();

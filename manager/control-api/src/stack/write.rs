@@ -23,8 +23,8 @@ pub(super) struct Transactions {
     last: Vec<Action>,
 }
 
-/// The time at which a change that needs several transactions replaces the previous objects of its
-/// stack.
+/// When a change that needs several transactions writes the stack's own record, which holds the
+/// objects that a rollback restores.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Recording {
     /// With the services, so that a rollback is possible from then on.
@@ -86,9 +86,11 @@ impl ControlApi {
                 _ => None,
             })
             .collect();
-        let mut written = batches(first);
-        written.extend((!main.is_empty()).then_some(main));
-        if let Err(error) = self.propose_all(written).await {
+        let mut before_removals = batches(first);
+        if !main.is_empty() {
+            before_removals.push(main);
+        }
+        if let Err(error) = self.propose_all(before_removals).await {
             self.remove_created(created).await;
             return Err(error);
         }
@@ -123,7 +125,7 @@ fn changed_service(action: &Action) -> Option<&Service> {
     }
 }
 
-/// The ports that the services in these actions request.
+/// The ports that the services in these actions request, except 0, which requests any free port.
 fn published_ports(actions: &[Action]) -> BTreeSet<u16> {
     let services = actions.iter().filter_map(changed_service);
     let ports = services.flat_map(|service| &service.spec.endpoint.ports);
@@ -155,7 +157,7 @@ fn bytes(actions: &[Action]) -> usize {
 /// Divides actions into transactions, in the same order.
 fn batches(actions: Vec<Action>) -> Vec<Vec<Action>> {
     let mut batches: Vec<Vec<Action>> = vec![];
-    let mut batch_bytes = usize::MAX;
+    let mut batch_bytes = 0;
     for action in actions {
         let size = bytes(std::slice::from_ref(&action));
         let is_full = |batch: &Vec<Action>| batch.len() == TRANSACTION_ACTIONS_MAX;

@@ -12,9 +12,10 @@ use super::{Checked, Invalid, cluster_network, labels};
 const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(100);
 /// Maximum heartbeat period. Longer periods would delay the detection of failed nodes too much.
 const HEARTBEAT_PERIOD_MAX: Duration = Duration::from_secs(3600);
-/// Maximum time before replacements start. Tasks of nodes that are down are orphaned after it.
+/// Maximum delay before the tasks of a failed node are replaced. After this time, they are marked
+/// as orphaned anyway.
 const REPLACE_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Maximum number of trusted keys. Every node receives them with each change of the managers.
+/// Maximum number of keys for image signatures. Each change of the managers sends all to each node.
 const TRUSTED_KEYS_MAX: usize = 100;
 
 /// Validates cluster settings. `cert_expiry_min` is the minimum validity of node certificates,
@@ -24,6 +25,7 @@ pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
     cluster_network(&spec.network)?;
     spec.routes.iter().try_for_each(crate::route::check::settings)?;
     if spec.node_cert_expiry < cert_expiry_min {
+        // `Debug` would print the usual minimum as 3600s.
         let min = if cert_expiry_min == identity::NODE_VALIDITY_MIN {
             "1h".to_owned()
         } else {

@@ -14,7 +14,8 @@ use super::{
 /// containers.
 const NAMESERVERS_MAX: usize = 3;
 
-/// Validates a container spec.
+/// Validates a container spec. Many fields keep the text of the user, which `value` and `optional`
+/// parse. `valid` and `each` turn the errors of parsing into an [`Invalid`] for the field.
 pub fn container_spec(spec: &ContainerSpec) -> Checked {
     valid("ContainerSpec.Image", spec.image.value())?;
     labels("ContainerSpec.Labels", &spec.labels)?;

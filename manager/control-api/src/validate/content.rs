@@ -69,7 +69,7 @@ pub fn content_name(field: &str, name: &str) -> Checked {
 }
 
 /// Validates the references of a container to secrets and configs: each target must be valid and
-/// unique.
+/// unique, also among the mounts. Paths are compared in the normalized form of `plain_path`.
 pub fn references(container: &ContainerSpec) -> Checked {
     let mut targets = BTreeSet::new();
     for mount in &container.mounts {
@@ -84,9 +84,9 @@ pub fn references(container: &ContainerSpec) -> Checked {
                 check_env_name(&field, variable)?;
                 variable.clone()
             }
-            (ReferenceTarget::File(file), path) => {
+            (ReferenceTarget::File(file), resolved) => {
                 check_file_target(&field, file)?;
-                plain_path(&path.map_or_else(String::new, |(path, _)| path))
+                plain_path(&resolved.map_or_else(String::new, |(full_path, _)| full_path))
             }
         };
         if !targets.insert(target.clone()) {
@@ -169,15 +169,7 @@ mod tests {
     use types::{ConfigId, SecretId};
 
     use super::*;
-
-    fn file(name: &str) -> ReferenceTarget {
-        ReferenceTarget::File(FileTarget {
-            name: name.into(),
-            uid: "0".into(),
-            gid: "0".into(),
-            mode: 0o444,
-        })
-    }
+    use crate::testing::file_target;
 
     fn container(secrets: &[ReferenceTarget], configs: &[ReferenceTarget]) -> ContainerSpec {
         let mut container = ContainerSpec::default();
@@ -237,36 +229,44 @@ mod tests {
             driver: Some(types::secret::Driver::default()),
             ..SecretSpec::default()
         };
-        assert!(secret(&spec, None).is_err(), "no name");
+        assert!(secret(&spec, None).is_err(), "a driver needs a name");
         spec.driver.as_mut().unwrap().name = "vault".into();
         assert_eq!(secret(&spec, None), Ok(()));
-        assert!(secret(&spec, Some(1)).is_err(), "two sources");
+        assert!(secret(&spec, Some(1)).is_err(), "a driver excludes content");
     }
 
     #[test]
     fn targets() {
         let env = |name: &str| ReferenceTarget::Env(name.into());
-        let mut named_owner = file("x");
+        let mut named_owner = file_target("x");
         if let ReferenceTarget::File(file) = &mut named_owner {
             file.uid = "root".into();
         }
-        let mut setuid = file("x");
+        let mut setuid = file_target("x");
         if let ReferenceTarget::File(file) = &mut setuid {
             file.mode = 0o4755;
         }
         // An empty problem means valid. Relative targets of secrets are below /run/secrets.
         for (secrets, configs, problem) in [
-            (vec![file("a"), file("b")], vec![file("a"), file("/etc/x")], ""),
-            (vec![file("/etc/a/./b")], vec![file("etc/a//b")], "conflicting target \"/etc/a/b\""),
-            (vec![file("a"), file("/run/secrets/a")], vec![], "conflicting target"),
+            (
+                vec![file_target("a"), file_target("b")],
+                vec![file_target("a"), file_target("/etc/x")],
+                "",
+            ),
+            (
+                vec![file_target("/etc/a/./b")],
+                vec![file_target("etc/a//b")],
+                "conflicting target \"/etc/a/b\"",
+            ),
+            (vec![file_target("a"), file_target("/run/secrets/a")], vec![], "conflicting target"),
             (vec![env("DB"), env("DB")], vec![], "conflicting target \"DB\""),
             (vec![env("1DB")], vec![], "not a valid variable name"),
             (vec![env("")], vec![], "not a valid variable name"),
-            (vec![file("")], vec![], "a target is required"),
-            (vec![file("a/")], vec![], "must be a file"),
-            (vec![file("../a")], vec![], "must not contain"),
-            (vec![file("/proc/a")], vec![], "targets in /proc"),
-            (vec![file("/")], vec![], "a target is required"),
+            (vec![file_target("")], vec![], "a target is required"),
+            (vec![file_target("a/")], vec![], "must be a file"),
+            (vec![file_target("../a")], vec![], "must not contain"),
+            (vec![file_target("/proc/a")], vec![], "targets in /proc"),
+            (vec![file_target("/")], vec![], "a target is required"),
             (vec![named_owner], vec![], "must be a number"),
             (vec![setuid], vec![], "not a valid file mode"),
         ] {

@@ -44,7 +44,7 @@ pub fn endpoint(spec: &ServiceSpec) -> Checked {
     Ok(())
 }
 
-/// A container on the network of its node cannot change the kernel parameters of this network.
+/// Rejects network sysctls for a container on the network `host`, where they would affect the node.
 fn check_sysctls(spec: &TaskSpec) -> Checked {
     let mut networks = spec.networks.iter();
     if !networks.any(|network| network.target == NetworkTarget::Host) {
@@ -89,6 +89,7 @@ fn check_ports(spec: &EndpointSpec) -> Checked {
                 ),
             ));
         }
+        // Port 0 requests any free port, so it can occur several times.
         if port.published_port != 0 && !published.insert((port.protocol, port.published_port)) {
             return Err(Invalid::new(
                 field,
@@ -141,7 +142,8 @@ fn check_networks(networks: &[NetworkAttachmentSpec]) -> Checked {
     }
     for (index, network) in networks.iter().enumerate() {
         let field = format!("Networks[{index}]");
-        if network.target == NetworkTarget::default() {
+        let is_unset = network.target == NetworkTarget::default();
+        if is_unset {
             return Err(Invalid::new(
                 format!("{field}.Target"),
                 "a network name or ID is required",

@@ -9,7 +9,6 @@ use super::{Checked, Invalid, text};
 /// Minimum duration, as in Docker. Zero selects the default.
 const DURATION_MIN: Duration = Duration::from_millis(1);
 
-/// Validates a health check.
 pub fn healthcheck(check: &Healthcheck) -> Checked {
     let field = |name: &str| format!("ContainerSpec.Healthcheck.{name}");
     let durations = [
@@ -51,6 +50,7 @@ mod tests {
             interval: Duration::from_micros(interval_us),
             ..Healthcheck::default()
         };
+        // The second argument is the interval in microseconds: 1000 is the minimum, 0 the default.
         for test in
             [&[][..], &["NONE"], &["CMD", "true"], &["CMD-SHELL", "a b"], &["CMD-SHELL", "a", "b"]]
         {

@@ -9,7 +9,6 @@ use super::{Checked, Invalid, valid, volume};
 /// Maximum file mode, including set-ID and sticky bits.
 const MODE_MAX: u32 = 0o7777;
 
-/// Validates the mounts of a container.
 pub fn mounts(field: &str, mounts: &[Mount]) -> Checked {
     let mut targets = BTreeSet::new();
     for (index, mount) in mounts.iter().enumerate() {
@@ -52,7 +51,7 @@ fn check_tmpfs(field: &str, mount: &Mount) -> Checked {
     if mount.bind != BindOptions::default() {
         return Err(Invalid::new(format!("{field}.BindOptions"), "is not valid for a tmpfs"));
     }
-    // Services must not use these options, because nodes of earlier versions would ignore them.
+    // Services must not use these options, because nodes with older daemons would ignore them.
     if let Some(option) = mount.tmpfs_options.first() {
         return Err(Invalid::new(
             format!("{field}.TmpfsOptions.Options"),

@@ -145,6 +145,7 @@ fn check_options(spec: &NetworkSpec) -> Checked {
         if key == VXLAN_IDS_OPTION {
             check_vxlan_ids(&field, value, spec.pools.len())?;
         }
+        // `proxy_address` parses this option, and returns `None` if its value is invalid.
         if key == PROXY_ADDRESS_OPTION && spec.proxy_address().is_none() {
             let problem =
                 format!("{value:?} is not a private IPv4 address, such as {PROXY_ADDRESS_DEFAULT}");
@@ -174,14 +175,7 @@ fn check_options(spec: &NetworkSpec) -> Checked {
 }
 
 fn unknown_option(spec: &NetworkSpec, known: &[&str]) -> String {
-    let encrypted = match spec.driver {
-        NetworkDriver::Overlay => Some("encrypted"),
-        NetworkDriver::Bridge
-        | NetworkDriver::Macvlan
-        | NetworkDriver::Ipvlan
-        | NetworkDriver::Host
-        | NetworkDriver::None => None,
-    };
+    let encrypted = (spec.driver == NetworkDriver::Overlay).then_some("encrypted");
     let all: Vec<&str> = encrypted.iter().chain(known).chain(&MTU_KEYS).copied().collect();
     format!(
         "driver {} does not support this option: valid options are {}",
@@ -205,6 +199,7 @@ fn check_vxlan_ids(field: &str, value: &str, subnets: usize) -> Checked {
     if distinct.len() < ids.len() {
         return Err(Invalid::new(field, format!("{value:?} contains duplicates")));
     }
+    // A network without a requested subnet gets one from the default pools.
     if ids.len() > subnets.max(1) {
         return Err(Invalid::new(
             field,

@@ -8,7 +8,7 @@ use super::{Checked, Invalid, each, text, valid};
 /// Range of the OOM score adjustment.
 const OOM_SCORES: std::ops::RangeInclusive<i32> = -1000..=1000;
 
-/// Validates the options that only the runtime uses.
+/// Validates the options that only the container runtime uses.
 pub(super) fn options(spec: &ContainerSpec) -> Checked {
     if !OOM_SCORES.contains(&spec.oom_score_adj) {
         return Err(Invalid::new(
@@ -29,7 +29,7 @@ pub(super) fn options(spec: &ContainerSpec) -> Checked {
     }
     let rules = &spec.device_cgroup_rules;
     each("ContainerSpec.DeviceCgroupRules", rules, |rule| rule.value())?;
-    // Services must not use this option, because nodes of earlier versions would ignore it.
+    // Services must not use this option, because nodes with older daemons would ignore it.
     if spec.privileges.writable_cgroups {
         return Err(Invalid::new(
             "ContainerSpec.Privileges.WritableCgroups",

@@ -5,14 +5,14 @@ use types::{NodeId, Platform, Service, ServiceId, ServiceSpec, Task, TaskId};
 
 use super::{Checked, Invalid};
 
-/// Checks that all templates can be expanded, by expanding them for a sample task.
+/// Checks that all templates can be expanded, by expanding them for a sample task with any IDs.
 pub(super) fn placeholders(spec: &ServiceSpec) -> Checked {
     let mut templates = spec.task.templates().peekable();
     if templates.peek().is_none() {
         return Ok(());
     }
     // Tasks of global services have slot 0, and other slots start at 1.
-    let slot = u64::from(!spec.mode.is_global());
+    let slot = if spec.mode.is_global() { 0 } else { 1 };
     let service = Service::new(ServiceId::MAX, spec.clone());
     let sample = Task {
         node_id: Some(NodeId::MIN),

@@ -7,9 +7,6 @@ use types::task::Placement;
 use super::{Checked, Invalid, each, valid};
 
 /// Validates constraints, preferences and the maximum number of replicas per node.
-///
-/// # Errors
-/// The first invalid constraint or preference, or a limit that the service mode does not support.
 pub fn placement(placement: &Placement, mode: ServiceMode) -> Checked {
     each("Placement.Constraints", &placement.constraints, |constraint| constraint.value())?;
     for (index, preference) in placement.preferences.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! Validates the address pools and the data path of a cluster, which cannot change later.
+//! Validates the address pools of a cluster and its data path port, the UDP port for the traffic of
+//! overlay networks. Neither can change later.
 
 use ipnet::IpNet;
 use types::cluster::ClusterNetworkSpec;
@@ -8,7 +9,6 @@ use super::{Checked, Invalid, network};
 
 /// Valid data path ports. Excludes privileged and ephemeral ports.
 const DATA_PATH_PORTS: std::ops::RangeInclusive<u16> = 1024..=49_151;
-/// Maximum number of pools.
 const POOLS_MAX: usize = 32;
 /// Maximum prefix length of subnets, which has space for a gateway, a service and some tasks.
 const PREFIX_MAX_V4: u8 = 29;
@@ -38,6 +38,7 @@ pub fn cluster_network(spec: &ClusterNetworkSpec) -> Checked {
             IpNet::V4(_) => PREFIX_MAX_V4,
             IpNet::V6(_) => PREFIX_MAX_V6,
         };
+        // `size` is the prefix length of the subnets into which the pool is divided.
         if !(pool.base.prefix_len()..=max).contains(&pool.size) {
             return Err(Invalid::new(
                 "SubnetSize",

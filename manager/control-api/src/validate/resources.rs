@@ -18,7 +18,7 @@ const IO_WEIGHTS: std::ops::RangeInclusive<u16> = 10..=1000;
 
 const NANO_CPUS_PER_CPU: u64 = 1_000_000_000;
 
-/// Validates CPUs, memory, swap, generic resources and block I/O. Zero means unlimited.
+/// Validates CPUs, memory, swap, generic resources and block I/O. Zero means that a value is unset.
 pub fn resources(resources: &ResourceRequirements) -> Checked {
     let limits = &resources.limits;
     let reservations = &resources.reservations;

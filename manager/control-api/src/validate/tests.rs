@@ -72,7 +72,8 @@ fn placements() {
     assert_eq!(constraint("node.labels.zone != a"), "ok");
     assert_eq!(constraint("node.color==red"), "ok", "an unknown key only warns");
     assert!(constraint("node.role=worker").contains("expected == or !="));
-    assert!(constraint("node.role==worker").starts_with("ok"));
+    assert_eq!(constraint("node.role==worker"), "ok");
+    // A key with a single character is malformed, and not only unknown.
     assert!(constraint("x==1").starts_with("Placement.Constraints[0]: key \"x\""));
     let preference = |text: &str| {
         outcome(|spec| Arc::make_mut(&mut spec.task).placement.preferences = vec![text.into()])
@@ -87,19 +88,21 @@ fn placements() {
 
 #[test]
 fn cluster_settings() {
-    let outcome = |change: &dyn Fn(&mut types::ClusterSpec)| {
+    let cluster_outcome = |change: &dyn Fn(&mut types::ClusterSpec)| {
         let mut spec = types::ClusterSpec::default();
         change(&mut spec);
         cluster_spec(&spec, identity::NODE_VALIDITY_MIN)
             .map_or_else(|invalid| invalid.to_string(), |()| "ok".to_owned())
     };
     let secs = std::time::Duration::from_secs;
-    assert_eq!(outcome(&|_| {}), "ok");
-    let expiry = outcome(&|spec| spec.node_cert_expiry = secs(60));
+    assert_eq!(cluster_outcome(&|_| {}), "ok");
+    let expiry = cluster_outcome(&|spec| spec.node_cert_expiry = secs(60));
     assert!(expiry.contains("the minimum certificate expiry time is 1h"), "{expiry}");
     for period in [secs(0), std::time::Duration::from_millis(1), secs(7200)] {
-        let heartbeat = outcome(&|spec| spec.heartbeat_period = period);
+        let heartbeat = cluster_outcome(&|spec| spec.heartbeat_period = period);
         assert!(heartbeat.contains("it must be 100ms to 3600s"), "{heartbeat}");
     }
-    assert!(outcome(&|spec| spec.snapshot_interval = 0).starts_with("Raft.SnapshotInterval: 0"));
+    assert!(
+        cluster_outcome(&|spec| spec.snapshot_interval = 0).starts_with("Raft.SnapshotInterval: 0")
+    );
 }

@@ -42,10 +42,8 @@ pub fn name(field: &str, name: &str) -> Checked {
 }
 
 /// Validates a hostname: labels of letters, digits, `-` and `_`, separated by dots. A template
-/// passes here, because `placeholders` checks it with a sample task.
-///
-/// # Errors
-/// Fails if the hostname is invalid. An empty hostname is valid and selects the task ID.
+/// passes here, because `placeholders` checks it with a sample task. An empty hostname is
+/// valid and selects the task ID.
 pub fn hostname(field: &str, name: &str) -> Checked {
     let is_valid_label = |label: &str| {
         !label.is_empty()
@@ -94,10 +92,7 @@ pub fn alias(field: &str, alias: &str) -> Checked {
     alias.split('.').try_for_each(|part| name(field, part))
 }
 
-/// Validates `user` or `user:group`, by name or ID.
-///
-/// # Errors
-/// Fails if a part is empty or invalid. An empty text is valid and selects the image's user.
+/// Validates `user` or `user:group`, by name or ID. An empty text selects the image's user.
 pub fn user(field: &str, user: &str) -> Checked {
     let is_valid_part = |part: &str| {
         !part.is_empty()

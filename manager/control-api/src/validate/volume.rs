@@ -19,7 +19,7 @@ pub(super) fn volume_and_image(field: &str, mount: &Mount) -> Checked {
         ),
     ];
     if let Some((name, ..)) =
-        options.into_iter().find(|(_, kind, is_empty)| !is_empty && *kind != mount.kind)
+        options.into_iter().find(|(_, kind, is_unset)| !is_unset && *kind != mount.kind)
     {
         let problem = format!("is not valid for a mount of type {}", mount.kind);
         return Err(Invalid::new(format!("{field}.{name}"), problem));
@@ -36,7 +36,7 @@ pub(super) fn volume_and_image(field: &str, mount: &Mount) -> Checked {
 
 fn check_volume(field: &str, mount: &Mount) -> Checked {
     let Mount { source, volume, .. } = mount;
-    // The node validates templates after it expanded them.
+    // A name with placeholders, such as `{{.Task.Slot}}`, is validated by the node that expands it.
     let is_template = source.contains("{{") && !source.contains(['\0', '/']);
     if !source.is_empty() && !is_template && !is_valid_volume_name(source) {
         let remedy = if source.starts_with('/') {
@@ -93,7 +93,9 @@ mod tests {
                 subpath: subpath.into(),
                 driver_config: DriverConfig {
                     name: driver.into(),
-                    options: { option.split_once('=').into_iter() }
+                    options: option
+                        .split_once('=')
+                        .into_iter()
                         .map(|(key, value)| (key.to_owned(), value.to_owned()))
                         .collect(),
                 },

@@ -1,9 +1,11 @@
-//! Addresses and conflicts between networks.
+//! Tests for the addresses of networks, and for conflicts between networks. `network` applies a
+//! change to a valid spec, and `create` returns `ok` or the error message.
 
 use super::*;
 
 #[tokio::test]
 async fn invalid_addresses_are_rejected() {
+    // Each case is a change of a valid spec, and a part of the expected error.
     let table: &[Case] = &[
         (|s| s.pools = vec![pool("10.1.0.5/24")], "did you mean 10.1.0.0/24?"),
         (|s| s.pools = vec![pool("10.1.0.0/31")], "it must be /8 to /30"),
@@ -51,12 +53,12 @@ async fn invalid_addresses_are_rejected() {
             "a=10.9.0.1 is not a host address of",
         ),
     ];
-    check_errors(table).await;
+    check_cases(table).await;
 }
 
 #[tokio::test]
 async fn conflicting_networks_are_rejected() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     assert_eq!(create(&fixture, network("a", |s| s.pools = vec![pool("10.1.0.0/24")])).await, "ok");
     let overlap = create(&fixture, network("b", |s| s.pools = vec![pool("10.1.0.0/16")])).await;
     assert!(overlap.starts_with("subnet 10.1.0.0/16 overlaps with 10.1.0.0/24 of network a"));
@@ -66,14 +68,11 @@ async fn conflicting_networks_are_rejected() {
     let second = create(&fixture, network("in2", |s| s.ingress = true)).await;
     assert!(second.contains("ingress network in already exists"), "{second}");
     // `config_from` must name a configuration-only network with the same driver.
-    let not_config_only = create(
-        &fixture,
-        network("c", |s| {
-            s.driver = NetworkDriver::Bridge;
-            s.config_from = Some("in".into());
-        }),
-    )
-    .await;
+    let from_ingress = network("c", |s| {
+        s.driver = NetworkDriver::Bridge;
+        s.config_from = Some("in".into());
+    });
+    let not_config_only = create(&fixture, from_ingress).await;
     assert!(not_config_only.contains("network in (created with"), "{not_config_only}");
     let macvlan_config = |s: &mut NetworkSpec| {
         s.driver = NetworkDriver::Macvlan;

@@ -1,13 +1,14 @@
-//! Tests for conflicts between published ports, and for invalid ports.
+//! Tests for conflicts between published ports, and for invalid ports. `publishing` makes a service
+//! with that published port, and `create_service` returns `ok` or the error message.
 
 use super::*;
 
 #[tokio::test]
 async fn published_ports_are_unique() {
     use PublishMode::{Host, Ingress};
-    let fixture = Fixture::new(1, 0).await;
-    let early = create_service(&fixture, publishing("web", 80, Ingress)).await;
-    assert!(early.contains("no ingress network exists"), "{early}");
+    let fixture = Fixture::single_manager().await;
+    let without_ingress = create_service(&fixture, publishing("web", 80, Ingress)).await;
+    assert!(without_ingress.contains("no ingress network exists"), "{without_ingress}");
     create(&fixture, network("ingress", |s| s.ingress = true)).await;
     assert_eq!(create_service(&fixture, publishing("web", 80, Ingress)).await, "ok");
     for mode in [Ingress, Host] {
@@ -61,7 +62,7 @@ async fn invalid_ports_are_rejected() {
         (|_| {}, "ok"),
     ];
     for (change, expected) in table {
-        let fixture = Fixture::new(1, 0).await;
+        let fixture = Fixture::single_manager().await;
         create(&fixture, network("ingress", |s| s.ingress = true)).await;
         let mut spec = publishing("web", 80, PublishMode::Ingress);
         change(&mut spec);

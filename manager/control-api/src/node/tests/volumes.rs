@@ -1,4 +1,5 @@
-//! Drains and removals of nodes that have data.
+//! Tests for drains and removals of nodes with volumes. Tasks wait for the "lost" volumes of a
+//! removed node until a user abandons them.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::testing::{Fixture, spec};
 /// `db` and `agent` run there, `off` has no replicas, and no service uses the volume `old`. `web`
 /// has no volume, and runs on n2 and n3.
 async fn cluster() -> Fixture {
-    let fixture = Fixture::new(1, 2).await;
+    let fixture = Fixture::manager_with_workers(2).await;
     for number in 1..=3 {
         let mut node = Node::clone(&fixture.api.get_node(&format!("n{number}")).unwrap().node);
         let description = node.description.as_mut().unwrap();
@@ -24,17 +25,16 @@ async fn cluster() -> Fixture {
             let volume = |name: &str| NodeVolume { name: name.to_owned(), ..NodeVolume::default() };
             description.volumes = ["agent", "db", "off", "old"].map(volume).into();
         }
-        fixture.act(Action::Update(node.into())).await;
+        fixture.commit(Action::Update(node.into())).await;
     }
     let replicas = |replicas| ServiceMode::Replicated { replicas };
-    // Each task has a slot and a node.
+    // Each task has a slot, which is 0 in a global service, and a node.
     let services = [
-        ("db", replicas(1), &[(1, 2)][..]),
+        ("db", replicas(1), &[(1, "n2")][..]),
         ("off", replicas(0), &[]),
-        ("agent", ServiceMode::Global {}, &[(0, 2)]),
-        ("web", replicas(2), &[(1, 2), (2, 3)]),
+        ("agent", ServiceMode::Global {}, &[(0, "n2")]),
+        ("web", replicas(2), &[(1, "n2"), (2, "n3")]),
     ];
-    let mut number = 0;
     for (name, mode, tasks) in services {
         let mut spec = spec(name);
         spec.mode = mode;
@@ -52,8 +52,7 @@ async fn cluster() -> Fixture {
         }
         let service = fixture.api.create_service(spec).await.unwrap().service;
         for (slot, node) in tasks {
-            number += 1;
-            fixture.task(number, &service, *slot, *node, TaskState::Running).await;
+            fixture.task_in_slot(*slot, &service, node, TaskState::Running).await;
         }
     }
     fixture
@@ -99,16 +98,18 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
 #[tokio::test]
 async fn node_removal_keeps_volumes_and_everything_of_other_nodes() {
     let fixture = cluster().await;
-    fixture.node_state(2, NodeState::Down).await;
+    fixture.set_node_state("n2", NodeState::Down).await;
     let before = fixture.store.state();
     fixture.api.remove_node("n2", NO_FORCE).await.unwrap();
+    // No task waits for `agent`, whose service is global, or for the unused `old`.
     assert_eq!(lost_on_n2(&fixture), ["db", "off"]);
     let after = fixture.store.state();
-    let other = NodeId::from_number(3);
+    let n3 = NodeId::from_number(3);
     assert!(after.services().eq(before.services()));
-    assert!(after.tasks_on_node(other).eq(before.tasks_on_node(other)));
-    assert_eq!(after.node(other), before.node(other));
+    assert!(after.tasks_on_node(n3).eq(before.tasks_on_node(n3)));
+    assert_eq!(after.node(n3), before.node(n3));
 
+    // Neither a repeated removal nor the forced removal of another node abandons the volumes.
     assert!(fixture.api.remove_node("n2", NO_FORCE).await.is_err());
     fixture.api.remove_node("n3", FORCE).await.unwrap();
     assert_eq!(lost_on_n2(&fixture), ["db", "off"]);
@@ -117,7 +118,7 @@ async fn node_removal_keeps_volumes_and_everything_of_other_nodes() {
 #[tokio::test]
 async fn only_named_volumes_of_removed_nodes_are_given_up() {
     let fixture = cluster().await;
-    fixture.node_state(2, NodeState::Down).await;
+    fixture.set_node_state("n2", NodeState::Down).await;
     let id = fixture.api.remove_node("n2", NO_FORCE).await.unwrap();
     let abandon = async |node: &str, names: &[&str]| {
         let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
@@ -141,7 +142,7 @@ async fn only_named_volumes_of_removed_nodes_are_given_up() {
 async fn forced_removal_gives_up_volumes_also_afterward() {
     for was_removed in [false, true] {
         let fixture = cluster().await;
-        fixture.node_state(2, NodeState::Down).await;
+        fixture.set_node_state("n2", NodeState::Down).await;
         if was_removed {
             fixture.api.remove_node("n2", NO_FORCE).await.unwrap();
         }

@@ -6,13 +6,13 @@ use store::{Action, PlanContext, Planner as _};
 use transport::authorize::Caller;
 use types::deployment::Outcome;
 use types::node::{NodeImage, NodeState};
-use types::secret::{ConfigReference, FileTarget, ReferenceTarget};
+use types::secret::ConfigReference;
 use types::service::ServiceMode;
 use types::update::{FailureAction, UpdateState, UpdateStatus};
 use types::{Author, ConfigSpec, Node, TaskState};
 
 use super::*;
-use crate::testing::Fixture;
+use crate::testing::{Fixture, file_target};
 use crate::{UpdateService, UpdateTo};
 
 fn web(fixture: &Fixture) -> Service {
@@ -26,7 +26,7 @@ async fn update_web(fixture: &Fixture, edit: impl FnOnce(&mut ServiceSpec)) {
     fixture.api.update_service(update).await.unwrap();
 }
 
-/// Stores the results of deployments as the leader would a minute later.
+/// Stores whether each deployment has succeeded or failed, as the leader would a minute later.
 async fn store_results(fixture: &Fixture) {
     let state = fixture.store.state();
     let mut results = orchestrator::Results::default();
@@ -37,7 +37,7 @@ async fn store_results(fixture: &Fixture) {
         ids: &mut types::id::OsRandom,
     });
     for action in plan.transactions.into_iter().flatten() {
-        fixture.act(action).await;
+        fixture.commit(action).await;
     }
 }
 
@@ -60,9 +60,9 @@ async fn roll_back(fixture: &Fixture, number: u64) -> Result<(), String> {
 
 #[tokio::test]
 async fn service_returns_to_an_earlier_deployment() {
-    let fixture = Fixture::new(1, 0).await;
-    let first = fixture.service("web").await;
-    fixture.task(1, &first, 1, 1, TaskState::Running).await;
+    let fixture = Fixture::single_manager().await;
+    let first = fixture.add_service("web").await;
+    fixture.task_in_slot(1, &first, "n1", TaskState::Running).await;
     store_results(&fixture).await;
     set_image(&fixture, "web:2").await;
     set_image(&fixture, "web:3").await;
@@ -80,32 +80,24 @@ async fn service_returns_to_an_earlier_deployment() {
 }
 
 #[tokio::test]
-async fn scaling_is_not_a_deployment() {
-    let fixture = Fixture::new(1, 0).await;
-    fixture.service("web").await;
-    let scaled = ServiceMode::Replicated { replicas: 5 };
-    update_web(&fixture, |spec| spec.mode = scaled).await;
-    assert_eq!(fixture.api.service_history("web").unwrap().len(), 1);
-}
-
-#[tokio::test]
 async fn scaling_changes_neither_result_nor_fields_of_a_deployment() {
-    let fixture = Fixture::new(1, 0).await;
-    fixture.service("web").await;
+    let fixture = Fixture::single_manager().await;
+    fixture.add_service("web").await;
     set_image(&fixture, "web:2").await;
-    fixture.task(1, &web(&fixture), 1, 1, TaskState::Running).await;
+    fixture.task_in_slot(1, &web(&fixture), "n1", TaskState::Running).await;
     store_results(&fixture).await;
     let scaled = ServiceMode::Replicated { replicas: 5 };
     update_web(&fixture, |spec| spec.mode = scaled).await;
     let views = fixture.api.service_history("web").unwrap();
+    assert_eq!(views.len(), 2, "scaling is not a deployment");
     assert_eq!(views[1].outcome, Outcome::Succeeded);
-    assert_eq!(views[1].changes.objects[0].fields.len(), 1);
+    assert_eq!(views[1].changes.objects[0].fields.len(), 1, "only the image has changed");
 }
 
 #[tokio::test]
 async fn rollback_warns_of_another_scale() {
-    let fixture = Fixture::new(1, 0).await;
-    fixture.service("web").await;
+    let fixture = Fixture::single_manager().await;
+    fixture.add_service("web").await;
     set_image(&fixture, "web:2").await;
     let scaled = ServiceMode::Replicated { replicas: 5 };
     update_web(&fixture, |spec| spec.mode = scaled).await;
@@ -121,20 +113,21 @@ async fn rollback_warns_of_another_scale() {
 
 #[tokio::test]
 async fn repeated_rollback_names_the_original_deployment() {
-    let fixture = Fixture::new(1, 0).await;
-    fixture.service("web").await;
+    let fixture = Fixture::single_manager().await;
+    fixture.add_service("web").await;
     for image in ["web:2", "web:3"] {
         set_image(&fixture, image).await;
         roll_back(&fixture, 1).await.unwrap();
     }
     let views = fixture.api.service_history("web").unwrap();
+    // Deployments 3 and 5 are the rollbacks.
     assert_eq!(views[4].restores, Some(1));
 }
 
 #[tokio::test]
 async fn rollback_names_valid_numbers_and_removed_objects() {
-    let fixture = Fixture::new(1, 0).await;
-    fixture.service("web").await;
+    let fixture = Fixture::single_manager().await;
+    fixture.add_service("web").await;
     let site = ConfigSpec { name: "site".into(), ..ConfigSpec::default() };
     let site = fixture.api.create_config(site, vec![7]).await.unwrap();
     let same_name = site.spec.clone();
@@ -142,12 +135,7 @@ async fn rollback_names_valid_numbers_and_removed_objects() {
         config_id: site.id,
         config_name: "site".into(),
         version: 1,
-        target: ReferenceTarget::File(FileTarget {
-            name: "site".into(),
-            uid: "0".into(),
-            gid: "0".into(),
-            mode: 0o444,
-        }),
+        target: file_target("site"),
     };
     // Deployment 2 adds the config, and deployment 3 removes it.
     for configs in [vec![reference], vec![]] {
@@ -178,7 +166,7 @@ async fn earlier_image_needs_an_available_node() {
     let image = format!("{}/web:1@{digest}", silent.local_addr().unwrap());
     let mut spec = crate::testing::spec("web");
     Arc::make_mut(&mut spec.task).container.image = image.into();
-    let mut fixture = Fixture::new(1, 1).await;
+    let mut fixture = Fixture::manager_with_workers(1).await;
     let client = registry::Client::new(registry::Options::default());
     fixture.api = fixture.api.with_registry(Some(client));
     let error = fixture.api.check_earlier_image(&spec).await.unwrap_err();
@@ -187,12 +175,12 @@ async fn earlier_image_needs_an_available_node() {
     let mut node = Node::clone(&fixture.api.get_node("n2").unwrap().node);
     node.description.as_mut().unwrap().images =
         vec![NodeImage { digests: vec![digest], ..NodeImage::default() }];
-    fixture.act(Action::Update(node.into())).await;
+    fixture.commit(Action::Update(node.into())).await;
     fixture.api.check_earlier_image(&spec).await.unwrap();
 
     let mut node = Node::clone(&fixture.api.get_node("n2").unwrap().node);
     node.status.state = NodeState::Down;
-    fixture.act(Action::Update(node.into())).await;
+    fixture.commit(Action::Update(node.into())).await;
     let error = fixture.api.check_earlier_image(&spec).await.unwrap_err();
     assert!(error.to_string().ends_with("nodes have: n2"), "{error}");
 }
@@ -203,6 +191,7 @@ async fn result_follows_the_update_or_else_the_tasks() {
     use TaskState::{Failed, Pending, Running};
     use UpdateState::{Completed, Paused, Updating};
 
+    // The state of the update, its failure action, the state of the only task, and the result.
     for (update, action, task, expected) in [
         (None, Pause, Running, Outcome::Succeeded),
         (None, Pause, Pending, Outcome::Unfinished),
@@ -211,31 +200,31 @@ async fn result_follows_the_update_or_else_the_tasks() {
         (Some(Paused), Pause, Running, Outcome::Failed),
         (Some(Completed), Continue, Failed, Outcome::Failed),
     ] {
-        let fixture = Fixture::new(1, 0).await;
-        fixture.service("web").await;
+        let fixture = Fixture::single_manager().await;
+        fixture.add_service("web").await;
         let mut service = web(&fixture);
         service.spec.update_config.failure_action = action;
         let service = service
             .with_status(update.map(|state| UpdateStatus { state, ..UpdateStatus::default() }));
-        fixture.act(Action::Update(service.into())).await;
-        fixture.task(1, &web(&fixture), 1, 1, task).await;
+        fixture.commit(Action::Update(service.into())).await;
+        fixture.task_in_slot(1, &web(&fixture), "n1", task).await;
         store_results(&fixture).await;
         let views = fixture.api.service_history("web").unwrap();
         assert_eq!(views[0].outcome, expected, "{update:?} {action:?} {task:?}");
         if expected == Outcome::Succeeded {
-            fixture.task(2, &web(&fixture), 1, 1, Failed).await;
+            fixture.task_in_slot(1, &web(&fixture), "n1", Failed).await;
             store_results(&fixture).await;
             let views = fixture.api.service_history("web").unwrap();
-            assert_eq!(views[0].outcome, expected, "a later failure has changed it");
+            assert_eq!(views[0].outcome, expected, "a later failure does not change the result");
         }
     }
 }
 
 #[tokio::test]
 async fn only_readers_of_the_audit_log_see_users() {
-    let mut fixture = Fixture::new(1, 0).await;
+    let mut fixture = Fixture::single_manager().await;
     fixture.api.author = Some(Arc::new(Author { user: "client ci".into(), ..Author::default() }));
-    fixture.service("web").await;
+    fixture.add_service("web").await;
     for (caller, user) in [(Caller::Operator, "client ci"), (Caller::Reader, "")] {
         let api = fixture.api.as_caller(caller);
         assert_eq!(api.service_history("web").unwrap()[0].user, user);
@@ -246,14 +235,15 @@ async fn only_readers_of_the_audit_log_see_users() {
 
 #[tokio::test]
 async fn deployment_during_a_rollback_does_not_return_to_the_abandoned_version() {
-    let fixture = Fixture::new(1, 0).await;
-    let first = fixture.service("web").await;
-    fixture.task(1, &first, 1, 1, TaskState::Running).await;
+    let fixture = Fixture::single_manager().await;
+    let first = fixture.add_service("web").await;
+    fixture.task_in_slot(1, &first, "n1", TaskState::Running).await;
     store_results(&fixture).await;
     set_image(&fixture, "web:2").await;
-    fixture.task(2, &web(&fixture), 1, 1, TaskState::Running).await;
+    fixture.task_in_slot(1, &web(&fixture), "n1", TaskState::Running).await;
     store_results(&fixture).await;
     roll_back(&fixture, 1).await.unwrap();
     set_image(&fixture, "web:3").await;
+    // `fallback` is the spec to which a failure of web:3 would return.
     assert_eq!(web(&fixture).fallback(), Some(&first.spec));
 }

@@ -1,4 +1,5 @@
-//! Requests for trials, autoscaling and rebalancing.
+//! Tests for the labels of trials (updates in steps), autoscaling and rebalancing. These features
+//! need the feature level `RELEASE_LEVEL`.
 
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use types::container_spec::{Mount, MountKind};
 use types::service::ServiceMode;
 use types::stack::STACK_LABEL;
 use types::trial::TrialState;
+use types::update::{UpdateState, UpdateStatus};
 use types::{FEATURE_LEVEL, Node, ServiceId, TaskState};
 
 use super::*;
@@ -18,18 +20,19 @@ type Edit = fn(&mut ServiceSpec);
 
 /// A cluster whose nodes support trials, but whose feature level is still too low for them.
 async fn upgraded_cluster() -> Fixture {
-    let fixture = Fixture::new(1, 1).await;
+    let fixture = Fixture::manager_with_workers(1).await;
     let mut cluster = types::Cluster::clone(&fixture.api.stored_cluster().unwrap());
     cluster.feature_level = RELEASE_LEVEL - 1;
-    fixture.act(Action::Update(cluster.into())).await;
+    fixture.commit(Action::Update(cluster.into())).await;
     for node in fixture.store.state().nodes() {
         let mut node = Node::clone(node);
         node.description.as_mut().unwrap().feature_level = FEATURE_LEVEL;
-        fixture.act(Action::Update(node.into())).await;
+        fixture.commit(Action::Update(node.into())).await;
     }
     fixture
 }
 
+/// A service of the stack `shop` with this label.
 fn labeled(name: &str, key: &str, value: &str) -> ServiceSpec {
     let labels = [(key, value), (STACK_LABEL, "shop")]
         .map(|(key, value)| (key.to_owned(), value.to_owned()));
@@ -88,10 +91,12 @@ async fn refusals_name_the_label_and_keep_the_feature_level() {
         let error = fixture.api.create_service(spec).await.unwrap_err().to_string();
         assert!([key, value, expected].iter().all(|part| error.contains(part)), "{error}");
     }
+    // The label of another program needs no feature level, whereas valid steps raise it.
     fixture.api.create_service(labeled("other", "swarm.cronjob.enable", "x")).await.unwrap();
     assert!(feature_level(&fixture) < RELEASE_LEVEL);
     fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
     assert_eq!(feature_level(&fixture), RELEASE_LEVEL);
+    // A new image starts a trial, during which a port that the old tasks lack is refused.
     update(&fixture, "web", new_image).await.unwrap();
     let new_version_with_port = |spec: &mut ServiceSpec| {
         Arc::make_mut(&mut spec.task).container.env.push("V=3".into());
@@ -104,14 +109,17 @@ async fn refusals_name_the_label_and_keep_the_feature_level() {
 #[tokio::test]
 async fn stored_label_of_another_program_stays_without_an_effect() {
     let fixture = upgraded_cluster().await;
-    fixture.put(Service::new(ServiceId::from_number(7), labeled("web", AUTOSCALE, "true"))).await;
+    fixture
+        .insert(Service::new(ServiceId::from_number(7), labeled("web", AUTOSCALE, "true")))
+        .await;
     let service = update(&fixture, "web", new_image).await.unwrap().service;
     assert!(service.scaling.is_none() && feature_level(&fixture) < RELEASE_LEVEL);
 }
 
 #[tokio::test]
 async fn trial_needs_all_nodes_upgraded() {
-    let fixture = Fixture::new(1, 1).await;
+    // Unlike those of `upgraded_cluster`, these nodes report feature level 0.
+    let fixture = Fixture::manager_with_workers(1).await;
     fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
     let error = update(&fixture, "web", new_image).await.unwrap_err();
     assert!(error.to_string().contains("upgrade all nodes"), "{error}");
@@ -126,24 +134,23 @@ async fn stack_promotion_advances_the_waiting_trials_at_once() {
         fixture.api.create_service(labeled(name, UPDATE_STEPS, "5%,50%")).await.unwrap();
         let mut service = Service::clone(&update(&fixture, name, new_image).await.unwrap().service);
         service.trial.as_mut().unwrap().state = state;
-        fixture.act(Action::Update(service.into())).await;
+        fixture.commit(Action::Update(service.into())).await;
     }
     let skips_all = false;
     let [a, b] = &fixture.api.promote_stack("shop", skips_all).await.unwrap()[..] else {
         panic!("two services wait");
     };
-    assert_eq!((a.meta.version, a.trial_step()), (b.meta.version, Some((2, 2))));
-    fixture.api.promote_stack("shop", skips_all).await.unwrap_err();
+    assert_eq!(a.meta.version, b.meta.version, "one transaction promotes both");
+    assert_eq!(a.trial_step(), Some((2, 2)), "step 2 of 2");
+    fixture.api.promote_stack("shop", skips_all).await.expect_err("no trial waits now");
     let error = fixture.api.promote_service("a", skips_all).await.unwrap_err();
     assert!(error.to_string().contains("do not run yet"), "{error}");
 
-    let failed = Service::clone(&fixture.api.get_service("c").unwrap().service).with_status(Some(
-        types::update::UpdateStatus {
-            state: types::update::UpdateState::Paused,
-            ..Default::default()
-        },
-    ));
-    fixture.act(Action::Update(failed.into())).await;
+    // The paused update of `c` makes the deployment of the stack count as failed.
+    let paused = UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() };
+    let stored = fixture.api.get_service("c").unwrap().service;
+    let failed = Service::clone(&stored).with_status(Some(paused));
+    fixture.commit(Action::Update(failed.into())).await;
     let skips_all = true;
     let error = fixture.api.promote_stack("shop", skips_all).await.unwrap_err();
     assert!(error.to_string().contains("has failed"), "{error}");
@@ -152,16 +159,14 @@ async fn stack_promotion_advances_the_waiting_trials_at_once() {
 #[tokio::test]
 async fn update_that_was_read_before_a_scaling_keeps_its_number() {
     let fixture = upgraded_cluster().await;
-    let read = fixture
-        .api
-        .create_service(labeled("web", AUTOSCALE, "min=2,max=9,cpu=1"))
-        .await
-        .unwrap()
-        .service;
+    let autoscaled = labeled("web", AUTOSCALE, "min=2,max=9,cpu=1");
+    let read = fixture.api.create_service(autoscaled).await.unwrap().service;
     assert_eq!(read.spec.mode.replicas(), Some(2));
-    fixture.act(Action::Scale { service: read.id, replicas: 7, scaling: Scaling::default() }).await;
+    fixture
+        .commit(Action::Scale { service: read.id, replicas: 7, scaling: Scaling::default() })
+        .await;
     // Neither a write of the outdated service nor an explicit number undoes the autoscaler's 7.
-    fixture.act(Action::Update(read.clone().into())).await;
+    fixture.commit(Action::Update(read.clone().into())).await;
     let changed =
         update(&fixture, "web", |spec| spec.mode = ServiceMode::Replicated { replicas: 3 })
             .await
@@ -176,17 +181,19 @@ async fn update_that_was_read_before_a_scaling_keeps_its_number() {
 #[tokio::test]
 async fn stop_first_service_only_moves_if_it_is_named() {
     let fixture = upgraded_cluster().await;
-    let service = fixture.service("mail").await;
+    let service = fixture.add_service("mail").await;
     for slot in [1, 2] {
-        fixture.task(slot.into(), &service, slot, 1, TaskState::Running).await;
+        fixture.task_in_slot(slot, &service, "n1", TaskState::Running).await;
     }
-    let all = fixture.api.rebalance(vec![], false).await.unwrap();
+    let dry_run = false;
+    let all = fixture.api.rebalance(vec![], dry_run).await.unwrap();
     assert!(all.moves.is_empty() && all.skipped["mail"].starts_with("stop-first"));
     for dry_run in [true, false] {
         let plan = fixture.api.rebalance(vec!["mail".into()], dry_run).await.unwrap();
         assert_eq!((plan.moves.len(), &*plan.moves[0].to), (1, "n2"));
         let is_requested =
             fixture.api.get_service("mail").unwrap().service.rebalancing.is_requested;
-        assert_eq!([is_requested, feature_level(&fixture) == RELEASE_LEVEL], [!dry_run; 2]);
+        assert_eq!(is_requested, !dry_run);
+        assert_eq!(feature_level(&fixture) == RELEASE_LEVEL, !dry_run);
     }
 }

@@ -1,4 +1,5 @@
-//! Histories of stacks, and rollbacks over several deployments.
+//! Tests for the histories of stacks, and for rollbacks to them. `shop(fixture, secret, config)` is
+//! a stack whose service `shop_db` uses a secret, and `shop_web` a config, with these contents.
 
 use types::Service;
 use types::deployment::Outcome;
@@ -10,7 +11,7 @@ fn service(fixture: &Fixture, name: &str) -> Service {
     Service::clone(fixture.store.state().service_by_name(name).unwrap())
 }
 
-/// Ends the updates of all services in this state.
+/// Ends the updates of all services with this state. `Paused` stands for a failure.
 async fn end_updates(fixture: &Fixture, state: UpdateState) {
     let before = fixture.store.state();
     for stored in before.services() {
@@ -19,7 +20,7 @@ async fn end_updates(fixture: &Fixture, state: UpdateState) {
         if state != UpdateState::Paused {
             changed.rollout = Some(changed.rollout().succeeded());
         }
-        fixture.act(Action::Update(changed.into())).await;
+        fixture.commit(Action::Update(changed.into())).await;
     }
 }
 
@@ -35,7 +36,7 @@ fn outcomes(fixture: &Fixture) -> Vec<(u64, Outcome)> {
 
 #[tokio::test]
 async fn rollback_skips_any_number_of_failed_deployments() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "good", "1")).await;
     end_updates(&fixture, UpdateState::Completed).await;
     let good = service(&fixture, "shop_db").spec;
@@ -59,17 +60,18 @@ async fn rollback_skips_any_number_of_failed_deployments() {
 
 #[tokio::test]
 async fn automatic_rollback_of_a_service_fails_the_deployment() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "good", "1")).await;
     end_updates(&fixture, UpdateState::Completed).await;
     deploy(&fixture, shop(&fixture, "bad", "1")).await;
     let failed = service(&fixture, "shop_db");
+    // The leader rolls the database back, at a time after the deployment of the stack.
     let now = types::Timestamp(u64::MAX);
     let mut db = failed.rolled_back(failed.fallback().unwrap().clone(), now);
     let deployment = db.deployment.as_mut().unwrap();
     deployment.is_automatic = true;
     deployment.created_at = now;
-    fixture.act(Action::Update(db.into())).await;
+    fixture.commit(Action::Update(db.into())).await;
     end_updates(&fixture, UpdateState::RollbackCompleted).await;
     let expected = [(1, Outcome::Succeeded), (2, Outcome::Failed)];
     assert_eq!(outcomes(&fixture), expected);
@@ -81,28 +83,29 @@ async fn automatic_rollback_of_a_service_fails_the_deployment() {
 
 #[tokio::test]
 async fn rollback_restores_objects_that_a_later_deployment_has_pruned() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "a", "1")).await;
     deploy(&fixture, shop(&fixture, "b", "1")).await;
-    let only = |networks: Vec<NetworkSpec>| StackSpec {
+    let other_service_with = |networks: Vec<NetworkSpec>| StackSpec {
         name: "shop".into(),
         networks,
         services: vec![spec("shop_other")],
         ..StackSpec::default()
     };
-    deploy(&fixture, only(vec![])).await;
-    deploy(&fixture, only(shop(&fixture, "a", "1").networks)).await;
+    deploy(&fixture, other_service_with(vec![])).await;
+    deploy(&fixture, other_service_with(shop(&fixture, "a", "1").networks)).await;
     roll_back(&fixture, Some(1)).await.unwrap();
     let again = deploy(&fixture, shop(&fixture, "a", "1")).await;
-    assert!(again.iter().all(|word| word.starts_with('=')), "{again:?}");
+    // `deploy` marks each unchanged object with `=`.
+    assert!(again.iter().all(|line| line.starts_with('=')), "{again:?}");
 }
 
 #[tokio::test]
 async fn secret_of_the_history_can_be_removed_and_is_then_named() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "a", "1")).await;
     let mut second = shop(&fixture, "a", "1");
-    container(&mut second.services[1]).secrets.clear();
+    container(&mut second.services[DB]).secrets.clear();
     deploy(&fixture, second).await;
     fixture.api.remove_secret("shop_key").await.unwrap();
     let version = fixture.store.state().version();
@@ -117,14 +120,14 @@ async fn drop_secret(fixture: &Fixture, unlisted: Unlisted) -> ChangePlan {
     end_updates(fixture, UpdateState::Completed).await;
     let mut second = shop(fixture, "a", "1");
     second.secrets.clear();
-    container(&mut second.services[1]).secrets.clear();
-    second.services[1].update_config.failure_action = types::update::FailureAction::Rollback;
+    container(&mut second.services[DB]).secrets.clear();
+    second.services[DB].update_config.failure_action = types::update::FailureAction::Rollback;
     try_deploy(fixture, second, unlisted).await.unwrap()
 }
 
 #[tokio::test]
 async fn pruning_keeps_the_secret_of_an_automatic_rollback() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let warnings = drop_secret(&fixture, Unlisted::Prune).await.warnings.concat();
     assert!(warnings.contains("secret shop_key remains"), "{warnings}");
     assert!(fixture.store.state().secret_by_name("shop_key").is_some());
@@ -132,7 +135,7 @@ async fn pruning_keeps_the_secret_of_an_automatic_rollback() {
 
 #[tokio::test]
 async fn new_secret_reaches_a_working_version_that_alone_uses_it() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     drop_secret(&fixture, Unlisted::Keep).await;
     let read = fixture.api.get_secret("shop_key").unwrap();
     let plain = Plain::new(b"b".to_vec());
@@ -146,5 +149,6 @@ async fn new_secret_reaches_a_working_version_that_alone_uses_it() {
     };
     fixture.api.update_secret(update).await.unwrap();
     let db = service(&fixture, "shop_db");
+    // `fallback` is the earlier spec, to which a failure of the running update would return.
     assert_eq!(db.fallback().unwrap().task.container.secrets[0].version, 2);
 }

@@ -4,13 +4,11 @@ use super::*;
 
 #[tokio::test]
 async fn pruning_and_rollback_keep_objects_outside_of_the_stack() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let stack = |name: &str, services: &[&str]| StackSpec {
         name: name.to_owned(),
         services: services.iter().copied().map(spec).collect(),
-        networks: vec![],
-        secrets: vec![],
-        configs: vec![],
+        ..StackSpec::default()
     };
     let services = || {
         let state = fixture.store.state();
@@ -20,7 +18,7 @@ async fn pruning_and_rollback_keep_objects_outside_of_the_stack() {
         names.join(" ")
     };
     // `shop_own` and `shop2_web` look like services of the stack `shop`, but do not belong to it.
-    fixture.service("shop_own").await;
+    fixture.add_service("shop_own").await;
     deploy(&fixture, stack("shop2", &["shop2_web"])).await;
     deploy(&fixture, stack("shop", &["shop_db", "shop_web"])).await;
 

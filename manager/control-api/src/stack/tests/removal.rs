@@ -25,7 +25,7 @@ fn big_stack(numbers: Range<usize>) -> StackSpec {
             config_id: ConfigId::MIN,
             config_name: format!("big_c{number}"),
             version: 0,
-            target: file("site"),
+            target: file_target("site"),
         }];
         service
     };
@@ -73,13 +73,15 @@ fn interrupted_after(fixture: &Fixture, transactions: usize) -> ControlApi {
 
 #[tokio::test]
 async fn large_stack_is_removed_also_after_an_interruption() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     for part in [0..150, 150..300] {
         try_deploy(&fixture, big_stack(part), Unlisted::Keep).await.unwrap();
     }
+    // The first transaction removes the record of the stack, and the second one 200 services.
     let api = interrupted_after(&fixture, 2);
     api.remove_stack("big", NO_WAIT).await.unwrap_err();
     assert_eq!(counts(&fixture), (100, 300));
+    // This proposer never interrupts, but still checks the size of each transaction.
     let api = interrupted_after(&fixture, usize::MAX);
     let removed = api.remove_stack("big", NO_WAIT).await.unwrap();
     assert_eq!((removed.objects.len(), counts(&fixture)), (400, (0, 0)));
@@ -88,9 +90,10 @@ async fn large_stack_is_removed_also_after_an_interruption() {
 
 #[tokio::test]
 async fn repeated_prune_and_rollback_keep_their_target() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     deploy(&fixture, big_stack(0..120)).await;
     let prune = DeployStack { spec: big_stack(0..1), prune: true, ..DeployStack::default() };
+    // After the record of the stack, one transaction removes 119 services and 81 configs.
     let api = interrupted_after(&fixture, 2);
     api.deploy_stack(prune.clone()).await.unwrap_err();
     assert_eq!(counts(&fixture), (1, 39));
@@ -99,6 +102,7 @@ async fn repeated_prune_and_rollback_keep_their_target() {
     fixture.api.roll_back_stack("big", None, NO_DRY_RUN).await.unwrap();
     assert_eq!(counts(&fixture), (120, 120));
 
+    // A second rollback returns to the small stack. It begins with the same 200 removals.
     let api = interrupted_after(&fixture, 1);
     api.roll_back_stack("big", None, NO_DRY_RUN).await.unwrap_err();
     assert_eq!(counts(&fixture), (1, 39));
@@ -108,7 +112,7 @@ async fn repeated_prune_and_rollback_keep_their_target() {
 
 #[tokio::test]
 async fn large_prune_releases_ports_for_new_services() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let ingress = NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() };
     fixture.api.create_network(ingress).await.unwrap();
     for numbers in [0..110, 110..111] {
@@ -121,7 +125,7 @@ async fn large_prune_releases_ports_for_new_services() {
 
 #[tokio::test]
 async fn contents_that_are_too_large_for_a_rollback_are_pruned_with_a_warning() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let mut stack = big_stack(0..1);
     stack.configs.extend((0..3).map(|number| config(format!("big_large{number}"), 900_000)));
     deploy(&fixture, stack).await;
@@ -132,36 +136,37 @@ async fn contents_that_are_too_large_for_a_rollback_are_pruned_with_a_warning() 
 
 #[tokio::test]
 async fn prune_and_removal_keep_objects_of_others() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     // The stack `shop` uses the network, the secret and the config of a stack with a similar name.
     let mut owner = shop(&fixture, "a", "1");
     let services = std::mem::take(&mut owner.services);
     owner.name = "shop_base".into();
     deploy(&fixture, owner).await;
-    fixture.service("shop_manual").await;
-    let members = || {
+    fixture.add_service("shop_manual").await;
+    let stored_objects = || {
         let objects: Vec<_> = fixture.store.state().objects().collect();
-        let is_member = |object: &Object| !matches!(object, Object::Stack(_) | Object::Cluster(_));
-        objects.into_iter().filter(is_member).collect::<Vec<_>>()
+        let is_compared =
+            |object: &Object| !matches!(object, Object::Stack(_) | Object::Cluster(_));
+        objects.into_iter().filter(is_compared).collect::<Vec<_>>()
     };
-    let others = members();
-    let user = |services: &[ServiceSpec]| StackSpec {
+    let others = stored_objects();
+    let shop_with = |services: &[ServiceSpec]| StackSpec {
         name: "shop".into(),
         services: services.to_vec(),
         ..StackSpec::default()
     };
-    deploy(&fixture, user(&services)).await;
-    let unpruned = try_deploy(&fixture, user(&services[1..]), Unlisted::Keep).await;
-    assert_eq!(shown(unpruned.unwrap()), ["=shop_db"]);
-    assert_eq!(deploy(&fixture, user(&services[1..])).await, ["=shop_db", "-shop_web"]);
+    deploy(&fixture, shop_with(&services)).await;
+    let unpruned = try_deploy(&fixture, shop_with(&services[DB..]), Unlisted::Keep).await;
+    assert_eq!(with_signs(unpruned.unwrap()), ["=shop_db"]);
+    assert_eq!(deploy(&fixture, shop_with(&services[DB..])).await, ["=shop_db", "-shop_web"]);
     let removed = fixture.api.remove_stack("shop", NO_WAIT).await.unwrap();
-    assert_eq!(shown(removed), ["-shop_db"]);
-    assert_eq!(members(), others);
+    assert_eq!(with_signs(removed), ["-shop_db"]);
+    assert_eq!(stored_objects(), others);
 
-    // Its own objects remain while another stack uses them.
-    deploy(&fixture, user(&services)).await;
-    let used = members();
+    // The three objects of `shop_base` remain, each with a warning, while `shop` uses them.
+    deploy(&fixture, shop_with(&services)).await;
+    let used = stored_objects();
     let removed = fixture.api.remove_stack("shop_base", NO_WAIT).await.unwrap();
     assert_eq!((removed.objects.len(), removed.warnings.len()), (0, 3));
-    assert_eq!(members(), used);
+    assert_eq!(stored_objects(), used);
 }

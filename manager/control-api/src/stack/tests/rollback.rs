@@ -1,5 +1,6 @@
 //! Tests for rollbacks of stacks. Expected results name each object after a sign: `+` created, `~`
-//! updated, `=` unchanged, `-` removed.
+//! updated, `=` unchanged, `-` removed. The stack `shop(fixture, secret, config)` has
+//! the services `shop_db` and `shop_web`, which use a secret and a config with these contents.
 
 use types::Service;
 use types::update::{UpdateState, UpdateStatus};
@@ -8,7 +9,7 @@ use super::*;
 
 #[tokio::test]
 async fn rollback_restores_changed_and_removed_objects() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let error =
         fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap_err().to_string();
     assert_eq!(error, "nothing found in stack: shop");
@@ -18,16 +19,15 @@ async fn rollback_restores_changed_and_removed_objects() {
     let first = fixture.store.state().service_by_name("shop_db").cloned().unwrap();
 
     let mut second = shop(&fixture, "b", "1");
-    second.services.remove(0);
+    second.services.remove(WEB);
     second.configs.clear();
-    second.services[0].depends_on.clear();
     second.services.push(spec("shop_new"));
     assert_eq!(
         deploy(&fixture, second).await,
         ["=shop_back", "~shop_key", "~shop_db", "+shop_new", "-shop_web", "-shop_site"]
     );
     let restored = fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
-    let mut restored = shown(restored);
+    let mut restored = with_signs(restored);
     restored.sort_unstable();
     assert_eq!(
         restored,
@@ -45,7 +45,7 @@ async fn rollback_restores_changed_and_removed_objects() {
 
 #[tokio::test]
 async fn another_attempt_keeps_the_way_back() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let db = || Service::clone(fixture.store.state().service_by_name("shop_db").unwrap());
     deploy(&fixture, shop(&fixture, "good", "1")).await;
     let good = db().spec;
@@ -54,21 +54,22 @@ async fn another_attempt_keeps_the_way_back() {
         update_status: Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() }),
         ..db()
     };
-    fixture.act(Action::Update(paused.into())).await;
+    fixture.commit(Action::Update(paused.into())).await;
     let again = deploy(&fixture, shop(&fixture, "bad", "1")).await;
-    assert_eq!(again[4], "~shop_db");
+    assert_eq!(again[4], "~shop_db", "the same files resume the paused update");
     fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap();
     assert_eq!(db().spec, good);
 }
 
 #[tokio::test]
 async fn rollback_continues_a_paused_one() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let db = || Service::clone(fixture.store.state().service_by_name("shop_db").unwrap());
     deploy(&fixture, shop(&fixture, "good", "1")).await;
     let good = db().spec;
     deploy(&fixture, shop(&fixture, "bad", "1")).await;
     let bad = db().spec;
+    // The service has begun its own rollback to the good spec, which has then paused.
     let paused = Service {
         update_status: Some(UpdateStatus {
             state: UpdateState::RollbackPaused,
@@ -76,9 +77,8 @@ async fn rollback_continues_a_paused_one() {
         }),
         ..db().with_spec(good.clone())
     };
-    fixture.act(Action::Update(paused.into())).await;
-    let rolled_back = fixture.api.roll_back_stack("shop", Some(1), NO_DRY_RUN);
-    rolled_back.await.unwrap();
+    fixture.commit(Action::Update(paused.into())).await;
+    fixture.api.roll_back_stack("shop", Some(1), NO_DRY_RUN).await.unwrap();
     let state = db().update_status.map(|status| status.state);
     assert_eq!(state, Some(UpdateState::RollbackStarted));
     assert_eq!((db().spec, db().previous_spec), (good, Some(bad)));
@@ -86,12 +86,12 @@ async fn rollback_continues_a_paused_one() {
 
 #[tokio::test]
 async fn rollback_replaces_no_foreign_service() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     deploy(&fixture, shop(&fixture, "a", "1")).await;
     let mut without_web = shop(&fixture, "a", "1");
-    without_web.services.remove(0);
+    without_web.services.remove(WEB);
     deploy(&fixture, without_web).await;
-    fixture.service("shop_web").await;
+    fixture.add_service("shop_web").await;
     let error =
         fixture.api.roll_back_stack("shop", None, NO_DRY_RUN).await.unwrap_err().to_string();
     assert!(error.contains("does not belong to stack shop"), "{error}");
@@ -99,7 +99,7 @@ async fn rollback_replaces_no_foreign_service() {
 
 #[tokio::test]
 async fn rollback_restores_registry_credentials() {
-    let fixture = Fixture::new(1, 0).await;
+    let fixture = Fixture::single_manager().await;
     let deploy = async |services: &[(&str, &str)], password: &str| {
         let plain = Plain::new(password.as_bytes().to_vec());
         let sealed =

@@ -1,4 +1,5 @@
 //! Tests for the texts, placeholders, DNS settings, resources and log drivers of containers.
+//! `outcome` and `container_outcome` change a valid spec, and return `ok` or the error message.
 
 use super::*;
 
@@ -43,39 +44,46 @@ fn container_texts() {
 
 #[test]
 fn placeholders_must_be_known() {
-    let spec = |change: fn(&mut types::TaskSpec)| {
+    let task_outcome = |change: fn(&mut types::TaskSpec)| {
         outcome(|spec| {
             spec.labels.insert("tier".into(), "db".into());
             change(Arc::make_mut(&mut spec.task));
         })
     };
     for (actual, expected) in [
-        (spec(|task| task.container.hostname = "{{.Service.Name}}-{{.Task.Slot}}".into()), "ok"),
         (
-            spec(|task| task.container.env = vec!["A={{.Service.Labels.tier}}{{\"{{\"}}".into()]),
+            task_outcome(|task| {
+                task.container.hostname = "{{.Service.Name}}-{{.Task.Slot}}".into()
+            }),
             "ok",
         ),
         (
-            spec(|task| task.container.hostname = "{{.Task.Nme}}".into()),
+            task_outcome(|task| {
+                task.container.env = vec!["A={{.Service.Labels.tier}}{{\"{{\"}}".into()]
+            }),
+            "ok",
+        ),
+        (
+            task_outcome(|task| task.container.hostname = "{{.Task.Nme}}".into()),
             "ContainerSpec.Hostname: expanding hostname failed: unknown placeholder {{.Task.Nme}}",
         ),
         (
-            spec(|task| task.container.hostname = "{{.Task.Slot}}!".into()),
+            task_outcome(|task| task.container.hostname = "{{.Task.Slot}}!".into()),
             "ContainerSpec.Hostname: invalid hostname \"1!\": it must consist of letters, digits, '-', \
              '_' and dots, with 64 characters or fewer",
         ),
         (
-            spec(|task| {
+            task_outcome(|task| {
                 task.container.env = vec!["A=1".into(), "B={{.Service.Labels.zone}}".into()]
             }),
             "ContainerSpec.Env[1]: the service has no label \"zone\": set it with --label",
         ),
         (
-            spec(|task| task.container.env = vec!["A={{".into()]),
+            task_outcome(|task| task.container.env = vec!["A={{".into()]),
             "ContainerSpec.Env[0]: template: \"{{\" is not closed by \"}}\" (at character 1)",
         ),
         (
-            spec(|task| {
+            task_outcome(|task| {
                 task.container.mounts = vec![Mount {
                     kind: MountKind::Volume,
                     source: "db-{{.Nope}}".into(),
@@ -86,7 +94,7 @@ fn placeholders_must_be_known() {
             "ContainerSpec.Mounts[0].Source: unknown placeholder {{.Nope}}",
         ),
         (
-            spec(|task| {
+            task_outcome(|task| {
                 task.log_driver = Some(types::LogDriver {
                     name: "journald".into(),
                     options: [("tag".into(), "{{.ImageName}}/{{.Nope}}".into())].into(),

@@ -1,4 +1,5 @@
 //! Tests for resources, failure ratios, sysctls, devices, seccomp profiles and SELinux labels.
+//! `outcome` and `container_outcome` change a valid spec, and return `ok` or the error message.
 
 use super::*;
 
@@ -13,12 +14,12 @@ fn resources_and_ratios() {
         cpu(100_000),
         "Resources.Limits.NanoCPUs: invalid cpu value 0.0001: must be at least 0.001"
     );
-    let memory = |bytes| {
+    let reservation = |bytes| {
         outcome(|spec| Arc::make_mut(&mut spec.task).resources.reservations.memory_bytes = bytes)
     };
-    assert_eq!(memory(4 << 20), "ok");
+    assert_eq!(reservation(4 << 20), "ok");
     assert_eq!(
-        memory(1024),
+        reservation(1024),
         "Resources.Reservations.MemoryBytes: invalid memory value 1024: must be at least 4MiB \
          (4194304 bytes)"
     );
@@ -103,6 +104,7 @@ fn runtime_options() {
 
 #[test]
 fn selinux_labels() {
+    // The arguments are the fields `disable`, `kind` (the SELinux type) and `level`.
     let selinux = |disable, kind: &str, level: &str| {
         let kind = kind.to_owned();
         let level = level.to_owned();

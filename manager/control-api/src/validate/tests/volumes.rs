@@ -1,4 +1,5 @@
 //! Tests for the ulimits, mounts and networks of containers.
+//! `outcome` and `container_outcome` change a valid spec, and return `ok` or the error message.
 
 use super::*;
 
@@ -14,6 +15,7 @@ fn ulimits() {
             c.ulimits = limits.iter().map(ulimit).collect();
         })
     };
+    // Each entry has a name, a soft limit and a hard limit. -1 means unlimited.
     assert_eq!(limits(&[("nofile", 1, 2), ("nproc", -1, -1), ("core", 5, -1)]), "ok");
     assert!(
         limits(&[("files", 1, 2)])

@@ -12,7 +12,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use netlink_packet_route::link::LinkAttribute;
 
 use crate::interface_options::NAME_PLACEHOLDER;
-use crate::message;
+use crate::message::{self, LinkState};
 use crate::namespace;
 use crate::observe;
 use crate::return_path::ReplyRoute;
@@ -20,9 +20,14 @@ use crate::sandbox::{Interface, Sandbox};
 use crate::socket::{Request, Socket};
 use crate::state::LinkName;
 
-pub(crate) use compare::missing;
+pub(crate) use compare::missing_parts;
 
-/// Configures the namespace. `mtus` has one entry for each interface of `sandbox`. Idempotent.
+/// Values of boolean kernel parameters.
+const OFF: &str = "0";
+const ON: &str = "1";
+
+/// Configures the namespace as `sandbox` describes it. `mtus` has one entry for each interface.
+/// `replies` is the route of replies to clients of published ports. Idempotent.
 pub(crate) fn set_up(
     namespace: &OwnedFd,
     sandbox: &Sandbox,
@@ -42,21 +47,21 @@ pub(crate) fn set_up(
         for (interface, mtu) in sandbox.interfaces.iter().zip(mtus) {
             let name = LinkName::existing(&interface.name);
             let index = links.iter().find(|(_, link, _)| *link == name).map(|(index, ..)| *index);
-            let missing = || io::Error::new(io::ErrorKind::NotFound, interface.name.clone());
-            let index = index.ok_or_else(missing)?;
+            let not_found = || io::Error::new(io::ErrorKind::NotFound, interface.name.clone());
+            let index = index.ok_or_else(not_found)?;
             indices.push(index);
             let added = requests_for(interface, index, *mtu, replies);
             requests.extend(added.into_iter().filter(|request| has_ipv6 || !request.is_ipv6()));
         }
-        // The limits precede the requests that bring an interface up, so no packet evades them.
+        // The bandwidth is limited before any interface is up, so that no packet evades the limit.
         let mtu = mtus.iter().copied().max().unwrap_or_default();
         bandwidth::limit(&mut socket, sandbox.bandwidth, &indices, mtu)?;
-        add(&mut socket, &requests)
+        execute_additions(&mut socket, &requests)
     })
 }
 
 /// Executes requests that add objects. An object that already exists is not an error.
-fn add(socket: &mut Socket, requests: &[Request]) -> io::Result<()> {
+fn execute_additions(socket: &mut Socket, requests: &[Request]) -> io::Result<()> {
     let mut errors = socket.execute(requests)?.into_iter().map(|(_, errno)| errno);
     let error = errors.find(|errno| *errno != rustix::io::Errno::EXIST);
     error.map_or(Ok(()), |errno| Err(errno.into()))
@@ -71,8 +76,7 @@ pub(crate) fn remove(namespace: &OwnedFd, interfaces: &[&Interface]) -> io::Resu
 }
 
 fn requests_for(interface: &Interface, index: u32, mtu: u32, replies: ReplyRoute) -> Vec<Request> {
-    let is_up = Some(true);
-    let mut requests = vec![message::set_link(index, vec![LinkAttribute::Mtu(mtu)], is_up)];
+    let mut requests = vec![message::set_link(index, vec![LinkAttribute::Mtu(mtu)], LinkState::Up)];
     let addresses = interface.all_addresses();
     requests.extend(addresses.map(|address| message::add_address(index, *address)));
     let on_link = interface.on_link.iter();
@@ -103,16 +107,16 @@ fn set_parameters(interface: &Interface) -> io::Result<()> {
     };
     let has_ipv6 = interface.all_addresses().any(|address| address.addr().is_ipv6());
     // No autoconfigured addresses, as in Docker.
-    set(&format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
+    set(&format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), if has_ipv6 { OFF } else { ON })?;
     if has_ipv6 {
         // Duplicate address detection is useless: addresses are unique, and no node would answer.
-        set(&format!("/proc/sys/net/ipv6/conf/{name}/accept_dad"), "0")?;
-        set(&format!("/proc/sys/net/ipv6/conf/{name}/accept_ra"), "0")?;
+        set(&format!("/proc/sys/net/ipv6/conf/{name}/accept_dad"), OFF)?;
+        set(&format!("/proc/sys/net/ipv6/conf/{name}/accept_ra"), OFF)?;
     }
     if interface.is_ingress {
         // Clients of published ports have any address, so the reverse path filter would drop them.
-        set(&format!("/proc/sys/net/ipv4/conf/{name}/rp_filter"), "0")?;
-        set("/proc/sys/net/ipv4/conf/all/rp_filter", "0")?;
+        set(&format!("/proc/sys/net/ipv4/conf/{name}/rp_filter"), OFF)?;
+        set("/proc/sys/net/ipv4/conf/all/rp_filter", OFF)?;
     }
     for (path, value) in &interface.sysctls {
         let path = format!("/proc/sys/net/{}", path.replace(NAME_PLACEHOLDER, name));

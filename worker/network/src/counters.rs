@@ -10,6 +10,7 @@ use crate::plan::ChangeKind;
 pub(crate) struct Counters {
     passes: AtomicU64,
     pass_last_us: AtomicU64,
+    /// Indexed by the discriminant of [`ChangeKind`].
     repairs: [AtomicU64; ChangeKind::ALL.len()],
     refusals: AtomicU64,
 }
@@ -21,9 +22,9 @@ pub struct Counts {
     pub passes: u64,
     /// Duration of the last pass.
     pub pass_last: Duration,
-    /// Unexpected differences, by kind.
+    /// Unexpected differences that passes have found and repaired, by kind.
     pub repairs: BTreeMap<ChangeKind, u64>,
-    /// Changes that the kernel rejected.
+    /// Changes that the kernel refused.
     pub refusals: u64,
 }
 
@@ -42,7 +43,7 @@ impl Counters {
         self.refusals.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn now(&self) -> Counts {
+    pub(crate) fn snapshot(&self) -> Counts {
         let repairs = ChangeKind::ALL
             .into_iter()
             .map(|kind| (kind, self.repairs[kind as usize].load(Ordering::Relaxed)));

@@ -25,17 +25,18 @@ pub(crate) struct Deletions(VecDeque<JoinHandle<()>>);
 impl Deletions {
     /// Returns when the links are gone or the attempt has failed. The caller checks what remains.
     pub(crate) fn delete(&mut self, socket: &mut Socket, names: &[&LinkName]) -> io::Result<()> {
-        // A late request must not delete a new link with the same name. So the links are marked
-        // first, and the request deletes by that mark.
+        // A late request must not delete a new link with the same name. So the links are first
+        // marked with a link group, and the request deletes that group.
         let marks: Vec<_> = names.iter().map(|name| message::mark_link(name)).collect();
         let rejections = socket.execute(&marks)?;
-        if rejections.len() == names.len() {
+        let is_any_marked = rejections.len() != names.len();
+        if !is_any_marked {
             return Ok(());
         }
         self.wait_until_at_most(THREADS_MAX - 1);
         let delete = || {
             let request = [message::delete_marked_links()];
-            // The caller finds the links that remain.
+            // An error is ignored, because the caller finds the links that remain.
             drop(Socket::open().and_then(|mut socket| socket.execute(&request)));
         };
         let builder = thread::Builder::new().name("link-deletion".to_owned());
@@ -55,7 +56,9 @@ impl Deletions {
         self.0.retain(|thread| !thread.is_finished());
         let surplus = self.0.len().saturating_sub(count);
         // The threads do not panic, so their results are empty.
-        self.0.drain(..surplus).for_each(|thread| drop(thread.join()));
+        for thread in self.0.drain(..surplus) {
+            drop(thread.join());
+        }
     }
 }
 

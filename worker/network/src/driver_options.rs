@@ -15,10 +15,12 @@ pub const SOURCE_OPTION: &str = "com.docker.network.host_ipv4";
 /// Option of a network: replaces `eth` in the names of its interfaces in containers.
 pub const INTERFACE_PREFIX_OPTION: &str = "com.docker.network.container_iface_prefix";
 
-/// Whether a user can give this name to a bridge.
+/// Whether a user can give this name to a bridge: it must differ from those of the daemon's links.
 #[must_use]
 pub fn is_bridge_name(name: &str) -> bool {
-    is_interface_name(name) && !LinkName::existing(name).is_ours() && name != WIREGUARD_DEVICE
+    is_interface_name(name)
+        && !LinkName::existing(name).has_our_prefix()
+        && name != WIREGUARD_DEVICE
 }
 
 /// The name that the user has chosen for the bridge of a network.

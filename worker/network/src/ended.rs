@@ -26,8 +26,8 @@ impl EndedEndpoints {
     /// Applies new inputs, and returns the endpoints that have ended. An endpoint ends when the
     /// managers remove it after its task has stopped, or when its node is marked as down. Draining
     /// tasks and tasks on unreachable nodes still exist. Another task may already have the address.
-    pub(crate) fn update(&mut self, view: &NetworkInputs) -> BTreeSet<Endpoint> {
-        let existing: BTreeMap<Endpoint, TaskId> = existing_endpoints(view).collect();
+    pub(crate) fn update(&mut self, inputs: &NetworkInputs) -> BTreeSet<Endpoint> {
+        let existing: BTreeMap<Endpoint, TaskId> = existing_endpoints(inputs).collect();
         let previous = std::mem::take(&mut self.existing).into_iter();
         let ended: BTreeSet<Endpoint> = previous
             .filter(|(endpoint, task)| existing.get(endpoint) != Some(task))
@@ -57,9 +57,9 @@ impl EndedEndpoints {
     }
 }
 
-fn existing_endpoints(view: &NetworkInputs) -> impl Iterator<Item = (Endpoint, TaskId)> {
-    let is_up = |node| view.endpoints.peers.get(node).is_none_or(|peer| peer.alive);
-    let tasks = view.endpoints.tasks.values().filter(move |task| is_up(&task.node));
+fn existing_endpoints(inputs: &NetworkInputs) -> impl Iterator<Item = (Endpoint, TaskId)> {
+    let is_up = |node| inputs.endpoints.peers.get(node).is_none_or(|peer| peer.alive);
+    let tasks = inputs.endpoints.tasks.values().filter(move |task| is_up(&task.node));
     let attachments =
         tasks.flat_map(|task| task.attachments.iter().map(|attachment| (task.task, attachment)));
     attachments.flat_map(|(task, attachment)| {
@@ -91,8 +91,8 @@ mod tests {
         NodeDown,
     }
 
-    /// A task on each of these nodes, at an address with the node's number.
-    fn view(nodes: &[u128], state: State) -> NetworkInputs {
+    /// Inputs with a task on each of these nodes, at an address with the node's number.
+    fn tasks_on(nodes: &[u128], state: State) -> NetworkInputs {
         let mut endpoints = EndpointTable::default();
         for number in nodes {
             let node = NodeId::from_number(*number);
@@ -133,16 +133,20 @@ mod tests {
 
     #[test]
     fn connections_are_reset_after_final_exit() {
-        let silent = Arc::new([NodeId::from_number(2)].into());
+        let unreachable = Arc::new([NodeId::from_number(2)].into());
         for (case, next_inputs, expected) in [
-            ("unchanged", view(&[1, 2], State::Serving), &[][..]),
-            ("draining", view(&[1, 2], State::Draining), &[]),
-            ("silent node", view(&[1, 2], State::Serving).with_dead_nodes(silent), &[]),
-            ("removed", view(&[1], State::Serving), &[2]),
-            ("node down", view(&[1, 2], State::NodeDown), &[1, 2]),
+            ("unchanged", tasks_on(&[1, 2], State::Serving), &[][..]),
+            ("draining", tasks_on(&[1, 2], State::Draining), &[]),
+            (
+                "unreachable node",
+                tasks_on(&[1, 2], State::Serving).with_dead_nodes(unreachable),
+                &[],
+            ),
+            ("removed", tasks_on(&[1], State::Serving), &[2]),
+            ("node down", tasks_on(&[1, 2], State::NodeDown), &[1, 2]),
         ] {
             let mut tracked = EndedEndpoints::default();
-            assert_eq!(tracked.update(&view(&[1, 2], State::Serving)), endpoints(&[]));
+            assert_eq!(tracked.update(&tasks_on(&[1, 2], State::Serving)), endpoints(&[]));
             let expected = endpoints(expected);
             assert_eq!(tracked.update(&next_inputs), expected, "{case}");
             let refused: BTreeSet<Endpoint> = tracked.refused().copied().collect();
@@ -154,9 +158,9 @@ mod tests {
     #[test]
     fn reused_address_accepts_connections() {
         let mut tracked = EndedEndpoints::default();
-        tracked.update(&view(&[1], State::Serving));
-        tracked.update(&view(&[], State::Serving));
-        assert_eq!(tracked.update(&view(&[1], State::Serving)), endpoints(&[]));
+        tracked.update(&tasks_on(&[1], State::Serving));
+        tracked.update(&tasks_on(&[], State::Serving));
+        assert_eq!(tracked.update(&tasks_on(&[1], State::Serving)), endpoints(&[]));
         assert_eq!(tracked.refused().count(), 0);
         assert!(tracked.exists(&(NETWORK, address(1))));
     }
@@ -166,7 +170,7 @@ mod tests {
     #[test]
     fn connections_to_the_previous_task_of_an_address_are_reset() {
         let mut tracked = EndedEndpoints::default();
-        let mut inputs = view(&[1], State::Serving);
+        let mut inputs = tasks_on(&[1], State::Serving);
         tracked.update(&inputs);
         let endpoint = inputs.endpoints.tasks.values().next().unwrap();
         let next = TaskEndpoint { task: TaskId::from_number(9), ..TaskEndpoint::clone(endpoint) };
@@ -178,7 +182,7 @@ mod tests {
 
     #[test]
     fn all_connections_are_reset_if_many_tasks_end_together() {
-        let mut inputs = view(&[1], State::Serving);
+        let mut inputs = tasks_on(&[1], State::Serving);
         let endpoint = inputs.endpoints.tasks.values().next().unwrap();
         let tasks: BTreeMap<_, _> = (0..2 * REFUSED_MAX as u128)
             .map(|number| {
@@ -192,7 +196,7 @@ mod tests {
         Arc::make_mut(&mut inputs.endpoints).tasks = tasks;
         let mut tracked = EndedEndpoints::default();
         tracked.update(&inputs);
-        let ended = tracked.update(&view(&[], State::Serving));
+        let ended = tracked.update(&tasks_on(&[], State::Serving));
         assert_eq!(ended.len(), 2 * REFUSED_MAX);
         assert_eq!(tracked.refused().count(), REFUSED_MAX);
     }

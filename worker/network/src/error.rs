@@ -6,13 +6,11 @@ use types::{NetworkId, TaskId};
 
 use crate::state::LinkName;
 
-/// Errors of the node's networking.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file or directory is unusable.
     #[error(transparent)]
     File(#[from] files::FileError),
-    /// A kernel operation failed.
     #[error("failed to {doing}")]
     Kernel {
         doing: &'static str,
@@ -26,7 +24,7 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    /// The managers have not sent the network configuration yet.
+    /// The managers have not sent their view of the cluster, the network configuration, yet.
     #[error("waiting for network configuration from the managers")]
     NoView,
     /// The packet filter rejected a change.
@@ -44,7 +42,6 @@ pub enum Error {
         /// Name of the task or container.
         holder: String,
     },
-    /// A program on this node listens on the port.
     #[error(
         "port {port}/{protocol} of this node is in use by {program}: publish another port, or stop \
          what listens there"
@@ -55,31 +52,25 @@ pub enum Error {
         /// Name and PID of the program, if known.
         program: String,
     },
-    /// The managers have not sent this network yet.
     #[error("network {0} is not known to this node yet")]
     UnknownNetwork(NetworkId),
     /// A macvlan or ipvlan network without a parent device.
     #[error("network {0:?} has no parent interface: create it with --opt parent=INTERFACE")]
     NoParent(String),
-    /// The parent device does not exist.
     #[error("network {network:?} requires interface {parent:?}, which does not exist on this node")]
     UnknownParent { network: String, parent: String },
-    /// The driver does not support the mode.
     #[error("invalid {option} {mode:?} of network {network:?}: valid values are {allowed}")]
     Mode { network: String, option: &'static str, mode: String, allowed: &'static str },
-    /// The kernel lacks the driver.
     #[error("the kernel of this node does not support {0}")]
     Unsupported(&'static str),
     /// Tasks cannot be attached to this network.
     #[error("network {0:?} of driver {1} has no interfaces")]
     NotAttachable(String, NetworkDriver),
-    /// The task has no address on the network.
     #[error("the task has no address on network {0:?}")]
     NoAddress(String),
     /// All default subnets are in use on the node.
     #[error("no subnet is free for a network of this node: use --subnet")]
     NoSubnet,
-    /// All addresses of a subnet are in use.
     #[error("no free address in {0}")]
     Exhausted(IpNet),
     /// The user has chosen an address that no interface on the network can have.
@@ -88,10 +79,8 @@ pub enum Error {
     /// The user has chosen the address of another container or of the gateway.
     #[error("address {0} is already in use: choose another one, or omit it")]
     AddressTaken(std::net::IpAddr),
-    /// A network of this node has the same name.
     #[error("network with name {0} already exists")]
     NameTaken(String),
-    /// The user has chosen the name of another interface of the container.
     #[error("the container already has an interface {0}: choose another name")]
     InterfaceTaken(String),
     /// The user has named a bridge like a link of the machine or the bridge of another network.
@@ -100,7 +89,6 @@ pub enum Error {
          com.docker.network.bridge.name, or use --driver macvlan to join an existing network"
     )]
     BridgeTaken(LinkName),
-    /// The requested subnet of a network overlaps with another one.
     #[error(
         "subnet {subnet} overlaps with {other}, which {user} uses: choose another subnet, or omit \
          --subnet to allocate a free one"
@@ -111,22 +99,16 @@ pub enum Error {
         /// The owner of `other`: `this machine`, or a network.
         user: String,
     },
-    /// The node has the maximum number of networks.
     #[error("this node has {0} networks already, which is the maximum: remove unused ones")]
     TooManyNetworks(usize),
-    /// Containers are attached to the network.
     #[error("network {network} is in use by {containers}: disconnect or stop them first")]
     InUse { network: String, containers: String },
-    /// All ports of a range are in use.
     #[error("the ports {first} to {last} of this node are all in use: publish another range")]
     NoPort { first: u16, last: u16 },
-    /// The task has no reservation.
     #[error("no interfaces are reserved for task {0}")]
     NotReserved(TaskId),
-    /// The container has ended.
     #[error("the container of task {0} no longer exists")]
     Gone(TaskId),
-    /// A required bridge is missing.
     #[error("link {0} is missing")]
     MissingLink(LinkName),
     /// The networking thread has stopped.

@@ -41,12 +41,12 @@ pub(crate) struct BalancerInputs {
 type Backends = BTreeMap<(ServiceId, NetworkId), Vec<Backend>>;
 
 impl BalancerInputs {
-    pub(crate) fn of(view: &NetworkInputs) -> Self {
-        let backends = backends(view);
+    pub(crate) fn of(inputs: &NetworkInputs) -> Self {
+        let backends = backends(inputs);
         let no_backends = Vec::new();
         let tasks_on = |service, network| backends.get(&(service, network)).unwrap_or(&no_backends);
-        let mut inputs = Self::default();
-        for service in view.endpoints.services.values() {
+        let mut balancer = Self::default();
+        for service in inputs.endpoints.services.values() {
             for address in &service.virtual_ips {
                 let frontend = Frontend::address(address.address.addr());
                 let target = Service {
@@ -57,12 +57,10 @@ impl BalancerInputs {
                     affinity: affinity(service.affinity),
                     ..Service::default()
                 };
-                let services = inputs.by_network.entry(address.network).or_default();
+                let services = balancer.by_network.entry(address.network).or_default();
                 services.insert(frontend, target);
             }
-            let Some(ingress) = view.ingress() else {
-                continue;
-            };
+            let Some(ingress) = inputs.ingress() else { continue };
             let is_ingress = |port: &&PublishedPort| port.mode == PublishMode::Ingress;
             for port in service.ports.iter().filter(is_ingress) {
                 for frontend in frontends(port) {
@@ -71,19 +69,19 @@ impl BalancerInputs {
                     let target = Service {
                         backends: family.into_iter().map(to_port).collect(),
                         affinity: affinity(service.affinity),
-                        // During a trial, all tasks on this node can be of one side, so preferring
-                        // them would distort the share of the candidates.
+                        // During a canary deployment, all tasks on this node can be of one version,
+                        // so preferring them would distort the share of the new version.
                         prefers_local: port.prefer_local && service.candidate_share == 0,
-                        interfaces: interfaces(port),
+                        interfaces: allowed_interfaces(port),
                     };
-                    inputs.published.insert(frontend, target);
+                    balancer.published.insert(frontend, target);
                 }
             }
         }
-        inputs
+        balancer
     }
 
-    /// Adds each ended address as a service without backends, which refuses connections.
+    /// Adds each address of an ended task as a service without backends, which refuses connections.
     pub(crate) fn refuse<'a>(&mut self, ended: impl Iterator<Item = &'a Endpoint>) {
         for (network, address) in ended {
             let services = self.by_network.entry(*network).or_default();
@@ -92,7 +90,7 @@ impl BalancerInputs {
     }
 
     /// Virtual IPs for a container: services on its networks, and its DNS server.
-    pub(crate) fn inside(&self, sandbox: &Sandbox) -> Services {
+    pub(crate) fn for_container(&self, sandbox: &Sandbox) -> Services {
         let networks = sandbox.interfaces.iter().filter_map(|interface| interface.network);
         let mut services: Services = networks
             .filter_map(|network| self.by_network.get(&network))
@@ -110,21 +108,19 @@ impl BalancerInputs {
     }
 
     /// Published ports of the node, in ingress and host mode.
-    pub(crate) fn node(&self, sandboxes: &[&Sandbox]) -> Services {
+    pub(crate) fn for_node(&self, sandboxes: &[&Sandbox]) -> Services {
         let mut ports = self.published.clone();
         for sandbox in sandboxes {
-            let outer = sandbox.outer_addresses();
+            let addresses = sandbox.outer_addresses();
             for port in &sandbox.host_ports {
                 for frontend in frontends(port) {
                     let of_family =
                         |address: &&IpAddr| address.is_ipv4() == frontend.address.is_ipv4();
-                    let Some(address) = outer.iter().find(of_family) else {
-                        continue;
-                    };
+                    let Some(address) = addresses.iter().find(of_family) else { continue };
                     let backend = Backend::new(*address).with_port(port.target_port).local();
                     let target = Service {
                         backends: vec![backend],
-                        interfaces: interfaces(port),
+                        interfaces: allowed_interfaces(port),
                         ..Service::default()
                     };
                     ports.insert(frontend, target);
@@ -135,12 +131,13 @@ impl BalancerInputs {
     }
 }
 
-/// The pairs of service and network with a serving task on a live node. Only these exclude tasks on
-/// dead nodes: if all nodes of a service seem dead, this node is more likely partitioned.
-fn reachable(view: &NetworkInputs) -> BTreeSet<(ServiceId, NetworkId)> {
-    let tasks = view.endpoints.tasks.values();
+/// The pairs of service and network with a serving task on a live node. Only for these are tasks on
+/// lost nodes, which gossip considers dead, omitted: if all nodes of a service seem dead, this node
+/// is more likely partitioned.
+fn reachable(inputs: &NetworkInputs) -> BTreeSet<(ServiceId, NetworkId)> {
+    let tasks = inputs.endpoints.tasks.values();
     tasks
-        .filter(|task| may_serve(&view.endpoints, task) && !view.is_lost(task.node))
+        .filter(|task| may_serve(&inputs.endpoints, task) && !inputs.is_lost(task.node))
         .flat_map(|task| {
             let attachments = task.attachments.iter();
             attachments.map(|attachment| (task.service, attachment.network))
@@ -148,36 +145,36 @@ fn reachable(view: &NetworkInputs) -> BTreeSet<(ServiceId, NetworkId)> {
         .collect()
 }
 
-fn backends(view: &NetworkInputs) -> Backends {
-    let reachable = if view.lost.is_empty() { BTreeSet::new() } else { reachable(view) };
-    let is_lost = |task: &TaskEndpoint, network| {
-        view.is_lost(task.node) && reachable.contains(&(task.service, network))
+fn backends(inputs: &NetworkInputs) -> Backends {
+    let reachable = if inputs.lost.is_empty() { BTreeSet::new() } else { reachable(inputs) };
+    let is_omitted = |task: &TaskEndpoint, network| {
+        inputs.is_lost(task.node) && reachable.contains(&(task.service, network))
     };
-    let shares = Shares::new(&view.endpoints, is_lost);
+    let shares = Shares::new(&inputs.endpoints, is_omitted);
     let mut backends = Backends::new();
-    for task in view.endpoints.tasks.values() {
+    for task in inputs.endpoints.tasks.values() {
         for attachment in &task.attachments {
             let key = (task.service, attachment.network);
-            // A task on a dead node is omitted instead of getting weight 0, because UDP flows never
+            // A task on a lost node is omitted instead of getting weight 0, because UDP flows never
             // end by themselves and must move to another task.
-            if is_lost(task, attachment.network) {
+            if is_omitted(task, attachment.network) {
                 continue;
             }
-            let all = backends.entry(key).or_default();
+            let listed = backends.entry(key).or_default();
             for address in &attachment.addresses {
                 let mut backend = Backend::new(address.addr());
                 // With weight 0, a task gets no new connections, but existing ones continue.
-                backend.weight = if may_serve(&view.endpoints, task) {
+                backend.weight = if may_serve(&inputs.endpoints, task) {
                     shares.weight(task, attachment.network)
                 } else {
                     0
                 };
-                backend.is_local = task.node == view.node;
+                backend.is_local = task.node == inputs.node;
                 // If two tasks have the same address, only the one that serves is listed.
-                match all.iter_mut().find(|known| known.address == backend.address) {
+                match listed.iter_mut().find(|known| known.address == backend.address) {
                     Some(known) if known.weight == 0 => *known = backend,
                     Some(_) => {}
-                    None => all.push(backend),
+                    None => listed.push(backend),
                 }
             }
         }
@@ -214,18 +211,20 @@ fn frontends(port: &PublishedPort) -> Vec<Frontend> {
     }
 }
 
-fn interfaces(port: &PublishedPort) -> Vec<String> {
+/// The interfaces of the node on which a port is published; empty means all.
+fn allowed_interfaces(port: &PublishedPort) -> Vec<String> {
     if port.interface.is_empty() { Vec::new() } else { vec![port.interface.clone()] }
 }
 
 /// The node's bridges for the packet filter.
 pub(crate) fn node_bridges(
-    view: &NetworkInputs,
+    inputs: &NetworkInputs,
     sandboxes: &[&Sandbox],
     local: &LocalSubnets,
 ) -> NodeBridges {
-    let ingress = view.ingress();
-    let settings = view.endpoints.settings.as_ref().filter(|_| ingress.is_some());
+    let ingress = inputs.ingress();
+    // The index of the node is only used on the ingress network, and is 0 without one.
+    let settings = if ingress.is_some() { inputs.endpoints.settings.as_ref() } else { None };
     let mut node_bridges = NodeBridges {
         ingress: ingress.map(|network| bridge_of(network).to_string()),
         index: settings.map_or(0, |settings| settings.index),
@@ -234,10 +233,8 @@ pub(crate) fn node_bridges(
     let mut internal = BTreeSet::new();
     let mut outbound: BTreeMap<LinkName, Outbound> = BTreeMap::new();
     for interface in sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces) {
-        let InterfaceKind::Bridge { bridge, is_isolated, .. } = &interface.base else {
-            continue;
-        };
-        let network = interface.network.and_then(|id| view.network(id));
+        let InterfaceKind::Bridge { bridge, is_isolated, .. } = &interface.base else { continue };
+        let network = interface.network.and_then(|id| inputs.network(id));
         let is_local = network.is_none_or(|network| network.spec.driver == NetworkDriver::Bridge);
         let is_internal = network.is_some_and(|network| network.spec.internal);
         if interface.is_ingress {

@@ -6,7 +6,7 @@
 //! with the firewall's own program. The kernel reports each change of the firewall's table, so the
 //! interfaces return after `ufw reload`, for example.
 //!
-//! Ports of the host are the business of its administrator: [`closed_ports`] only names them.
+//! The daemon never opens ports of the host: [`closed_ports`] only reports closed ones.
 
 mod firewalld;
 mod iptables;
@@ -21,8 +21,8 @@ use types::host_check::{Finding, Firewall};
 
 use crate::state::PREFIX;
 
-/// Limits of the pause before a check. A firewall is loaded in many steps, each of which the kernel
-/// reports, so the pause is as long as the last check took, in order not to slow the loading down.
+/// Limits of the pause before a check. A firewall is loaded in many steps, and each one triggers a
+/// check. To not slow the loading down, the pause is as long as the last check took.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Delay of the first attempt after a failure. It doubles up to [`PERIOD`].
@@ -60,7 +60,7 @@ impl Admission {
         Ok(Self { named_bridges, wake })
     }
 
-    /// Sets the bridges whose names lack our prefix.
+    /// Sets the bridges that users have named, which the pattern of [`PREFIX`] does not match.
     pub(crate) fn set_named_bridges(&self, bridges: BTreeSet<String>) {
         if self.named_bridges.send_replace(bridges) != *self.named_bridges.borrow() {
             self.check();
@@ -108,8 +108,8 @@ fn keep_admitted(woken: &Receiver<()>, named_bridges: &watch::Receiver<BTreeSet<
     }
 }
 
-/// The interfaces of containers as firewalls name them. A bridge whose name they would read as a
-/// pattern or an option is omitted.
+/// The interfaces of containers as firewalls name them, with `+` as the wildcard. A bridge whose
+/// name they would read as a pattern or an option is omitted.
 fn interfaces(named_bridges: &BTreeSet<String>) -> BTreeSet<String> {
     let is_plain = |name: &&String| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -173,12 +173,13 @@ pub fn closed_ports(ports: &[String], callers: Callers) -> Option<(Firewall, Vec
         ports.iter().filter(is_closed).cloned().collect()
     };
     if firewalls.has_firewalld {
-        let zones = (!ports.is_empty()).then(|| firewalld::zones_in_use(callers));
-        let closed = match zones {
-            Some(Ok(zones)) => closed(&|protocol, port| firewalld::is_open(&zones, protocol, port)),
-            Some(Err(_)) | None => vec![],
-        };
-        return Some((Firewall::Firewalld, closed));
+        if !ports.is_empty()
+            && let Ok(zones) = firewalld::zones_in_use(callers)
+        {
+            let is_open = |protocol: &str, port| firewalld::is_open(&zones, protocol, port);
+            return Some((Firewall::Firewalld, closed(&is_open)));
+        }
+        return Some((Firewall::Firewalld, vec![]));
     }
     iptables::programs(firewalls).iter().find_map(|program| {
         let rules = iptables::list(program).ok()?;

@@ -1,4 +1,4 @@
-//! Kernel parameters of the node: IP forwarding, and protection from its own interfaces.
+//! Kernel parameters of the node: IP forwarding, and protection from its containers.
 //!
 //! Containers need the node to forward packets, but the node must not become a router for others.
 //! Linux enables forwarding for any value other than 0. The daemon writes 2, while administrators
@@ -16,6 +16,8 @@ use rustix::fs::{Mode, OFlags, openat};
 use crate::state::{KernelSettings, LinkName};
 
 const OFF: &str = "0";
+const ON: &str = "1";
+/// Values of `forwarding` that enable it, and show who has done so.
 const BY_ADMINISTRATOR: &str = "1";
 const BY_DAEMON: &str = "2";
 
@@ -25,7 +27,7 @@ const IPV6: &str = "/proc/sys/net/ipv6/conf";
 
 /// The settings in the network namespace of the calling thread.
 pub(crate) fn settings() -> KernelSettings {
-    let is_enabled = |name| has_value("/proc/sys/net", "bridge", name, "1");
+    let is_enabled = |name| has_value("/proc/sys/net", "bridge", name, ON);
     KernelSettings {
         has_ipv6: has_value(IPV6, "all", "disable_ipv6", OFF),
         filters_bridged: is_enabled("bridge-nf-call-iptables")
@@ -38,11 +40,12 @@ pub(crate) fn settings() -> KernelSettings {
 /// because an administrator has just disabled forwarding, stays off: the node would be an open
 /// router.
 pub(crate) fn enable_forwarding(has_ipv6: bool, allowed: [&Forwarding; 2]) -> io::Result<()> {
-    let [guards_v4, guards_v6] = allowed.map(|forwarding| *forwarding != Forwarding::Everything);
-    if guards_v4 && read(IPV4, "all", "forwarding")? == OFF {
+    let [is_restricted_v4, is_restricted_v6] =
+        allowed.map(|forwarding| *forwarding != Forwarding::Everything);
+    if is_restricted_v4 && read(IPV4, "all", "forwarding")? == OFF {
         set_forwarding_v4(BY_DAEMON)?;
     }
-    if has_ipv6 && guards_v6 && has_value(IPV6, "all", "forwarding", OFF) {
+    if has_ipv6 && is_restricted_v6 && has_value(IPV6, "all", "forwarding", OFF) {
         enable_forwarding_v6()?;
     }
     Ok(())
@@ -54,8 +57,7 @@ pub(crate) fn enable_forwarding(has_ipv6: bool, allowed: [&Forwarding; 2]) -> io
 fn enable_forwarding_v6() -> io::Result<()> {
     let mut autoconfigured = interfaces(IPV6)?;
     autoconfigured.retain(|interface| {
-        has_value(IPV6, interface, "accept_ra", "1")
-            && has_value(IPV6, interface, "forwarding", OFF)
+        has_value(IPV6, interface, "accept_ra", ON) && has_value(IPV6, interface, "forwarding", OFF)
     });
     for interface in &autoconfigured {
         // With 2, a router accepts advertisements too, so the learned default routes stay.
@@ -65,7 +67,7 @@ fn enable_forwarding_v6() -> io::Result<()> {
     write(IPV6, "default", "forwarding", OFF)?;
     for interface in &autoconfigured {
         write(IPV6, interface, "forwarding", OFF)?;
-        write(IPV6, interface, "accept_ra", "1")?;
+        write(IPV6, interface, "accept_ra", ON)?;
     }
     Ok(())
 }
@@ -119,11 +121,11 @@ fn routed_interfaces() -> io::Result<BTreeSet<String>> {
 }
 
 /// Interfaces that the daemon has not created.
-fn interfaces(family: &str) -> io::Result<BTreeSet<String>> {
+fn interfaces(dir: &str) -> io::Result<BTreeSet<String>> {
     let mut interfaces = BTreeSet::new();
-    for entry in std::fs::read_dir(family)? {
+    for entry in std::fs::read_dir(dir)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        if name != "all" && name != "default" && !LinkName::existing(&name).is_ours() {
+        if name != "all" && name != "default" && !LinkName::existing(&name).has_our_prefix() {
             interfaces.insert(name);
         }
     }
@@ -133,9 +135,9 @@ fn interfaces(family: &str) -> io::Result<BTreeSet<String>> {
 /// The directory [`IPV6`], if the kernel has it. It stays open, because the kernel resolves its
 /// path by searching the parameters of all containers, which is slow.
 #[derive(Debug)]
-pub(crate) struct Parameters(Option<File>);
+pub(crate) struct InterfaceParameters(Option<File>);
 
-impl Parameters {
+impl InterfaceParameters {
     /// Opens the directory of the network namespace of the calling thread.
     pub(crate) fn open() -> Self {
         Self(File::open(IPV6).ok())
@@ -152,10 +154,10 @@ impl Parameters {
             None => write(IPV6, name, "accept_ra", OFF)?,
         }
         if is_bridge {
-            write(IPV6, name, "accept_redirects", "0")?;
-            write(IPV4, name, "accept_redirects", "0")?;
+            write(IPV6, name, "accept_redirects", OFF)?;
+            write(IPV4, name, "accept_redirects", OFF)?;
             // The node answers ARP only for the addresses of this bridge, not for all of its own.
-            write(IPV4, name, "arp_ignore", "1")?;
+            write(IPV4, name, "arp_ignore", ON)?;
         }
         Ok(())
     }
@@ -165,24 +167,24 @@ impl Parameters {
 /// drops packets that arrive there for 127.0.0.0/8.
 pub(crate) fn admit_loopback(bridge: &str) -> io::Result<()> {
     if has_value(IPV4, bridge, "route_localnet", OFF) {
-        write(IPV4, bridge, "route_localnet", "1")?;
+        write(IPV4, bridge, "route_localnet", ON)?;
     }
     Ok(())
 }
 
-fn has_value(family: &str, interface: &str, parameter: &str, value: &str) -> bool {
-    read(family, interface, parameter).is_ok_and(|found| found == value)
+fn has_value(dir: &str, interface: &str, parameter: &str, value: &str) -> bool {
+    read(dir, interface, parameter).is_ok_and(|found| found == value)
 }
 
-fn read(family: &str, interface: &str, parameter: &str) -> io::Result<String> {
-    let value = std::fs::read_to_string(format!("{family}/{interface}/{parameter}"))?;
+fn read(dir: &str, interface: &str, parameter: &str) -> io::Result<String> {
+    let value = std::fs::read_to_string(format!("{dir}/{interface}/{parameter}"))?;
     Ok(value.trim().to_owned())
 }
 
 /// Sets a parameter. Ignores missing parameters: the interface has been removed, or the kernel has
 /// no IPv6.
-fn write(family: &str, interface: &str, parameter: &str, value: &str) -> io::Result<()> {
-    match std::fs::write(format!("{family}/{interface}/{parameter}"), value) {
+fn write(dir: &str, interface: &str, parameter: &str, value: &str) -> io::Result<()> {
+    match std::fs::write(format!("{dir}/{interface}/{parameter}"), value) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     }

@@ -17,15 +17,16 @@ use crate::network_files::NodeOnlyNetworks;
 #[derive(Clone, Debug)]
 pub struct NetworkInputs {
     pub node: NodeId,
-    /// Data path addresses of this node, at most one per address family.
+    /// Addresses of this node for the traffic of containers, at most one per address family.
     pub data_path: Vec<IpAddr>,
+    /// The networks, services, tasks and other nodes, as the managers have sent them.
     pub endpoints: Arc<EndpointTable>,
     /// Nodes that gossip considers dead. Connections go to other nodes as long as there are any.
     pub lost: Arc<BTreeSet<NodeId>>,
     /// TCP port of the managers.
     pub manager_port: u16,
-    /// The default bridge, networks that belong to this node only, and networks with `config-from`;
-    /// `None` while the source network is unknown.
+    /// Networks that `endpoints` lacks or has incompletely: the default bridge, those of this node
+    /// only, and those with `config-from`, which are `None` while their source network is unknown.
     derived: BTreeMap<NetworkId, Option<Arc<Network>>>,
 }
 
@@ -33,10 +34,10 @@ impl NetworkInputs {
     #[must_use]
     pub fn new(node: NodeId, data_path: Vec<IpAddr>, endpoints: Arc<EndpointTable>) -> Self {
         let bridge = default_bridge();
-        let configured = endpoints.networks.values().filter_map(|network| {
-            network.spec.config_from.as_ref()?;
-            Some((network.id, with_config(network, endpoints.networks.values())))
-        });
+        let networks = endpoints.networks.values();
+        let configured = networks
+            .filter(|network| network.spec.config_from.is_some())
+            .map(|network| (network.id, with_config(network, endpoints.networks.values())));
         let mut derived: BTreeMap<_, _> = configured.collect();
         derived.insert(bridge.id, Some(Arc::new(bridge)));
         Self {
@@ -49,7 +50,7 @@ impl NetworkInputs {
         }
     }
 
-    /// Replaces the dead nodes.
+    /// Replaces [`Self::lost`].
     #[must_use]
     pub fn with_dead_nodes(self, lost: Arc<BTreeSet<NodeId>>) -> Self {
         Self { lost, ..self }
@@ -89,14 +90,14 @@ impl NetworkInputs {
         let is_used =
             |subnet: &&Subnet| machine.iter().any(|address| subnet.subnet.contains(address));
         let used = ingress.subnets.iter().filter(is_used);
-        // An IPv4 and an IPv6 subnet with the same VNI go together, because a task has an address
-        // in both.
-        let used: BTreeSet<u32> = used.map(|subnet| subnet.vni).collect();
-        if used.is_empty() {
+        // An IPv4 and an IPv6 subnet with the same VXLAN identifier are removed together, because a
+        // task has an address in both.
+        let used_vnis: BTreeSet<u32> = used.map(|subnet| subnet.vni).collect();
+        if used_vnis.is_empty() {
             return Arc::clone(self);
         }
         let mut network = Network::clone(ingress);
-        network.subnets.retain(|subnet| !used.contains(&subnet.vni));
+        network.subnets.retain(|subnet| !used_vnis.contains(&subnet.vni));
         let is_kept = |address: &IpNet| {
             let mut subnets = network.subnets.iter();
             subnets.any(|subnet| subnet.subnet.contains(&address.addr()))

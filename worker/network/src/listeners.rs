@@ -1,4 +1,4 @@
-//! Programs on the node that listen on a port, which publishing it would hijack.
+//! Finds the programs on the node that listen on a port. Publishing it would take their clients.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -40,12 +40,10 @@ impl Listeners {
         for line in text.lines().skip(1) {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
             // sl, local, remote, state, queues, timer, retransmits, uid, timeout, inode (proc(5)).
-            let [_, local, _, socket_state, _, _, _, _, _, inode, ..] = words[..] else {
-                continue;
-            };
-            let inode = inode.parse().ok();
-            if let (Some((address, port)), Some(inode), true) =
-                (socket_address(local), inode, socket_state == state)
+            let [_, local, _, socket_state, _, _, _, _, _, inode, ..] = words[..] else { continue };
+            if socket_state == state
+                && let Some((address, port)) = socket_address(local)
+                && let Ok(inode) = inode.parse()
             {
                 let sockets = self.sockets.entry((protocol, port)).or_default();
                 sockets.push((address, inode));
@@ -53,7 +51,7 @@ impl Listeners {
         }
     }
 
-    /// Returns the inode of a socket that conflicts with a port, on one address or on any.
+    /// Returns the inode of a socket that conflicts with a port. `None` stands for all addresses.
     pub(crate) fn at(&self, protocol: Protocol, port: u16, address: Option<IpAddr>) -> Option<u64> {
         let sockets = self.sockets.get(&(protocol, port))?;
         // A socket on `::` can also receive IPv4, which the kernel's lists do not show.
@@ -85,12 +83,12 @@ pub(crate) fn tcp_listeners_of(pid: u32) -> Vec<SocketAddr> {
 
 /// Whether two ports have an address in common. `None` stands for all addresses, and an unspecified
 /// address for those of its family.
-pub(crate) fn overlap(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {
-    let (Some(one), Some(other)) = (one, other) else {
+pub(crate) fn overlap(first: Option<IpAddr>, second: Option<IpAddr>) -> bool {
+    let (Some(first), Some(second)) = (first, second) else {
         return true;
     };
-    one.is_ipv4() == other.is_ipv4()
-        && (one == other || one.is_unspecified() || other.is_unspecified())
+    first.is_ipv4() == second.is_ipv4()
+        && (first == second || first.is_unspecified() || second.is_unspecified())
 }
 
 /// Returns the port, such as `7946/udp`, and the program for each port between nodes that another
@@ -140,20 +138,21 @@ pub(crate) fn program_of(inode: u64) -> Option<String> {
     let processes = std::fs::read_dir("/proc").ok()?.flatten();
     let mut found = processes.filter_map(|process| {
         let pid: u32 = process.file_name().to_str()?.parse().ok()?;
-        holds(&process.path(), &link)?;
+        if !has_descriptor(&process.path(), &link) {
+            return None;
+        }
         let name = std::fs::read_to_string(process.path().join("comm")).ok()?;
         Some(format!("{} (pid {pid})", name.trim_end()))
     });
     found.next()
 }
 
-/// Returns `Some` if a file descriptor of the process has the target `link`.
-fn holds(process: &Path, link: &str) -> Option<()> {
-    let mut files = std::fs::read_dir(process.join("fd")).ok()?.flatten();
-    let is_socket = |file: &std::fs::DirEntry| {
+/// Whether a file descriptor of the process has the target `link`.
+fn has_descriptor(process: &Path, link: &str) -> bool {
+    let is_socket = |file: std::fs::DirEntry| {
         std::fs::read_link(file.path()).is_ok_and(|target| target.as_os_str() == link)
     };
-    files.any(|file| is_socket(&file)).then_some(())
+    std::fs::read_dir(process.join("fd")).is_ok_and(|files| files.flatten().any(is_socket))
 }
 
 #[cfg(test)]
@@ -185,7 +184,8 @@ mod tests {
             let address = address.parse().ok();
             listeners.at(Protocol::Tcp, tcp_port, address)
         };
-        let inode = at("").expect("it conflicts with every address");
+        let inode =
+            listeners.at(Protocol::Tcp, tcp_port, None).expect("it conflicts with every address");
         assert_eq!(at("127.0.0.1"), Some(inode));
         assert_eq!(at("192.0.2.1"), None, "it conflicts with one address only");
         let everywhere = listeners.at(Protocol::Udp, udp_port, "192.0.2.1".parse().ok());

@@ -1,4 +1,5 @@
-//! Addresses that the node allocates: on its outbound bridge and on node-local networks.
+//! Addresses that the node allocates itself: on node-local networks, and on the outbound bridge,
+//! through which the containers of overlay networks reach the outside.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
@@ -29,12 +30,12 @@ pub(crate) struct LocalSubnets {
     outbound: Vec<LocalSubnet>,
     networks: BTreeMap<NetworkId, Vec<LocalSubnet>>,
     /// The MAC address with which each address was last used. Neighbor tables keep the pair for up
-    /// to a minute, so a new container with the address but another MAC address would be
-    /// unreachable.
+    /// to a minute, and a new container with the address but another MAC address is unreachable.
     #[serde(skip)]
     macs: BTreeMap<IpAddr, Mac>,
 }
 
+/// The user of a set of subnets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SubnetPurpose<'a> {
     Outbound,
@@ -191,9 +192,9 @@ fn is_free(subnet: &LocalSubnet, address: &IpAddr, taken: &BTreeSet<IpAddr>) -> 
     !taken.contains(address) && *address != subnet.gateway
 }
 
-/// The first free subnet of the default pools.
+/// The first free IPv4 subnet of the default pools.
 pub(crate) fn free_ipv4(taken: &[IpNet]) -> Result<IpNet, Error> {
-    let free = pools().find(|pool| !taken.iter().any(|used| overlap(used, pool)));
+    let free = ipv4_pools().find(|pool| !taken.iter().any(|used| overlap(used, pool)));
     free.ok_or(Error::NoSubnet)
 }
 
@@ -216,7 +217,7 @@ pub(crate) fn free_ipv6(node: NodeId, taken: &[IpNet]) -> Result<IpNet, Error> {
 
 /// Docker's default pools for node-local networks: 172.17.0.0/16 to 172.31.0.0/16, then /20
 /// networks from 192.168.0.0/16.
-fn pools() -> impl Iterator<Item = IpNet> {
+fn ipv4_pools() -> impl Iterator<Item = IpNet> {
     let large = (17..=31).map(|byte| net4(Ipv4Addr::new(172, byte, 0, 0), 16));
     let small = (0..=15).map(|piece| net4(Ipv4Addr::new(192, 168, piece * 16, 0), 20));
     large.chain(small)

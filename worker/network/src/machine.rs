@@ -11,14 +11,14 @@ use netlink_packet_route::route::{RouteAttribute, RouteMetric};
 use rustix::io::Errno;
 
 use crate::deletions::Deletions;
-use crate::host::Parameters;
-use crate::message::{self, ContainerInterface, RemoteNode};
+use crate::host::InterfaceParameters;
+use crate::message::{self, ContainerInterface, LinkState, RemoteNode};
 use crate::observe::{self, Observed};
 use crate::plan::Change;
 use crate::socket::{Request, Socket};
 use crate::state::{Link, LinkKind, LinkName};
 
-/// Container side of an interface.
+/// The end of a veth pair that is in a container.
 pub(crate) struct ContainerEnd<'a> {
     pub(crate) namespace: &'a OwnedFd,
     pub(crate) name: &'a str,
@@ -31,6 +31,8 @@ pub(crate) struct FailedChange {
     pub(crate) errno: Errno,
 }
 
+type Rejections = Vec<FailedChange>;
+
 /// Netlink access to the kernel.
 #[derive(Debug)]
 pub(crate) struct KernelNetwork {
@@ -38,7 +40,7 @@ pub(crate) struct KernelNetwork {
     /// Interface indices, as last observed.
     indices: BTreeMap<LinkName, u32>,
     deletions: Deletions,
-    parameters: Parameters,
+    parameters: InterfaceParameters,
 }
 
 /// A request, the change that it carries out, and the errors that do not count as a failure.
@@ -55,7 +57,7 @@ impl KernelNetwork {
             socket: Socket::open()?,
             indices: BTreeMap::new(),
             deletions: Deletions::default(),
-            parameters: Parameters::open(),
+            parameters: InterfaceParameters::open(),
         })
     }
 
@@ -72,13 +74,13 @@ impl KernelNetwork {
         changes: &[Change],
         container_end: &dyn Fn(&LinkName) -> Option<ContainerEnd<'a>>,
     ) -> io::Result<Vec<FailedChange>> {
-        let mut refusals = Vec::new();
-        self.delete_links(changes, &mut refusals)?;
-        self.add_links(changes, &mut refusals)?;
-        self.add_ports(changes, container_end, &mut refusals)?;
-        self.set_links(changes, &mut refusals)?;
-        self.set_entries(changes, &mut refusals)?;
-        Ok(refusals)
+        let mut rejected = Vec::new();
+        self.delete_links(changes, &mut rejected)?;
+        self.add_links(changes, &mut rejected)?;
+        self.add_veth_pairs(changes, container_end, &mut rejected)?;
+        self.set_links(changes, &mut rejected)?;
+        self.set_entries(changes, &mut rejected)?;
+        Ok(rejected)
     }
 
     /// Sends a single request that is not part of a plan.
@@ -133,22 +135,18 @@ impl KernelNetwork {
         })
     }
 
-    fn run(&mut self, steps: Vec<Step<'_>>, refusals: &mut Vec<FailedChange>) -> io::Result<()> {
+    fn run(&mut self, steps: Vec<Step<'_>>, rejected: &mut Rejections) -> io::Result<()> {
         let requests: Vec<Request> = steps.iter().map(|step| step.request.clone()).collect();
         for (position, errno) in self.socket.execute(&requests)? {
             let step = &steps[position];
             if !step.tolerated.contains(&errno) {
-                refusals.push(FailedChange { change: step.change.clone(), errno });
+                rejected.push(FailedChange { change: step.change.clone(), errno });
             }
         }
         Ok(())
     }
 
-    fn delete_links(
-        &mut self,
-        changes: &[Change],
-        refusals: &mut Vec<FailedChange>,
-    ) -> io::Result<()> {
+    fn delete_links(&mut self, changes: &[Change], rejected: &mut Rejections) -> io::Result<()> {
         let deleted: Vec<&LinkName> = changes
             .iter()
             .filter_map(|change| match change {
@@ -156,7 +154,7 @@ impl KernelNetwork {
                 _ => None,
             })
             .collect();
-        // This is the fast way. The requests below delete remaining links, and report errors.
+        // This call is fast, but reports no rejections. The requests below delete remaining links.
         self.deletions.delete(&mut self.socket, &deleted)?;
         let mut steps = Vec::new();
         for change in changes {
@@ -166,42 +164,36 @@ impl KernelNetwork {
                 self.indices.remove(name);
             }
         }
-        self.run(steps, refusals)
+        self.run(steps, rejected)
     }
 
-    fn add_links(
-        &mut self,
-        changes: &[Change],
-        refusals: &mut Vec<FailedChange>,
-    ) -> io::Result<()> {
+    fn add_links(&mut self, changes: &[Change], rejected: &mut Rejections) -> io::Result<()> {
         let mut steps = Vec::new();
         for change in changes {
-            let Change::AddLink(name, link) = change else {
-                continue;
-            };
+            let Change::AddLink(name, link) = change else { continue };
             let device = match link.kind {
                 LinkKind::Vxlan { local, .. } => self.wireguard_device(local),
                 _ => Ok(None),
             };
             let Ok(device) = device else {
-                refusals.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
+                rejected.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
                 continue;
             };
             if let Some(request) = message::add_link(name, &link.kind, device) {
-                // If the link was created meanwhile, it is configured below and checked in the next
-                // pass.
+                // If the link was created meanwhile, `set_links` configures it, and the next
+                // comparison with the kernel checks it.
                 steps.push(Step { request, change, tolerated: &[Errno::EXIST] });
                 self.indices.remove(name);
             }
         }
-        self.run(steps, refusals)
+        self.run(steps, rejected)
     }
 
-    fn add_ports<'a>(
+    fn add_veth_pairs<'a>(
         &mut self,
         changes: &[Change],
         container_end: &dyn Fn(&LinkName) -> Option<ContainerEnd<'a>>,
-        refusals: &mut Vec<FailedChange>,
+        rejected: &mut Rejections,
     ) -> io::Result<()> {
         let mut steps = Vec::new();
         for change in changes {
@@ -222,35 +214,31 @@ impl KernelNetwork {
                 }
                 (None, _) | (Some(_), None | Some(Err(_))) => {
                     let change = change.clone();
-                    refusals.push(FailedChange { change, errno: Errno::NODEV });
+                    rejected.push(FailedChange { change, errno: Errno::NODEV });
                 }
             }
             self.indices.remove(name);
         }
-        self.run(steps, refusals)
+        self.run(steps, rejected)
     }
 
-    fn set_links(
-        &mut self,
-        changes: &[Change],
-        refusals: &mut Vec<FailedChange>,
-    ) -> io::Result<()> {
+    fn set_links(&mut self, changes: &[Change], rejected: &mut Rejections) -> io::Result<()> {
         let mut steps = Vec::new();
         for change in changes {
             let (name, link, is_new) = match change {
                 Change::AddLink(name, link) => (name, link, true),
-                // A TAP device counts as new: the datapath process creates it with kernel defaults.
+                // A TAP device counts as new: another process creates it with kernel defaults.
                 Change::SetLink(name, link) => (name, link, link.kind == LinkKind::Tap),
                 _ => continue,
             };
             let step = |request| Step { request, change, tolerated: &[] };
             let Ok(index) = self.index(name) else {
-                refusals.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
+                rejected.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
                 continue;
             };
             if is_new {
                 self.parameters.protect(name, link.kind == LinkKind::Bridge)?;
-                let request = message::no_own_addresses(index);
+                let request = message::disable_automatic_addresses(index);
                 // Kernels without IPv6 reject the request.
                 let tolerated = &[Errno::AFNOSUPPORT, Errno::OPNOTSUPP, Errno::INVAL];
                 steps.push(Step { request, change, tolerated });
@@ -263,21 +251,19 @@ impl KernelNetwork {
                 None => 0,
             };
             attributes.push(LinkAttribute::Controller(controller));
-            steps.push(step(message::set_link(index, attributes, None)));
+            steps.push(step(message::set_link(index, attributes, LinkState::Unchanged)));
             if let Some(port) = &link.port {
                 steps.push(step(message::set_port(index, port)));
             }
             // Activated last, when the configuration is complete.
-            steps.push(step(message::set_link(index, Vec::new(), Some(link.is_up))));
+            let state = if link.is_up { LinkState::Up } else { LinkState::Down };
+            steps.push(step(message::set_link(index, Vec::new(), state)));
         }
-        self.run(steps, refusals)
+        self.run(steps, rejected)
     }
 
-    fn set_entries(
-        &mut self,
-        changes: &[Change],
-        refusals: &mut Vec<FailedChange>,
-    ) -> io::Result<()> {
+    /// Applies the changes of addresses, forwarding database entries and neighbor entries.
+    fn set_entries(&mut self, changes: &[Change], rejected: &mut Rejections) -> io::Result<()> {
         /// Errors that mean that the entry to delete, or its link, no longer exists.
         const GONE: &[Errno] = &[Errno::NOENT, Errno::NODEV, Errno::ADDRNOTAVAIL, Errno::SRCH];
         let mut steps = Vec::new();
@@ -302,7 +288,7 @@ impl KernelNetwork {
             let (Ok(index), Ok(device)) = (self.index(name), device) else {
                 // Only an addition fails without its link, because entries disappear with it.
                 if tolerated.is_empty() {
-                    refusals.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
+                    rejected.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
                 }
                 continue;
             };
@@ -327,6 +313,6 @@ impl KernelNetwork {
             };
             steps.push(Step { request, change, tolerated });
         }
-        self.run(steps, refusals)
+        self.run(steps, rejected)
     }
 }

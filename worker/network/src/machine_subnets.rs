@@ -28,14 +28,14 @@ pub(crate) struct MachineSubnets {
 }
 
 /// Reads what the machine uses. `addresses` are those on links that the daemon has not created, and
-/// `ours` are the indices of the daemon's links, whose routes are ignored.
+/// `our_links` are the indices of the daemon's links, whose routes are ignored.
 pub(crate) fn read(
     socket: &mut Socket,
     addresses: impl Iterator<Item = IpNet>,
-    ours: &BTreeSet<u32>,
+    our_links: &BTreeSet<u32>,
 ) -> io::Result<MachineSubnets> {
     let mut machine = MachineSubnets::default();
-    for address in addresses.filter(|address| !is_local(address)) {
+    for address in addresses.filter(|address| !is_special(address)) {
         machine.subnets.push(address.trunc());
         machine.addresses.insert(address.addr());
         if types::node::is_public(address.addr()) {
@@ -44,12 +44,12 @@ pub(crate) fn read(
     }
     for response in socket.dump(RouteNetlinkMessage::GetRoute(RouteMessage::default()))? {
         if let RouteNetlinkMessage::NewRoute(route) = response {
-            add_route(&route, ours, &mut machine);
+            add_route(&route, our_links, &mut machine);
         }
     }
     let files = RESOLVERS.map(|path| std::fs::read_to_string(path).unwrap_or_default());
     machine.subnets.extend(files.iter().flat_map(|file| servers(file)));
-    machine.limit();
+    machine.aggregate_and_truncate();
     Ok(machine)
 }
 
@@ -63,11 +63,11 @@ impl MachineSubnets {
             self.subnets.push(pool.subnet);
             self.addresses.extend(pool.gateway);
         }
-        self.limit();
+        self.aggregate_and_truncate();
         self
     }
 
-    fn limit(&mut self) {
+    fn aggregate_and_truncate(&mut self) {
         self.subnets = IpNet::aggregate(&self.subnets);
         // If there are too many, the largest subnets stay, because they conflict most likely.
         self.subnets.sort_by_key(|subnet| (subnet.prefix_len(), *subnet));
@@ -75,14 +75,14 @@ impl MachineSubnets {
     }
 }
 
-fn add_route(route: &RouteMessage, ours: &BTreeSet<u32>, machine: &mut MachineSubnets) {
+fn add_route(route: &RouteMessage, our_links: &BTreeSet<u32>, machine: &mut MachineSubnets) {
     let mut destination = None;
     let mut gateway = None;
     for attribute in &route.attributes {
         match attribute {
-            RouteAttribute::Destination(address) => destination = ip(address),
-            RouteAttribute::Gateway(address) => gateway = ip(address),
-            RouteAttribute::Oif(index) if ours.contains(index) => return,
+            RouteAttribute::Destination(address) => destination = route_ip(address),
+            RouteAttribute::Gateway(address) => gateway = route_ip(address),
+            RouteAttribute::Oif(index) if our_links.contains(index) => return,
             _ => {}
         }
     }
@@ -92,7 +92,7 @@ fn add_route(route: &RouteMessage, ours: &BTreeSet<u32>, machine: &mut MachineSu
     machine.addresses.extend(gateway);
     let prefix = route.header.destination_prefix_length;
     let destination = destination.and_then(|address| IpNet::new(address, prefix).ok());
-    machine.subnets.extend(destination.filter(|subnet| !is_default(subnet) && !is_local(subnet)));
+    machine.subnets.extend(destination.filter(|subnet| !is_default(subnet) && !is_special(subnet)));
 }
 
 /// Whether a route is the default route, or one of the large parts, such as 0.0.0.0/1, with which
@@ -102,7 +102,7 @@ fn is_default(destination: &IpNet) -> bool {
 }
 
 /// Whether an address is loopback, multicast or link-local, so that no network conflicts with it.
-fn is_local(subnet: &IpNet) -> bool {
+fn is_special(subnet: &IpNet) -> bool {
     let address = subnet.addr();
     address.is_loopback()
         || address.is_multicast()
@@ -118,11 +118,11 @@ fn servers(text: &str) -> impl Iterator<Item = IpNet> {
         let server = line.trim().strip_prefix("nameserver")?;
         server.trim().parse::<IpAddr>().ok()
     });
-    servers.map(IpNet::from).filter(|server| !is_local(server))
+    servers.map(IpNet::from).filter(|server| !is_special(server))
 }
 
 /// The address in a route; `None` for other families.
-pub(crate) fn ip(address: &RouteAddress) -> Option<IpAddr> {
+pub(crate) fn route_ip(address: &RouteAddress) -> Option<IpAddr> {
     match address {
         RouteAddress::Inet(address) => Some((*address).into()),
         RouteAddress::Inet6(address) => Some((*address).into()),

@@ -1,4 +1,5 @@
-//! Netlink messages for changes.
+//! Netlink messages for changes. Numbers such as `index`, `bridge` and `tunnel` are interface
+//! indices. An FDB is the forwarding database of a bridge or a VXLAN device.
 
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -33,7 +34,7 @@ pub(crate) use reverse_path::{add_reverse_path, add_reverse_path_rule, delete_re
 
 /// Flags of a request that fails if the object exists, and of one that replaces the object.
 const CREATE: u16 = NLM_F_CREATE | NLM_F_EXCL;
-const PUT: u16 = NLM_F_CREATE | NLM_F_REPLACE;
+const CREATE_OR_REPLACE: u16 = NLM_F_CREATE | NLM_F_REPLACE;
 
 /// Creates a bridge or a VXLAN device; `None` for other kinds. A VXLAN device sends only through
 /// the link with the index `device`, if there is one.
@@ -74,7 +75,9 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) ->
         LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)]),
     ];
     // A bridge that a user has named lacks our prefix, so its link group identifies it.
-    message.attributes.extend((!name.is_ours()).then_some(NAMED));
+    if !name.has_our_prefix() {
+        message.attributes.push(NAMED);
+    }
     Some(Request { message: RouteNetlinkMessage::NewLink(message), flags: CREATE })
 }
 
@@ -97,9 +100,9 @@ impl ContainerInterface<'_> {
     }
 }
 
-/// Creates a veth pair. The container side must be activated from inside, because the kernel
-/// rejects a peer that is up.
-pub(crate) fn add_veth(outer: &LinkName, bridge: u32, inner: &ContainerInterface<'_>) -> Request {
+/// Creates a veth pair: `name` on the bridge, and `inner` in a container. The latter must be
+/// activated from inside, because the kernel rejects a peer that is up.
+pub(crate) fn add_veth(name: &LinkName, bridge: u32, inner: &ContainerInterface<'_>) -> Request {
     // A veth device uses one queue. Unless that is specified, the kernel allocates one per
     // processor, and waits for an RCU grace period to disable the others.
     let queues = [LinkAttribute::NumTxQueues(1), LinkAttribute::NumRxQueues(1)];
@@ -109,7 +112,7 @@ pub(crate) fn add_veth(outer: &LinkName, bridge: u32, inner: &ContainerInterface
     let mut message = LinkMessage::default();
     message.attributes = queues.into();
     message.attributes.extend([
-        LinkAttribute::IfName(outer.as_str().to_owned()),
+        LinkAttribute::IfName(name.as_str().to_owned()),
         LinkAttribute::Mtu(inner.mtu),
         LinkAttribute::Controller(bridge),
         LinkAttribute::LinkInfo(vec![
@@ -141,19 +144,27 @@ pub(crate) fn add_on_device(
 }
 
 /// Disables automatic IPv6 addresses. Fails without IPv6.
-pub(crate) fn no_own_addresses(index: u32) -> Request {
+pub(crate) fn disable_automatic_addresses(index: u32) -> Request {
     let none = AfSpecInet6::AddrGenMode(In6AddrGenMode::None);
     let spec = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(vec![none])]);
-    set_link(index, vec![spec], None)
+    set_link(index, vec![spec], LinkState::Unchanged)
 }
 
-/// Changes attributes of a link, and brings it up or down unless `is_up` is `None`.
-pub(crate) fn set_link(index: u32, attributes: Vec<LinkAttribute>, is_up: Option<bool>) -> Request {
+/// Whether a request brings a link up or down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LinkState {
+    Up,
+    Down,
+    Unchanged,
+}
+
+pub(crate) fn set_link(index: u32, attributes: Vec<LinkAttribute>, state: LinkState) -> Request {
     let mut message = LinkMessage::default();
     message.header.index = index;
-    if let Some(is_up) = is_up {
+    if state != LinkState::Unchanged {
         message.header.change_mask = LinkFlags::Up;
-        message.header.flags = if is_up { LinkFlags::Up } else { LinkFlags::empty() };
+        message.header.flags =
+            if state == LinkState::Up { LinkFlags::Up } else { LinkFlags::empty() };
     }
     message.attributes = attributes;
     Request { message: RouteNetlinkMessage::SetLink(message), flags: 0 }
@@ -166,9 +177,9 @@ pub(crate) fn set_port(index: u32, port: &BridgePort) -> Request {
         InfoBridgePort::UnicastFlood(port.floods),
         InfoBridgePort::MulticastFlood(port.floods),
         InfoBridgePort::BroadcastFlood(port.floods),
-        InfoBridgePort::NeighSupress(port.is_answered_for),
+        InfoBridgePort::NeighSupress(port.suppresses_discovery),
         InfoBridgePort::Isolated(port.is_isolated),
-        InfoBridgePort::HairpinMode(port.reflects),
+        InfoBridgePort::HairpinMode(port.is_hairpin),
     ];
     let mut message = LinkMessage::default();
     message.header.index = index;
@@ -195,7 +206,7 @@ pub(crate) fn has_our_group(link: &LinkMessage) -> bool {
 pub(crate) fn mark_link(name: &LinkName) -> Request {
     let name = LinkAttribute::IfName(name.as_str().to_owned());
     // With the index 0, the kernel finds the link by its name.
-    set_link(0, vec![name, MARKED], None)
+    set_link(0, vec![name, MARKED], LinkState::Unchanged)
 }
 
 /// Deletes all marked links in one request, because the kernel waits for the users of deleted links
@@ -213,10 +224,8 @@ pub(crate) fn delete_link(name: &LinkName) -> Request {
 }
 
 pub(crate) fn add_address(index: u32, address: IpNet) -> Request {
-    Request {
-        message: RouteNetlinkMessage::NewAddress(address_message(index, address)),
-        flags: PUT,
-    }
+    let message = RouteNetlinkMessage::NewAddress(address_message(index, address));
+    Request { message, flags: CREATE_OR_REPLACE }
 }
 
 pub(crate) fn delete_address(index: u32, address: IpNet) -> Request {
@@ -316,7 +325,7 @@ fn neighbor(index: u32, address: IpAddr) -> NeighbourMessage {
 }
 
 fn add_entry(message: NeighbourMessage) -> Request {
-    Request { message: RouteNetlinkMessage::NewNeighbour(message), flags: PUT }
+    Request { message: RouteNetlinkMessage::NewNeighbour(message), flags: CREATE_OR_REPLACE }
 }
 
 fn delete_entry(message: NeighbourMessage) -> Request {
@@ -340,7 +349,7 @@ pub(crate) fn add_route(index: u32, destination: IpNet, gateway: Option<IpAddr>)
         message.attributes.push(RouteAttribute::Destination(destination.network().into()));
     }
     message.attributes.extend(gateway.map(|gateway| RouteAttribute::Gateway(gateway.into())));
-    Request { message: RouteNetlinkMessage::NewRoute(message), flags: PUT }
+    Request { message: RouteNetlinkMessage::NewRoute(message), flags: CREATE_OR_REPLACE }
 }
 
 /// Replaces the route that the kernel has created for an address, with one that has this MTU.

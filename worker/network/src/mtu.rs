@@ -39,7 +39,7 @@ impl Default for Underlay {
 }
 
 impl Underlay {
-    /// MTU of an overlay network, limited by its option `mtu`. It is raised to the minimum of IPv6
+    /// MTU of an overlay network, at most the `requested` one. It is raised to the minimum of IPv6
     /// if the path allows that, although full packets are then fragmented.
     pub(crate) fn overlay_mtu(self, is_encrypted: bool, requested: Option<u32>) -> u32 {
         let largest = self.payload(is_encrypted).max(MTU_MIN.min(self.mtu));
@@ -67,11 +67,11 @@ pub(crate) fn smallest_mtu(mtus: impl Iterator<Item = u32>) -> u32 {
 /// Returns the local and the remote address for packets to another node. Prefers IPv4, which has
 /// the smaller header.
 #[must_use]
-pub fn path(own: &[IpAddr], peer_addresses: &[IpAddr]) -> Option<(IpAddr, IpAddr)> {
+pub fn path(own_addresses: &[IpAddr], peer_addresses: &[IpAddr]) -> Option<(IpAddr, IpAddr)> {
     [true, false].into_iter().find_map(|is_ipv4| {
         let pick =
             |all: &[IpAddr]| all.iter().find(|address| address.is_ipv4() == is_ipv4).copied();
-        Some((pick(own)?, pick(peer_addresses)?))
+        Some((pick(own_addresses)?, pick(peer_addresses)?))
     })
 }
 

@@ -1,4 +1,5 @@
-//! Handle to the node's networking.
+//! Handle to the thread that owns the node's networking. Its inputs, which the public methods call
+//! the view, are the node's addresses and the information from the managers.
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
@@ -28,7 +29,7 @@ use crate::{Error, Options};
 const COMMANDS_MAX: usize = 1024;
 
 /// How long a request waits for its networks, which the managers send separately from the task.
-const VIEW_WAIT_MAX: Duration = Duration::from_secs(5);
+const NETWORKS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The networking of this node. Clones share all state; dropping the last one stops the thread.
 #[derive(Clone, Debug)]
@@ -39,7 +40,7 @@ pub struct NetworkHandle {
 #[derive(Debug)]
 struct Shared {
     commands: mpsc::Sender<Command>,
-    view: watch::Sender<Option<Arc<NetworkInputs>>>,
+    inputs: watch::Sender<Option<Arc<NetworkInputs>>>,
     /// An eventfd that interrupts the `poll` of the thread.
     wake: Arc<OwnedFd>,
     counters: Arc<Counters>,
@@ -52,11 +53,10 @@ struct Shared {
 /// Result of changing a task's networks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AttachmentChange {
-    /// The task has no reservation.
+    /// [`NetworkHandle::reserve`] has not been called for the task.
     Unknown,
-    /// The networks are unchanged.
     Same,
-    /// The networks were changed.
+    /// The networks were changed, and this is the new configuration.
     Changed(Sandbox),
 }
 
@@ -65,7 +65,7 @@ impl NetworkHandle {
     /// changed before the first inputs. Blocks for some milliseconds.
     pub fn open(options: Options) -> Result<Self, Error> {
         let (commands, requests) = mpsc::channel(COMMANDS_MAX);
-        let (view, views) = watch::channel(None);
+        let (inputs, input_updates) = watch::channel(None);
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK);
         let wake =
             Arc::new(wake.map_err(|errno| Error::kernel("create an eventfd")(errno.into()))?);
@@ -74,7 +74,7 @@ impl NetworkHandle {
         let reconciler = Reconciler::open(
             &options,
             requests,
-            views,
+            input_updates,
             Arc::clone(&wake),
             Arc::clone(&counters),
             senders,
@@ -88,7 +88,7 @@ impl NetworkHandle {
             })
             .map_err(Error::kernel("start the network's thread"))?;
         let thread = Mutex::new(Some(thread));
-        let shared = Shared { commands, view, wake, counters, published, thread, finished };
+        let shared = Shared { commands, inputs, wake, counters, published, thread, finished };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -105,15 +105,14 @@ impl NetworkHandle {
         }
     }
 
-    /// Sets the network inputs.
-    pub fn set_view(&self, view: Arc<NetworkInputs>) {
-        self.shared.view.send_replace(Some(view));
+    pub fn set_view(&self, inputs: Arc<NetworkInputs>) {
+        self.shared.inputs.send_replace(Some(inputs));
         self.shared.wake();
     }
 
     /// The current network inputs; `None` before the first ones.
     pub fn view(&self) -> Option<Arc<NetworkInputs>> {
-        self.shared.view.borrow().clone()
+        self.shared.inputs.borrow().clone()
     }
 
     /// Reserves interfaces, addresses and host-mode ports for a task. Idempotent.
@@ -148,17 +147,17 @@ impl NetworkHandle {
     /// the missing one.
     async fn wait_for_networks(&self, attachments: &[NetworkAttachment]) {
         let node_networks = self.networks();
-        let mut views = self.shared.view.subscribe();
-        let is_complete = |view: &Option<Arc<NetworkInputs>>| {
-            let view = view.as_ref();
-            view.is_some_and(|view| {
+        let mut input_updates = self.shared.inputs.subscribe();
+        let is_complete = |inputs: &Option<Arc<NetworkInputs>>| {
+            let inputs = inputs.as_ref();
+            inputs.is_some_and(|inputs| {
                 attachments.iter().all(|attachment| {
                     node_networks.contains_key(&attachment.network)
-                        || view.network(attachment.network).is_some()
+                        || inputs.network(attachment.network).is_some()
                 })
             })
         };
-        let _ = tokio::time::timeout(VIEW_WAIT_MAX, views.wait_for(is_complete)).await;
+        let _ = tokio::time::timeout(NETWORKS_WAIT_MAX, input_updates.wait_for(is_complete)).await;
     }
 
     /// Detaches a task and releases its addresses. Idempotent.
@@ -214,8 +213,8 @@ impl NetworkHandle {
         self.request(|reply| Command::Verify { reply }).await
     }
 
-    /// Desired tunnels without this node's keys; `None` before the first inputs. Call
-    /// [`Self::reconcile_now`] after the devices were created.
+    /// Desired WireGuard tunnels without this node's keys; `None` before the first inputs. Call
+    /// [`Self::reconcile_now`] after their devices were created.
     pub fn encryption(&self) -> watch::Receiver<Option<Arc<tunnel::DesiredTunnels>>> {
         self.shared.published.tunnels.clone()
     }
@@ -238,7 +237,7 @@ impl NetworkHandle {
         let is_new = |machine: &MachineSubnets| machine.subnets != known;
         let has_thread_ended = machine.wait_for(is_new).await.is_err();
         if has_thread_ended {
-            // The thread has ended, which its owner notices.
+            // The owner of the thread notices its end through `ended`.
             std::future::pending::<()>().await;
         }
     }
@@ -249,7 +248,7 @@ impl NetworkHandle {
     }
 
     pub fn counts(&self) -> Counts {
-        self.shared.counters.now()
+        self.shared.counters.snapshot()
     }
 
     async fn request<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, Error> {

@@ -1,4 +1,5 @@
-//! Reads the kernel state of the node's networks.
+//! Reads the kernel state of the node's networks. "Our" objects are those that the daemon has
+//! created. An FDB is the forwarding database of a bridge or a VXLAN device.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -54,13 +55,13 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
         ..Observed::default()
     };
     let mut mtus = BTreeMap::new();
-    let mut own = BTreeMap::new();
+    let mut our_names = BTreeMap::new();
     for (index, name, message) in &links {
         let link = link(message, &names);
         mtus.insert(*index, link.mtu);
         let is_kind = |kind: &str| matches!(&link.kind, LinkKind::Other(found) if found == kind);
-        if name.is_ours() || has_our_group(message) {
-            own.insert(*index, name.clone());
+        if name.has_our_prefix() || has_our_group(message) {
+            our_names.insert(*index, name.clone());
             observed.state.links.insert(name.clone(), link);
         } else if link.kind == LinkKind::Bridge || is_kind("Bridge") {
             observed.other_bridges.insert(name.clone());
@@ -69,24 +70,23 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
         }
     }
     for (index, address) in addresses(socket)? {
-        let Some(name) = names.get(&index) else {
-            continue;
-        };
+        let Some(name) = names.get(&index) else { continue };
         let mtu = mtus.get(&index).copied().unwrap_or_default();
         observed.addresses.push((address, name.clone(), mtu));
-        if own.contains_key(&index) && !is_link_local(address.addr()) {
+        if our_names.contains_key(&index) && !is_link_local(address.addr()) {
             observed.state.addresses.insert((name.clone(), address));
         }
     }
-    let own_links = &observed.state.links;
+    let our_links = &observed.state.links;
     let is_foreign =
-        |name: &LinkName| !own_links.contains_key(name) && name.as_str() != wireguard::DEVICE;
-    let ours: BTreeSet<u32> =
+        |name: &LinkName| !our_links.contains_key(name) && name.as_str() != wireguard::DEVICE;
+    let ignored: BTreeSet<u32> =
         names.iter().filter(|(_, name)| !is_foreign(name)).map(|(index, _)| *index).collect();
     let foreign = observed.addresses.iter().filter(|(_, link, _)| is_foreign(link));
-    observed.machine = machine_subnets::read(socket, foreign.map(|(address, ..)| *address), &ours)?;
-    observe_fdb(socket, &own, &mut observed.state)?;
-    observe_neighbors(socket, &own, &mut observed.state)?;
+    observed.machine =
+        machine_subnets::read(socket, foreign.map(|(address, ..)| *address), &ignored)?;
+    observe_fdb(socket, &our_names, &mut observed.state)?;
+    observe_neighbors(socket, &our_names, &mut observed.state)?;
     Ok(observed)
 }
 
@@ -96,9 +96,7 @@ pub(crate) fn links(socket: &mut Socket) -> io::Result<Vec<(u32, LinkName, LinkM
     request.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
     let mut links = Vec::new();
     for response in socket.dump(RouteNetlinkMessage::GetLink(request))? {
-        let RouteNetlinkMessage::NewLink(message) = response else {
-            continue;
-        };
+        let RouteNetlinkMessage::NewLink(message) = response else { continue };
         let name = message.attributes.iter().find_map(|attribute| match attribute {
             LinkAttribute::IfName(name) => Some(LinkName::existing(name)),
             _ => None,
@@ -210,15 +208,15 @@ fn port(bridge: &LinkName, flags: &[InfoBridgePort]) -> BridgePort {
             InfoBridgePort::UnicastFlood(on) => unicast = *on,
             InfoBridgePort::MulticastFlood(on) => multicast = *on,
             InfoBridgePort::BroadcastFlood(on) => broadcast = *on,
-            InfoBridgePort::NeighSupress(on) => port.is_answered_for = *on,
+            InfoBridgePort::NeighSupress(on) => port.suppresses_discovery = *on,
             InfoBridgePort::Isolated(on) => port.is_isolated = *on,
-            InfoBridgePort::HairpinMode(on) => port.reflects = *on,
+            InfoBridgePort::HairpinMode(on) => port.is_hairpin = *on,
             _ => {}
         }
     }
-    // Tunnel ports (`is_answered_for`) flood nothing, and container ports everything. A mixture is
-    // reported as the opposite of the desired value, so that it is repaired.
-    port.floods = if port.is_answered_for {
+    // Tunnel ports (`suppresses_discovery`) flood nothing, and container ports everything. A
+    // mixture is reported as the opposite of the desired value, so that it is repaired.
+    port.floods = if port.suppresses_discovery {
         unicast || multicast || broadcast
     } else {
         unicast && multicast && broadcast
@@ -229,9 +227,7 @@ fn port(bridge: &LinkName, flags: &[InfoBridgePort]) -> BridgePort {
 pub(crate) fn addresses(socket: &mut Socket) -> io::Result<Vec<(u32, IpNet)>> {
     let mut addresses = Vec::new();
     for response in socket.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))? {
-        let RouteNetlinkMessage::NewAddress(message) = response else {
-            continue;
-        };
+        let RouteNetlinkMessage::NewAddress(message) = response else { continue };
         let mut local = None;
         let mut address = None;
         for attribute in &message.attributes {
@@ -241,6 +237,7 @@ pub(crate) fn addresses(socket: &mut Socket) -> io::Result<Vec<(u32, IpNet)>> {
                 _ => {}
             }
         }
+        // On a point-to-point link, `Address` is that of the peer, so `Local` is preferred.
         if let Some(address) = local.or(address)
             && let Ok(address) = IpNet::new(address, message.header.prefix_len)
         {
@@ -252,18 +249,14 @@ pub(crate) fn addresses(socket: &mut Socket) -> io::Result<Vec<(u32, IpNet)>> {
 
 fn observe_fdb(
     socket: &mut Socket,
-    own: &BTreeMap<u32, LinkName>,
+    our_names: &BTreeMap<u32, LinkName>,
     state: &mut KernelState,
 ) -> io::Result<()> {
     let mut request = NeighbourMessage::default();
     request.header.family = AddressFamily::Bridge;
     for response in socket.dump(RouteNetlinkMessage::GetNeighbour(request))? {
-        let RouteNetlinkMessage::NewNeighbour(message) = response else {
-            continue;
-        };
-        let Some(name) = own.get(&message.header.ifindex) else {
-            continue;
-        };
+        let RouteNetlinkMessage::NewNeighbour(message) = response else { continue };
+        let Some(name) = our_names.get(&message.header.ifindex) else { continue };
         let Entry { mac: Some(mac), destination, has_bridge } = Entry::of(&message) else {
             continue;
         };
@@ -281,17 +274,15 @@ fn observe_fdb(
 
 fn observe_neighbors(
     socket: &mut Socket,
-    own: &BTreeMap<u32, LinkName>,
+    our_names: &BTreeMap<u32, LinkName>,
     state: &mut KernelState,
 ) -> io::Result<()> {
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
         let mut request = NeighbourMessage::default();
         request.header.family = family;
         for response in socket.dump(RouteNetlinkMessage::GetNeighbour(request))? {
-            let RouteNetlinkMessage::NewNeighbour(message) = response else {
-                continue;
-            };
-            let name = own.get(&message.header.ifindex);
+            let RouteNetlinkMessage::NewNeighbour(message) = response else { continue };
+            let name = our_names.get(&message.header.ifindex);
             let entry = Entry::of(&message);
             if let (Some(name), Some(mac), Some(address)) = (name, entry.mac, entry.destination)
                 && message.header.state == NeighbourState::Permanent

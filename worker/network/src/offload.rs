@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use types::host_check::Finding;
 
-use crate::program::run;
+use crate::program::{NO_INPUT, run};
 
 /// The driver of VMware's devices. Plain UDP works with it, so UDP probes do not show the problem.
 const DRIVER: &str = "vmxnet3";
@@ -17,32 +17,33 @@ const TIME_LIMIT: Duration = Duration::from_secs(2);
 #[must_use]
 pub fn offload_findings() -> Vec<Finding> {
     findings(Path::new("/sys/class/net"), |device| {
-        let listed = run("ethtool", &["-k", device], "", TIME_LIMIT);
+        let listed = run("ethtool", &["-k", device], NO_INPUT, TIME_LIMIT);
         // Without `ethtool`, the feature counts as on, which is its default.
-        listed.and_then(|command| command.output()).unwrap_or_default()
+        listed.and_then(|command| command.require_success()).unwrap_or_default()
     })
 }
 
 /// `features` returns the output of `ethtool -k` for a device.
 fn findings(devices: &Path, features: impl Fn(&str) -> String) -> Vec<Finding> {
-    let entries = std::fs::read_dir(devices).into_iter().flatten().flatten();
+    let Ok(entries) = std::fs::read_dir(devices) else {
+        return Vec::new();
+    };
     let finding = |entry: std::fs::DirEntry| {
         let driver = std::fs::read_link(entry.path().join("device/driver")).ok()?;
         let name = entry.file_name().into_string().ok()?;
         let is_affected =
             driver.ends_with(DRIVER) && !features(&name).contains(&format!("{FEATURE}: off"));
-        is_affected.then(|| {
-            Finding::warning(
-                "offload",
-                format!(
-                    "{name} is a {DRIVER} device with checksum offload, which can corrupt VXLAN \
-                     packets: connections on overlay networks then hang"
-                ),
-                format!("run `ethtool -K {name} {FEATURE} off`, now and at each boot"),
-            )
-        })
+        if !is_affected {
+            return None;
+        }
+        let problem = format!(
+            "{name} is a {DRIVER} device with checksum offload, which can corrupt VXLAN \
+             packets: connections on overlay networks then hang"
+        );
+        let remedy = format!("run `ethtool -K {name} {FEATURE} off`, now and at each boot");
+        Some(Finding::warning("offload", problem, remedy))
     };
-    entries.filter_map(finding).collect()
+    entries.flatten().filter_map(finding).collect()
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Conflicts between the outbound bridge and what the machine uses.
+//! Finds subnets of the machine that overlap with the outbound bridge, through which the containers
+//! of overlay networks reach the outside.
 
 use std::io;
 

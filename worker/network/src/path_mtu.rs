@@ -19,7 +19,7 @@ use types::network::GOSSIP_PORT;
 /// only when a router rejects a regular packet.
 const PEERS_MAX: usize = 100;
 
-/// Instructions of classic BPF.
+/// Opcodes of classic BPF. `SockFilter::new` adds the jumps for true and false, and an operand.
 const LOAD_IPV4_HEADER_LENGTH: u16 = 0xb1;
 const LOAD_SHORT_AFTER_HEADER: u16 = 0x48;
 const JUMP_IF_EQUAL: u16 = 0x15;
@@ -41,7 +41,7 @@ pub(crate) struct PathMtu {
 
 impl PathMtu {
     /// Opens the ICMP sockets. If that fails for an address family, as without `CAP_NET_RAW`, a
-    /// change of the MTU is only noticed in the next periodic pass.
+    /// change of the MTU is only noticed by the next periodic check of the kernel state.
     pub(crate) fn open() -> Self {
         // A raw socket sees the IP header only for IPv4.
         let skip_header = SockFilter::new(LOAD_IPV4_HEADER_LENGTH, 0, 0, 0);

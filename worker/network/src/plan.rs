@@ -9,8 +9,8 @@ use types::network::Mac;
 
 use crate::state::{KernelState, Link, LinkKind, LinkName};
 
-/// A change of the kernel state. `PortMac` is an FDB entry of a bridge port, and `TunnelMac` one of
-/// a VXLAN device, with the address of the remote node.
+/// A change of the kernel state. `PortMac` is a forwarding database (FDB) entry of a bridge port,
+/// and `TunnelMac` one of a VXLAN device, with the address of the remote node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     DeleteLink(LinkName),
@@ -140,7 +140,7 @@ pub(crate) fn plan(desired: &KernelState, observed: &KernelState) -> Vec<Change>
     for (name, link) in &observed.links {
         let kind_fits = desired.links.get(name).is_some_and(|wanted| wanted.kind == link.kind);
         if !kind_fits && link.kind == LinkKind::Tap {
-            // The datapath process removes its TAP devices. Without its bridge, one is isolated.
+            // A TAP device is removed by the process that has created it.
             replaced.insert(name);
         } else if !kind_fits {
             changes.push(Change::DeleteLink(name.clone()));
@@ -152,7 +152,8 @@ pub(crate) fn plan(desired: &KernelState, observed: &KernelState) -> Vec<Change>
     for has_port in [false, true] {
         let wanted = desired.links.iter().filter(|(_, link)| link.port.is_some() == has_port);
         for (name, link) in wanted {
-            match observed.links.get(name).filter(|_| !replaced.contains(name)) {
+            let existing = if replaced.contains(name) { None } else { observed.links.get(name) };
+            match existing {
                 None => {
                     changes.push(match link.kind {
                         LinkKind::Tap => Change::SetLink(name.clone(), link.clone()),
@@ -194,7 +195,8 @@ fn is_set_up(found: &Link, wanted: &Link) -> bool {
 }
 
 /// Plans addresses, FDB entries and neighbor entries. Deletions come first, so that a moved address
-/// is not removed from its new location.
+/// is not removed from its new location. `replaced` links have lost all entries, and `flushed` ones
+/// their bridge FDB and neighbor entries.
 fn plan_entries(
     desired: &KernelState,
     observed: &KernelState,

@@ -7,19 +7,23 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
+/// For a program that reads nothing from its standard input.
+pub(crate) const NO_INPUT: &str = "";
+
 /// Appended to the daemon's `PATH`, which may lack the programs for administrators.
 const ADMINISTRATOR_PATH: &str = "/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-pub(crate) struct Ended {
+/// A program that has exited.
+pub(crate) struct Finished {
     name: String,
     pub(crate) status: ExitStatus,
     /// Its standard output and standard error, interleaved.
     output: String,
 }
 
-impl Ended {
+impl Finished {
     /// Returns the output, or an error with its first line if the program has failed.
-    pub(crate) fn output(self) -> io::Result<String> {
+    pub(crate) fn require_success(self) -> io::Result<String> {
         if self.status.success() {
             return Ok(self.output);
         }
@@ -29,7 +33,7 @@ impl Ended {
     }
 }
 
-fn path() -> String {
+fn search_path() -> String {
     match std::env::var("PATH") {
         Ok(path) if !path.is_empty() => format!("{path}:{ADMINISTRATOR_PATH}"),
         _ => ADMINISTRATOR_PATH.to_owned(),
@@ -37,7 +41,7 @@ fn path() -> String {
 }
 
 pub(crate) fn is_installed(name: &str) -> bool {
-    std::env::split_paths(&path()).any(|directory| directory.join(name).exists())
+    std::env::split_paths(&search_path()).any(|directory| directory.join(name).exists())
 }
 
 /// Runs a program, and kills it after `limit`. `input` must fit into the buffer of a pipe.
@@ -46,12 +50,12 @@ pub(crate) fn run(
     arguments: &[impl AsRef<std::ffi::OsStr>],
     input: &str,
     limit: Duration,
-) -> io::Result<Ended> {
+) -> io::Result<Finished> {
     let add_name = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
     let (reader, writer) = io::pipe()?;
     let mut child = Command::new(name)
         .args(arguments)
-        .env("PATH", path())
+        .env("PATH", search_path())
         .env("LC_ALL", "C")
         // Otherwise the program could notify systemd in the name of the daemon.
         .env_remove("NOTIFY_SOCKET")
@@ -68,7 +72,7 @@ pub(crate) fn run(
     if output.is_err() {
         child.kill()?;
     }
-    Ok(Ended {
+    Ok(Finished {
         name: name.to_owned(),
         status: child.wait()?,
         output: String::from_utf8_lossy(&output.map_err(add_name)?).into_owned(),
@@ -99,7 +103,7 @@ mod tests {
 
     #[test]
     fn program_that_hangs_is_killed() {
-        let hung = run("sleep", &["1000"], "", Duration::from_millis(10));
+        let hung = run("sleep", &["1000"], NO_INPUT, Duration::from_millis(10));
         assert_eq!(hung.err().unwrap().kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -10,12 +10,12 @@ use crate::machine_subnets::MachineSubnets;
 use crate::network_files::NodeOnlyNetworks;
 use crate::sandbox::Sandbox;
 
-/// Running containers by their ID.
+/// The network configurations of the running containers.
 pub type RunningSandboxes = BTreeMap<TaskId, Sandbox>;
 
 /// The senders, which the networking thread owns.
 pub(crate) struct Published {
-    /// Desired tunnels; `None` before the first inputs.
+    /// Desired WireGuard tunnels; `None` until the managers have sent the networks.
     pub(crate) tunnels: watch::Sender<Option<Arc<tunnel::DesiredTunnels>>>,
     /// Subnets and addresses that the machine uses, including those of this node's local networks.
     pub(crate) machine: watch::Sender<MachineSubnets>,
@@ -61,14 +61,10 @@ impl Published {
                 && running.iter().all(|sandbox| known.get(&sandbox.task) == Some(*sandbox));
             if !is_same {
                 let mut previous = std::mem::take(Arc::make_mut(known));
+                // Unchanged entries are moved instead of cloned.
                 let entry = |sandbox: &&Sandbox| {
-                    (
-                        sandbox.task,
-                        previous
-                            .remove(&sandbox.task)
-                            .filter(|known| known == *sandbox)
-                            .unwrap_or_else(|| (*sandbox).clone()),
-                    )
+                    let unchanged = previous.remove(&sandbox.task).filter(|old| old == *sandbox);
+                    (sandbox.task, unchanged.unwrap_or_else(|| (*sandbox).clone()))
                 };
                 *known = Arc::new(running.iter().map(entry).collect());
             }

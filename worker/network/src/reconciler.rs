@@ -1,8 +1,8 @@
 //! Reconciles the kernel state: one thread that owns all networking state.
 //!
-//! It wakes up for requests, new inputs, kernel notifications and periodically. Requests and new
-//! inputs are applied as the difference to the last applied state; a pass reads the kernel state
-//! and repairs differences.
+//! It wakes up for requests, new inputs from the managers, kernel notifications and periodically.
+//! Requests and new inputs are applied as the difference to the last applied state; a pass reads
+//! the kernel state and repairs differences.
 //!
 //! Both kinds of work take the same steps, in which a rule precedes the links that it protects:
 //!
@@ -17,7 +17,7 @@
 //! the kernel rejects a change     the assumed state is wrong, so a pass follows soon
 //! ```
 //!
-//! `more_ports` and `idle_bridge` are shortcuts for frequent cases of `advance`.
+//! The modules `more_ports` and `idle_bridge` are shortcuts for frequent cases of `advance`.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ use types::TaskId;
 
 use crate::command::{Command, Reply, respond};
 use crate::counters::Counters;
-use crate::desired::{DesiredInputs, desired};
-use crate::encrypted::{encrypted_networks, tunnel_desired};
+use crate::desired::{NodeContext, desired};
+use crate::encrypted::{desired_tunnels, encrypted_networks};
 use crate::firewall::Admission;
 use crate::host_policy::host_policy;
 use crate::inputs::NetworkInputs;
@@ -61,7 +61,7 @@ mod schedule;
 mod sources;
 mod verify;
 
-use filter::Filters;
+use filter::LoadBalancing;
 use journal::{Journal, log_error};
 use links::Links;
 use packet_filter::PacketFilter;
@@ -74,18 +74,19 @@ use schedule::Schedule;
 /// and in which order.
 pub(crate) struct Reconciler {
     commands: mpsc::Receiver<Command>,
-    views: watch::Receiver<Option<Arc<NetworkInputs>>>,
+    input_updates: watch::Receiver<Option<Arc<NetworkInputs>>>,
     /// An eventfd, to which the handle writes after each request and input.
     wake: Arc<OwnedFd>,
     /// Notifications about removed nftables tables of ours, and about changes of the host firewall.
-    removals: nft::Removals,
+    table_changes: nft::Removals,
     /// Adds our interfaces to the firewall of the host, such as ufw.
     admission: Admission,
     /// The latest inputs as the daemon has sent them.
     received: Option<Arc<NetworkInputs>>,
     /// The received inputs without what conflicts with the machine's addresses, and with the node's
     /// own networks.
-    view: Option<Arc<NetworkInputs>>,
+    inputs: Option<Arc<NetworkInputs>>,
+    /// The state that the handle reads.
     published: Published,
     /// Last applied kernel state; `None` before the first pass.
     assumed: Option<KernelState>,
@@ -100,7 +101,7 @@ impl Reconciler {
     pub(crate) fn open(
         options: &Options,
         commands: mpsc::Receiver<Command>,
-        views: watch::Receiver<Option<Arc<NetworkInputs>>>,
+        input_updates: watch::Receiver<Option<Arc<NetworkInputs>>>,
         wake: Arc<OwnedFd>,
         counters: Arc<Counters>,
         published: Published,
@@ -112,22 +113,22 @@ impl Reconciler {
         let machine = observed.machine.with_networks(networks);
         published.machine.send_replace(machine);
         published.networks.send_replace(networks.clone().into());
-        let balancing = Filters::new(&reservations.records, options.uses_egress_hook);
+        let balancing = LoadBalancing::new(&reservations.records, options.uses_egress_hook);
         let tunnels = published.tunnels.clone();
         // Subscribes before the admission starts, so that no change of the firewall is missed.
-        let removals = nft::Removals::open_here().map_err(Error::filter)?;
+        let table_changes = nft::Removals::open_here().map_err(Error::filter)?;
         let admission =
             Admission::start(options.firewall, observed.state.named_bridges().collect());
         Ok(Self {
             reservations,
             links,
-            removals,
+            table_changes,
             admission: admission.map_err(Error::kernel("start the firewall's thread"))?,
             commands,
-            views,
+            input_updates,
             wake,
             received: None,
-            view: None,
+            inputs: None,
             published,
             assumed: None,
             filter: PacketFilter::new(options.wireguard, tunnels, balancing),
@@ -175,13 +176,13 @@ impl Reconciler {
                         respond(reply, Ok(()));
                     }
                     Err(mpsc::error::TryRecvError::Empty) => break,
-                    Err(mpsc::error::TryRecvError::Disconnected) => return self.end(),
+                    Err(mpsc::error::TryRecvError::Disconnected) => return self.shut_down(),
                 }
             }
-            self.take_view();
+            self.apply_new_inputs();
             self.attach(attached);
-            // After a release, the shortcut can remove the interfaces instead of `advance`.
-            if !retaining.is_empty() || (!released.is_empty() && !self.keep_default_bridge()) {
+            // After a release, `advance` is skipped if removing the released ports was enough.
+            if !retaining.is_empty() || (!released.is_empty() && !self.remove_idle_ports()) {
                 self.advance();
             }
             for (reply, result) in retaining {
@@ -191,7 +192,7 @@ impl Reconciler {
                 respond(reply, result);
             }
             self.flush(flushing);
-            let is_pass_due = self.view.is_some() && self.schedule.is_pass_due();
+            let is_pass_due = self.inputs.is_some() && self.schedule.is_pass_due();
             if !verifying.is_empty() || is_pass_due {
                 self.verify(verifying);
             }
@@ -204,15 +205,16 @@ impl Reconciler {
     }
 
     fn reserve(&mut self, task: TaskId, request: NetworkRequest) -> Result<Sandbox, Error> {
-        self.take_view();
+        self.apply_new_inputs();
         self.check_bridge_names(&request)?;
-        self.reservations.reserve(task, request, self.view.as_deref(), &self.filter.balancing.held)
+        let reserved_ports = &self.filter.balancing.reserved;
+        self.reservations.reserve(task, request, self.inputs.as_deref(), reserved_ports)
     }
 
     /// Waits for an event.
     fn wait(&mut self) {
         // Without inputs, there is nothing to compare with the kernel state.
-        let pass_at = self.view.as_ref().map(|_| self.schedule.pass_at());
+        let pass_at = self.inputs.as_ref().map(|_| self.schedule.pass_at());
         let update_at = self.filter.balancing.update_at();
         let timeout = pass_at.into_iter().chain(update_at).min().map(|next| {
             let left = next.saturating_duration_since(Instant::now());
@@ -224,7 +226,7 @@ impl Reconciler {
         let mut ready = vec![
             PollFd::new(&self.wake, PollFlags::IN),
             PollFd::new(&self.links.notifications, PollFlags::IN),
-            PollFd::new(&self.removals, PollFlags::IN),
+            PollFd::new(&self.table_changes, PollFlags::IN),
         ];
         let icmp_sockets = self.links.path_mtu.answers.iter();
         ready.extend(icmp_sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
@@ -241,7 +243,7 @@ impl Reconciler {
         if self.links.drain_notifications(self.assumed.as_ref()) {
             self.schedule.pass_soon();
         }
-        let notified = self.removals.drain();
+        let notified = self.table_changes.drain();
         if notified.is_firewall_changed {
             self.admission.check();
             if self.filter.firewalld.refresh() {
@@ -251,31 +253,29 @@ impl Reconciler {
         if notified.is_table_removed {
             // The node is unprotected until its rules are restored.
             self.schedule.pass_now();
-            self.schedule.compare_filters();
+            self.schedule.make_next_pass_full();
         }
     }
 
     /// Applies new inputs, if there are any.
-    fn take_view(&mut self) {
-        if !self.views.has_changed().unwrap_or(false) {
+    fn apply_new_inputs(&mut self) {
+        if !self.input_updates.has_changed().unwrap_or(false) {
             return;
         }
-        let view = self.views.borrow_and_update().clone();
-        if view.is_some() {
-            self.received = view;
-            self.combine_view();
+        let inputs = self.input_updates.borrow_and_update().clone();
+        if inputs.is_some() {
+            self.received = inputs;
+            self.derive_inputs();
             self.advance();
         }
     }
 
     /// Uses the received inputs as far as they do not conflict with the machine's addresses, and
     /// adds the node's own networks.
-    fn combine_view(&mut self) {
-        let Some(received) = &self.received else {
-            return;
-        };
-        let view = received.without_conflict(&self.published.machine.borrow().addresses);
-        if !Arc::ptr_eq(&view, received) {
+    fn derive_inputs(&mut self) {
+        let Some(received) = &self.received else { return };
+        let inputs = received.without_conflict(&self.published.machine.borrow().addresses);
+        if !Arc::ptr_eq(&inputs, received) {
             let subnets = received
                 .ingress()
                 .into_iter()
@@ -287,55 +287,57 @@ impl Reconciler {
                  available here until one of them has changed: see `swarmctl doctor`",
             );
         }
-        self.view = Some(view.with_networks(self.reservations.networks.all()));
+        self.inputs = Some(inputs.with_networks(self.reservations.networks.all()));
     }
 
-    fn inputs<'a>(
+    fn context<'a>(
         &'a self,
-        view: &'a NetworkInputs,
+        inputs: &'a NetworkInputs,
         sandboxes: &'a [&'a Sandbox],
-    ) -> DesiredInputs<'a> {
-        DesiredInputs {
-            view,
+    ) -> NodeContext<'a> {
+        NodeContext {
+            inputs,
             sandboxes,
-            local: &self.reservations.records.subnets,
+            local_subnets: &self.reservations.records.subnets,
             underlay: self.links.underlay,
             encryption: &self.filter.encryption.state,
-            guarded: &self.filter.host.guarded,
+            guarded_vnis: &self.filter.host.guarded_vnis,
         }
     }
 
-    fn block_plaintext(&mut self, view: &NetworkInputs, running: &[Arc<Record>]) {
+    /// Makes the packet filter drop unencrypted packets of encrypted networks.
+    fn block_plaintext(&mut self, inputs: &NetworkInputs, running: &[Arc<Record>]) {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
-        let networks = encrypted_networks(self.inputs(view, &sandboxes));
+        let networks = encrypted_networks(self.context(inputs, &sandboxes));
         let encryption = &mut self.filter.encryption;
         encryption.block_plaintext(networks, &mut self.journal);
     }
 
-    /// Derives and returns the desired kernel state, and updates the host firewall and the source
-    /// guard for it. The caller applies it afterwards. `links` has the links that may still exist.
+    /// Derives and returns the desired kernel state, which the caller applies. Updates the host
+    /// firewall and the rules against forged source addresses for it first. `existing` has the
+    /// links that may still exist.
     fn protect(
         &mut self,
-        view: &NetworkInputs,
+        inputs: &NetworkInputs,
         running: &[Arc<Record>],
-        links: &KernelState,
+        existing: &KernelState,
     ) -> KernelState {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
-        let protected = if view.ingress().is_none() && running.is_empty() {
+        let protected = if inputs.ingress().is_none() && running.is_empty() {
             self.filter.host.clear(&mut self.journal)
         } else {
-            let policy = host_policy(self.inputs(view, &sandboxes), &self.filter.host.facts);
-            self.filter.host.protect(policy, links)
+            let policy = host_policy(self.context(inputs, &sandboxes), &self.filter.host.facts);
+            self.filter.host.protect(policy, existing)
         };
         if let Err(error) = protected {
             let error = failure::chain(&error);
             self.journal.filter_failed(format!("host firewall: {error}"));
         }
-        let mut desired = desired(self.inputs(view, &sandboxes));
-        desired.keep_bridge_macs(links);
+        let mut desired = desired(self.context(inputs, &sandboxes));
+        desired.keep_bridge_macs(existing);
         self.links.settings = crate::host::settings();
-        desired.adapt(self.links.settings);
-        self.filter.arp.hide(&desired);
+        desired.adapt_to_kernel(self.links.settings);
+        self.filter.arp.hide_addresses(&desired);
         let named_bridges = desired.named_bridges().collect();
         self.admission.set_named_bridges(named_bridges);
         if let Err(error) = self.filter.sources.limit(&desired.policy) {
@@ -347,27 +349,27 @@ impl Reconciler {
     }
 
     /// Publishes tunnels, services and ports after the links have changed.
-    fn publish(&mut self, view: &Arc<NetworkInputs>, running: &[Arc<Record>]) {
+    fn publish(&mut self, inputs: &Arc<NetworkInputs>, running: &[Arc<Record>]) {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
         self.published.set_sandboxes(&sandboxes);
-        let tunnels = tunnel_desired(self.inputs(view, &sandboxes));
+        let tunnels = desired_tunnels(self.context(inputs, &sandboxes));
         self.filter.encryption.publish(tunnels);
-        let overlays = view.overlays(&sandboxes);
+        let overlays = inputs.overlays(&sandboxes);
         let firewalld = &mut self.filter.firewalld;
         firewalld.update(&overlays, &mut self.links, &mut self.journal);
         let balancing = &mut self.filter.balancing;
         let journal = &mut self.journal;
         let subnets = &self.reservations.records.subnets;
-        balancing.update_node(view, running, subnets, &self.filter.host.facts, journal);
+        balancing.update_node(inputs, running, subnets, &self.filter.host.facts, journal);
     }
 
     /// Repeats the last update of the node's published ports, if it is unfinished.
     fn repeat_publishing(&mut self) {
-        if let Some(view) = self.view.clone()
+        if let Some(inputs) = self.inputs.clone()
             && self.filter.balancing.is_node_unfinished()
         {
             let running = self.reservations.records.running();
-            self.publish(&view, &running);
+            self.publish(&inputs, &running);
         }
     }
 
@@ -377,8 +379,8 @@ impl Reconciler {
         balancing.update_containers(records, &mut self.journal);
     }
 
-    /// Updates the rules in containers at once, although updates usually pause between each other,
-    /// because the stop of a task waits for these replies.
+    /// Updates the rules in containers without the usual pause between two updates, because the
+    /// stop of a task waits for these replies.
     fn flush(&mut self, replies: Vec<Reply<()>>) {
         if !replies.is_empty() {
             self.update_containers();
@@ -391,13 +393,13 @@ impl Reconciler {
     /// Applies the difference between the desired and the assumed state, without reading the kernel
     /// state. Returns rejected changes.
     fn advance(&mut self) -> Vec<FailedChange> {
-        let Some(view) = self.view.clone() else {
+        let Some(inputs) = self.inputs.clone() else {
             return Vec::new();
         };
         let Some(assumed) = self.assumed.take() else {
             // The first pass must read the kernel state.
             return match self.pass() {
-                Ok(passed) => passed.refused,
+                Ok(outcome) => outcome.rejected,
                 Err(error) => {
                     log_error(&error);
                     Vec::new()
@@ -405,20 +407,20 @@ impl Reconciler {
             };
         };
         let running = self.reservations.records.running();
-        self.block_plaintext(&view, &running);
-        let desired = self.protect(&view, &running, &assumed);
+        self.block_plaintext(&inputs, &running);
+        let desired = self.protect(&inputs, &running, &assumed);
         let changes = plan(&desired, &assumed);
-        let refusals = self.apply(&changes, &running).unwrap_or_else(|error| {
+        let rejections = self.apply(&changes, &running).unwrap_or_else(|error| {
             log_error(&error);
             Vec::new()
         });
-        if !refusals.is_empty() {
+        if !rejections.is_empty() {
             // The kernel state differs from the assumption: a pass repairs it.
             self.schedule.pass_soon();
         }
         self.assumed = Some(desired);
-        self.publish(&view, &running);
-        refusals
+        self.publish(&inputs, &running);
+        rejections
     }
 
     /// Applies changes of links. Returns rejected changes.
@@ -430,12 +432,12 @@ impl Reconciler {
         if changes.is_empty() {
             return Ok(Vec::new());
         }
-        let refusals = self.links.apply(changes, running)?;
+        let rejections = self.links.apply(changes, running)?;
         self.ignore_notifications();
-        for refusal in &refusals {
-            self.journal.change_failed(refusal);
+        for rejection in &rejections {
+            self.journal.change_failed(rejection);
         }
-        Ok(refusals)
+        Ok(rejections)
     }
 
     /// Discards the notifications about our own changes. Changes of other programs can be among
@@ -443,7 +445,7 @@ impl Reconciler {
     fn ignore_notifications(&mut self) {
         if self.links.drain_notifications(None) {
             if self.filter.encryption.missing_devices().is_empty() {
-                self.schedule.confirm();
+                self.schedule.pass_to_confirm();
             } else {
                 // An ignored notification may have announced a missing tunnel device.
                 self.schedule.pass_soon();

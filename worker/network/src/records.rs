@@ -16,7 +16,7 @@ use crate::local::LocalSubnets;
 use crate::sandbox::Sandbox;
 use crate::saved_file::read;
 
-/// Version of the reservations, subnets and networks in the directory.
+/// Version of the file format of the reservations, subnets and networks in the directory.
 const FORMAT: u32 = 1;
 const SUFFIX: &str = ".json";
 
@@ -43,6 +43,7 @@ impl Process {
         // The process name, in parentheses, can contain anything.
         let (_, rest) = stat.rsplit_once(')')?;
         let mut fields = rest.split_ascii_whitespace();
+        // The states of a zombie and of a dead process.
         if matches!(fields.next()?, "Z" | "X") {
             return None;
         }
@@ -118,7 +119,7 @@ impl Records {
     pub(crate) fn running(&self) -> Vec<Arc<Record>> {
         let mut processes: Vec<PollFd<'_>> =
             self.processes.values().map(|process| PollFd::new(process, PollFlags::IN)).collect();
-        // Without a result all containers count as running until the next call.
+        // A pidfd is readable once its process has ended. If `poll` fails, all count as running.
         let _ = poll(&mut processes, Some(&Timespec::default()));
         let running = self.processes.keys().zip(&processes);
         running
@@ -163,6 +164,7 @@ mod tests {
 
     #[test]
     fn reservations_and_networks_of_earlier_versions_are_read() {
+        // The state of each earlier release whose archive has both paths is copied to `dir`.
         let paths = ["worker/state/worker/network", "expected/bridges.json"];
         for (version, dir) in stored::copies(&paths) {
             let dir = dir.path().join("network");

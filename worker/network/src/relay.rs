@@ -12,8 +12,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Maximum number of connections of all relays from other machines, so that clients cannot use up
-/// the daemon's descriptors. The same number is reserved for those from this machine.
+/// Maximum number of connections from other machines, summed over all relays, so that clients
+/// cannot use up the daemon's descriptors. Clients on this machine have as many again.
 const CONNECTIONS_MAX: usize = 1024;
 /// The part of these connections that one relay may use, so that a busy port cannot take all.
 const RELAY_CONNECTIONS_MAX: usize = 512;
@@ -101,15 +101,15 @@ async fn accept(listener: TcpListener, server: SocketAddr, shared: Permits) {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        // Frees the finished connections.
         while connections.try_join_next().is_some() {}
         // At the limit of this relay or of all relays, the connection is closed at once.
-        let Some(permits) = own.take(peer.ip()).zip(shared.take(peer.ip())) else {
-            continue;
-        };
+        let Some(permits) = own.take(peer.ip()).zip(shared.take(peer.ip())) else { continue };
         connections.spawn(async move {
             if let Err(error) = forward(client, server).await {
                 tracing::debug!(%server, %error, "relayed connection failed");
             }
+            // This moves the permits into the task, which holds them until the connection ends.
             drop(permits);
         });
     }

@@ -1,9 +1,9 @@
 //! Host-mode TCP ports for the IPv6 clients that NAT cannot serve: those of servers that only
 //! listen on IPv4, and those at `::1`.
 //!
-//! A relay hides the client's address and ends with the daemon. Therefore it only replaces NAT
-//! while the container is known to listen on IPv4 alone. The kernel does not announce listeners, so
-//! they are polled.
+//! A relay forwards connections in user space. It hides the client's address and ends with the
+//! daemon. Therefore it only replaces NAT while the container is known to listen on IPv4 alone. The
+//! kernel does not announce listeners, so they are polled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,7 +25,7 @@ const PAUSE_DIVISOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Age after which a container has no timer of its own, and is only polled by other updates.
-const START_MAX: Duration = Duration::from_mins(2);
+const STARTING_AGE_MAX: Duration = Duration::from_mins(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct RelayedPorts {
@@ -86,7 +86,7 @@ impl RelayedPorts {
     /// Time at which [`Self::update`] must look for the servers of starting containers.
     pub(crate) fn update_at(&self) -> Option<Instant> {
         let starting = self.containers.values().filter(|servers| {
-            servers.is_incomplete && servers.poll_at < servers.known_since + START_MAX
+            servers.is_incomplete && servers.poll_at < servers.known_since + STARTING_AGE_MAX
         });
         starting.map(|servers| servers.poll_at).min()
     }
@@ -98,7 +98,10 @@ impl RelayedPorts {
             .iter()
             .filter_map(|port| Some((frontend(port)?, port.target_port)))
             .collect();
-        let Some(process) = record.process.filter(|_| !ports.is_empty()) else {
+        if ports.is_empty() {
+            return Vec::new();
+        }
+        let Some(process) = record.process else {
             return Vec::new();
         };
         let servers = self.containers.entry(record.sandbox.task).or_insert_with(|| Servers {

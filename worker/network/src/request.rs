@@ -11,7 +11,6 @@ use types::network::{Mac, NetworkAttachment, PublishedPort};
 
 use crate::interface_options::InterfaceOptions;
 
-/// Networks and ports that a container needs.
 #[derive(Clone, Debug, Default)]
 pub struct NetworkRequest {
     /// Name of the task or container, for messages about its ports.
@@ -42,8 +41,8 @@ impl NetworkRequest {
         Self { name, attachments, host_ports, keeps_default_bridge: true, ..Self::default() }
     }
 
-    /// Adds the bandwidth limits from the labels of a container. Invalid values are ignored,
-    /// because they can only have been stored by a version in which these labels had no meaning.
+    /// Adds the bandwidth limits from the labels of a container. Invalid values are ignored: only
+    /// an older daemon, for which these labels had no meaning, can have stored them.
     #[must_use]
     pub fn limited(mut self, labels: &types::Labels) -> Self {
         self.bandwidth = Bandwidth::of(labels).unwrap_or_default();

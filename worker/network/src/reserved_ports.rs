@@ -21,7 +21,7 @@ const BUFFER_BYTES: usize = 1;
 pub(crate) struct ReservedPorts {
     sockets: BTreeMap<Frontend, OwnedFd>,
     /// Ports in use by another program, whose conflict has already been reported.
-    taken: BTreeSet<Frontend>,
+    conflicting: BTreeSet<Frontend>,
 }
 
 impl ReservedPorts {
@@ -32,8 +32,8 @@ impl ReservedPorts {
         ports: impl Iterator<Item = &'a Frontend>,
     ) -> Vec<(Frontend, String)> {
         let wanted: BTreeSet<Frontend> = ports.copied().collect();
-        self.sockets.retain(|held, _| wanted.contains(held));
-        self.taken.retain(|taken| wanted.contains(taken));
+        self.sockets.retain(|reserved, _| wanted.contains(reserved));
+        self.conflicting.retain(|conflicting| wanted.contains(conflicting));
         let mut conflicts = Vec::new();
         for port in wanted {
             if self.sockets.contains_key(&port) {
@@ -41,13 +41,13 @@ impl ReservedPorts {
             }
             match bind(&port) {
                 Ok(Some(socket)) => {
-                    self.taken.remove(&port);
+                    self.conflicting.remove(&port);
                     self.sockets.insert(port, socket);
                 }
                 // The address does not exist here, so no program can use it.
                 Ok(None) => {}
                 Err(PortInUse) => {
-                    if self.taken.insert(port) {
+                    if self.conflicting.insert(port) {
                         conflicts.push((port, program_at(&port)));
                     }
                 }
@@ -63,8 +63,8 @@ impl ReservedPorts {
 
     /// Whether the daemon has bound a port with this number, on any address.
     pub(crate) fn has(&self, protocol: types::network::Protocol, number: u16) -> bool {
-        let mut held = self.sockets.keys().filter_map(|port| port.port);
-        held.any(|port| port.number == number && domain_protocol(port.protocol) == protocol)
+        let mut reserved = self.sockets.keys().filter_map(|port| port.port);
+        reserved.any(|port| port.number == number && domain_protocol(port.protocol) == protocol)
     }
 }
 
@@ -140,23 +140,24 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let port = Frontend::port(address.ip(), Protocol::Tcp, address.port());
         let is_reserved =
-            |held: &ReservedPorts| held.has(types::network::Protocol::Tcp, address.port());
-        let mut held = ReservedPorts::default();
-        let conflicts = held.hold([port].iter());
+            |reserved: &ReservedPorts| reserved.has(types::network::Protocol::Tcp, address.port());
+        let mut reserved = ReservedPorts::default();
+        let conflicts = reserved.hold([port].iter());
         let own = format!("(pid {})", std::process::id());
         assert!(conflicts.len() == 1 && conflicts[0].1.ends_with(&own), "{conflicts:?}");
-        assert!(held.hold([port].iter()).is_empty(), "it conflicts once");
-        assert!(!is_reserved(&held));
+        assert!(reserved.hold([port].iter()).is_empty(), "it conflicts once");
+        assert!(!is_reserved(&reserved));
         drop(listener);
         // A process that another test starts has copies of all sockets until it executes its
         // program.
         eventually("the reservation", || {
-            assert!(held.hold([port].iter()).is_empty());
-            Ok(is_reserved(&held))
+            assert!(reserved.hold([port].iter()).is_empty());
+            Ok(is_reserved(&reserved))
         })
         .unwrap();
         std::net::TcpListener::bind(address).expect_err("it is held");
-        held.hold([].iter());
+        // An empty list releases the port.
+        reserved.hold([].iter());
         eventually("its release", || Ok(std::net::TcpListener::bind(address).is_ok())).unwrap();
     }
 }

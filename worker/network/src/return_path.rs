@@ -1,11 +1,12 @@
-//! Selects how replies of a task return to the node that has forwarded their request.
+//! Selects how replies of a task return to the node that has forwarded a request for a published
+//! port. Each node has its own MAC address on the ingress network.
 //!
 //! Replies get the MAC address of their node at the egress hook of the task's interface. Before
 //! Linux 5.16, which has no such hook, they take a detour through the loopback interface and use
 //! its ingress hook. Masquerading would not do, because all nodes have the same address on the
 //! ingress network, and each would have to know the kernels of the others.
 //!
-//! Recent kernels forbid changing the address in a user namespace. There the detour ends at a
+//! Recent kernels forbid changing the MAC address in a user namespace. There the detour ends at a
 //! neighbor entry for each node.
 
 use std::io::ErrorKind;
@@ -19,7 +20,7 @@ use rustix::net::netdevice::name_to_index;
 use crate::sandbox::Sandbox;
 use crate::{Error, namespace};
 
-/// The route of replies in a container. See [`ReplyHook`].
+/// The route of replies in a container: one for each of the three ways above.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ReplyRoute {
     #[default]

@@ -1,4 +1,5 @@
-//! Network interfaces of a container.
+//! Network interfaces of a container. Besides those on its networks, it can have one on the
+//! outbound bridge of the node, through which overlay networks reach the outside.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -32,8 +33,8 @@ pub struct Sandbox {
     /// Ports published in host mode, with all numbers assigned.
     #[serde(default)]
     pub host_ports: Vec<PublishedPort>,
-    /// Name of the task or container, for messages. Never stored, because a locked swarm has no
-    /// plain names on its disks.
+    /// Name of the task or container, for messages. Never stored, because a swarm that is locked
+    /// with a key must have no names in plaintext on its disks.
     #[serde(skip)]
     pub name: String,
     /// DNS zone of the names that only this container resolves, if there are any.
@@ -49,7 +50,6 @@ pub struct Interface {
     pub name: String,
     /// Its network; `None` for the outbound bridge.
     pub network: Option<NetworkId>,
-    /// Whether it is attached to the ingress network.
     pub is_ingress: bool,
     pub base: InterfaceKind,
     pub mac: Mac,
@@ -62,11 +62,11 @@ pub struct Interface {
     pub on_link: Vec<IpNet>,
     /// Default gateways, at most one per address family.
     pub gateways: Vec<IpAddr>,
-    /// Placeholder gateways for the return path of the routing mesh, one per address family, on the
-    /// ingress interface.
+    /// On the ingress interface: the gateways for replies to clients of published ports, one per
+    /// address family. They are placeholders for the node that has forwarded the request.
     #[serde(default)]
     pub mesh_gateways: Vec<IpAddr>,
-    /// The address under which the container sees the proxies of routes, on the ingress interface.
+    /// On the ingress interface: the source address that requests of the HTTP proxies have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy_address: Option<std::net::Ipv4Addr>,
     /// MTU requested by the user.
@@ -77,7 +77,6 @@ pub struct Interface {
     pub sysctls: BTreeMap<String, String>,
 }
 
-/// Kind of an interface.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum InterfaceKind {
@@ -350,7 +349,12 @@ fn plan_interface(
     let Some(first) = addresses.first() else {
         return Err(Error::NoAddress(spec.name.clone()));
     };
-    let gateways = local.iter().map(|(subnet, _)| subnet.gateway);
+    // Overlay networks (`is_global`) have external access through the outbound bridge only.
+    let gateways = if spec.internal || is_global {
+        Vec::new()
+    } else {
+        local.iter().map(|(subnet, _)| subnet.gateway).collect()
+    };
     Ok(Interface {
         name,
         network: Some(network.id),
@@ -363,8 +367,7 @@ fn plan_interface(
         mesh_gateways: mesh_gateways(network, &addresses),
         proxy_address: spec.proxy_address(),
         addresses,
-        // Overlay networks have external access through the outbound bridge only.
-        gateways: gateways.filter(|_| !spec.internal && !is_global).collect(),
+        gateways,
         requested_mtu: requested_mtu(network),
         sysctls: options.sysctls,
     })
@@ -373,7 +376,10 @@ fn plan_interface(
 /// Placeholder gateways of the ingress network. No container has these addresses, because every
 /// node answers for them.
 fn mesh_gateways(network: &Network, addresses: &[IpNet]) -> Vec<IpAddr> {
-    let subnets = network.subnets.iter().filter(|_| network.spec.ingress);
+    if !network.spec.ingress {
+        return Vec::new();
+    }
+    let subnets = network.subnets.iter();
     let own =
         subnets.filter(|subnet| addresses.iter().any(|address| subnet.subnet.contains(address)));
     own.map(|subnet| subnet.gateway).collect()

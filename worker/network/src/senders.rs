@@ -32,9 +32,7 @@ fn senders(state: &KernelState) -> BTreeSet<Sender> {
     let mut senders = BTreeSet::new();
     for (name, mac) in &state.port_macs {
         let link = state.links.get(name);
-        let Some(port) = link.and_then(|link| link.port.as_ref()) else {
-            continue;
-        };
+        let Some(port) = link.and_then(|link| link.port.as_ref()) else { continue };
         let mut sources: Vec<Option<IpAddr>> = Vec::new();
         if mac.starts_with(&NODE_MAC_PREFIX) {
             // `None` permits any address: nodes forward packets of clients of published ports.
@@ -46,10 +44,13 @@ fn senders(state: &KernelState) -> BTreeSet<Sender> {
             sources.push(Some(link_local(*mac).into()));
         }
         // Nodes send through the tunnel of the destination's subnet, so an endpoint behind one
-        // tunnel port (`is_answered_for`) may send through all tunnels of the bridge.
-        let own = [name];
-        let ports = tunnels.get(&port.bridge).filter(|_| port.is_answered_for);
-        for port in ports.map_or(&own[..], Vec::as_slice) {
+        // tunnel port (`suppresses_discovery`) may send through all tunnels of the bridge.
+        let own_port = [name];
+        let ports = match tunnels.get(&port.bridge) {
+            Some(tunnels) if port.suppresses_discovery => tunnels.as_slice(),
+            Some(_) | None => &own_port[..],
+        };
+        for port in ports {
             senders.extend(sources.iter().map(|address| Sender {
                 port: port.to_string(),
                 mac: *mac,
@@ -64,7 +65,7 @@ fn senders(state: &KernelState) -> BTreeSet<Sender> {
 fn tunnels(state: &KernelState) -> BTreeMap<&LinkName, Vec<&LinkName>> {
     let mut tunnels: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (name, link) in &state.links {
-        if let Some(port) = link.port.as_ref().filter(|port| port.is_answered_for) {
+        if let Some(port) = link.port.as_ref().filter(|port| port.suppresses_discovery) {
             tunnels.entry(&port.bridge).or_default().push(name);
         }
     }
@@ -93,6 +94,7 @@ mod tests {
         // One tunnel per subnet.
         let is_ipv6 = false;
         let tunnels = [1, 2].map(|vni| LinkName::tunnel(vni, is_ipv6));
+        // MAC addresses of containers start with 02:42, and those of nodes with 02:4e.
         let local = [2, 0x42, 10, 0, 0, 5];
         let remote = [2, 0x42, 10, 0, 0, 6];
         let node = [2, 0x4e, 0, 0, 0, 2];

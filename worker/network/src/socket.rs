@@ -31,6 +31,10 @@ const READ_BYTES: usize = 64 << 10;
 /// Maximum number of attempts for a dump that changed while it was read.
 const DUMP_ATTEMPTS_MAX: usize = 5;
 
+/// `NETLINK_ROUTE` is the default protocol, which rustix writes as `None`.
+const ROUTE: Option<Protocol> = None;
+const NO_GROUPS: u32 = 0;
+
 #[derive(Debug, Clone)]
 pub(crate) struct Request<M = RouteNetlinkMessage> {
     pub(crate) message: M,
@@ -76,7 +80,7 @@ enum ResponseKind<M> {
 impl Socket {
     /// Opens a route socket in the calling thread's namespace.
     pub(crate) fn open() -> io::Result<Self> {
-        Self::open_for(None)
+        Self::open_for(ROUTE)
     }
 }
 
@@ -90,7 +94,7 @@ impl<F> Socket<GenlMessage<F>> {
 impl<M> Socket<M> {
     fn open_for(protocol: Option<Protocol>) -> io::Result<Self> {
         Ok(Self {
-            fd: open(protocol, 0, SocketFlags::CLOEXEC)?,
+            fd: open(protocol, NO_GROUPS, SocketFlags::CLOEXEC)?,
             sequence: 0,
             received: Vec::with_capacity(READ_BYTES),
             messages: PhantomData,
@@ -117,7 +121,7 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
             self.send(&bytes)?;
             let mut is_done = false;
             while !is_done {
-                let (responses, _) = self.receive()?;
+                let (responses, _was_interrupted) = self.receive()?;
                 for response in responses {
                     let position = response.sequence.wrapping_sub(first) as usize;
                     if position >= batch.len() {
@@ -260,19 +264,19 @@ impl Notifications {
         // RTNLGRP_IPV4_NETCONF and RTNLGRP_IPV6_NETCONF are 24 and 25; group N has bit N - 1.
         const PARAMETERS: u32 = 1 << 23 | 1 << 24;
         const GROUPS: u32 = STATE | PARAMETERS;
-        let fd = open(None, GROUPS, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
+        let fd = open(ROUTE, GROUPS, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
         Ok(Self { fd })
     }
 
     /// Discards pending notifications. Returns whether there were any, except those about neighbors
-    /// on the links whose index is `ignored`.
-    pub(crate) fn drain(&self, ignored: impl Fn(u32) -> bool) -> bool {
+    /// on links for whose index `is_ignored` is true.
+    pub(crate) fn drain(&self, is_ignored: impl Fn(u32) -> bool) -> bool {
         let mut bytes = [0; 16 << 10];
         let mut found = false;
         loop {
             match rustix::net::recv(&self.fd, &mut bytes[..], RecvFlags::empty()) {
                 Ok((length, _)) => {
-                    found = found || !neighbor_link(&bytes[..length]).is_some_and(&ignored);
+                    found = found || !neighbor_link(&bytes[..length]).is_some_and(&is_ignored);
                 }
                 // The kernel has dropped notifications, which may have been relevant.
                 Err(Errno::NOBUFS) => found = true,
@@ -298,7 +302,7 @@ fn neighbor_link(bytes: &[u8]) -> Option<u32> {
     (28..=30).contains(&kind).then_some(index)
 }
 
-/// Without a protocol, the socket is a route socket.
+/// Opens a socket that receives the notifications of the multicast groups in the mask `groups`.
 fn open(protocol: Option<Protocol>, groups: u32, flags: SocketFlags) -> io::Result<OwnedFd> {
     let fd = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
     // Not permitted in a user namespace, where the default size must suffice.

@@ -1,4 +1,5 @@
-//! Desired or observed kernel state of the node's networks.
+//! Desired or observed kernel state of the node's networks. An FDB is the forwarding database of a
+//! bridge or a VXLAN device, and a VNI the VXLAN network identifier of a subnet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -45,7 +46,7 @@ impl From<LinkName> for String {
 }
 
 impl LinkName {
-    /// The outbound bridge, Docker's `docker_gwbridge`.
+    /// The bridge through which overlay networks reach the outside, Docker's `docker_gwbridge`.
     #[must_use]
     pub fn outbound() -> Self {
         Self::from(format!("{PREFIX}out"))
@@ -107,11 +108,11 @@ impl LinkName {
 
     /// Whether it is a bridge of this node, not of an overlay network.
     fn is_local_bridge(&self) -> bool {
-        *self == Self::outbound() || self.text.starts_with("sw-b") || !self.is_ours()
+        *self == Self::outbound() || self.text.starts_with("sw-b") || !self.has_our_prefix()
     }
 
     /// Whether it has our prefix. Of our links, only bridges that users have named lack it.
-    pub(crate) fn is_ours(&self) -> bool {
+    pub(crate) fn has_our_prefix(&self) -> bool {
         self.text.starts_with(PREFIX)
     }
 }
@@ -145,7 +146,7 @@ pub(crate) struct KernelState {
     pub(crate) tunnel_macs: BTreeMap<(LinkName, Mac), IpAddr>,
     /// Neighbor entries, with which bridges answer ARP and ND requests.
     pub(crate) neighbors: BTreeMap<(LinkName, IpAddr), Mac>,
-    /// The frames that bridge ports may send. Empty in an observed state, because the source guard
+    /// The frames that bridge ports may send. Empty in an observed state, because the packet filter
     /// compares its rules by itself.
     pub(crate) policy: PortPolicy,
 }
@@ -153,12 +154,12 @@ pub(crate) struct KernelState {
 impl KernelState {
     /// The bridges that users have named.
     pub(crate) fn named_bridges(&self) -> impl Iterator<Item = String> {
-        let named = self.links.keys().filter(|name| !name.is_ours());
+        let named = self.links.keys().filter(|name| !name.has_our_prefix());
         named.map(ToString::to_string)
     }
 
     /// Removes IPv6 if the kernel lacks it, and port isolation if it filters bridged packets.
-    pub(crate) fn adapt(&mut self, kernel: KernelSettings) {
+    pub(crate) fn adapt_to_kernel(&mut self, kernel: KernelSettings) {
         if !kernel.has_ipv6 {
             self.addresses.retain(|(_, address)| address.addr().is_ipv4());
             self.neighbors.retain(|(_, address), _| address.is_ipv4());
@@ -185,7 +186,9 @@ impl KernelState {
     pub(crate) fn keep_bridge_macs(&mut self, existing: &Self) {
         for (name, link) in &mut self.links {
             let existing = existing.links.get(name).and_then(|link| link.mac);
-            if let Some(mac) = existing.filter(|_| name.is_local_bridge()) {
+            if let Some(mac) = existing
+                && name.is_local_bridge()
+            {
                 link.mac = Some(mac);
             }
         }
@@ -234,11 +237,11 @@ pub(crate) struct BridgePort {
     /// Whether frames with broadcast and unknown destinations are flooded to it.
     pub(crate) floods: bool,
     /// Whether the bridge answers ARP and ND requests for endpoints behind it (`neigh_suppress`).
-    pub(crate) is_answered_for: bool,
+    pub(crate) suppresses_discovery: bool,
     /// Whether it only reaches ports that are not isolated, which is the machine itself.
     pub(crate) is_isolated: bool,
     /// Hairpin mode: a container can reach its own published port if `br_netfilter` is active.
-    pub(crate) reflects: bool,
+    pub(crate) is_hairpin: bool,
     /// Whether the bridge learns MAC addresses on it. Never desired, but it can be observed.
     pub(crate) learns: bool,
 }
@@ -248,21 +251,14 @@ impl BridgePort {
         Self {
             bridge,
             floods: true,
-            is_answered_for: false,
+            suppresses_discovery: false,
             is_isolated: false,
-            reflects: false,
+            is_hairpin: false,
             learns: false,
         }
     }
 
     pub(crate) fn tunnel(bridge: LinkName) -> Self {
-        Self {
-            bridge,
-            floods: false,
-            is_answered_for: true,
-            is_isolated: false,
-            reflects: false,
-            learns: false,
-        }
+        Self { floods: false, suppresses_discovery: true, ..Self::container(bridge) }
     }
 }

@@ -4,7 +4,6 @@ use types::NetworkId;
 
 use crate::plan::ChangeKind;
 
-/// Result of comparing the kernel state with the desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VerifyResult {
     /// Unexpected differences. All are repaired except those in `unrepaired`.

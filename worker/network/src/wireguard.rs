@@ -27,11 +27,12 @@ use netlink_packet_wireguard::{
 use rustix::io::Errno;
 use tunnel::{DesiredTunnels, PrivateKey, PublicKey, tunnel_address};
 
+use crate::message::{self, LinkState};
 use crate::mtu::VXLAN_IPV4_BYTES;
 use crate::socket::{Request, Socket};
 use crate::state::LinkName;
 pub(crate) use crate::state::WIREGUARD_DEVICE as DEVICE;
-use crate::{Error, message, observe};
+use crate::{Error, observe};
 
 /// The subnet of all tunnel addresses, as its first address and prefix length.
 const TUNNEL_ADDRESSES: (Ipv4Addr, u8) = (Ipv4Addr::new(240, 0, 0, 0), 4);
@@ -109,10 +110,9 @@ fn configure(desired: &DesiredTunnels) -> io::Result<bool> {
     }
     let largest_mtu = desired.networks.iter().map(|network| network.mtu).max();
     let mtu = LinkAttribute::Mtu(largest_mtu.unwrap_or_default() + VXLAN_IPV4_BYTES);
-    links.execute_one(message::set_link(index, vec![mtu], None))?;
+    links.execute_one(message::set_link(index, vec![mtu], LinkState::Unchanged))?;
     // Activated last, when the device has its key.
-    let is_up = Some(true);
-    let activate = message::set_link(index, Vec::new(), is_up);
+    let activate = message::set_link(index, Vec::new(), LinkState::Up);
     links.execute_one(activate).map_err(|error| {
         if has_errno(&error, Errno::ADDRINUSE) {
             let port = tunnel::PORT;
@@ -191,6 +191,7 @@ impl DeviceSocket {
     }
 }
 
+/// The settings of a WireGuard device, with its own public key and UDP port.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Device {
     key: Option<PublicKey>,
@@ -264,19 +265,19 @@ fn desired_peers(desired: &DesiredTunnels) -> BTreeMap<PublicKey, Peer> {
 
 /// Returns the changes to a device, as the attributes of one or more messages.
 fn plan(desired: &DesiredTunnels, found: &Device) -> Vec<Vec<WireguardAttribute>> {
-    let mut device = Vec::new();
+    let mut device_changes = Vec::new();
     if found.port != tunnel::PORT {
-        device.push(WireguardAttribute::ListenPort(tunnel::PORT));
+        device_changes.push(WireguardAttribute::ListenPort(tunnel::PORT));
     }
     let mut known = &found.peers;
     let no_peers = BTreeMap::new();
     if let Some(key) = desired.keys.first()
         && found.key != Some(key.public())
     {
-        device.push(WireguardAttribute::PrivateKey(*key.to_bytes()));
+        device_changes.push(WireguardAttribute::PrivateKey(*key.to_bytes()));
         // A new key ends all sessions. Peers that are added again start their handshakes at once.
         let flags = WireguardDeviceFlags::ReplacePeers;
-        device.push(WireguardAttribute::Flags(flags));
+        device_changes.push(WireguardAttribute::Flags(flags));
         known = &no_peers;
     }
     let wanted = desired_peers(desired);
@@ -290,9 +291,9 @@ fn plan(desired: &DesiredTunnels, found: &Device) -> Vec<Vec<WireguardAttribute>
         .map(|part| vec![WireguardAttribute::Peers(part.to_vec())])
         .collect();
     match messages.first_mut() {
-        Some(first) => first.extend(device),
-        None if device.is_empty() => {}
-        None => messages.push(device),
+        Some(first) => first.extend(device_changes),
+        None if device_changes.is_empty() => {}
+        None => messages.push(device_changes),
     }
     messages
 }

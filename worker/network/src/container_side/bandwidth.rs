@@ -1,8 +1,8 @@
 //! Limits the bandwidth of a container.
 //!
-//! Each direction has one `ifb` device with a token bucket, through which all interfaces redirect
-//! their packets. So the limit applies to their sum, and packets wait instead of being dropped. The
-//! devices are in the container's namespace and end with it.
+//! Each direction has one queue: an `ifb` pseudo-device with a token bucket, through which all
+//! interfaces redirect their packets. So the limit applies to their sum, and packets wait instead
+//! of being dropped. The devices are in the container's namespace and end with it.
 
 use std::io;
 
@@ -16,14 +16,14 @@ use netlink_packet_route::tc::{
 };
 use types::bandwidth::{Bandwidth, RECEIVE_QUEUE, SEND_QUEUE};
 
-use super::add;
+use super::execute_additions;
 use crate::socket::{Request, Socket};
 use crate::state::LinkName;
 use crate::{message, observe};
 
-/// The bucket holds the tokens of 20 ms, and the queue the packets of another 50 ms.
-const BURSTS_PER_SECOND: u64 = 50;
-const QUEUES_PER_SECOND: u64 = 20;
+/// The bucket holds 1/50 of the bytes of a second (20 ms), and the queue another 1/20 (50 ms).
+const BURST_DIVISOR: u64 = 50;
+const QUEUE_DIVISOR: u64 = 20;
 /// The bucket must hold the largest packet, and TCP needs room for some more.
 const BURST_PACKETS_MIN: u64 = 8;
 /// The rate of a direction without a limit.
@@ -74,7 +74,7 @@ fn add_queue(socket: &mut Socket, name: &str, rate: u64, mtu: u32) -> io::Result
         LinkAttribute::IfName(name.to_owned()),
         LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Ifb)]),
     ];
-    add(socket, &[create_request(RouteNetlinkMessage::NewLink(link))])?;
+    execute_additions(socket, &[create_request(RouteNetlinkMessage::NewLink(link))])?;
     let index = observe::index_of(socket, &LinkName::existing(name))?;
     // With IPv6, programs would see a link-local address on it. Kernels without IPv6 lack the file.
     let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
@@ -82,35 +82,34 @@ fn add_queue(socket: &mut Socket, name: &str, rate: u64, mtu: u32) -> io::Result
     let options = token_bucket(rate, mtu);
     bucket.attributes.push(TcAttribute::Options(options));
     let bucket = create_request(RouteNetlinkMessage::NewQueueDiscipline(bucket));
-    let is_up = Some(true);
-    add(socket, &[bucket, message::set_link(index, vec![], is_up)])?;
+    execute_additions(socket, &[bucket, message::set_link(index, vec![], message::LinkState::Up)])?;
     Ok(index)
 }
 
 fn token_bucket(rate: u64, mtu: u32) -> Vec<TcOption> {
-    let word = |number: u64| u32::try_from(number).unwrap_or(u32::MAX).to_ne_bytes();
-    let burst = (rate / BURSTS_PER_SECOND).max(BURST_PACKETS_MIN * u64::from(mtu)).min(BYTES_MAX);
-    let limit = (burst + rate / QUEUES_PER_SECOND).min(BYTES_MAX);
+    let u32_bytes = |number: u64| u32::try_from(number).unwrap_or(u32::MAX).to_ne_bytes();
+    let burst = (rate / BURST_DIVISOR).max(BURST_PACKETS_MIN * u64::from(mtu)).min(BYTES_MAX);
+    let limit = (burst + rate / QUEUE_DIVISOR).min(BYTES_MAX);
     // `struct tc_tbf_qopt`: the rate (bytes 0..12), no peak rate (12..24), the limit (24..28), and
     // two sizes that `TCA_TBF_BURST` replaces.
     let mut parameters = vec![0; 36];
     parameters[1] = TC_LINKLAYER_ETHERNET;
-    parameters[8..12].copy_from_slice(&word(rate));
-    parameters[24..28].copy_from_slice(&word(limit));
+    parameters[8..12].copy_from_slice(&u32_bytes(rate));
+    parameters[24..28].copy_from_slice(&u32_bytes(limit));
     let options = [
         (TCA_TBF_PARMS, parameters),
         (TCA_TBF_RATE64, rate.to_ne_bytes().into()),
-        (TCA_TBF_BURST, word(burst).into()),
+        (TCA_TBF_BURST, u32_bytes(burst).into()),
     ];
     let option = |(kind, value)| TcOption::Other(DefaultNla::new(kind, value));
     options.map(option).into()
 }
 
-/// Sends all packets that pass a hook of an interface through a queue.
+/// Sends all packets that pass the ingress or egress `hook` of an interface through a queue.
 fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::Result<()> {
     let mut hooks = tc_message(interface, TcHandle::CLSACT, "clsact");
     hooks.header.handle.major = TcHandle::CLSACT.major;
-    add(socket, &[create_request(RouteNetlinkMessage::NewQueueDiscipline(hooks))])?;
+    execute_additions(socket, &[create_request(RouteNetlinkMessage::NewQueueDiscipline(hooks))])?;
 
     let parent = TcHandle { minor: hook, ..TcHandle::CLSACT };
     let mut filter = tc_message(interface, parent, TcFilterU32::KIND);
@@ -138,7 +137,7 @@ fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::R
         TcOption::U32(TcFilterU32Option::Selector(match_all)),
         TcOption::U32(TcFilterU32Option::Action(vec![action])),
     ]));
-    add(socket, &[create_request(RouteNetlinkMessage::NewTrafficFilter(filter))])
+    execute_additions(socket, &[create_request(RouteNetlinkMessage::NewTrafficFilter(filter))])
 }
 
 fn tc_message(link: u32, parent: TcHandle, kind: &str) -> TcMessage {

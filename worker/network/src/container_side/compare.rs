@@ -1,6 +1,6 @@
 //! Compares the network namespace of a container with its desired configuration.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::route::{RouteAttribute, RouteHeader, RouteMessage};
 
-use crate::machine_subnets::ip;
+use crate::machine_subnets::route_ip;
 use crate::namespace;
 use crate::observe;
 use crate::sandbox::{Interface, Sandbox};
@@ -19,9 +19,9 @@ use crate::state::LinkName;
 /// Destination (`None` for a default route), gateway and interface index in the main table.
 type Route = (Option<IpNet>, Option<IpAddr>, u32);
 
-/// Describes each part of the configuration by [`super::set_up`] that the namespace lacks. Objects
-/// that programs of the container have added are ignored.
-pub(crate) fn missing(
+/// Describes each interface, address and route of `sandbox` that the namespace lacks. `mtus` has
+/// one entry for each interface. Objects that programs of the container have added are ignored.
+pub(crate) fn missing_parts(
     namespace: &OwnedFd,
     sandbox: &Sandbox,
     mtus: &[u32],
@@ -38,7 +38,8 @@ pub(crate) fn missing(
                 missing.push(format!("add interface {name}"));
                 continue;
             };
-            let link = observe::link(message, &std::collections::BTreeMap::new());
+            let no_bridge_names = BTreeMap::new();
+            let link = observe::link(message, &no_bridge_names);
             if !link.is_up || link.mtu != *mtu {
                 missing.push(format!("set up interface {name}"));
             }
@@ -70,9 +71,7 @@ fn wanted_routes(interface: &Interface, index: u32) -> Vec<Route> {
 fn routes(socket: &mut Socket) -> io::Result<BTreeSet<Route>> {
     let mut routes = BTreeSet::new();
     for response in socket.dump(RouteNetlinkMessage::GetRoute(RouteMessage::default()))? {
-        let RouteNetlinkMessage::NewRoute(route) = response else {
-            continue;
-        };
+        let RouteNetlinkMessage::NewRoute(route) = response else { continue };
         if route.header.table != RouteHeader::RT_TABLE_MAIN {
             continue;
         }
@@ -81,8 +80,8 @@ fn routes(socket: &mut Socket) -> io::Result<BTreeSet<Route>> {
         let mut index = 0;
         for attribute in &route.attributes {
             match attribute {
-                RouteAttribute::Destination(address) => destination = ip(address),
-                RouteAttribute::Gateway(address) => gateway = ip(address),
+                RouteAttribute::Destination(address) => destination = route_ip(address),
+                RouteAttribute::Gateway(address) => gateway = route_ip(address),
                 RouteAttribute::Oif(oif) => index = *oif,
                 _ => {}
             }

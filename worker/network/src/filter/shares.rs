@@ -1,4 +1,5 @@
-//! Weights that give the candidates of a trial their share of new connections.
+//! Weights for a canary or blue-green deployment. They give the tasks of the new version, the
+//! candidates, their share of new connections. The tasks of the old version are called stable.
 
 use std::collections::BTreeMap;
 
@@ -6,26 +7,35 @@ use nft::SLOTS_MAX;
 use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::{NetworkId, ServiceId};
 
-/// The largest deviation from the share, in millionths, that is accepted to keep weights small.
-/// Larger weights need more slots in the load balancer table of every container.
+/// The largest deviation from the share, in millionths, that is accepted to keep weights small. A
+/// task takes one slot per unit of weight in the load balancer table of every container.
 const ERROR_TOLERATED: u64 = 500;
 
+/// A number of tasks, or the weight of one task, for each of the two versions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Sides {
+    stable: u64,
+    candidate: u64,
+}
+
 /// The weights of a stable task and of a candidate, for services whose candidates have a share.
-pub(super) struct Shares(BTreeMap<(ServiceId, NetworkId), [u32; 2]>);
+pub(super) struct Shares(BTreeMap<(ServiceId, NetworkId), Sides>);
 
 impl Shares {
+    /// `is_omitted` returns whether the load balancer leaves out a task on a network.
     pub(super) fn new(
         endpoints: &EndpointTable,
-        is_lost: impl Fn(&TaskEndpoint, NetworkId) -> bool,
+        is_omitted: impl Fn(&TaskEndpoint, NetworkId) -> bool,
     ) -> Self {
-        let mut counts: BTreeMap<_, [u64; 2]> = BTreeMap::new();
+        let mut counts: BTreeMap<_, Sides> = BTreeMap::new();
         let tasks = endpoints.tasks.values();
         for task in tasks.filter(|task| task.serving && share(endpoints, task.service) > 0) {
-            for attachment in
-                task.attachments.iter().filter(|attachment| !is_lost(task, attachment.network))
-            {
-                let sides = counts.entry((task.service, attachment.network)).or_default();
-                sides[usize::from(task.is_candidate)] += 1;
+            let networks = task.attachments.iter().map(|attachment| attachment.network);
+            for network in networks.filter(|network| !is_omitted(task, *network)) {
+                let sides = counts.entry((task.service, network)).or_default();
+                let count =
+                    if task.is_candidate { &mut sides.candidate } else { &mut sides.stable };
+                *count += 1;
             }
         }
         let weigh = |((service, network), sides)| {
@@ -35,8 +45,11 @@ impl Shares {
     }
 
     pub(super) fn weight(&self, task: &TaskEndpoint, network: NetworkId) -> u32 {
-        let weights = self.0.get(&(task.service, network));
-        weights.map_or(task.weight.into(), |weights| weights[usize::from(task.is_candidate)])
+        let Some(weights) = self.0.get(&(task.service, network)) else {
+            return task.weight.into();
+        };
+        let weight = if task.is_candidate { weights.candidate } else { weights.stable };
+        u32::try_from(weight).unwrap_or(u32::MAX)
     }
 }
 
@@ -52,23 +65,25 @@ fn share(endpoints: &EndpointTable, service: ServiceId) -> u64 {
 
 /// Returns the weights of a stable task and of a candidate, given the numbers of both: the smallest
 /// ones that give `share` percent, or else the closest ones that fit into [`SLOTS_MAX`] slots.
-fn weights([stable, candidates]: [u64; 2], share: u64) -> [u32; 2] {
-    if stable == 0 || candidates == 0 {
-        return [1, 1];
+fn weights(tasks: Sides, share: u64) -> Sides {
+    if tasks.stable == 0 || tasks.candidate == 0 {
+        return Sides { stable: 1, candidate: 1 };
     }
     if share >= 100 {
-        return [0, 1];
+        return Sides { stable: 0, candidate: 1 };
     }
-    let slots = |[old, new]: [u64; 2]| old * stable + new * candidates;
-    let error =
-        |pair: [u64; 2]| (pair[1] * candidates * 1_000_000 / slots(pair)).abs_diff(share * 10_000);
-    // For each weight `old` of a stable task, the rounded weight of a candidate that gives the
-    // share.
-    let divisor = (100 - share) * candidates;
-    let pair = |old: u64| [old, ((old * stable * share + divisor / 2) / divisor).max(1)];
+    let slots = |pair: Sides| pair.stable * tasks.stable + pair.candidate * tasks.candidate;
+    let error = |pair: Sides| {
+        (pair.candidate * tasks.candidate * 1_000_000 / slots(pair)).abs_diff(share * 10_000)
+    };
+    // For a weight of a stable task, the rounded weight of a candidate that gives the share.
+    let divisor = (100 - share) * tasks.candidate;
+    let pair = |stable: u64| Sides {
+        stable,
+        candidate: ((stable * tasks.stable * share + divisor / 2) / divisor).max(1),
+    };
     let fitting = (1..).map(pair).take_while(|pair| slots(*pair) <= SLOTS_MAX as u64);
-    let best = fitting.min_by_key(|pair| error(*pair).max(ERROR_TOLERATED));
-    best.unwrap_or(pair(1)).map(|weight| u32::try_from(weight).unwrap_or(u32::MAX))
+    fitting.min_by_key(|pair| error(*pair).max(ERROR_TOLERATED)).unwrap_or(pair(1))
 }
 
 #[cfg(test)]
@@ -77,11 +92,12 @@ mod tests {
 
     #[test]
     fn side_without_tasks_leaves_everything_to_the_other() {
-        // Both pairs are `[stable, candidate]`: first the numbers of tasks, then their weights.
-        assert_eq!(weights([3, 1], 5), [19, 3]);
-        assert_eq!(weights([3, 3], 100), [0, 1]);
-        assert_eq!(weights([3, 0], 100), [1, 1]);
-        assert_eq!(weights([0, 1], 5), [1, 1]);
+        // The argument has the numbers of tasks, and the result their weights.
+        let sides = |stable, candidate| Sides { stable, candidate };
+        assert_eq!(weights(sides(3, 1), 5), sides(19, 3));
+        assert_eq!(weights(sides(3, 3), 100), sides(0, 1));
+        assert_eq!(weights(sides(3, 0), 100), sides(1, 1));
+        assert_eq!(weights(sides(0, 1), 5), sides(1, 1));
     }
 
     #[test]
@@ -90,8 +106,9 @@ mod tests {
             (1..=100_u64).flat_map(|count| (1..100).map(move |percent| (count, percent)))
         {
             let candidates = (stable * share).div_ceil(100);
-            let [old, new] = weights([stable, candidates], share).map(u64::from);
-            let thousandths = new * candidates * 1000 / (old * stable + new * candidates);
+            let weights = weights(Sides { stable, candidate: candidates }, share);
+            let slots = weights.candidate * candidates;
+            let thousandths = slots * 1000 / (weights.stable * stable + slots);
             assert!(thousandths.abs_diff(share * 10) <= 10, "{share}% of {stable}: {thousandths}");
         }
     }

@@ -10,10 +10,13 @@ use types::{NodeId, TaskId};
 use super::*;
 
 const VIP: &str = "10.0.1.2/24";
+/// Whether a task gets new connections.
+const SERVING: bool = true;
+const DRAINING: bool = false;
 
 /// A service as seen by node 1. Each pair is the number of a node and whether its task serves. The
 /// task of node N has the address 10.0.1.(10 + N).
-fn view(nodes: &[(u128, bool)]) -> NetworkInputs {
+fn service_on(nodes: &[(u128, bool)]) -> NetworkInputs {
     let network = NetworkId::from_number(1);
     let service = ServiceId::from_number(1);
     let task = |(number, serving): &(u128, bool)| {
@@ -55,12 +58,12 @@ fn view(nodes: &[(u128, bool)]) -> NetworkInputs {
     NetworkInputs::new(NodeId::from_number(1), vec![], Arc::new(endpoints))
 }
 
-/// The numbers of the nodes that receive new connections while the `lost` nodes are dead.
-fn backends_of(view: NetworkInputs, lost: &[u128]) -> Vec<u8> {
-    let lost = lost.iter().map(|number| NodeId::from_number(*number));
-    let view = view.with_dead_nodes(Arc::new(lost.collect()));
-    let inputs = BalancerInputs::of(&view);
-    let services = &inputs.by_network[&NetworkId::from_number(1)];
+/// The numbers of the nodes that receive new connections while the `dead` nodes are dead.
+fn receiving_nodes(inputs: NetworkInputs, dead: &[u128]) -> Vec<u8> {
+    let dead = dead.iter().map(|number| NodeId::from_number(*number));
+    let inputs = inputs.with_dead_nodes(Arc::new(dead.collect()));
+    let balancer = BalancerInputs::of(&inputs);
+    let services = &balancer.by_network[&NetworkId::from_number(1)];
     let frontend = Frontend::address("10.0.1.2".parse().unwrap());
     let serving = services[&frontend].backends.iter().filter(|backend| backend.weight > 0);
     let mut nodes: Vec<u8> = serving
@@ -75,8 +78,8 @@ fn backends_of(view: NetworkInputs, lost: &[u128]) -> Vec<u8> {
 
 #[test]
 fn dead_nodes_are_skipped_if_others_exist() {
-    let all = [(1, true), (2, true), (3, true)];
-    for (lost, expected) in [
+    let all = [(1, SERVING), (2, SERVING), (3, SERVING)];
+    for (dead, expected) in [
         (&[][..], &[1, 2, 3][..]),
         (&[3], &[1, 2]),
         (&[2, 3], &[1]),
@@ -85,34 +88,34 @@ fn dead_nodes_are_skipped_if_others_exist() {
         (&[1, 2, 3], &[1]),
         (&[9], &[1, 2, 3]),
     ] {
-        assert_eq!(backends_of(view(&all), lost), expected, "{lost:?}");
+        assert_eq!(receiving_nodes(service_on(&all), dead), expected, "{dead:?}");
     }
 }
 
 #[test]
 fn draining_tasks_keep_flows_and_dead_nodes_lose_them() {
-    let view = view(&[(1, true), (2, false), (3, true)]);
-    let backend_count = |view: &NetworkInputs| {
-        let inputs = BalancerInputs::of(view);
-        let services = &inputs.by_network[&NetworkId::from_number(1)];
+    let inputs = service_on(&[(1, SERVING), (2, DRAINING), (3, SERVING)]);
+    let backend_count = |inputs: &NetworkInputs| {
+        let balancer = BalancerInputs::of(inputs);
+        let services = &balancer.by_network[&NetworkId::from_number(1)];
         services.values().map(|target| target.backends.len()).sum::<usize>()
     };
-    assert_eq!(backend_count(&view), 3);
-    let lost = Arc::new([NodeId::from_number(3)].into());
-    assert_eq!(backend_count(&view.with_dead_nodes(lost)), 2);
+    assert_eq!(backend_count(&inputs), 3);
+    let dead = Arc::new([NodeId::from_number(3)].into());
+    assert_eq!(backend_count(&inputs.with_dead_nodes(dead)), 2);
 }
 
 #[test]
 fn no_node_is_skipped_if_all_are_dead() {
-    let elsewhere = [(2, true), (3, true), (4, false)];
-    for (lost, expected) in [
+    let elsewhere = [(2, SERVING), (3, SERVING), (4, DRAINING)];
+    for (dead, expected) in [
         (&[2][..], &[3][..]),
         (&[2, 3], &[2, 3]),
         (&[2, 3, 4], &[2, 3]),
         // Tasks that do not serve are no replacement for those on dead nodes.
         (&[3, 4], &[2]),
     ] {
-        assert_eq!(backends_of(view(&elsewhere), lost), expected, "{lost:?}");
+        assert_eq!(receiving_nodes(service_on(&elsewhere), dead), expected, "{dead:?}");
     }
 }
 
@@ -140,10 +143,11 @@ fn dns_queries_are_redirected_to_the_server_port() {
         };
         Sandbox::new(TaskId::from_number(1), vec![interface])
     };
-    let inputs = BalancerInputs::default();
+    let balancer = BalancerInputs::default();
     let user_network = Some(NetworkId::from_number(1));
+    let is_ingress = false;
     for network in [user_network, None, Some(crate::DEFAULT_BRIDGE)] {
-        let services = inputs.inside(&sandbox(network, false));
+        let services = balancer.for_container(&sandbox(network, is_ingress));
         assert_eq!(services.len(), 2, "by UDP and TCP");
         for (requested, target) in services {
             assert_eq!(requested.address, NAMES_ADDRESS);
@@ -152,25 +156,28 @@ fn dns_queries_are_redirected_to_the_server_port() {
         }
     }
     // A container whose only interface is on the ingress network has no DNS server.
-    assert_eq!(inputs.inside(&sandbox(user_network, true)).len(), 0);
+    let is_ingress = true;
+    assert_eq!(balancer.for_container(&sandbox(user_network, is_ingress)).len(), 0);
 }
 
 #[test]
 fn other_side_of_a_trial_takes_over_unless_it_has_no_share() {
-    // The stable task is on node 2, and the candidate on node 3.
-    for (share, stable_serves, lost, expected) in [
-        (0, true, &[][..], &[2][..]),
-        (0, true, &[2], &[2]),
-        (0, false, &[], &[]),
-        (5, true, &[], &[2, 3]),
-        (5, true, &[2], &[3]),
-        (100, true, &[], &[3]),
-        (100, true, &[3], &[2]),
+    // A canary deployment: the old version runs on node 2, and the new one, the candidate, on node
+    // 3. `share` is the percentage of connections for the candidate.
+    for (share, stable_serves, dead, expected) in [
+        (0, SERVING, &[][..], &[2][..]),
+        (0, SERVING, &[2], &[2]),
+        (0, DRAINING, &[], &[]),
+        (5, SERVING, &[], &[2, 3]),
+        (5, SERVING, &[2], &[3]),
+        (100, SERVING, &[], &[3]),
+        (100, SERVING, &[3], &[2]),
     ] {
-        let mut endpoints = EndpointTable::clone(&view(&[(2, stable_serves), (3, true)]).endpoints);
+        let mut endpoints =
+            EndpointTable::clone(&service_on(&[(2, stable_serves), (3, SERVING)]).endpoints);
         Arc::make_mut(endpoints.tasks.values_mut().next_back().unwrap()).is_candidate = true;
         Arc::make_mut(endpoints.services.values_mut().next().unwrap()).candidate_share = share;
-        let view = NetworkInputs::new(NodeId::from_number(1), vec![], Arc::new(endpoints));
-        assert_eq!(backends_of(view, lost), expected, "{share}% without {lost:?}");
+        let inputs = NetworkInputs::new(NodeId::from_number(1), vec![], Arc::new(endpoints));
+        assert_eq!(receiving_nodes(inputs, dead), expected, "{share}% without {dead:?}");
     }
 }

@@ -7,9 +7,11 @@ use std::io;
 use std::time::Duration;
 
 use super::{Callers, contains_port};
-use crate::program::run;
+use crate::program::{NO_INPUT, run};
 
 const PROGRAM: &str = "firewall-cmd";
+/// The pattern that matches the interfaces of containers.
+const OUR_INTERFACES: &str = "sw-+";
 
 /// Time limit of a change. It is long, because the program waits while firewalld starts or reloads.
 const CHANGE_LIMIT: Duration = Duration::from_secs(120);
@@ -19,7 +21,7 @@ const QUERY_LIMIT: Duration = Duration::from_secs(5);
 /// The exit status if an administrator has put the interface into another zone.
 const ZONE_CONFLICT: i32 = 18;
 
-/// The services of firewalld that contain ports of nodes or routes.
+/// The services of firewalld that contain ports of nodes, or of the HTTP proxy.
 const SERVICES: [(&str, &str); 4] = [
     ("http", "80/tcp"),
     ("https", "443/tcp"),
@@ -27,12 +29,9 @@ const SERVICES: [(&str, &str); 4] = [
     ("wireguard", "51820/udp"),
 ];
 
-/// Makes the zone contain `interfaces` instead of `trusted`, the interfaces that were added before.
-pub(super) fn admit(
-    interfaces: &BTreeSet<String>,
-    trusted: &mut BTreeSet<String>,
-) -> io::Result<()> {
-    let removed = trusted.difference(interfaces);
+/// Makes the zone contain `interfaces` instead of those in `added`, and updates `added`.
+pub(super) fn admit(interfaces: &BTreeSet<String>, added: &mut BTreeSet<String>) -> io::Result<()> {
+    let removed = added.difference(interfaces);
     let removals = removed.map(|name| format!("--remove-interface={name}"));
     let additions = interfaces.iter().map(|interface| format!("--add-interface={interface}"));
     for changes in [additions.collect::<Vec<_>>(), removals.collect()] {
@@ -40,19 +39,20 @@ pub(super) fn admit(
             continue;
         }
         let arguments = [vec!["--zone=trusted".to_owned()], changes].concat();
-        let finished = run(PROGRAM, &arguments, "", CHANGE_LIMIT)?;
+        let finished = run(PROGRAM, &arguments, NO_INPUT, CHANGE_LIMIT)?;
         if finished.status.code() != Some(ZONE_CONFLICT) {
-            finished.output()?;
+            finished.require_success()?;
         }
     }
-    trusted.clone_from(interfaces);
+    added.clone_from(interfaces);
     Ok(())
 }
 
 /// The descriptions of the default zone, and of the active ones in which the callers can be.
 pub(super) fn zones_in_use(callers: Callers) -> io::Result<Vec<String>> {
-    let list = |option| run(PROGRAM, &[option], "", QUERY_LIMIT)?.output();
+    let list = |option| run(PROGRAM, &[option], NO_INPUT, QUERY_LIMIT)?.require_success();
     let all = list("--list-all-zones")?;
+    // The first line of an active zone ends with "(active)" or "(default, active)".
     let active = all.split("\n\n").filter(|zone| zone.contains("active)"));
     let is_public = |zone: &str| {
         let has_no_sources = zone.lines().any(|line| line.trim() == "sources:");
@@ -82,7 +82,8 @@ pub(super) fn is_open(zones: &[String], protocol: &str, port: u16) -> bool {
         };
         // The zone of the containers accepts everything, but not from other machines.
         let mut members = values("interfaces:").chain(values("sources:"));
-        let has_only_containers = members.next() == Some("sw-+") && members.next().is_none();
+        let has_only_containers =
+            members.next() == Some(OUR_INTERFACES) && members.next().is_none();
         values("target:").any(|target| target == "ACCEPT" && !has_only_containers)
             || values("ports:").any(has_port)
             || values("services:").any(has_service)

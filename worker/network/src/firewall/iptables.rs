@@ -1,8 +1,8 @@
 //! Firewalls that consist of iptables rules, such as ufw and that of Docker.
 //!
-//! Our rules are in the chain FORWARD, directly before the place where it drops all that is left.
-//! So they only replace the default: `ufw route deny`, the chain DOCKER-USER and the isolation of
-//! Docker's own containers still apply.
+//! Our rules are in the chain FORWARD, directly before the rule or policy that drops all remaining
+//! packets. So they only replace the default: `ufw route deny`, the chain DOCKER-USER and the
+//! isolation of Docker's own containers still apply.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,10 +12,10 @@ use nft::foreign::Firewalls;
 use types::host_check::Firewall;
 
 use super::{Callers, contains_port};
-use crate::program::{is_installed, run};
+use crate::program::{NO_INPUT, is_installed, run};
 
 /// The end of each of our rules.
-const OURS: &str = "-m comment --comment swarmd -j ACCEPT";
+const OUR_SUFFIX: &str = "-m comment --comment swarmd -j ACCEPT";
 
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
@@ -27,30 +27,30 @@ const DEPTH_MAX: usize = 4;
 pub(super) fn programs(firewalls: Firewalls) -> Vec<String> {
     let tables = [
         ("iptables", "nft", firewalls.has_iptables),
-        ("iptables", "legacy", has_legacy("ip")),
+        ("iptables", "legacy", has_legacy_table_of("ip")),
         ("ip6tables", "nft", firewalls.has_ip6tables),
-        ("ip6tables", "legacy", has_legacy("ip6")),
+        ("ip6tables", "legacy", has_legacy_table_of("ip6")),
     ];
     let existing = tables.into_iter().filter(|(.., exists)| *exists);
     let program = |(plain, variant, _): (&str, &str, bool)| {
-        let specific = Some(format!("{plain}-{variant}")).filter(|name| is_installed(name));
-        specific.unwrap_or_else(|| plain.to_owned())
+        let specific = format!("{plain}-{variant}");
+        if is_installed(&specific) { specific } else { plain.to_owned() }
     };
     existing.map(program).collect()
 }
 
 pub(super) fn has_legacy_table() -> bool {
-    has_legacy("ip") || has_legacy("ip6")
+    has_legacy_table_of("ip") || has_legacy_table_of("ip6")
 }
 
-fn has_legacy(family: &str) -> bool {
+fn has_legacy_table_of(family: &str) -> bool {
     let names = std::fs::read_to_string(format!("/proc/thread-self/net/{family}_tables_names"));
     names.is_ok_and(|names| names.lines().any(|name| name == "filter"))
 }
 
 /// The rules of the filter table, as `iptables -S` prints them.
 pub(super) fn list(program: &str) -> io::Result<String> {
-    run(program, &["-w", "-S"], "", TIME_LIMIT)?.output()
+    run(program, &["-w", "-S"], NO_INPUT, TIME_LIMIT)?.require_success()
 }
 
 /// Makes these the only interfaces that our rules admit.
@@ -63,7 +63,7 @@ pub(super) fn admit(program: &str, interfaces: &BTreeSet<String>) -> io::Result<
     if !changes.is_empty() {
         let input = format!("*filter\n{}\nCOMMIT\n", changes.join("\n"));
         let restore = format!("{program}-restore");
-        run(&restore, &["-w", "--noflush"], &input, TIME_LIMIT)?.output()?;
+        run(&restore, &["-w", "--noflush"], &input, TIME_LIMIT)?.require_success()?;
         tracing::info!(program, ?interfaces, "admitted containers in the firewall");
     }
     Ok(())
@@ -73,7 +73,7 @@ pub(super) fn admit(program: &str, interfaces: &BTreeSet<String>) -> io::Result<
 fn plan(rules: &str, interfaces: &BTreeSet<String>) -> Vec<String> {
     let forward: Vec<&str> = rules_of(rules, "FORWARD").collect();
     let (existing, mut desired): (Vec<&str>, Vec<&str>) =
-        forward.iter().partition(|rule| rule.ends_with(OURS));
+        forward.iter().partition(|rule| rule.ends_with(OUR_SUFFIX));
     // An open firewall needs no rules of ours. Existing ones stay, as it may only be reloading.
     if existing.is_empty() && !is_closed(rules, "FORWARD") {
         return vec![];
@@ -85,7 +85,7 @@ fn plan(rules: &str, interfaces: &BTreeSet<String>) -> Vec<String> {
     let position = first_drop.unwrap_or(desired.len());
     let our_rules: Vec<String> = interfaces
         .iter()
-        .flat_map(|name| ["-i", "-o"].map(|direction| format!("{direction} {name} {OURS}")))
+        .flat_map(|name| ["-i", "-o"].map(|direction| format!("{direction} {name} {OUR_SUFFIX}")))
         .collect();
     desired.splice(position..position, our_rules.iter().map(String::as_str));
     if desired == forward {
@@ -110,7 +110,7 @@ fn is_closed(rules: &str, chain: &str) -> bool {
         || rules_of(rules, chain).any(|rule| drops_all(rules, rule, DEPTH_MAX))
 }
 
-/// Whether no packet gets past a rule.
+/// Whether no packet gets past a rule. Follows jumps through at most `depth` chains.
 fn drops_all(rules: &str, rule: &str, depth: usize) -> bool {
     match rule.strip_prefix("-j ").and_then(|rest| rest.split(' ').next()) {
         Some("DROP" | "REJECT") => true,
@@ -128,8 +128,8 @@ pub(super) fn firewall(rules: &str) -> Option<Firewall> {
     is_closed(rules, "INPUT").then_some(firewall)
 }
 
-/// Whether a rule opens a port: by its number, or for nodes with all ports of a source or
-/// interface.
+/// Whether a rule opens a port by its number. For [`Callers::Nodes`], a rule that accepts all ports
+/// of a source or an interface counts too.
 pub(super) fn is_open(rules: &str, protocol: &str, port: u16, callers: Callers) -> bool {
     rules.lines().any(|line| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -155,8 +155,8 @@ mod tests {
 
     #[test]
     fn rules_replace_only_the_default_of_the_firewall() {
-        let ours = format!("-A FORWARD -i sw-+ {OURS}\n-A FORWARD -o sw-+ {OURS}\n");
-        let stale = format!("{DOCKER}{ours}-A FORWARD -i br0 {OURS}\n");
+        let ours = format!("-A FORWARD -i sw-+ {OUR_SUFFIX}\n-A FORWARD -o sw-+ {OUR_SUFFIX}\n");
+        let stale = format!("{DOCKER}{ours}-A FORWARD -i br0 {OUR_SUFFIX}\n");
         // `-I N` inserts at position N; `-D -i` and `-D -o` delete our rule of that direction.
         for (rules, expected) in [
             ("-P FORWARD ACCEPT\n", ""),

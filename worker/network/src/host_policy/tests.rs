@@ -1,11 +1,12 @@
-//! Interfaces and nodes from which VXLAN packets are accepted.
+//! Interfaces on which VXLAN packets are accepted.
 
 use ipnet::IpNet;
 
 use super::*;
 use crate::state::LinkName;
 
-/// The VXLAN interfaces of a fixed machine for these data path addresses, separated by spaces.
+/// The VXLAN interfaces of a fixed machine for these data path addresses, separated by spaces. An
+/// empty list means all interfaces, and `None` that no interface has such an address.
 fn interfaces(data_path: &str) -> Option<Vec<String>> {
     let address = |(address, link): (&str, &str)| {
         let address: IpNet = address.parse().unwrap();
@@ -29,7 +30,7 @@ fn interfaces(data_path: &str) -> Option<Vec<String>> {
     };
     let addresses: Vec<IpAddr> =
         data_path.split_ascii_whitespace().map(|address| address.parse().unwrap()).collect();
-    let interfaces = interfaces_of(&addresses, &observed)?;
+    let interfaces = receiving_interfaces(&addresses, &observed)?;
     Some(interfaces.into_iter().collect())
 }
 

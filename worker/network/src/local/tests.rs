@@ -22,7 +22,7 @@ fn pools_in_use_are_skipped() {
     let node = NodeId::from_number(1);
     let taken = [net("172.17.0.0/16"), net("172.18.4.0/24"), net("10.0.0.0/8")];
     assert!(subnets.choose(SubnetPurpose::Outbound, node, &taken).unwrap());
-    assert!(!subnets.choose(SubnetPurpose::Outbound, node, &taken).unwrap());
+    assert!(!subnets.choose(SubnetPurpose::Outbound, node, &taken).unwrap(), "chosen only once");
     let [ipv4, ipv6] = subnets.outbound() else { panic!("{subnets:?}") };
     assert_eq!((ipv4.subnet, ipv4.gateway), (net("172.19.0.0/16"), "172.19.0.1".parse().unwrap()));
     assert!(net("fd00::/8").contains(&ipv6.subnet) && ipv6.subnet.prefix_len() == 64);
@@ -47,6 +47,7 @@ fn addresses_are_allocated_in_order() {
         assert_eq!(allocated, expected);
         taken.insert(allocated.parse::<IpNet>().unwrap().addr());
     }
+    // A released address is used again before the last free one.
     taken.remove(&"10.5.0.2".parse().unwrap());
     assert_eq!(allocate(&taken).unwrap(), "10.5.0.2/29");
     taken.insert("10.5.0.2".parse().unwrap());
@@ -107,9 +108,11 @@ fn unused_outbound_bridge_gets_another_subnet() {
     };
     let first = net("172.17.0.0/16");
     let second = net("172.18.0.0/16");
-    assert_eq!(choose(true, &[]), first);
-    assert_eq!(choose(true, &[first]), first, "a bridge in use keeps its subnet");
-    assert_eq!(choose(false, &[first]), second, "an unused one avoids the conflict");
+    let in_use = true;
+    let unused = false;
+    assert_eq!(choose(in_use, &[]), first);
+    assert_eq!(choose(in_use, &[first]), first, "a bridge in use keeps its subnet");
+    assert_eq!(choose(unused, &[first]), second, "an unused one avoids the conflict");
 }
 
 #[test]

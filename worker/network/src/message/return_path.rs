@@ -1,4 +1,5 @@
-//! Netlink messages for the return path of the routing mesh in a container.
+//! Netlink messages for the return path in a container: replies to clients of published ports must
+//! go back to the node that has forwarded the request, and not to the default gateway.
 
 use std::net::IpAddr;
 
@@ -8,7 +9,7 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
-use super::{CREATE, PUT, add_neighbor, family};
+use super::{CREATE, CREATE_OR_REPLACE, add_neighbor, family};
 use crate::return_path::ReplyRoute;
 use crate::socket::Request;
 
@@ -21,9 +22,9 @@ const LOOPBACK_INDEX: u32 = 1;
 /// The kernel's routing table of local addresses, `RT_TABLE_LOCAL`.
 const LOCAL_TABLE: u8 = 255;
 
-/// Routes replies to clients of the routing mesh, which have [`nft::mesh::MARK`], to `gateway` or
-/// through `lo`, and makes the addresses that represent nodes local. The first request adds a
-/// routing rule, and fails if that exists.
+/// Routes replies that the packet filter has marked with [`nft::mesh::MARK`] to `gateway` or
+/// through `lo`, and makes the stand-in addresses of nodes local. The first request adds a routing
+/// rule, and fails if that exists.
 pub(crate) fn route_replies(
     index: u32,
     gateway: IpAddr,
@@ -57,7 +58,7 @@ pub(crate) fn route_replies(
             ];
         }
     }
-    let route = Request { message: RouteNetlinkMessage::NewRoute(route), flags: PUT };
+    let route = Request { message: RouteNetlinkMessage::NewRoute(route), flags: CREATE_OR_REPLACE };
     // A placeholder: the packet filter replaces it with the MAC address of the node.
     let placeholder = types::network::node_mac(0);
     let mut requests = vec![rule, route, add_neighbor(index, gateway, placeholder)];
@@ -84,5 +85,5 @@ fn add_local_route(index: u32, subnet: nft::mesh::Subnet) -> Request {
     route.header.scope = RouteScope::Host;
     route.attributes =
         vec![RouteAttribute::Oif(index), RouteAttribute::Destination(subnet.address.into())];
-    Request { message: RouteNetlinkMessage::NewRoute(route), flags: PUT }
+    Request { message: RouteNetlinkMessage::NewRoute(route), flags: CREATE_OR_REPLACE }
 }

@@ -1,5 +1,6 @@
 //! Netlink messages for the routes with which packets that have [`MARK`] pass the IPv6 reverse path
-//! check of firewalld.
+//! check of firewalld. That check drops a packet if no route to its source uses the interface on
+//! which it has arrived.
 
 use ipnet::IpNet;
 use netlink_packet_route::route::{RouteAttribute, RouteHeader};

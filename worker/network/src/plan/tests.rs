@@ -1,4 +1,4 @@
-//! Tables for `plan`: each difference, and convergence after the changes.
+//! Tests of `plan`. `sw-o1` is a bridge, `sw-x1` its VXLAN device, and `sw-01` a container's veth.
 
 use super::*;
 use crate::state::{BridgePort, LinkKind};
@@ -11,15 +11,16 @@ fn bridge(mtu: u32) -> Link {
     Link { kind: LinkKind::Bridge, mac: Some([2, 0x4e, 0, 0, 0, 1]), mtu, is_up: true, port: None }
 }
 
-fn veth(master: &str) -> Link {
-    let port = Some(BridgePort::container(name(master)));
+fn veth(bridge_name: &str) -> Link {
+    let port = Some(BridgePort::container(name(bridge_name)));
     Link { kind: LinkKind::Veth, mac: None, mtu: 1450, is_up: true, port }
 }
 
-fn tunnel(vni: u32, master: &str) -> Link {
+fn tunnel(vni: u32, bridge_name: &str) -> Link {
     let local = "10.0.0.1".parse().unwrap();
     let kind = LinkKind::Vxlan { vni, port: 4789, local };
-    Link { kind, mac: None, mtu: 1450, is_up: true, port: Some(BridgePort::tunnel(name(master))) }
+    let port = Some(BridgePort::tunnel(name(bridge_name)));
+    Link { kind, mac: None, mtu: 1450, is_up: true, port }
 }
 
 const LOCAL_MAC: Mac = [2, 0x42, 10, 0, 1, 5];
@@ -40,18 +41,18 @@ fn full_state() -> KernelState {
     state
 }
 
-fn texts(desired: &KernelState, observed: &KernelState) -> Vec<String> {
+fn planned(desired: &KernelState, observed: &KernelState) -> Vec<String> {
     plan(desired, observed).iter().map(ToString::to_string).collect()
 }
 
 #[test]
 fn equal_states_need_no_changes() {
-    assert_eq!(texts(&full_state(), &full_state()), Vec::<String>::new());
+    assert_eq!(planned(&full_state(), &full_state()), Vec::<String>::new());
 }
 
 #[test]
 fn changes_are_ordered_by_dependency() {
-    let changes = texts(&full_state(), &KernelState::default());
+    let changes = planned(&full_state(), &KernelState::default());
     assert_eq!(
         changes,
         [
@@ -71,7 +72,7 @@ fn changes_are_ordered_by_dependency() {
 #[test]
 fn removed_links_remove_their_entries() {
     let expected = ["remove link sw-01", "remove link sw-o1", "remove link sw-x1"];
-    assert_eq!(texts(&KernelState::default(), &full_state()), expected);
+    assert_eq!(planned(&KernelState::default(), &full_state()), expected);
 }
 
 #[test]
@@ -126,7 +127,7 @@ fn each_difference_is_one_change() {
     for (damage, expected) in cases {
         let mut observed = full_state();
         damage(&mut observed);
-        assert_eq!(texts(&full_state(), &observed), expected);
+        assert_eq!(planned(&full_state(), &observed), expected);
     }
 }
 
@@ -134,7 +135,7 @@ fn each_difference_is_one_change() {
 fn neighbor_entries_are_added_again_after_link_was_down() {
     let mut observed = full_state();
     observed.links.get_mut(&name("sw-o1")).unwrap().is_up = false;
-    let changes = texts(&full_state(), &observed);
+    let changes = planned(&full_state(), &observed);
     assert_eq!(changes[0], "set up link sw-o1");
     assert_eq!(changes.iter().filter(|change| change.starts_with("add neighbor")).count(), 2);
 }
@@ -144,7 +145,7 @@ fn tunnel_with_other_settings_is_replaced() {
     let mut observed = full_state();
     observed.links.insert(name("sw-x1"), tunnel(4097, "sw-o1"));
     assert_eq!(
-        texts(&full_state(), &observed),
+        planned(&full_state(), &observed),
         [
             "remove link sw-x1",
             "add link sw-x1",
@@ -158,7 +159,7 @@ fn tunnel_with_other_settings_is_replaced() {
     for port in ["sw-x1", "sw-01"] {
         observed.links.get_mut(&name(port)).unwrap().port = None;
     }
-    let changes = texts(&full_state(), &observed);
+    let changes = planned(&full_state(), &observed);
     assert_eq!(changes[..3], ["add link sw-o1", "set up link sw-01", "set up link sw-x1"]);
     // Three links, an address, two FDB entries and two neighbor entries.
     assert_eq!(changes.len(), 3 + 1 + 2 + 2, "{changes:?}");
@@ -173,9 +174,9 @@ fn device_of_encrypted_network_is_not_created() {
     with_tap.links.insert(device.clone(), link);
     with_tap.port_macs.insert((device.clone(), REMOTE_MAC));
     let attachment = ["set up link sw-t1", "add FDB entry 02:42:0a:00:01:06 dev sw-t1"];
-    assert_eq!(texts(&with_tap, &full_state()), attachment);
+    assert_eq!(planned(&with_tap, &full_state()), attachment);
     let mut recreated = with_tap.clone();
     recreated.links.get_mut(&device).unwrap().port = None;
-    assert_eq!(texts(&with_tap, &recreated), attachment);
-    assert_eq!(texts(&full_state(), &with_tap), [""; 0]);
+    assert_eq!(planned(&with_tap, &recreated), attachment);
+    assert_eq!(planned(&full_state(), &with_tap), [""; 0]);
 }

@@ -10,7 +10,7 @@ use crate::state::{KernelState, PREFIX};
 
 /// The addresses of the node's bridges, and the rules that hide them.
 #[derive(Debug, Default)]
-pub(super) struct Arp {
+pub(super) struct ArpRules {
     /// `None` while the rules are not known to be in force.
     guard: Option<ArpGuard>,
     addresses: BTreeSet<Ipv4Addr>,
@@ -19,9 +19,9 @@ pub(super) struct Arp {
     is_unsupported: bool,
 }
 
-impl Arp {
+impl ArpRules {
     /// Makes the node answer ARP requests for the addresses of its bridges only on these bridges.
-    pub(super) fn hide(&mut self, desired: &KernelState) {
+    pub(super) fn hide_addresses(&mut self, desired: &KernelState) {
         let addresses: BTreeSet<Ipv4Addr> = desired
             .addresses
             .iter()
@@ -44,7 +44,7 @@ impl Arp {
         self.install();
     }
 
-    /// Restores the rules. Returns the differences.
+    /// Restores the rules. Returns the differences, or `None` if no rules are installed.
     pub(super) fn repair(&mut self) -> Option<Result<Difference, nft::Error>> {
         self.guard.as_mut().map(ArpGuard::repair)
     }

@@ -1,4 +1,5 @@
-//! Attaches containers: their interfaces and the configuration in their namespace.
+//! Attaches containers in two steps: `add_ports` or `advance` creates their veth pairs on the node,
+//! and `connect` configures their namespace.
 
 use std::sync::Arc;
 
@@ -30,9 +31,9 @@ impl Reconciler {
             }
         }
         let records: Vec<_> = waiting.iter().map(|(record, _)| Arc::clone(record)).collect();
-        let refusals = self.add_ports(&records).unwrap_or_else(|| self.advance());
+        let rejections = self.add_ports(&records).unwrap_or_else(|| self.advance());
         for (record, reply) in waiting {
-            let result = match refused_port(&record.sandbox, &refusals) {
+            let result = match rejected_interface(&record.sandbox, &rejections) {
                 Some(error) => Err(error),
                 None => self.connect(&record),
             };
@@ -48,26 +49,26 @@ impl Reconciler {
         task: TaskId,
         request: &NetworkRequest,
     ) -> Result<AttachmentChange, Error> {
-        self.take_view();
+        self.apply_new_inputs();
         let Some(previous) =
             self.reservations.records.all().get(&task).map(|record| Record::clone(record))
         else {
             return Ok(AttachmentChange::Unknown);
         };
         self.check_bridge_names(request)?;
-        let view = self.view.as_deref();
-        let sandbox = self.reservations.adjusted(&previous.sandbox, request, view)?;
+        let inputs = self.inputs.as_deref();
+        let sandbox = self.reservations.adjusted(&previous.sandbox, request, inputs)?;
         if sandbox == previous.sandbox {
             return Ok(AttachmentChange::Same);
         }
         let record = Record { sandbox, ..previous.clone() };
         self.reservations.records.put(record.clone())?;
-        let refusals = self.advance();
-        let connected = match refused_port(&record.sandbox, &refusals) {
+        let rejections = self.advance();
+        let connected = match rejected_interface(&record.sandbox, &rejections) {
             Some(error) => Err(error),
             None => self.connect(&record),
         };
-        match connected.and_then(|()| remove_devices(&previous, &record)) {
+        match connected.and_then(|()| remove_stale_devices(&previous, &record)) {
             Ok(()) => Ok(AttachmentChange::Changed(record.sandbox)),
             Err(error) => {
                 self.reservations.records.put(previous)?;
@@ -89,17 +90,12 @@ impl Reconciler {
             if let InterfaceKind::Device { parent, kind, mode } = &interface.base {
                 let network = interface.network.map(|id| self.network_name(id)).unwrap_or_default();
                 let mtu = self.mtu(interface);
-                self.links.add_on_device(
-                    interface,
-                    &namespace,
-                    mtu,
-                    &network,
-                    (parent, *kind, mode),
-                )?;
+                let device = (parent, *kind, mode.as_str());
+                self.links.add_on_device(interface, &namespace, mtu, &network, device)?;
             }
         }
-        let route = match &self.view {
-            Some(view) => self.filter.balancing.attach(view, record, &namespace)?,
+        let route = match &self.inputs {
+            Some(inputs) => self.filter.balancing.attach(inputs, record, &namespace)?,
             None => ReplyRoute::default(),
         };
         let mtus = self.mtus(&record.sandbox);
@@ -108,10 +104,8 @@ impl Reconciler {
     }
 
     fn mtu(&self, interface: &Interface) -> u32 {
-        match &self.view {
-            Some(view) => self.inputs(view, &[]).mtu(interface.network, interface.requested_mtu),
-            None => MTU_DEFAULT,
-        }
+        let Some(inputs) = &self.inputs else { return MTU_DEFAULT };
+        self.context(inputs, &[]).mtu(interface.network, interface.requested_mtu)
     }
 
     /// The MTU of each interface.
@@ -120,39 +114,42 @@ impl Reconciler {
     }
 
     fn network_name(&self, id: types::NetworkId) -> String {
-        let view = self.view.as_ref();
-        let network = view.and_then(|view| view.network(id));
+        let inputs = self.inputs.as_ref();
+        let network = inputs.and_then(|inputs| inputs.network(id));
         network.map_or_else(|| id.to_string(), |network| network.spec.name.clone())
     }
 }
 
 /// Removes the macvlan and ipvlan interfaces that a container no longer has.
-fn remove_devices(previous: &Record, current: &Record) -> Result<(), Error> {
+fn remove_stale_devices(previous: &Record, current: &Record) -> Result<(), Error> {
     let remains =
         |old: &Interface| current.sandbox.interfaces.iter().any(|new| new.name == old.name);
     let interfaces = previous.sandbox.interfaces.iter();
     let removed: Vec<&Interface> =
         interfaces.filter(|interface| interface.port().is_none() && !remains(interface)).collect();
-    let Some(process) = current.process.filter(|_| !removed.is_empty()) else {
+    if removed.is_empty() {
+        return Ok(());
+    }
+    let Some(process) = current.process else {
         return Ok(());
     };
     let namespace =
         namespace::of_process(process.pid).map_err(|_| Error::Gone(current.sandbox.task))?;
-    let removed = container_side::remove(&namespace, &removed);
-    removed.map_err(Error::kernel("remove a container's interfaces"))
+    container_side::remove(&namespace, &removed)
+        .map_err(Error::kernel("remove a container's interfaces"))
 }
 
 /// Returns the error of an interface that could not be created.
-fn refused_port(sandbox: &Sandbox, refusals: &[FailedChange]) -> Option<Error> {
+fn rejected_interface(sandbox: &Sandbox, rejections: &[FailedChange]) -> Option<Error> {
     let is_own = |name: &LinkName| {
         sandbox.interfaces.iter().any(|interface| match &interface.base {
             InterfaceKind::Bridge { bridge, port, .. } => name == port || name == bridge,
             InterfaceKind::Device { .. } => false,
         })
     };
-    let refusal = refusals.iter().find(|refusal| match &refusal.change {
+    let rejection = rejections.iter().find(|rejection| match &rejection.change {
         Change::AddLink(name, _) | Change::SetLink(name, _) => is_own(name),
         _ => false,
     })?;
-    Some(Error::Change { change: refusal.change.to_string(), source: refusal.errno.into() })
+    Some(Error::Change { change: rejection.change.to_string(), source: rejection.errno.into() })
 }

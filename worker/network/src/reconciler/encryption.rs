@@ -16,6 +16,7 @@ use crate::wireguard::{DEVICE, Wireguard};
 
 /// Plaintext rules and desired tunnels of encrypted networks.
 pub(super) struct Encryption {
+    /// Writes the rules; `None` before their first update.
     guard: Option<PlaintextGuard>,
     /// The networks whose rules are in force.
     rules: EncryptedNetworks,
@@ -39,18 +40,18 @@ impl Encryption {
     /// Blocks plaintext of encrypted networks before any object is created for them. A network
     /// whose rules failed is not used.
     pub(super) fn block_plaintext(&mut self, wanted: EncryptedNetworks, journal: &mut Journal) {
-        let is_up_to_date = self.rules == wanted && self.state.vnis == wanted.networks;
+        let is_up_to_date = self.rules == wanted && self.state.blocked_vnis == wanted.networks;
         if self.guard.is_some() && is_up_to_date {
             return;
         }
         match self.replace_rules(&wanted) {
             Ok(()) => {
-                self.state.vnis.clone_from(&wanted.networks);
+                self.state.blocked_vnis.clone_from(&wanted.networks);
                 self.rules = wanted;
             }
             Err(error) => {
                 // Existing rules stay in force for the networks that still exist.
-                self.state.vnis.retain(|vni| wanted.networks.contains(vni));
+                self.state.blocked_vnis.retain(|vni| wanted.networks.contains(vni));
                 let error = failure::chain(&error);
                 journal.filter_failed(format!("packet filter of encrypted networks: {error}"));
             }
@@ -68,14 +69,15 @@ impl Encryption {
         guard.replace(wanted).map(drop)
     }
 
-    /// Restores the plaintext rules. Returns the differences.
+    /// Restores the plaintext rules. Returns the differences, or `None` if there are no rules.
     pub(super) fn repair(&mut self) -> Option<Result<Difference, nft::Error>> {
-        let is_used = !self.state.vnis.is_empty();
-        let guard = self.guard.as_mut().filter(|_| is_used);
-        guard.map(PlaintextGuard::repair)
+        if self.state.blocked_vnis.is_empty() {
+            return None;
+        }
+        self.guard.as_mut().map(PlaintextGuard::repair)
     }
 
-    /// Updates the set of encrypted networks with a device.
+    /// Records which tunnel devices exist. A VNI is the VXLAN network identifier of a subnet.
     pub(super) fn note_devices(&mut self, observed: &Observed) {
         let wireguard = self.state.wireguard;
         let vni = |(name, link): (&LinkName, &Link)| match (wireguard, &link.kind) {
@@ -85,7 +87,7 @@ impl Encryption {
             }
             _ => None,
         };
-        self.state.devices = observed.state.links.iter().filter_map(vni).collect();
+        self.state.vnis_with_device = observed.state.links.iter().filter_map(vni).collect();
         let device = LinkName::existing(DEVICE);
         self.state.has_wireguard_device = observed.indices.contains_key(&device);
     }
@@ -98,7 +100,7 @@ impl Encryption {
             Wireguard::Kernel if self.state.has_wireguard_device => BTreeSet::new(),
             Wireguard::Kernel => networks.map(|_| DEVICE).collect(),
             Wireguard::UserSpace => networks
-                .filter(|network| !self.state.devices.contains(&network.vni))
+                .filter(|network| !self.state.vnis_with_device.contains(&network.vni))
                 .map(|network| network.device.as_str())
                 .collect(),
         };

@@ -1,12 +1,13 @@
 //! Load balancing and published ports, on the node and in each container.
 //!
-//! When a task ends, its connections are deleted after the rules that lead to it. A packet that is
-//! still on its way can create an entry again, so the search repeats until it finds nothing:
+//! When a task ends, the rules that lead to it are removed, and then its conntrack entries, which
+//! resets its connections. A packet that is still on its way can create an entry again, so the
+//! search repeats until it finds nothing:
 //!
 //! ```text
-//! new inputs lack 10.0.1.5   the address enters `unreset`, on the node and in the containers
+//! new inputs lack 10.0.1.5   the address enters `to_reset`, on the node and in the containers
 //! update                     replaces the rules, and deletes two connections
-//! one second later           finds no connection: the address leaves `unreset`
+//! one second later           finds no connection: the address leaves `to_reset`
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,30 +47,31 @@ const REPEAT_DELAY: Duration = Duration::from_secs(1);
 
 /// Load balancing rules of this node and its containers.
 #[derive(Debug, Default)]
-pub(super) struct Filters {
+pub(super) struct LoadBalancing {
     /// Load balancing inputs, with the network inputs they were derived from.
     balance: Option<(Arc<NetworkInputs>, Arc<BalancerInputs>)>,
     endpoints: EndedEndpoints,
     /// Addresses of containers with host-mode ports.
     publishers: BTreeMap<TaskId, Vec<IpAddr>>,
     /// Addresses of ended tasks to which the node may still forward connections.
-    unreset: BTreeSet<IpAddr>,
+    to_reset: BTreeSet<IpAddr>,
     /// `None` before the first update. Kept even without rules, because closing its socket waits
     /// until the kernel has freed them.
     node: Option<NodeNat>,
     /// Whether the node is known to have no rules.
-    is_bare: bool,
-    sandboxes: BTreeMap<TaskId, ContainerRules>,
+    has_no_rules: bool,
+    containers: BTreeMap<TaskId, ContainerRules>,
     /// End of the pause after the last update of the containers.
     paused_until: Option<Instant>,
     /// Time at which an unfinished update of the node is repeated.
     repeat_node_at: Option<Instant>,
     /// Time at which an unfinished update of the containers is repeated.
     repeat_containers_at: Option<Instant>,
-    /// See [`crate::Options::uses_egress_hook`].
+    /// Whether replies of published ports use the netfilter egress hook if the kernel has it.
     uses_egress_hook: bool,
-    /// Published ports, reserved on the node.
-    pub(super) held: ReservedPorts,
+    /// Sockets that are bound to the published ports, so that no program takes one.
+    pub(super) reserved: ReservedPorts,
+    /// Ports that are forwarded in user space instead of by NAT.
     relayed: RelayedPorts,
 }
 
@@ -83,10 +85,10 @@ struct ContainerRules {
     return_path: Option<ReturnPath>,
     networks: BTreeSet<NetworkId>,
     /// Ended tasks on these networks with which the container may still have connections.
-    unreset: BTreeSet<Endpoint>,
+    to_reset: BTreeSet<Endpoint>,
 }
 
-impl Filters {
+impl LoadBalancing {
     /// Creates the filters of a node with these containers, some of which may have ended since the
     /// previous daemon.
     pub(super) fn new(records: &Records, uses_egress_hook: bool) -> Self {
@@ -94,17 +96,17 @@ impl Filters {
         Self { publishers: publishers(sandboxes).collect(), uses_egress_hook, ..Self::default() }
     }
 
-    /// Returns the load balancing inputs for `view`. New inputs also reveal the ended tasks.
-    fn balance(&mut self, view: &Arc<NetworkInputs>) -> Arc<BalancerInputs> {
+    /// Returns the load balancing inputs for `inputs`. New inputs also reveal the ended tasks.
+    fn balance(&mut self, inputs: &Arc<NetworkInputs>) -> Arc<BalancerInputs> {
         match &self.balance {
-            Some((source_view, balance)) if Arc::ptr_eq(source_view, view) => Arc::clone(balance),
+            Some((source, balance)) if Arc::ptr_eq(source, inputs) => Arc::clone(balance),
             Some(_) | None => {
-                let ended = self.endpoints.update(view);
+                let ended = self.endpoints.update(inputs);
                 self.note_ended(&ended);
-                let mut balance = BalancerInputs::of(view);
+                let mut balance = BalancerInputs::of(inputs);
                 balance.refuse(self.endpoints.refused());
                 let balance = Arc::new(balance);
-                self.balance = Some((Arc::clone(view), Arc::clone(&balance)));
+                self.balance = Some((Arc::clone(inputs), Arc::clone(&balance)));
                 balance
             }
         }
@@ -114,20 +116,20 @@ impl Filters {
     /// these addresses since keeps its connections.
     fn note_ended(&mut self, ended: &BTreeSet<Endpoint>) {
         let endpoints = &self.endpoints;
-        for container in self.sandboxes.values_mut() {
+        for container in self.containers.values_mut() {
             let is_on_own_network = |(network, _): &&Endpoint| container.networks.contains(network);
-            container.unreset.retain(|endpoint| !endpoints.exists(endpoint));
-            container.unreset.extend(ended.iter().filter(is_on_own_network));
+            container.to_reset.retain(|endpoint| !endpoints.exists(endpoint));
+            container.to_reset.extend(ended.iter().filter(is_on_own_network));
         }
-        self.unreset.retain(|address| !endpoints.has_address(*address));
-        self.unreset.extend(ended.iter().map(|(_, address)| *address));
+        self.to_reset.retain(|address| !endpoints.has_address(*address));
+        self.to_reset.extend(ended.iter().map(|(_, address)| *address));
     }
 
     /// Time of the next update; `None` if all rules are up to date.
     pub(super) fn update_at(&self) -> Option<Instant> {
         let (_, balance) = self.balance.as_ref()?;
-        let mut sandboxes = self.sandboxes.values();
-        let is_outdated = sandboxes.any(|container| !Arc::ptr_eq(&container.applied, balance));
+        let mut containers = self.containers.values();
+        let is_outdated = containers.any(|container| !Arc::ptr_eq(&container.applied, balance));
         let next = is_outdated.then(|| self.paused_until.unwrap_or_else(Instant::now));
         let times =
             [next, self.repeat_containers_at, self.repeat_node_at, self.relayed.update_at()];
@@ -142,7 +144,7 @@ impl Filters {
     /// Updates the rules of the node. [`Self::update_containers`] updates those of containers.
     pub(super) fn update_node(
         &mut self,
-        view: &Arc<NetworkInputs>,
+        inputs: &Arc<NetworkInputs>,
         running: &[Arc<Record>],
         subnets: &LocalSubnets,
         facts: &MachineFacts,
@@ -151,18 +153,18 @@ impl Filters {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
         let running_tasks: BTreeSet<_> = sandboxes.iter().map(|sandbox| sandbox.task).collect();
         let is_running = |task: &TaskId| running_tasks.contains(task);
-        self.sandboxes.retain(|task, _| is_running(task));
-        let balance = self.balance(view);
+        self.containers.retain(|task, _| is_running(task));
+        let balance = self.balance(inputs);
         let ended = self.publishers.extract_if(.., |task, _| !is_running(task));
-        self.unreset.extend(ended.flat_map(|(_, addresses)| addresses));
+        self.to_reset.extend(ended.flat_map(|(_, addresses)| addresses));
         let publishing = publishers(sandboxes.iter().copied());
         self.publishers.extend(publishing);
-        if let Err(error) = forward(view, &sandboxes, facts) {
+        if let Err(error) = enable_forwarding_if_needed(inputs, &sandboxes, facts) {
             journal.filter_failed(format!("IP forwarding: {error}"));
         }
-        let bridges = node_bridges(view, &sandboxes, subnets);
+        let bridges = node_bridges(inputs, &sandboxes, subnets);
         let published =
-            self.publish_ports(view, bridges, balance.node(&sandboxes), running, journal);
+            self.publish_ports(inputs, bridges, balance.for_node(&sandboxes), running, journal);
         let is_finished = match published {
             Ok(()) => self.reset_connections(journal),
             // No connection is deleted: with the old rules, its next packet would restore it.
@@ -181,35 +183,31 @@ impl Filters {
 
     /// Releases the namespaces of all containers, which have ended.
     pub(super) fn forget_containers(&mut self) {
-        self.sandboxes.clear();
+        self.containers.clear();
     }
 
     /// Updates outdated rules in containers.
     pub(super) fn update_containers(&mut self, records: &Records, journal: &mut Journal) {
-        let Some((_, balance)) = self.balance.clone() else {
-            return;
-        };
+        let Some((_, balance)) = self.balance.clone() else { return };
         let start = Instant::now();
         let endpoints = &self.endpoints;
-        for (task, container) in &mut self.sandboxes {
+        for (task, container) in &mut self.containers {
             if Arc::ptr_eq(&container.applied, &balance) && container.is_finished {
                 continue;
             }
             container.applied = Arc::clone(&balance);
-            let Some(record) = records.all().get(task) else {
-                continue;
-            };
-            let ended = container.unreset.iter().map(|(_, address)| *address);
-            let services = balance.inside(&record.sandbox);
+            let Some(record) = records.all().get(task) else { continue };
+            let ended = container.to_reset.iter().map(|(_, address)| *address);
+            let services = balance.for_container(&record.sandbox);
             let replaced = container.balancer.replace_and_reset(services, ended.collect());
             container.is_finished = match replaced {
                 Ok(applied) => {
                     let has_found = applied.flows_forgotten > 0;
-                    // After a hit, the search repeats, unless a new task has the address: its
-                    // connections must stay.
+                    // If a connection was found, the search repeats, unless a new task has the
+                    // address: its connections must stay.
                     let may_remain = |endpoint: &Endpoint| has_found && !endpoints.exists(endpoint);
-                    container.unreset.retain(may_remain);
-                    container.unreset.is_empty()
+                    container.to_reset.retain(may_remain);
+                    container.to_reset.is_empty()
                 }
                 Err(error) => {
                     let error = failure::chain(&error);
@@ -221,7 +219,7 @@ impl Filters {
         let end = Instant::now();
         let pause = (end - start).saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
         self.paused_until = Some(end + pause);
-        let is_finished = self.sandboxes.values().all(|container| container.is_finished);
+        let is_finished = self.containers.values().all(|container| container.is_finished);
         self.repeat_containers_at = (!is_finished).then(|| end + REPEAT_DELAY);
     }
 
@@ -229,7 +227,7 @@ impl Filters {
     /// whether none can remain.
     fn reset_connections(&mut self, journal: &mut Journal) -> bool {
         let found = match &mut self.node {
-            Some(node) if !self.unreset.is_empty() => node.forget_backends(&self.unreset),
+            Some(node) if !self.to_reset.is_empty() => node.forget_backends(&self.to_reset),
             Some(_) | None => Ok(0),
         };
         let has_found = match found {
@@ -246,14 +244,14 @@ impl Filters {
             let mut publishers = publishers.values();
             endpoints.has_address(*address) || publishers.any(|ips| ips.contains(address))
         };
-        self.unreset.retain(|address| has_found && !is_used(address));
-        self.unreset.is_empty()
+        self.to_reset.retain(|address| has_found && !is_used(address));
+        self.to_reset.is_empty()
     }
 
     /// Reserves the ports, starts their relays, and writes the node's NAT rules for the rest.
     fn publish_ports(
         &mut self,
-        view: &NetworkInputs,
+        inputs: &NetworkInputs,
         bridges: NodeBridges,
         mut ports: Services,
         running: &[Arc<Record>],
@@ -266,21 +264,21 @@ impl Filters {
                 journal.filter_failed(problem);
             }
         }
-        for (port, program) in self.held.hold(ports.keys()) {
+        for (port, program) in self.reserved.hold(ports.keys()) {
             journal.log_once(
                 format!("{program} uses {port}"),
                 "a published port hides a program of this node from clients",
             );
         }
         let report = |problem: String| journal.filter_failed(problem);
-        for port in self.relayed.update(running, &self.held, report) {
+        for port in self.relayed.update(running, &self.reserved, report) {
             ports.remove(&port);
         }
-        let seed = seed(view.node.as_str());
+        let seed = seed(inputs.node.as_str());
         if bridges == NodeBridges::default() && ports.is_empty() {
             return self.clear_node(seed);
         }
-        self.is_bare = false;
+        self.has_no_rules = false;
         let node = match &mut self.node {
             Some(node)
                 if *node.bridges() == bridges
@@ -297,7 +295,7 @@ impl Filters {
 
     /// Removes all rules of the node, including those of an earlier daemon.
     fn clear_node(&mut self, seed: u64) -> Result<(), nft::Error> {
-        if self.is_bare {
+        if self.has_no_rules {
             return Ok(());
         }
         let node = match &mut self.node {
@@ -305,7 +303,7 @@ impl Filters {
             None => self.node.insert(NodeNat::open_here(seed)?),
         };
         node.clear()?;
-        self.is_bare = true;
+        self.has_no_rules = true;
         Ok(())
     }
 
@@ -313,20 +311,20 @@ impl Filters {
     /// to clients of the routing mesh must take.
     pub(super) fn attach(
         &mut self,
-        view: &Arc<NetworkInputs>,
+        inputs: &Arc<NetworkInputs>,
         record: &Record,
         namespace: &OwnedFd,
     ) -> Result<ReplyRoute, Error> {
-        let balance = self.balance(view);
+        let balance = self.balance(inputs);
         let sandbox = &record.sandbox;
         let mut balancer = Balancer::open(namespace.as_fd(), seed(sandbox.task.as_str()))
             .map_err(Error::filter)?;
-        let replaced = balancer.replace(balance.inside(sandbox));
+        let replaced = balancer.replace(balance.for_container(sandbox));
         replaced.map_err(Error::filter)?;
         let (return_path, route) = return_path::install(namespace, sandbox, self.uses_egress_hook)?;
-        let previous = self.sandboxes.remove(&sandbox.task);
-        let unreset = previous.map_or_else(BTreeSet::new, |previous| previous.unreset);
-        let is_finished = unreset.is_empty();
+        let previous = self.containers.remove(&sandbox.task);
+        let to_reset = previous.map_or_else(BTreeSet::new, |previous| previous.to_reset);
+        let is_finished = to_reset.is_empty();
         if !is_finished {
             self.repeat_containers_at.get_or_insert_with(Instant::now);
         }
@@ -337,18 +335,20 @@ impl Filters {
             is_finished,
             return_path,
             networks: networks.collect(),
-            unreset,
+            to_reset,
         };
-        self.sandboxes.insert(sandbox.task, rules);
+        self.containers.insert(sandbox.task, rules);
         Ok(route)
     }
 
     /// Restores the rules. Passes the differences of each rule set to `note`.
     pub(super) fn repair(&mut self, note: &mut dyn FnMut(String, Result<Difference, nft::Error>)) {
-        if let Some(node) = self.node.as_mut().filter(|_| !self.is_bare) {
+        if !self.has_no_rules
+            && let Some(node) = &mut self.node
+        {
             note("packet filter of the node".to_owned(), node.repair());
         }
-        for (task, container) in &mut self.sandboxes {
+        for (task, container) in &mut self.containers {
             let subject = format!("packet filter of task {task}");
             note(subject.clone(), container.balancer.repair());
             if let Some(return_path) = &mut container.return_path {
@@ -367,8 +367,8 @@ fn publishers<'a>(
 }
 
 /// Enables IP forwarding if published ports or outbound connections require it.
-fn forward(
-    view: &NetworkInputs,
+fn enable_forwarding_if_needed(
+    inputs: &NetworkInputs,
     sandboxes: &[&Sandbox],
     facts: &MachineFacts,
 ) -> std::io::Result<()> {
@@ -376,7 +376,7 @@ fn forward(
     let has_external_access = |interface: &Interface| {
         !interface.gateways.is_empty() && matches!(interface.base, InterfaceKind::Bridge { .. })
     };
-    let ingress = view.ingress();
+    let ingress = inputs.ingress();
     if ingress.is_none() && !interfaces().any(has_external_access) {
         return Ok(());
     }

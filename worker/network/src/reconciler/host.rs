@@ -7,35 +7,35 @@ use nft::host_firewall::{HostFirewall, HostPolicy};
 
 use super::journal::Journal;
 use crate::host;
-use crate::host_policy::{MachineFacts, interfaces_of};
+use crate::host_policy::{MachineFacts, receiving_interfaces};
 use crate::inputs::NetworkInputs;
 use crate::observe::Observed;
 use crate::state::{KernelState, LinkKind};
 
 /// The host firewall of this node.
 #[derive(Debug, Default)]
-pub(super) struct Host {
+pub(super) struct HostRules {
     /// `None` before the first update. Kept even without rules, because closing its socket waits
     /// until the kernel has freed them.
     firewall: Option<HostFirewall>,
     /// Whether the kernel is known to hold no rules of the firewall.
-    is_bare: bool,
+    has_no_rules: bool,
     /// Facts about the machine that the policy depends on.
     pub(super) facts: MachineFacts,
     /// VXLAN network identifiers for which the firewall drops packets of unknown senders.
-    pub(super) guarded: BTreeSet<u32>,
+    pub(super) guarded_vnis: BTreeSet<u32>,
 }
 
-impl Host {
+impl HostRules {
     pub(super) fn update_facts(
         &mut self,
-        view: &NetworkInputs,
+        inputs: &NetworkInputs,
         observed: &Observed,
         journal: &mut Journal,
     ) {
-        // While no interface has a data path address, the previous interfaces stay, because such a
+        // While no interface has an address for VXLAN, the previous interfaces stay, because such a
         // loss is usually short.
-        if let Some(interfaces) = interfaces_of(&view.data_path, observed) {
+        if let Some(interfaces) = receiving_interfaces(&inputs.data_path, observed) {
             self.facts.vxlan_interfaces = interfaces;
         }
         let bridges = observed.other_bridges.iter().map(ToString::to_string);
@@ -48,35 +48,35 @@ impl Host {
         }
     }
 
-    /// Replaces the policy. `links` has the links that may still exist. A VXLAN device among them
-    /// that the policy lacks gets no permitted senders, so its packets are dropped until it is
+    /// Replaces the policy. `existing` has the links that may still exist. A VXLAN device among
+    /// them that the policy lacks gets no permitted senders, so its packets are dropped until it is
     /// removed.
     pub(super) fn protect(
         &mut self,
         mut policy: HostPolicy,
-        links: &KernelState,
+        existing: &KernelState,
     ) -> Result<(), nft::Error> {
-        let guarded: BTreeSet<u32> = policy.vxlan_peers.keys().copied().collect();
-        for link in links.links.values() {
-            // The plaintext guard checks packets from the WireGuard device.
+        let guarded_vnis: BTreeSet<u32> = policy.vxlan_peers.keys().copied().collect();
+        for link in existing.links.values() {
+            // Devices inside of WireGuard are skipped: the rules of encrypted networks check them.
             if let LinkKind::Vxlan { vni, local, .. } = link.kind
                 && !tunnel::is_tunnel_address(local)
             {
                 policy.vxlan_peers.entry(vni).or_default();
             }
         }
-        policy.named_bridges.extend(links.named_bridges());
+        policy.named_bridges.extend(existing.named_bridges());
         // Until the new rules are in force, only networks in both policies are protected.
-        self.guarded.retain(|vni| guarded.contains(vni));
-        self.is_bare = false;
+        self.guarded_vnis.retain(|vni| guarded_vnis.contains(vni));
+        self.has_no_rules = false;
         self.firewall()?.replace(&policy)?;
-        self.guarded = guarded;
+        self.guarded_vnis = guarded_vnis;
         Ok(())
     }
 
     /// Removes the rules of a node without networks, and stops forwarding.
     pub(super) fn clear(&mut self, journal: &mut Journal) -> Result<(), nft::Error> {
-        if self.is_bare {
+        if self.has_no_rules {
             return Ok(());
         }
         // Forwarding stops before the rules go, or the node would be an open router for a moment.
@@ -85,15 +85,17 @@ impl Host {
             return Ok(());
         }
         self.firewall()?.clear()?;
-        self.guarded.clear();
-        self.is_bare = true;
+        self.guarded_vnis.clear();
+        self.has_no_rules = true;
         Ok(())
     }
 
-    /// Restores the rules. Returns the differences.
+    /// Restores the rules. Returns the differences, or `None` if there are no rules.
     pub(super) fn repair(&mut self) -> Option<Result<Difference, nft::Error>> {
-        let firewall = self.firewall.as_mut().filter(|_| !self.is_bare);
-        firewall.map(HostFirewall::repair)
+        if self.has_no_rules {
+            return None;
+        }
+        self.firewall.as_mut().map(HostFirewall::repair)
     }
 
     fn firewall(&mut self) -> Result<&mut HostFirewall, nft::Error> {

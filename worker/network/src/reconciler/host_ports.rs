@@ -27,7 +27,7 @@ impl HeldPort {
         Self { protocol: port.protocol, number: port.published_port, address: port.host_ip, holder }
     }
 
-    /// Whether both ports have the same number and an address in common.
+    /// Whether `port` would collide with this one if it were published with `number`.
     fn conflicts(&self, port: &PublishedPort, number: u16) -> bool {
         self.protocol == port.protocol
             && self.number == number
@@ -59,7 +59,7 @@ pub(super) fn assign<'a>(
     // Starts above `PORTS_DYNAMIC`, from which the managers allocate ports in ingress mode.
     let dynamic = PORTS_DYNAMIC.end().saturating_add(1)..=HOST_PORT_MAX;
     let requested = requested.into_iter().map(|port| {
-        let numbers = (port.published_port == 0).then(|| dynamic.clone());
+        let numbers = if port.published_port == 0 { Some(dynamic.clone()) } else { None };
         (port, numbers)
     });
     let ranges = ranges.into_iter().map(|PortRange { port, last }| {
@@ -67,7 +67,7 @@ pub(super) fn assign<'a>(
         (port, Some(numbers))
     });
     let mut requests: Vec<_> = requested.chain(ranges).enumerate().collect();
-    // Ports with more numbers to choose from come later, because they can avoid the others.
+    // Fixed ports (`None`) come first, and larger ranges later, because they can avoid the others.
     requests.sort_by_key(|(_, (_, numbers))| numbers.as_ref().map(ExactSizeIterator::len));
     for (position, (mut port, numbers)) in requests {
         let holder = |number| held.iter().find(|held| held.conflicts(&port, number));

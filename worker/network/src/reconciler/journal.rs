@@ -1,4 +1,5 @@
-//! Logs and counts what the reconciler repairs, and what the kernel rejects.
+//! Logs and counts what the reconciler repairs, and what the kernel rejects. A pass compares the
+//! kernel state with the desired state, and repairs it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +12,6 @@ use crate::verify_result::Difference;
 /// Maximum number of remembered log messages.
 const LOGGED_MAX: usize = 1000;
 
-/// Repairs and rejected changes.
 pub(super) struct Journal {
     counters: Arc<Counters>,
     /// The details of the logged warnings. Cleared by a pass that finds no difference.
@@ -23,7 +23,7 @@ impl Journal {
         Self { counters, logged: BTreeSet::new() }
     }
 
-    /// Logs a recurring message only the first time.
+    /// Logs a warning, unless one with the same details has been logged.
     pub(super) fn log_once(&mut self, details: String, message: &'static str) {
         if self.logged.len() < LOGGED_MAX && !self.logged.contains(&details) {
             tracing::warn!(%details, "{message}");
@@ -45,7 +45,7 @@ impl Journal {
 
     /// Records the differences that a pass has repaired. One cause, such as `nft flush ruleset`,
     /// leads to hundreds of them, so they share one warning.
-    pub(super) fn passed(&mut self, found: &[Difference], duration: Duration) {
+    pub(super) fn record_pass(&mut self, found: &[Difference], duration: Duration) {
         for difference in found {
             self.counters.count_repair(difference.kind);
             tracing::debug!(details = difference.description, "repaired a difference");

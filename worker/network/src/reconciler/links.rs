@@ -36,7 +36,7 @@ pub(super) struct Links {
     device_mtu: u32,
     /// The local and remote address for each other node.
     paths: Vec<(IpAddr, IpAddr)>,
-    /// The kernel's settings from which the assumed state was derived.
+    /// The kernel's settings from which the last applied state was derived.
     pub(super) settings: KernelSettings,
 }
 
@@ -54,12 +54,14 @@ impl Links {
     }
 
     /// Discards pending notifications, and returns whether one of them can be relevant. Those about
-    /// the neighbors of the machine's own interfaces, which never stop on a busy machine, are not.
+    /// neighbors on the machine's own interfaces are not: a busy machine sends them all the time.
     /// Without `ours`, the state of our links, every notification counts.
     pub(super) fn drain_notifications(&self, ours: Option<&KernelState>) -> bool {
         let is_of_machine = |index| {
             let name = self.kernel.name(index).zip(ours);
-            name.is_some_and(|(name, ours)| !name.is_ours() && !ours.links.contains_key(name))
+            name.is_some_and(|(name, ours)| {
+                !name.has_our_prefix() && !ours.links.contains_key(name)
+            })
         };
         self.notifications.drain(is_of_machine)
     }
@@ -97,7 +99,7 @@ impl Links {
                 let Some(port) = interface.port().filter(|port| new_ports.contains(port)) else {
                     continue;
                 };
-                // A container that has ended is reported when it is connected.
+                // A container that has ended is skipped, so the creation of its port is rejected.
                 if let Some(process) = record.process
                     && let Ok(namespace) = namespace::of_process(process.pid)
                 {
@@ -109,28 +111,29 @@ impl Links {
             let (namespace, interface) = containers.get(port)?;
             Some(ContainerEnd { namespace, name: &interface.name, mac: interface.mac })
         };
-        let refusals = self.kernel.apply(changes, &container_end);
-        refusals.map_err(Error::kernel("change the node's links"))
+        let rejections = self.kernel.apply(changes, &container_end);
+        rejections.map_err(Error::kernel("change the node's links"))
     }
 
     /// Determines the smallest path MTU to other nodes. Returns whether it has changed.
-    pub(super) fn find_underlay(&mut self, view: &NetworkInputs, observed: &Observed) -> bool {
+    pub(super) fn find_underlay(&mut self, inputs: &NetworkInputs, observed: &Observed) -> bool {
         // Packets of containers never leave through a loopback interface.
         let devices = observed.addresses.iter().filter(|(address, link, _)| {
-            view.data_path.contains(&address.addr()) && !observed.loopbacks.contains(link)
+            inputs.data_path.contains(&address.addr()) && !observed.loopbacks.contains(link)
         });
         let mut mtus: Vec<u32> = devices.map(|(.., mtu)| *mtu).collect();
         self.device_mtu = smallest_mtu(mtus.iter().copied());
-        let peers = view.endpoints.peers.values();
+        let peers = inputs.endpoints.peers.values();
         let paths: Vec<_> = peers
-            .filter(|peer| peer.node != view.node)
-            .filter_map(|peer| path(&view.data_path, &peer.data_path))
+            .filter(|peer| peer.node != inputs.node)
+            .filter_map(|peer| path(&inputs.data_path, &peer.data_path))
             .collect();
         if paths != self.paths {
             self.paths = paths;
             self.probe_paths();
         }
-        let mut has_ipv6 = view.data_path.iter().all(IpAddr::is_ipv6) && !view.data_path.is_empty();
+        let mut has_ipv6 =
+            inputs.data_path.iter().all(IpAddr::is_ipv6) && !inputs.data_path.is_empty();
         for (_, remote) in &self.paths {
             has_ipv6 |= remote.is_ipv6();
             mtus.extend(self.kernel.route_mtu(*remote));
@@ -144,14 +147,14 @@ impl Links {
     /// bridge accepts larger packets than VXLAN can carry. The VXLAN device then sends ICMP
     /// "fragmentation needed", but that does not get through the NAT of a published port. With the
     /// real limit in its route, the node sends the ICMP message by itself.
-    pub(super) fn limit_ingress_route(&mut self, view: &NetworkInputs) -> io::Result<()> {
-        let Some(ingress) = view.ingress() else {
+    pub(super) fn limit_ingress_route(&mut self, inputs: &NetworkInputs) -> io::Result<()> {
+        let Some(ingress) = inputs.ingress() else {
             return Ok(());
         };
         let is_encrypted = ingress.spec.encrypted;
         let payload = self.underlay.payload(is_encrypted);
         let is_limited = payload < self.underlay.overlay_mtu(is_encrypted, requested_mtu(ingress));
-        let mtu = (is_limited && !is_encrypted).then_some(payload);
+        let mtu = if is_limited && !is_encrypted { Some(payload) } else { None };
         let index = self.kernel.index(&LinkName::ingress())?;
         for subnet in ingress.subnets.iter().filter(|subnet| subnet.gateway.is_ipv4()) {
             let address = IpNet::new(subnet.gateway, subnet.subnet.prefix_len());
@@ -217,6 +220,7 @@ impl Links {
     }
 }
 
+/// Parses the driver option. Here and for ipvlan, an empty text selects the default.
 fn macvlan_mode(text: &str) -> Option<MacVlanMode> {
     Some(match text {
         "" | "bridge" => MacVlanMode::Bridge,

@@ -2,8 +2,8 @@
 //!
 //! `advance` derives the desired state of all containers, so it becomes slower with each of them.
 //! But the rules of the node depend on the bridges, and not on the number of their ports. If each
-//! new interface is like an existing one, `add_ports` only extends the source guard and creates the
-//! new links. Otherwise it returns `None`, and `attach` calls `advance`.
+//! new interface is like an existing one, `add_ports` only permits their source addresses and
+//! creates the new links. Otherwise it returns `None`, and `attach` calls `advance`.
 //!
 //! ```text
 //! first container on a network       no interface is alike: `advance`
@@ -12,9 +12,9 @@
 //! ```
 //!
 //! Both paths must lead to the same state. [`is_alike`] therefore lists by hand the properties of
-//! an interface that `host_policy`, `node_bridges`, `filter::forward` and the bridges depend on.
-//! When one of these starts to read another property, add it there. Otherwise the rule is missing
-//! until the next `advance` or pass.
+//! an interface that `host_policy`, `node_bridges`, IP forwarding and the bridges depend on. When
+//! one of these starts to read another property, add it there. Otherwise the rule is missing until
+//! the next `advance` or periodic repair.
 
 use std::sync::Arc;
 
@@ -32,19 +32,19 @@ impl Reconciler {
     /// Creates the interfaces of new containers, and returns the rejected changes. `None` if the
     /// containers need other changes too.
     pub(super) fn add_ports(&mut self, new: &[Arc<Record>]) -> Option<Vec<FailedChange>> {
-        let view = self.view.as_ref()?;
+        let inputs = self.inputs.as_ref()?;
         let assumed = self.assumed.as_ref()?;
         let sandboxes: Vec<&Sandbox> = new.iter().map(|record| &record.sandbox).collect();
-        let has_rules = |sandbox: &&Sandbox| {
+        let needs_only_ports = |sandbox: &&Sandbox| {
             let mut interfaces = sandbox.interfaces.iter();
             sandbox.host_ports.is_empty()
-                && interfaces.all(|interface| self.has_rules(interface, view, assumed))
+                && interfaces.all(|interface| self.has_rules(interface, inputs, assumed))
         };
-        if !sandboxes.iter().all(has_rules) {
+        if !sandboxes.iter().all(needs_only_ports) {
             return None;
         }
-        let mut added = additions(self.inputs(view, &sandboxes), assumed)?;
-        added.adapt(self.links.settings);
+        let mut added = additions(self.context(inputs, &sandboxes), assumed)?;
+        added.adapt_to_kernel(self.links.settings);
         if !self.filter.sources.add(std::mem::take(&mut added.policy)) {
             return None;
         }
@@ -59,9 +59,9 @@ impl Reconciler {
 
     /// Whether the node has everything that an interface needs, because it already has an interface
     /// that is alike.
-    fn has_rules(&self, new: &Interface, view: &NetworkInputs, assumed: &KernelState) -> bool {
+    fn has_rules(&self, new: &Interface, inputs: &NetworkInputs, assumed: &KernelState) -> bool {
         // Encrypted networks are excluded, because their tunnels list each endpoint.
-        let network = new.network.and_then(|id| view.network(id));
+        let network = new.network.and_then(|id| inputs.network(id));
         let records = self.reservations.records.all().values();
         let mut others = records.flat_map(|record| &record.sandbox.interfaces);
         let exists = |interface: &Interface| {
@@ -72,8 +72,8 @@ impl Reconciler {
     }
 }
 
-/// Whether two ports have the same effect on the bridges, the packet filter and IP forwarding.
-fn is_alike(one: &Interface, other: &Interface) -> bool {
+/// Whether two interfaces have the same effect on the bridges, the packet filter and IP forwarding.
+fn is_alike(first: &Interface, second: &Interface) -> bool {
     let effect = |interface: &Interface| match &interface.base {
         InterfaceKind::Bridge { bridge, is_isolated, .. } => Some((
             (bridge.clone(), *is_isolated, interface.requested_mtu),
@@ -81,5 +81,5 @@ fn is_alike(one: &Interface, other: &Interface) -> bool {
         )),
         InterfaceKind::Device { .. } => None,
     };
-    one.network == other.network && effect(one).is_some_and(|own| Some(own) == effect(other))
+    first.network == second.network && effect(first).is_some_and(|own| Some(own) == effect(second))
 }

@@ -19,22 +19,22 @@ const NETWORKS_MAX: usize = 1000;
 
 impl Reconciler {
     pub(super) fn create_network(&mut self, network: Network) -> Result<(), Error> {
-        self.take_view();
-        let view = self.view.clone().ok_or(Error::NoView)?;
+        self.apply_new_inputs();
+        let inputs = self.inputs.clone().ok_or(Error::NoView)?;
         self.check_bridge_name(&network)?;
-        self.reservations.create_network(network, &view)?;
+        self.reservations.add_network(network, &inputs)?;
         self.networks_changed();
         Ok(())
     }
 
-    /// Rejects a request with a named bridge whose name is taken. The check of the creation is
-    /// repeated, because the machine can get a link with that name at any time.
+    /// Rejects a request for a network whose bridge has a name from the user that is taken. This is
+    /// checked at each use, because the machine can get a link with that name at any time.
     pub(super) fn check_bridge_names(&mut self, request: &NetworkRequest) -> Result<(), Error> {
-        let Some(view) = self.view.clone() else {
+        let Some(inputs) = self.inputs.clone() else {
             return Ok(());
         };
         for attachment in &request.attachments {
-            if let Some(network) = view.network(attachment.network) {
+            if let Some(network) = inputs.network(attachment.network) {
                 self.check_bridge_name(network)?;
             }
         }
@@ -68,14 +68,14 @@ impl Reconciler {
     pub(super) fn networks_changed(&mut self) {
         let networks = self.reservations.networks.all().clone();
         self.published.networks.send_replace(networks.into());
-        self.combine_view();
+        self.derive_inputs();
         self.schedule.pass_soon();
     }
 }
 
 impl Reservations {
     /// Chooses the missing subnets and gateways of a network, and saves it with them.
-    fn create_network(&mut self, mut network: Network, view: &NetworkInputs) -> Result<(), Error> {
+    fn add_network(&mut self, mut network: Network, inputs: &NetworkInputs) -> Result<(), Error> {
         let all = self.networks.all();
         let name = &network.spec.name;
         if all.values().any(|other| other.spec.name == *name) {
@@ -89,13 +89,13 @@ impl Reservations {
         }
         // An unused default bridge releases its subnet, so that the new network can have it.
         self.release_subnets();
-        let taken = self.taken_subnets(view);
+        let taken = self.taken_subnets(inputs);
         if network.spec.driver == NetworkDriver::Bridge {
             for pool in &network.spec.pools {
                 check_free(pool.subnet, &taken)?;
             }
         }
-        complete_pools(&mut network, view.node, &taken)?;
+        complete_pools(&mut network, inputs.node, &taken)?;
         self.networks.put(network).map(drop)
     }
 
@@ -121,34 +121,26 @@ impl Reservations {
         Ok(())
     }
 
-    /// Subnets that a new network cannot have, and their users.
-    fn taken_subnets(&self, view: &NetworkInputs) -> Vec<(IpNet, String)> {
+    /// Subnets that a new network cannot have, each with its user as error messages name it.
+    fn taken_subnets(&self, inputs: &NetworkInputs) -> Vec<(IpNet, String)> {
         let machine_subnets =
             self.machine_subnets.iter().map(|subnet| (*subnet, "this machine".to_owned()));
-        let overlays = view.endpoints.networks.values().flat_map(|network| {
+        let overlays = inputs.endpoints.networks.values().flat_map(|network| {
             let user = format!("network {} of the swarm", network.spec.name);
             let subnets = network.subnets.iter();
             subnets.map(move |subnet| (subnet.subnet, user.clone()))
         });
-        let own =
-            self.networks.all().values().filter(|network| !network.spec.config_only).flat_map(
-                |network| {
-                    let pools = network.spec.pools.iter();
-                    pools.map(|pool| (pool.subnet, format!("network {}", network.spec.name)))
-                },
-            );
-        let bridge = self
-            .records
-            .subnets
-            .of(DEFAULT_BRIDGE)
-            .iter()
-            .map(|local| (local.subnet, "network bridge".to_owned()));
-        let others = self
-            .records
-            .subnets
-            .all()
-            .map(|subnet| (subnet, "another network of this node".to_owned()));
-        let known = machine_subnets.chain(overlays).chain(own).chain(bridge);
+        let networks = self.networks.all().values().filter(|network| !network.spec.config_only);
+        let node_only = networks.flat_map(|network| {
+            let pools = network.spec.pools.iter();
+            pools.map(|pool| (pool.subnet, format!("network {}", network.spec.name)))
+        });
+        let subnets = &self.records.subnets;
+        let on_default_bridge = subnets.of(DEFAULT_BRIDGE).iter();
+        let bridge = on_default_bridge.map(|local| (local.subnet, "network bridge".to_owned()));
+        let others =
+            subnets.all().map(|subnet| (subnet, "another network of this node".to_owned()));
+        let known = machine_subnets.chain(overlays).chain(node_only).chain(bridge);
         known.chain(others).collect()
     }
 }
@@ -225,7 +217,7 @@ mod tests {
         let mut reservations = Reservations::open(dir.path()).unwrap();
         reservations.machine_subnets = vec![net("172.17.0.0/16"), net("10.9.0.0/24")];
         let node = NodeId::from_number(1);
-        let view = NetworkInputs::new(node, vec![], Arc::default());
+        let inputs = NetworkInputs::new(node, vec![], Arc::default());
         for (number, subnets, ipv6, expected) in [
             (1, "", false, "172.18.0.0/16 via 172.18.0.1"),
             (1, "", false, "network with name n1 already exists"),
@@ -235,7 +227,7 @@ mod tests {
             (3, "172.18.9.0/24", false, "which network n1 uses"),
             (3, "fd00:3::/64", true, "172.19.0.0/16 via 172.19.0.1 fd00:3::/64 via fd00:3::1"),
         ] {
-            let created = reservations.create_network(network(number, subnets, ipv6), &view);
+            let created = reservations.add_network(network(number, subnets, ipv6), &inputs);
             let shown = created.map_or_else(
                 |error| error.to_string(),
                 |()| {
@@ -252,6 +244,6 @@ mod tests {
         assert_eq!(reopened.networks.all(), reservations.networks.all());
         reservations.remove_network(NetworkId::from_number(2)).unwrap();
         // The subnet of the removed network is free again.
-        reservations.create_network(network(4, "10.1.0.0/24", false), &view).unwrap();
+        reservations.add_network(network(4, "10.1.0.0/24", false), &inputs).unwrap();
     }
 }

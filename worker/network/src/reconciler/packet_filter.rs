@@ -3,37 +3,40 @@
 use nft::Difference;
 use tokio::sync::watch;
 
-use super::arp::Arp;
+use super::arp::ArpRules;
 use super::encryption::Encryption;
-use super::filter::Filters;
-use super::host::Host;
+use super::filter::LoadBalancing;
+use super::host::HostRules;
 use super::journal::Journal;
-use super::reverse_path::Firewalld;
-use super::sources::Sources;
+use super::reverse_path::FirewalldRoutes;
+use super::sources::SourceRules;
 use crate::wireguard::Wireguard;
 
 /// The rules, by purpose.
 pub(super) struct PacketFilter {
-    pub(super) host: Host,
+    /// Protects the node from containers and from foreign VXLAN packets.
+    pub(super) host: HostRules,
     pub(super) encryption: Encryption,
-    pub(super) sources: Sources,
-    pub(super) arp: Arp,
-    pub(super) firewalld: Firewalld,
-    pub(super) balancing: Filters,
+    /// Drops frames with forged source addresses.
+    pub(super) sources: SourceRules,
+    pub(super) arp: ArpRules,
+    /// Lets IPv6 packets of overlay networks pass the reverse path check of firewalld.
+    pub(super) firewalld: FirewalldRoutes,
+    pub(super) balancing: LoadBalancing,
 }
 
 impl PacketFilter {
     pub(super) fn new(
         wireguard: Wireguard,
         tunnels: watch::Sender<Option<std::sync::Arc<tunnel::DesiredTunnels>>>,
-        balancing: Filters,
+        balancing: LoadBalancing,
     ) -> Self {
         Self {
-            host: Host::default(),
+            host: HostRules::default(),
             encryption: Encryption::new(wireguard, tunnels),
-            sources: Sources::default(),
-            arp: Arp::default(),
-            firewalld: Firewalld::default(),
+            sources: SourceRules::default(),
+            arp: ArpRules::default(),
+            firewalld: FirewalldRoutes::default(),
             balancing,
         }
     }

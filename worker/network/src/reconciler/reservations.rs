@@ -1,4 +1,5 @@
-//! Reservations of interfaces, addresses and ports for tasks.
+//! Reservations of interfaces, addresses and ports for tasks. Overlay networks reach the outside
+//! through the outbound bridge of the node, on which an interface has the network `None`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,6 @@ fn has_external_access(network: &Network) -> bool {
     network.spec.driver == NetworkDriver::Overlay && !network.spec.internal
 }
 
-/// The reservations of this node's tasks.
 pub(super) struct Reservations {
     pub(super) records: Records,
     /// Networks that belong to this node only.
@@ -44,12 +44,7 @@ impl Reservations {
 
     /// Records the container of a task before any object is created for it.
     pub(super) fn note_process(&mut self, task: TaskId, pid: u32) -> Result<Record, Error> {
-        let record = self
-            .records
-            .all()
-            .get(&task)
-            .map(|record| Record::clone(record))
-            .ok_or(Error::NotReserved(task))?;
+        let record = Record::clone(self.records.all().get(&task).ok_or(Error::NotReserved(task))?);
         let process = Process::of(pid).ok_or(Error::Gone(task))?;
         if record.process == Some(process) {
             return Ok(record);
@@ -71,28 +66,23 @@ impl Reservations {
         &mut self,
         task: TaskId,
         request: NetworkRequest,
-        view: Option<&NetworkInputs>,
-        held: &ReservedPorts,
+        inputs: Option<&NetworkInputs>,
+        reserved_ports: &ReservedPorts,
     ) -> Result<Sandbox, Error> {
         if let Some(record) = self.records.all().get(&task) {
             return Ok(record.sandbox.clone());
         }
-        let view = view.ok_or(Error::NoView)?;
-        let networks = request
-            .attachments
-            .iter()
-            .map(|attachment| {
-                let network = view.network(attachment.network);
-                network
-                    .map(|network| (network, attachment))
-                    .ok_or(Error::UnknownNetwork(attachment.network))
-            })
-            .collect::<Result<Vec<_>, _>>()?;
+        let inputs = inputs.ok_or(Error::NoView)?;
+        let mut networks = Vec::new();
+        for attachment in &request.attachments {
+            let id = attachment.network;
+            networks.push((inputs.network(id).ok_or(Error::UnknownNetwork(id))?, attachment));
+        }
         let publishes_ports = !(request.host_ports.is_empty() && request.port_ranges.is_empty());
         let mut local_addresses = Vec::new();
         for (network, _) in &networks {
             let chosen = request.chosen.get(&network.id);
-            local_addresses.push(self.allocate_on(network, view, chosen, publishes_ports)?);
+            local_addresses.push(self.allocate_on(network, inputs, chosen, publishes_ports)?);
         }
         let others = self.records.all().values().map(|record| &record.sandbox);
         let host_ports = host_ports::assign(
@@ -100,13 +90,13 @@ impl Reservations {
             request.port_ranges,
             &request.name,
             others,
-            held,
+            reserved_ports,
         )?;
         let needs_outbound = networks.iter().any(|(network, _)| has_external_access(network));
         let outbound = if needs_outbound || (networks.is_empty() && publishes_ports) {
             // Published ports need an IPv6 address too, because their clients use either family.
             let has_ipv6 = publishes_ports || networks.iter().any(|(network, _)| network.spec.ipv6);
-            self.allocate_outbound(has_ipv6, view)?
+            self.allocate_outbound(has_ipv6, inputs)?
         } else {
             Vec::new()
         };
@@ -124,10 +114,10 @@ impl Reservations {
             host_ports,
             name: request.name,
             bandwidth: request.bandwidth,
-            own_names: Sandbox::zone_of(task).filter(|_| request.has_own_names),
+            own_names: if request.has_own_names { Sandbox::zone_of(task) } else { None },
             ..sandbox::plan(task, &planned, &outbound)?
         };
-        self.assign_gateways(&mut sandbox, &request.chosen, view);
+        self.assign_gateways(&mut sandbox, &request.chosen, inputs);
         self.records.put(Record { sandbox: sandbox.clone(), process: None })?;
         Ok(sandbox)
     }
@@ -138,7 +128,7 @@ impl Reservations {
         &mut self,
         previous: &Sandbox,
         request: &NetworkRequest,
-        view: Option<&NetworkInputs>,
+        inputs: Option<&NetworkInputs>,
     ) -> Result<Sandbox, Error> {
         let is_requested = |interface: &Interface| {
             let mut requested = request.attachments.iter();
@@ -152,37 +142,37 @@ impl Reservations {
         if request.has_own_names {
             sandbox.own_names = Sandbox::zone_of(sandbox.task);
         }
-        if let Some(view) = view {
-            self.assign_gateways(&mut sandbox, &request.chosen, view);
+        if let Some(inputs) = inputs {
+            self.assign_gateways(&mut sandbox, &request.chosen, inputs);
         }
         let mut replaced = Vec::new();
         for attachment in &request.attachments {
             let mut chosen = request.chosen.get(&attachment.network).cloned();
-            let mut known = sandbox.interfaces.iter();
-            if let Some(known) = known.find(|existing| existing.network == Some(attachment.network))
-            {
+            let mut existing = sandbox.interfaces.iter();
+            if let Some(known) = existing.find(|old| old.network == Some(attachment.network)) {
                 if attachment.addresses.is_empty() || attachment.addresses == known.addresses {
                     continue;
                 }
                 // The new interface needs another name, because its MAC address differs.
                 replaced.push(known.name.clone());
-                if let Some(chosen) = &mut chosen {
-                    chosen.interface.name.take_if(|name| *name == known.name);
+                if let Some(chosen) = &mut chosen
+                    && chosen.interface.name.as_ref() == Some(&known.name)
+                {
+                    chosen.interface.name = None;
                 }
             }
-            let view = view.ok_or(Error::NoView)?;
-            let network = view
-                .network(attachment.network)
-                .ok_or(Error::UnknownNetwork(attachment.network))?;
+            let inputs = inputs.ok_or(Error::NoView)?;
+            let id = attachment.network;
+            let network = inputs.network(id).ok_or(Error::UnknownNetwork(id))?;
             let chosen = chosen.as_ref();
             let publishes_ports = !sandbox.host_ports.is_empty();
-            let local = self.allocate_on(network, view, chosen, publishes_ports)?;
+            let local = self.allocate_on(network, inputs, chosen, publishes_ports)?;
             let has_outbound = sandbox
                 .interfaces
                 .iter()
                 .any(|interface| interface.network.is_none() || !interface.gateways.is_empty());
             let outbound = if has_external_access(network) && !has_outbound {
-                self.allocate_outbound(network.spec.ipv6, view)?
+                self.allocate_outbound(network.spec.ipv6, inputs)?
             } else {
                 Vec::new()
             };
@@ -190,8 +180,8 @@ impl Reservations {
             sandbox::extend(&mut sandbox, &planned, &outbound)?;
         }
         sandbox.interfaces.retain(|interface| !replaced.contains(&interface.name));
-        if let Some(view) = view {
-            self.assign_gateways(&mut sandbox, &request.chosen, view);
+        if let Some(inputs) = inputs {
+            self.assign_gateways(&mut sandbox, &request.chosen, inputs);
         }
         Ok(sandbox)
     }
@@ -202,13 +192,13 @@ impl Reservations {
         &self,
         sandbox: &mut Sandbox,
         chosen: &BTreeMap<NetworkId, ChosenAddresses>,
-        view: &NetworkInputs,
+        inputs: &NetworkInputs,
     ) {
         for interface in &mut sandbox.interfaces {
             let subnets = match interface.network {
                 None => self.records.subnets.outbound(),
                 Some(id) => {
-                    let network = view.network(id);
+                    let network = inputs.network(id);
                     if network.is_none_or(|network| network.spec.internal) {
                         continue;
                     }
@@ -236,7 +226,7 @@ impl Reservations {
     fn allocate_on(
         &mut self,
         network: &Network,
-        view: &NetworkInputs,
+        inputs: &NetworkInputs,
         chosen: Option<&ChosenAddresses>,
         publishes_ports: bool,
     ) -> Result<Vec<(LocalSubnet, IpNet)>, Error> {
@@ -246,7 +236,7 @@ impl Reservations {
             }
             NetworkDriver::Bridge | NetworkDriver::Macvlan | NetworkDriver::Ipvlan => {}
         }
-        self.choose(SubnetPurpose::Network(network), view)?;
+        self.choose(SubnetPurpose::Network(network), inputs)?;
         let subnets = self.records.subnets.of(network.id).to_vec();
         let pools = network.spec.pools.iter();
         let aux = pools.flat_map(|pool| pool.aux.values().copied());
@@ -261,22 +251,22 @@ impl Reservations {
     fn allocate_outbound(
         &mut self,
         has_ipv6: bool,
-        view: &NetworkInputs,
+        inputs: &NetworkInputs,
     ) -> Result<Vec<(LocalSubnet, IpNet)>, Error> {
-        self.choose(SubnetPurpose::Outbound, view)?;
+        self.choose(SubnetPurpose::Outbound, inputs)?;
         let subnets = self.records.subnets.outbound().to_vec();
         let taken = self.used_addresses(None);
         self.records.subnets.allocate(&subnets, has_ipv6, &ChosenAddresses::default(), &taken)
     }
 
     /// Chooses and saves the subnets for a purpose, unless it already has some.
-    fn choose(&mut self, purpose: SubnetPurpose<'_>, view: &NetworkInputs) -> Result<(), Error> {
+    fn choose(&mut self, purpose: SubnetPurpose<'_>, inputs: &NetworkInputs) -> Result<(), Error> {
         let mut taken = self.machine_subnets.clone();
-        let overlays = view.endpoints.networks.values().flat_map(|network| &network.subnets);
+        let overlays = inputs.endpoints.networks.values().flat_map(|network| &network.subnets);
         taken.extend(overlays.map(|subnet| subnet.subnet));
         taken.extend(self.networks.subnets());
         let subnets = &mut self.records.subnets;
-        if subnets.choose(purpose, view.node, &taken)?
+        if subnets.choose(purpose, inputs.node, &taken)?
             && let Err(error) = self.records.save_subnets()
         {
             // The next attempt must choose and save them again.

@@ -1,5 +1,5 @@
-//! Routes with which the IPv6 packets of overlay networks pass the reverse path check of firewalld.
-//! See [`nft::reverse_path`].
+//! Routes for the reverse path check of firewalld, which would otherwise drop the IPv6 packets of
+//! overlay networks because the node has no route to their source. See [`nft::reverse_path`].
 
 use std::collections::BTreeSet;
 
@@ -18,14 +18,15 @@ type Routes = BTreeSet<(LinkName, IpNet)>;
 
 /// The rules and routes, which are only needed while firewalld and `br_netfilter` are active.
 #[derive(Debug, Default)]
-pub(super) struct Firewalld {
+pub(super) struct FirewalldRoutes {
     is_running: bool,
+    /// Marks the packets that use the routes; `None` until the routes are first needed.
     rules: Option<ReversePath>,
     /// The routes in the kernel; `None` if they are unknown. Each disappears with its bridge.
     routes: Option<Routes>,
 }
 
-impl Firewalld {
+impl FirewalldRoutes {
     /// Checks whether firewalld runs, and if so, makes the next update write all routes again.
     /// Returns whether it has started or stopped.
     pub(super) fn refresh(&mut self) -> bool {

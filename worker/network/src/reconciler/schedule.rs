@@ -1,4 +1,5 @@
-//! Schedules the passes, which compare the kernel state with the desired state and repair it.
+//! Schedules the passes, which compare the kernel state with the desired state and repair it. Every
+//! pass covers the links. Only a full one also covers the packet filter and the containers.
 
 use std::time::{Duration, Instant};
 
@@ -10,23 +11,23 @@ const CONFIRM_DELAY: Duration = Duration::from_secs(5);
 /// Delay of the pass after one that could not read the kernel state.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Times of the next pass, and of the next comparison of the packet filter.
+/// Times of the next pass, and of the next full one.
 pub(super) struct Schedule {
     pass_period: Duration,
     pass_delay: Duration,
     pass_at: Instant,
-    /// From this time on, a pass also compares the packet filter and the containers.
-    filters_at: Instant,
+    /// From this time on, the next pass is a full one.
+    full_pass_at: Instant,
 }
 
 impl Schedule {
-    /// Creates a schedule in which a pass and a comparison are due immediately.
+    /// Creates a schedule in which a full pass is due immediately.
     pub(super) fn new(options: &Options) -> Self {
         Self {
             pass_period: options.pass_period,
             pass_delay: options.pass_delay,
             pass_at: Instant::now(),
-            filters_at: Instant::now(),
+            full_pass_at: Instant::now(),
         }
     }
 
@@ -38,30 +39,30 @@ impl Schedule {
         Instant::now() >= self.pass_at
     }
 
-    pub(super) fn is_comparison_due(&self) -> bool {
-        Instant::now() >= self.filters_at
+    pub(super) fn is_full_pass_due(&self) -> bool {
+        Instant::now() >= self.full_pass_at
     }
 
     pub(super) fn pass_now(&mut self) {
         self.pass_at = Instant::now();
     }
 
-    /// Includes the packet filter in the next pass.
-    pub(super) fn compare_filters(&mut self) {
-        self.filters_at = Instant::now();
+    /// Makes the next pass a full one.
+    pub(super) fn make_next_pass_full(&mut self) {
+        self.full_pass_at = Instant::now();
     }
 
-    /// Starts a pass soon, because the kernel state may differ from the assumption.
+    /// Starts a pass soon, because the kernel state may differ from the last applied one.
     pub(super) fn pass_soon(&mut self) {
         self.pass_at = self.pass_at.min(Instant::now() + self.pass_delay);
     }
 
     /// Schedules a pass after [`CONFIRM_DELAY`] at the latest, to confirm our own changes.
-    pub(super) fn confirm(&mut self) {
+    pub(super) fn pass_to_confirm(&mut self) {
         self.pass_at = self.pass_at.min(Instant::now() + CONFIRM_DELAY);
     }
 
-    pub(super) fn passed(&mut self) {
+    pub(super) fn pass_succeeded(&mut self) {
         self.pass_at = Instant::now() + self.pass_period;
     }
 
@@ -69,7 +70,7 @@ impl Schedule {
         self.pass_at = Instant::now() + RETRY_DELAY;
     }
 
-    pub(super) fn compared(&mut self) {
-        self.filters_at = Instant::now() + self.pass_period;
+    pub(super) fn full_pass_succeeded(&mut self) {
+        self.full_pass_at = Instant::now() + self.pass_period;
     }
 }

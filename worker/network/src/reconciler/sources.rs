@@ -6,15 +6,15 @@ use nft::source_guard::{PortPolicy, SourceGuard};
 
 use crate::state::PREFIX;
 
-/// The senders of this node, and the rules that check them.
+/// The permitted source addresses (`senders`) of each bridge port, and the rules that check them.
 #[derive(Debug, Default)]
-pub(super) struct Sources {
+pub(super) struct SourceRules {
     /// `None` while the rules are not known to be in force.
     guard: Option<SourceGuard>,
     policy: PortPolicy,
 }
 
-impl Sources {
+impl SourceRules {
     /// Limits the source addresses of bridge ports to those of their endpoints.
     pub(super) fn limit(&mut self, policy: &PortPolicy) -> Result<(), nft::Error> {
         if self.guard.is_some() && self.policy == *policy {
@@ -30,7 +30,11 @@ impl Sources {
         if self.policy.senders.is_empty() {
             return false;
         }
-        self.guard.take_if(|guard| guard.add(&additions).is_err());
+        if let Some(guard) = &mut self.guard
+            && guard.add(&additions).is_err()
+        {
+            self.guard = None;
+        }
         self.policy.senders.extend(additions.senders);
         self.policy.ingress_ports.extend(additions.ingress_ports);
         self.guard.is_some()

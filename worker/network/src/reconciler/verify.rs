@@ -1,4 +1,5 @@
-//! Full pass: reads the complete state, repairs differences and reports them.
+//! A pass reads the kernel state, repairs differences from the desired state, and reports them. A
+//! full pass also covers the packet filter and the containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,51 +28,51 @@ const ROUNDS_MAX: usize = 3;
 
 /// Result of a pass.
 #[derive(Debug, Default)]
-pub(super) struct Passed {
+pub(super) struct PassOutcome {
     differences: Vec<Difference>,
-    pub(super) refused: Vec<FailedChange>,
+    pub(super) rejected: Vec<FailedChange>,
     /// Remaining differences besides rejected changes.
     unrepaired: Vec<String>,
 }
 
 impl Reconciler {
     /// Reads and repairs the kernel state. Returns unexpected differences and rejected changes.
-    pub(super) fn pass(&mut self) -> Result<Passed, Error> {
+    pub(super) fn pass(&mut self) -> Result<PassOutcome, Error> {
         let start = Instant::now();
         let observed = self.links.observe()?;
         self.note_machine(&observed.machine);
-        let Some(view) = &self.view.clone() else {
-            return Ok(Passed::default());
+        let Some(inputs) = &self.inputs.clone() else {
+            return Ok(PassOutcome::default());
         };
         let running = self.reservations.records.running();
-        let mut passed = self.pass_links(view, &running, observed)?;
-        if let Err(error) = self.links.limit_ingress_route(view) {
+        let mut outcome = self.pass_links(inputs, &running, observed)?;
+        if let Err(error) = self.links.limit_ingress_route(inputs) {
             let message = "failed to set the MTU of the route to the ingress network";
             self.journal.log_once(error.to_string(), message);
         }
-        if self.schedule.is_comparison_due() {
+        if self.schedule.is_full_pass_due() {
             self.filter.firewalld.refresh();
             self.links.probe_paths();
         }
-        self.publish(view, &running);
+        self.publish(inputs, &running);
         // The kernel sends notifications for links, but not for the packet filter and for
         // containers.
-        if self.schedule.is_comparison_due() {
+        if self.schedule.is_full_pass_due() {
             self.update_containers();
-            let (found, refused) = self.filter.repair(&mut self.journal);
+            let (found, errors) = self.filter.repair(&mut self.journal);
             let found = found.into_iter().map(|text| Difference {
                 kind: ChangeKind::Filter,
                 network: None,
                 description: text,
             });
-            passed.differences.extend(found);
-            passed.unrepaired.extend(refused);
-            self.repair_containers(&running, &mut passed);
-            self.schedule.compared();
+            outcome.differences.extend(found);
+            outcome.unrepaired.extend(errors);
+            self.repair_containers(&running, &mut outcome);
+            self.schedule.full_pass_succeeded();
         }
-        self.journal.passed(&passed.differences, start.elapsed());
-        self.schedule.passed();
-        Ok(passed)
+        self.journal.record_pass(&outcome.differences, start.elapsed());
+        self.schedule.pass_succeeded();
+        Ok(outcome)
     }
 
     /// Records the subnets and addresses of the machine, which networks must avoid and which can
@@ -87,7 +88,7 @@ impl Reconciler {
             is_new
         });
         if is_new {
-            self.combine_view();
+            self.derive_inputs();
         }
     }
 
@@ -95,48 +96,49 @@ impl Reconciler {
     /// again whose interfaces or MTU may have changed.
     fn pass_links(
         &mut self,
-        view: &Arc<NetworkInputs>,
+        inputs: &Arc<NetworkInputs>,
         running: &[Arc<Record>],
         mut observed: Observed,
-    ) -> Result<Passed, Error> {
-        let expected = self.assumed.take();
-        let mut passed = Passed::default();
+    ) -> Result<PassOutcome, Error> {
+        let last_applied = self.assumed.take();
+        let mut outcome = PassOutcome::default();
         let mut to_reconnect = BTreeSet::new();
-        self.block_plaintext(view, running);
+        self.block_plaintext(inputs, running);
         for round in 0..=ROUNDS_MAX {
             if round > 0 {
                 observed = self.links.observe()?;
             }
-            let mtu_changed = self.links.find_underlay(view, &observed);
+            let mtu_changed = self.links.find_underlay(inputs, &observed);
             self.filter.encryption.note_devices(&observed);
             let host = &mut self.filter.host;
-            host.update_facts(view, &observed, &mut self.journal);
-            let desired = self.protect(view, running, &observed.state);
+            host.update_facts(inputs, &observed, &mut self.journal);
+            let desired = self.protect(inputs, running, &observed.state);
             let changes = plan(&desired, &observed.state);
             if round == 0 {
-                // Changes that the assumed state also needs are due to new inputs, not repairs.
-                let planned = expected.as_ref().map(|expected| plan(&desired, expected));
-                let networks = networks_of_links(view, running);
-                let found = planned.map_or_else(Vec::new, |planned| {
+                // A change that the last applied state needs too is due to new inputs, and is not
+                // counted as a repair.
+                if let Some(last_applied) = &last_applied {
+                    let planned = plan(&desired, last_applied);
+                    let networks = networks_of_links(inputs, running);
                     let unplanned = changes.iter().filter(|change| !planned.contains(change));
-                    unplanned.map(|change| difference(change, &networks)).collect()
-                });
-                passed.differences = found;
-                if expected.is_none() || mtu_changed {
+                    outcome.differences =
+                        unplanned.map(|change| difference(change, &networks)).collect();
+                }
+                if last_applied.is_none() || mtu_changed {
                     to_reconnect.extend(running.iter().map(|record| record.sandbox.task));
                 }
             }
             let is_done = changes.is_empty();
             if is_done || round == ROUNDS_MAX {
-                // Remaining differences stay in the assumed state, so the next plan retries them.
-                passed.unrepaired = changes.iter().map(ToString::to_string).collect();
+                // Remaining differences stay in `self.assumed`, so the next plan retries them.
+                outcome.unrepaired = changes.iter().map(ToString::to_string).collect();
                 self.assumed = Some(if is_done { desired } else { observed.state });
                 break;
             }
             to_reconnect.extend(recreated(&changes, running));
-            passed.refused = self.apply(&changes, running)?;
+            outcome.rejected = self.apply(&changes, running)?;
             self.assumed = Some(desired);
-            if !passed.refused.is_empty() {
+            if !outcome.rejected.is_empty() {
                 break;
             }
         }
@@ -145,31 +147,31 @@ impl Reconciler {
                 log_error(&error);
             }
         }
-        Ok(passed)
+        Ok(outcome)
     }
 
     /// Checks every container and restores missing objects.
-    fn repair_containers(&mut self, running: &[Arc<Record>], passed: &mut Passed) {
+    fn repair_containers(&mut self, running: &[Arc<Record>], outcome: &mut PassOutcome) {
         for record in running {
             let task = record.sandbox.task;
             match self.missing_objects(record) {
                 Ok(missing) if missing.is_empty() => {}
                 Ok(missing) => {
-                    passed.differences.extend(missing.into_iter().map(|text| Difference {
+                    outcome.differences.extend(missing.into_iter().map(|text| Difference {
                         kind: ChangeKind::Container,
                         network: None,
                         description: format!("in task {task}: {text}"),
                     }));
                     if let Err(error) = self.connect(record) {
                         let error = failure::chain(&error);
-                        passed.unrepaired.push(format!("in task {task}: {error}"));
+                        outcome.unrepaired.push(format!("in task {task}: {error}"));
                     }
                 }
                 // The container has ended.
                 Err(Error::Gone(_)) => {}
                 Err(error) => {
                     let error = failure::chain(&error);
-                    passed.unrepaired.push(format!("in task {task}: {error}"));
+                    outcome.unrepaired.push(format!("in task {task}: {error}"));
                 }
             }
         }
@@ -180,7 +182,7 @@ impl Reconciler {
         let process = record.process.ok_or(Error::Gone(task))?;
         let namespace = namespace::of_process(process.pid).map_err(|_| Error::Gone(task))?;
         let mtus = self.mtus(&record.sandbox);
-        let missing = container_side::missing(&namespace, &record.sandbox, &mtus)
+        let missing = container_side::missing_parts(&namespace, &record.sandbox, &mtus)
             .map_err(Error::kernel("read a container's interfaces"))?;
         if process.is_alive() { Ok(missing) } else { Err(Error::Gone(task)) }
     }
@@ -189,12 +191,12 @@ impl Reconciler {
     /// packet filter and the containers.
     pub(super) fn verify(&mut self, replies: Vec<Reply<VerifyResult>>) {
         if !replies.is_empty() {
-            self.schedule.compare_filters();
+            self.schedule.make_next_pass_full();
         }
-        let result = self.pass().map(|mut passed| {
+        let result = self.pass().map(|mut outcome| {
             let missing = self.filter.encryption.missing_devices();
-            passed.unrepaired.extend(missing);
-            passed.verified()
+            outcome.unrepaired.extend(missing);
+            outcome.into_verify_result()
         });
         match result {
             Ok(verified) => {
@@ -215,13 +217,13 @@ impl Reconciler {
     }
 }
 
-impl Passed {
-    fn verified(self) -> VerifyResult {
-        let refused =
-            self.refused.iter().map(|FailedChange { change, errno }| format!("{change}: {errno}"));
+impl PassOutcome {
+    fn into_verify_result(self) -> VerifyResult {
+        let rejected =
+            self.rejected.iter().map(|FailedChange { change, errno }| format!("{change}: {errno}"));
         VerifyResult {
             differences: self.differences,
-            unrepaired: refused.chain(self.unrepaired).collect(),
+            unrepaired: rejected.chain(self.unrepaired).collect(),
         }
     }
 }
@@ -235,11 +237,11 @@ fn difference(change: &Change, networks: &BTreeMap<LinkName, NetworkId>) -> Diff
 }
 
 fn networks_of_links(
-    view: &NetworkInputs,
+    inputs: &NetworkInputs,
     running: &[Arc<Record>],
 ) -> BTreeMap<LinkName, NetworkId> {
     let mut links = BTreeMap::new();
-    for network in view.endpoints.networks.values() {
+    for network in inputs.endpoints.networks.values() {
         if network.spec.driver != NetworkDriver::Overlay {
             continue;
         }

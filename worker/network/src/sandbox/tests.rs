@@ -26,6 +26,7 @@ fn attachment(network: &Network, addresses: &[&str]) -> NetworkAttachment {
     }
 }
 
+/// A subnet of the node, and the address that the node has allocated in it.
 fn local(subnet: &str, gateway: &str, address: &str) -> (LocalSubnet, IpNet) {
     let subnet: IpNet = subnet.parse().unwrap();
     let subnet = LocalSubnet { subnet, range: subnet, gateway: gateway.parse().unwrap() };
@@ -97,7 +98,7 @@ fn interfaces_are_ordered_by_network_type() {
     assert_eq!(sandbox.ingress().unwrap().name, "eth2");
     let ports: Vec<_> = sandbox.interfaces.iter().filter_map(Interface::port).collect();
     assert_eq!(ports.len(), 4);
-    assert!(ports.iter().all(|port| port.as_str().len() <= 15 && port.is_ours()));
+    assert!(ports.iter().all(|port| port.as_str().len() <= 15 && port.has_our_prefix()));
 }
 
 #[test]
@@ -105,6 +106,7 @@ fn invalid_attachments_are_reported() {
     let overlay = network(1, NetworkDriver::Overlay, &["10.0.1.0/24"]);
     let host = network(2, NetworkDriver::Host, &[]);
     let lan = network(3, NetworkDriver::Macvlan, &[]);
+    // The networks of the test have empty names.
     for (network, text) in [
         (&overlay, "the task has no address on network \"\""),
         (&host, "network \"\" of driver host has no interfaces"),

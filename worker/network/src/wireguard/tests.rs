@@ -5,7 +5,7 @@ use tunnel::{EncryptedNetwork, PeerNode};
 
 use super::*;
 
-fn keys(count: usize) -> Vec<PrivateKey> {
+fn generate_keys(count: usize) -> Vec<PrivateKey> {
     (0..count).map(|_| PrivateKey::generate()).collect()
 }
 
@@ -60,8 +60,8 @@ fn applied(changes: &[Vec<WireguardAttribute>]) -> Device {
 
 #[test]
 fn only_the_preferred_key_of_a_node_has_its_address() {
-    let own_keys = keys(2);
-    let peer_keys = keys(2);
+    let own_keys = generate_keys(2);
+    let peer_keys = generate_keys(2);
     let desired = desired(&own_keys, vec![node(2, &peer_keys)]);
     let device = applied(&plan(&desired, &Device::default()));
     assert_eq!((device.key, device.port), (Some(own_keys[0].public()), 51820));
@@ -76,10 +76,10 @@ fn only_the_preferred_key_of_a_node_has_its_address() {
 
 #[test]
 fn changes_keep_the_sessions_of_other_peers() {
-    let own_keys = keys(1);
-    let keys_of_2 = keys(2);
-    let keys_of_3 = keys(1);
-    let keys_of_4 = keys(1);
+    let own_keys = generate_keys(1);
+    let keys_of_2 = generate_keys(2);
+    let keys_of_3 = generate_keys(1);
+    let keys_of_4 = generate_keys(1);
     let before = desired(&own_keys, vec![node(2, &keys_of_2), node(3, &keys_of_3)]);
     let device = applied(&plan(&before, &Device::default()));
     // Node 2 prefers its other key, node 3 is removed, node 4 is new.
@@ -102,10 +102,10 @@ fn changes_keep_the_sessions_of_other_peers() {
 
 #[test]
 fn new_private_key_replaces_all_peers() {
-    let peer_keys = keys(1);
-    let before = desired(&keys(1), vec![node(2, &peer_keys)]);
+    let peer_keys = generate_keys(1);
+    let before = desired(&generate_keys(1), vec![node(2, &peer_keys)]);
     let device = applied(&plan(&before, &Device::default()));
-    let after = desired(&keys(1), vec![node(2, &peer_keys)]);
+    let after = desired(&generate_keys(1), vec![node(2, &peer_keys)]);
     let changes = plan(&after, &device);
     let replace = WireguardAttribute::Flags(WireguardDeviceFlags::ReplacePeers);
     assert!(changes[0].contains(&replace));
@@ -114,12 +114,13 @@ fn new_private_key_replaces_all_peers() {
 
 #[test]
 fn large_clusters_need_several_messages() {
-    let own_keys = keys(1);
+    let own_keys = generate_keys(1);
     let key = |index: u32, number: u32| {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&(u64::from(index) << 32 | u64::from(number)).to_be_bytes());
         PublicKey(bytes)
     };
+    // A thousand other nodes with two distinct keys each.
     let nodes = (2..1002)
         .map(|index| PeerNode { keys: vec![key(index, 1), key(index, 2)], ..node(index, &[]) });
     let desired = desired(&own_keys, nodes.collect());

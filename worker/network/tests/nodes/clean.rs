@@ -1,9 +1,10 @@
-//! Cleanup after a daemon that ended at any time, and idle daemons.
+//! Cleanup after a daemon that ended at any time, and idle daemons. The links of the daemon have
+//! names that start with `sw-`.
 
 use swarm_network::NetworkRequest;
 use test_machine::has_namespaces;
 
-use crate::lab::{Lab, Namespace, Underlay, eventually, request};
+use crate::lab::{ANY_ADDRESS, Lab, Namespace, Underlay, attachment, eventually, request};
 
 fn our_links(node: &Namespace) -> Vec<String> {
     let links = node.ip("-o link show");
@@ -16,18 +17,18 @@ async fn released_tasks_leave_no_resources() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-    let (one, sandbox) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
-    let (two, _) = lab.run_task(0, &[(web, "10.0.1.6/24")]).await;
-    assert_eq!(sandbox.interfaces.len(), 2);
-    let (task, _) = lab.containers[one];
+    let (released, sandbox) = lab.run_task_with_sandbox(0, &[(web, "10.0.1.5/24")]).await;
+    let ending = lab.run_task(0, &[(web, "10.0.1.6/24")]).await;
+    assert_eq!(sandbox.interfaces.len(), 2, "on the overlay and on the outbound bridge");
+    let (task, _) = lab.containers[released];
     lab.network(0).release(task).await.unwrap();
-    let inside = lab.container(one).ip("-o link show");
+    let inside = lab.container(released).ip("-o link show");
     assert!(!inside.contains("eth0") && !inside.contains("eth1"), "{inside}");
     assert_eq!(our_links(&lab.nodes[0].namespace).len(), 4, "two bridges and two ports");
     // The other container ends.
-    lab.containers.remove(two);
+    lab.containers.remove(ending);
     eventually("removal of all links", || {
         our_links(&lab.nodes[0].namespace).is_empty().then_some(())
     });
@@ -39,18 +40,14 @@ async fn default_bridge_waits_for_the_next_container() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
-    lab.update_nodes();
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
+    lab.send_endpoint_table();
     let network = lab.network(0);
     let node = &lab.nodes[0].namespace;
     // The same container starts again, so its port has the same name.
     let task = types::TaskId::from_number(1);
     let run_and_release = async || {
-        let attachment = types::network::NetworkAttachment {
-            network: swarm_network::DEFAULT_BRIDGE,
-            addresses: vec![],
-            aliases: vec![],
-        };
+        let attachment = attachment(swarm_network::DEFAULT_BRIDGE, ANY_ADDRESS);
         let container = Namespace::new();
         let reserved = network.reserve(task, request(vec![attachment], vec![]));
         let address = reserved.await.unwrap().own_addresses()[0];
@@ -61,7 +58,7 @@ async fn default_bridge_waits_for_the_next_container() {
         our_links(node)
     };
     let mut kept = 0;
-    // A periodic pass can remove the idle bridge at any time, so it only has to stay once.
+    // A periodic repair can remove the idle bridge (`sw-b`) at any time, so it must only stay once.
     for _ in 0..10 {
         let links = run_and_release().await;
         assert!(links.iter().all(|link| link.starts_with("sw-b")), "{links:?}");
@@ -69,10 +66,11 @@ async fn default_bridge_waits_for_the_next_container() {
     }
     assert!(kept > 0);
     assert!(network.verify().await.unwrap().is_empty());
-    assert_eq!(our_links(node), Vec::<String>::new(), "after a pass");
+    assert_eq!(our_links(node), Vec::<String>::new(), "`verify` removes the idle bridge");
+    // The end of the daemon removes the idle bridge too.
     run_and_release().await;
     assert!(network.counts().repairs.values().all(|count| *count == 0));
-    lab.stop(0);
+    lab.stop_daemon(0);
     assert_eq!(our_links(&lab.nodes[0].namespace), Vec::<String>::new());
 }
 
@@ -81,90 +79,88 @@ async fn containers_keep_their_network_without_daemon() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-    let (one, mut before) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
-    let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
-    let (exited, _) = lab.run_task(0, &[(web, "10.0.1.7/24")]).await;
-    for node in 0..2 {
-        lab.settle(node).await;
-    }
-    lab.stop(0);
+    let (on_node_0, mut before) = lab.run_task_with_sandbox(0, &[(web, "10.0.1.5/24")]).await;
+    let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
+    let exited = lab.run_task(0, &[(web, "10.0.1.7/24")]).await;
+    lab.await_all_converged().await;
+    lab.stop_daemon(0);
     let assert_connected = |lab: &Lab| {
-        lab.container(one).reaches(lab.container(two), "10.0.1.6".parse().unwrap()).unwrap();
-        lab.container(two).reaches(lab.container(one), "10.0.1.5".parse().unwrap()).unwrap();
+        let [first, second] = [on_node_0, on_node_1].map(|position| lab.container(position));
+        first.reaches(second, "10.0.1.6".parse().unwrap()).unwrap();
+        second.reaches(first, "10.0.1.5".parse().unwrap()).unwrap();
     };
     assert_connected(&lab);
     // Meanwhile a container exits, and another program creates an unknown link.
     let node = &lab.nodes[0].namespace;
     node.ip("link add sw-o0000000000 type bridge");
     lab.containers.remove(exited);
-    lab.tasks.remove(2);
-    lab.start(0);
-    lab.update_nodes();
-    lab.settle(0).await;
+    lab.tasks.remove(exited);
+    lab.start_daemon(0);
+    lab.send_endpoint_table();
+    lab.await_converged(0).await;
     assert_connected(&lab);
     let node = &lab.nodes[0].namespace;
     assert!(!our_links(node).iter().any(|name| name == "sw-o0000000000"));
     assert!(!node.ip("neighbour show nud permanent").contains("10.0.1.7"));
     // Repeating the request returns the same result.
-    let (task, _) = lab.containers[one];
+    let (task, _) = lab.containers[on_node_0];
     let again = lab.network(0).reserve(task, NetworkRequest::default()).await.unwrap();
     // Names are not stored.
     before.name.clear();
     assert_eq!(again, before);
-    lab.network(0).attach(task, lab.container(one).pid()).await.unwrap();
+    lab.network(0).attach(task, lab.container(on_node_0).pid()).await.unwrap();
 }
 
-/// Stops the daemon during a container's start: after the reservation (step 0), in the middle of
-/// the attachment (1), and after the reservation of a container that then ends (2).
+/// The moment in the start of a container at which the daemon ends.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Crash {
+    AfterReservation,
+    DuringAttachment,
+    BeforeContainerEnds,
+}
+
 #[tokio::test]
 async fn crashed_daemon_leaves_no_resources() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-    lab.update_nodes();
-    let attachment = types::network::NetworkAttachment {
-        network: web,
-        addresses: vec!["10.0.1.5/24".parse().unwrap()],
-        aliases: vec![],
-    };
-    for step in 0..3 {
-        let task = types::TaskId::from_number(100 + step);
+    lab.send_endpoint_table();
+    let web_request = || request(vec![attachment(web, "10.0.1.5/24")], vec![]);
+    let crashes = [Crash::AfterReservation, Crash::DuringAttachment, Crash::BeforeContainerEnds];
+    for (crash, task_number) in crashes.into_iter().zip(100..) {
+        let task = types::TaskId::from_number(task_number);
         let container = Namespace::new();
-        let mut reserved =
-            lab.network(0).reserve(task, request(vec![attachment.clone()], vec![])).await.unwrap();
-        if step == 1 {
+        let mut reserved = lab.network(0).reserve(task, web_request()).await.unwrap();
+        if crash == Crash::DuringAttachment {
             // The links exist, but the daemon ended before it configured the container side.
             lab.network(0).attach(task, container.pid()).await.unwrap();
             container.ip("link set eth0 down");
             container.ip("address flush dev eth0");
         }
-        lab.stop(0);
-        if step == 2 {
+        lab.stop_daemon(0);
+        if crash == Crash::BeforeContainerEnds {
             drop(container);
-            lab.start(0);
-            lab.update_nodes();
+            lab.start_daemon(0);
+            lab.send_endpoint_table();
         } else {
-            lab.start(0);
-            lab.update_nodes();
-            // The executor finds the container and continues.
-            let again = lab
-                .network(0)
-                .reserve(task, request(vec![attachment.clone()], vec![]))
-                .await
-                .unwrap();
+            lab.start_daemon(0);
+            lab.send_endpoint_table();
+            // The new daemon finds the container and repeats its requests.
+            let again = lab.network(0).reserve(task, web_request()).await.unwrap();
+            // Names are not stored.
             reserved.name.clear();
             assert_eq!(again, reserved);
             lab.network(0).attach(task, container.pid()).await.unwrap();
             let inside = container.ip("-o -4 address show");
-            assert!(inside.contains("10.0.1.5/24"), "step {step}: {inside}");
-            assert!(container.ip("route").contains("default via"), "step {step}");
+            assert!(inside.contains("10.0.1.5/24"), "{crash:?}: {inside}");
+            assert!(container.ip("route").contains("default via"), "{crash:?}");
         }
         lab.network(0).retain(std::collections::BTreeSet::new()).await.unwrap();
-        assert_eq!(our_links(&lab.nodes[0].namespace), Vec::<String>::new(), "step {step}");
+        assert_eq!(our_links(&lab.nodes[0].namespace), Vec::<String>::new(), "{crash:?}");
     }
 }
 
@@ -175,15 +171,11 @@ async fn subnets_that_cannot_be_saved_are_released_but_not_used() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-    lab.update_nodes();
+    lab.send_endpoint_table();
     let reserve = async || {
-        let attachment = types::network::NetworkAttachment {
-            network: web,
-            addresses: vec!["10.0.1.5/24".parse().unwrap()],
-            aliases: vec![],
-        };
+        let attachment = attachment(web, "10.0.1.5/24");
         let task = types::TaskId::from_number(1);
         let request = request(vec![attachment], vec![]);
         lab.network(0).reserve(task, request).await
@@ -203,13 +195,13 @@ async fn subnets_that_cannot_be_saved_are_released_but_not_used() {
     assert!(file.is_file());
 }
 
-/// A daemon outside a swarm has no inputs, possibly for months.
+/// A daemon outside a swarm gets no inputs from managers, possibly for months.
 #[test]
 fn node_without_inputs_is_idle() {
     if !has_namespaces() {
         return;
     }
-    let lab = Lab::new(1, Underlay::Ipv4);
+    let lab = Lab::with_nodes(1, Underlay::Ipv4);
     let namespace = |path: String| std::fs::read_link(path).ok();
     let node = namespace(format!("/proc/{}/ns/net", lab.nodes[0].namespace.pid()));
     eventually("sleeping thread", || {

@@ -7,7 +7,12 @@ use test_machine::has_namespaces;
 use types::network::{NetworkDriver, Subnet};
 
 use crate::documented::has_nft;
-use crate::lab::{Lab, Namespace, Underlay, eventually, request};
+use crate::lab::{
+    ANY_ADDRESS, Lab, Namespace, PUBLISHED_PORT, TARGET_PORT, Underlay, eventually, request,
+};
+
+/// The end of the address of another host on the physical network.
+const OTHER_HOST: u8 = 77;
 
 /// Whether a machine learns the MAC address of `address` from its network.
 fn resolves_by_arp(machine: &Namespace, address: IpAddr) -> bool {
@@ -27,26 +32,26 @@ async fn machine_answers_arp_only_for_its_own_addresses() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     let ingress = lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
-    lab.run_task(0, &[(ingress, "10.0.9.5/24"), (local, "")]).await;
-    lab.settle(0).await;
+    lab.run_task(0, &[(ingress, "10.0.9.5/24"), (local, ANY_ADDRESS)]).await;
+    lab.await_converged(0).await;
     let node = &lab.nodes[0];
-    let other = Namespace::new();
-    lab.connect_host(&other, 77);
-    assert!(resolves_by_arp(&other, node.data_path[0]));
+    let other_host = Namespace::new();
+    lab.connect_host(&other_host, OTHER_HOST);
+    assert!(resolves_by_arp(&other_host, node.data_path[0]));
     // The addresses of the node on the ingress bridge and on the local one.
     for address in ["10.0.9.1", "172.18.0.1"] {
         assert!(node.namespace.ip("address").contains(address), "{address}");
-        other.ip(&format!("route add {address} dev eth0"));
-        assert!(!resolves_by_arp(&other, address.parse().unwrap()), "{address}");
+        other_host.ip(&format!("route add {address} dev eth0"));
+        assert!(!resolves_by_arp(&other_host, address.parse().unwrap()), "{address}");
     }
     if has_nft() {
-        lab.stop(0);
+        lab.stop_daemon(0);
         // Without the daemon's rule, the machine answers.
         lab.nodes[0].namespace.run("nft", "delete table arp swarm-arp");
-        assert!(resolves_by_arp(&other, "10.0.9.1".parse().unwrap()));
+        assert!(resolves_by_arp(&other_host, "10.0.9.1".parse().unwrap()));
     }
 }
 
@@ -55,12 +60,12 @@ async fn own_networks_avoid_routes_of_the_machine() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     let node = &lab.nodes[0].namespace;
-    // The lab already has a route to 172.17.0.0/16, so 172.19.0.0/16 is the first free subnet.
+    // Routes of any table count. The lab has one to 172.17.0.0/16, so 172.19.0.0/16 is chosen.
     node.ip("route add 172.18.5.0/24 dev eth0 table 77");
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
-    let (_, sandbox) = lab.run_task(0, &[(local, "")]).await;
+    let (_, sandbox) = lab.run_task_with_sandbox(0, &[(local, ANY_ADDRESS)]).await;
     let address = sandbox.own_addresses()[0].to_string();
     assert!(address.starts_with("172.19."), "{address}");
 }
@@ -70,16 +75,16 @@ async fn node_stays_connected_if_ingress_network_has_its_addresses() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::Ipv4);
-    let other = lab.nodes[1].data_path[0];
-    let wire = ipnet::IpNet::new(other, 24).unwrap().trunc().to_string();
-    lab.add_overlay(&[&wire], |spec| spec.ingress = true);
-    lab.update_nodes();
-    lab.settle(0).await;
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
+    let peer_address = lab.nodes[1].data_path[0];
+    let physical_subnet = ipnet::IpNet::new(peer_address, 24).unwrap().trunc().to_string();
+    lab.add_overlay(&[&physical_subnet], |spec| spec.ingress = true);
+    lab.send_endpoint_table();
+    lab.await_converged(0).await;
     let nodes = &lab.nodes;
-    let connected = nodes[0].namespace.reaches(&nodes[1].namespace, other);
+    let connected = nodes[0].namespace.reaches(&nodes[1].namespace, peer_address);
     connected.unwrap();
-    assert!(!nodes[0].namespace.ip("address").contains("sw-in"));
+    assert!(!nodes[0].namespace.ip("address").contains("sw-in"), "no ingress bridge");
 }
 
 /// The managers move the ingress network if a machine has its addresses.
@@ -88,18 +93,18 @@ async fn running_container_gets_new_ingress_address() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
     let ingress = lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
-    let (container, _) = lab.run_task(0, &[(ingress, "10.0.9.5/24")]).await;
-    lab.publish(&[(ingress, "10.0.9.2/24")], 8080, 80);
-    lab.update_nodes();
+    let container = lab.run_task(0, &[(ingress, "10.0.9.5/24")]).await;
+    lab.publish_service(&[(ingress, "10.0.9.2/24")]);
+    lab.send_endpoint_table();
     let client = Namespace::new();
-    let client_address = lab.connect_host(&client, 77);
+    let client_address = lab.connect_host(&client, OTHER_HOST);
     let assert_served = |lab: &Lab| {
         for node in &lab.nodes {
             let address = node.data_path[0];
             let seen = eventually("a response", || {
-                client.calls(lab.container(container), 80, address, 8080).ok()
+                client.calls(lab.container(container), TARGET_PORT, address, PUBLISHED_PORT).ok()
             });
             assert_eq!(seen, client_address);
         }
@@ -117,7 +122,7 @@ async fn running_container_gets_new_ingress_address() {
     task.attachments[0].addresses = vec!["10.1.0.5/24".parse().unwrap()];
     let id = task.task;
     let attachments = task.attachments.clone();
-    lab.update_nodes();
+    lab.send_endpoint_table();
     let adjusted = lab.network(0).adjust(id, request(attachments, vec![]));
     adjusted.await.unwrap();
     assert_served(&lab);
@@ -126,7 +131,7 @@ async fn running_container_gets_new_ingress_address() {
 
     // Finally, the old subnet is removed.
     Arc::make_mut(&mut lab.networks[0]).subnets.truncate(1);
-    lab.update_nodes();
+    lab.send_endpoint_table();
     assert_served(&lab);
-    lab.settle(0).await;
+    lab.await_converged(0).await;
 }

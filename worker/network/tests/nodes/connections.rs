@@ -8,7 +8,7 @@ use test_machine::{TIMEOUT, has_namespaces, uninterrupted};
 use types::TaskId;
 use types::network::{PublishMode, PublishedPort};
 
-use crate::lab::{Lab, Namespace, Underlay, request};
+use crate::lab::{Lab, Namespace, OUTSIDE_HOST, PUBLISHED_PORT, TARGET_PORT, Underlay, request};
 
 /// Echoes received data until the test ends.
 fn echo(server: &Namespace, port: u16) {
@@ -49,44 +49,44 @@ async fn connections_are_reset_after_task_exit() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
     let ingress = lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
     let attachments = [(ingress, "10.0.9.5/24"), (web, "10.0.1.5/24")];
-    let (server, _) = lab.run_task(1, &attachments).await;
-    let (client, _) = lab.run_task(0, &[(web, "10.0.1.6/24")]).await;
-    lab.tasks[1].service = types::ServiceId::from_number(2);
-    lab.publish(&[(ingress, "10.0.9.2/24"), (web, "10.0.1.2/24")], 8080, 80);
-    lab.update_nodes();
-    for node in 0..2 {
-        lab.settle(node).await;
-    }
-    echo(lab.container(server), 80);
+    let server = lab.run_task(1, &attachments).await;
+    let client = lab.run_task(0, &[(web, "10.0.1.6/24")]).await;
+    // The client moves to another service, so that only the server is behind the virtual IP.
+    lab.tasks[client].service = types::ServiceId::from_number(2);
+    lab.publish_service(&[(ingress, "10.0.9.2/24"), (web, "10.0.1.2/24")]);
+    lab.send_endpoint_table();
+    lab.await_all_converged().await;
+    echo(lab.container(server), TARGET_PORT);
     let client = lab.container(client);
-    let listener = client.inside(|| TcpListener::bind(("0.0.0.0", 80)).unwrap());
-    let mut from_server = connect(lab.container(server), [10, 0, 1, 6].into(), 80);
+    // One connection has the opposite direction: the server opens it.
+    let listener = client.inside(|| TcpListener::bind(("0.0.0.0", TARGET_PORT)).unwrap());
+    let mut from_server = connect(lab.container(server), [10, 0, 1, 6].into(), TARGET_PORT);
     let (incoming, _) = listener.accept().unwrap();
     incoming.set_read_timeout(Some(TIMEOUT)).unwrap();
     let outside = Namespace::new();
-    lab.connect_host(&outside, 100);
+    lab.connect_host(&outside, OUTSIDE_HOST);
     let node = lab.nodes[0].data_path[0];
     let mut connections = [
-        ("virtual IP", connect(client, [10, 0, 1, 2].into(), 80)),
-        ("own address", connect(client, [10, 0, 1, 5].into(), 80)),
-        ("published port", connect(&outside, node, 8080)),
+        ("virtual IP", connect(client, [10, 0, 1, 2].into(), TARGET_PORT)),
+        ("own address", connect(client, [10, 0, 1, 5].into(), TARGET_PORT)),
+        ("published port", connect(&outside, node, PUBLISHED_PORT)),
         ("from the task", incoming),
     ];
     let writers = [
-        ("virtual IP", connect(client, [10, 0, 1, 2].into(), 80)),
-        ("own address", connect(client, [10, 0, 1, 5].into(), 80)),
-        ("published port", connect(&outside, node, 8080)),
+        ("virtual IP", connect(client, [10, 0, 1, 2].into(), TARGET_PORT)),
+        ("own address", connect(client, [10, 0, 1, 5].into(), TARGET_PORT)),
+        ("published port", connect(&outside, node, PUBLISHED_PORT)),
     ]
     .map(|(to, stream)| (to, std::thread::spawn(|| write_until_reset(stream))));
     // While the task drains, all connections continue.
     from_server.write_all(b"draining").unwrap();
-    lab.tasks[0].serving = false;
-    lab.update_nodes();
-    lab.settle(0).await;
+    lab.tasks[server].serving = false;
+    lab.send_endpoint_table();
+    lab.await_converged(0).await;
     for (to, stream) in &mut connections {
         stream.write_all(b"draining").unwrap();
         let read = stream.read_exact(&mut [0; 8]);
@@ -94,8 +94,8 @@ async fn connections_are_reset_after_task_exit() {
     }
     // The node fails, so the task cannot close connections. Its clients wait for data.
     lab.nodes[1].namespace.ip("link set eth0 down");
-    lab.tasks.remove(0);
-    lab.update_nodes();
+    lab.tasks.remove(server);
+    lab.send_endpoint_table();
     for (to, stream) in &mut connections {
         let error = uninterrupted(|| stream.read(&mut [0])).expect_err(to);
         assert_eq!(error.kind(), ErrorKind::ConnectionReset, "{to}");
@@ -110,7 +110,7 @@ async fn connections_are_reset_after_task_exit() {
 /// writes.
 fn call_from_outside(lab: &Lab, port: u16) -> (TcpStream, std::thread::JoinHandle<ErrorKind>) {
     let outside = Namespace::new();
-    lab.connect_host(&outside, 100);
+    lab.connect_host(&outside, OUTSIDE_HOST);
     let node = lab.nodes[0].data_path[0];
     let mut waiting = connect(&outside, node, port);
     waiting.write_all(b"hello").unwrap();
@@ -118,6 +118,7 @@ fn call_from_outside(lab: &Lab, port: u16) -> (TcpStream, std::thread::JoinHandl
     let writing = connect(&outside, node, port);
     let writer = std::thread::spawn(move || {
         let end = write_until_reset(writing);
+        // The namespace of the client must exist until here.
         drop(outside);
         end
     });
@@ -144,22 +145,20 @@ async fn connections_are_reset_after_service_removal() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
     keep_nat(&lab);
     let ingress = lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
-    let (server, _) = lab.run_task(1, &[(ingress, "10.0.9.5/24")]).await;
-    lab.publish(&[(ingress, "10.0.9.2/24")], 8080, 80);
-    lab.update_nodes();
-    for node in 0..2 {
-        lab.settle(node).await;
-    }
-    echo(lab.container(server), 80);
-    let connections = call_from_outside(&lab, 8080);
+    let server = lab.run_task(1, &[(ingress, "10.0.9.5/24")]).await;
+    lab.publish_service(&[(ingress, "10.0.9.2/24")]);
+    lab.send_endpoint_table();
+    lab.await_all_converged().await;
+    echo(lab.container(server), TARGET_PORT);
+    let connections = call_from_outside(&lab, PUBLISHED_PORT);
     lab.nodes[1].namespace.ip("link set eth0 down");
     lab.tasks.clear();
     lab.services.clear();
     lab.networks.clear();
-    lab.update_nodes();
+    lab.send_endpoint_table();
     assert_reset(connections);
 }
 
@@ -168,14 +167,14 @@ async fn connections_to_host_mode_ports_are_reset_after_task_exit() {
     if !has_namespaces() {
         return;
     }
-    let lab = Lab::new(1, Underlay::Ipv4);
+    let lab = Lab::with_nodes(1, Underlay::Ipv4);
     keep_nat(&lab);
-    lab.update_nodes();
+    lab.send_endpoint_table();
     let network = lab.network(0);
     let task = TaskId::from_number(1);
     let port = PublishedPort {
-        published_port: 8080,
-        target_port: 80,
+        published_port: PUBLISHED_PORT,
+        target_port: TARGET_PORT,
         mode: PublishMode::Host,
         ..PublishedPort::default()
     };
@@ -183,9 +182,9 @@ async fn connections_to_host_mode_ports_are_reset_after_task_exit() {
     reserved.unwrap();
     let container = Namespace::new();
     network.attach(task, container.pid()).await.unwrap();
-    lab.settle(0).await;
-    echo(&container, 80);
-    let connections = call_from_outside(&lab, 8080);
+    lab.await_converged(0).await;
+    echo(&container, TARGET_PORT);
+    let connections = call_from_outside(&lab, PUBLISHED_PORT);
     network.release(task).await.unwrap();
     assert_reset(connections);
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use test_machine::{TIMEOUT, has_namespaces, has_program, missing};
 use types::network::NetworkDriver;
 
-use crate::firewall::delivers;
-use crate::lab::{Lab, Underlay, eventually};
+use crate::firewall::datagram_arrives;
+use crate::lab::{ANY_ADDRESS, Lab, Underlay, eventually};
 
 /// Heading of the section that lists the rules.
 const SECTION: &str = "\n## Firewall\n";
@@ -64,19 +64,17 @@ pub(crate) fn has_nft() -> bool {
 /// documented, and every paragraph that promises a rule names its chain.
 #[tokio::test]
 async fn documented_firewall_rules_exist() {
-    if !has_namespaces() {
+    if !has_namespaces() || !has_nft() {
         return;
     }
-    if !has_nft() {
-        return;
-    }
-    let mut lab = Lab::new(1, Underlay::DualStack);
+    let mut lab = Lab::with_nodes(1, Underlay::DualStack);
+    // A published port and an encrypted network make the node create all its chains.
     let ingress = lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
     lab.add_overlay(&["10.0.1.0/24"], |spec| spec.encrypted = true);
     lab.run_task(0, &[(ingress, "10.0.9.5/24")]).await;
-    lab.publish(&[(ingress, "10.0.9.2/24")], 8080, 80);
-    lab.update_nodes();
-    lab.settle(0).await;
+    lab.publish_service(&[(ingress, "10.0.9.2/24")]);
+    lab.send_endpoint_table();
+    lab.await_converged(0).await;
     let node = &lab.nodes[0].namespace;
     let actual = chains(&node.run("nft", "list chains"));
 
@@ -89,7 +87,7 @@ async fn documented_firewall_rules_exist() {
     let mut documented = BTreeSet::new();
     for row in section.lines().filter(|line| line.starts_with("| ")).skip(1) {
         let cells: Vec<&str> = row.split('|').collect();
-        let [_, _, chains, test_cell, _] = cells[..] else {
+        let [_, _rule, chains, test_cell, _] = cells[..] else {
             panic!("a row with other columns: {row}")
         };
         let [table, chains @ ..] = &code_spans(chains)[..] else {
@@ -120,14 +118,14 @@ async fn removed_rules_are_restored_immediately() {
     if !has_namespaces() || !has_nft() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
-    lab.stop(0);
-    // No periodic pass follows, so only the notification of the kernel can cause the repair.
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
+    lab.stop_daemon(0);
+    // No periodic repair follows, so only the notification of the kernel can cause the repair.
     lab.start_with_pass_period(0, TIMEOUT * 10);
     lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
     lab.add_overlay(&["10.0.1.0/24"], |spec| spec.encrypted = true);
-    lab.update_nodes();
-    lab.settle(0).await;
+    lab.send_endpoint_table();
+    lab.await_converged(0).await;
     let node = &lab.nodes[0].namespace;
     let before = node.run("nft", "list chains");
     assert!(!chains(&before).is_empty());
@@ -137,18 +135,18 @@ async fn removed_rules_are_restored_immediately() {
     });
 }
 
-/// `route_localnet` would let containers reach programs that listen at 127.0.0.1 only.
+/// The sysctl `route_localnet` would let containers reach programs that listen at 127.0.0.1 only.
 #[tokio::test]
 async fn containers_do_not_reach_loopback_addresses_of_the_node() {
     if !has_namespaces() || !has_nft() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
-    let (one, _) = lab.run_task(0, &[(local, "")]).await;
-    lab.settle(0).await;
+    let position = lab.run_task(0, &[(local, ANY_ADDRESS)]).await;
+    lab.await_converged(0).await;
     let node = &lab.nodes[0].namespace;
-    let container = lab.container(one);
+    let container = lab.container(position);
     let gateway = container.ip("route show default");
     let gateway = gateway.split_ascii_whitespace().nth(2).unwrap();
     // The container sends packets for 127.0.0.1 to its gateway instead of to itself.
@@ -157,11 +155,11 @@ async fn containers_do_not_reach_loopback_addresses_of_the_node() {
     }
     container.ip(&format!("route add 127.0.0.1 via {gateway}"));
     let to = "127.0.0.1:9999".parse().unwrap();
-    assert!(!delivers(container, node, to));
+    assert!(!datagram_arrives(container, node, to));
     // Without the daemon's rule, the packet arrives.
-    lab.stop(0);
+    lab.stop_daemon(0);
     let node = &lab.nodes[0].namespace;
-    let container = lab.container(one);
+    let container = lab.container(position);
     node.run("nft", "delete table ip swarm-mesh");
-    eventually("packet without the rule", || delivers(container, node, to).then_some(()));
+    eventually("packet without the rule", || datagram_arrives(container, node, to).then_some(()));
 }

@@ -1,5 +1,5 @@
-//! Encrypted networks between nodes: plaintext is blocked first, and the tunnel process is required
-//! for any traffic.
+//! Encrypted networks between nodes: plaintext is blocked first, and no traffic flows without the
+//! tunnel process, which runs WireGuard in user space.
 
 use swarm_network::ChangeKind;
 use test_machine::{TIMEOUT, has_namespaces};
@@ -22,13 +22,13 @@ impl TunnelProcesses {
     pub(crate) fn start(lab: &Lab) -> Self {
         let mut processes = Self(lab.nodes.iter().map(|_| None).collect());
         for node in 0..lab.nodes.len() {
-            processes.replace(lab, node);
+            processes.restart(lab, node);
         }
         processes
     }
 
-    /// Restarts the process, as after a kill.
-    fn replace(&mut self, lab: &Lab, node: usize) {
+    /// Starts the process of a node, or restarts it as after a kill.
+    fn restart(&mut self, lab: &Lab, node: usize) {
         self.0[node] = None;
         let tunnel = lab.nodes[node].namespace.inside(|| Tunnel::start(tunnel::PORT).unwrap());
         self.0[node] = Some(tunnel);
@@ -44,21 +44,19 @@ impl TunnelProcesses {
                 keys: vec![lab.nodes[node].key.clone()],
                 ..DesiredTunnels::clone(&wanted.unwrap())
             };
-            let Some(tunnel) = &self.0[node] else {
-                continue;
-            };
-            let update = || assert!(tunnel.update(&desired).is_empty());
+            let Some(tunnel) = &self.0[node] else { continue };
+            let update = || assert!(tunnel.update(&desired).is_empty(), "no failures");
             lab.nodes[node].namespace.inside(update);
             lab.network(node).reconcile_now().await.unwrap();
-            lab.settle(node).await;
+            lab.await_converged(node).await;
         }
     }
 }
 
 /// Checks connections in both directions between two containers with these addresses.
 #[track_caller]
-fn assert_connected(lab: &Lab, one: usize, two: usize, addresses: [&str; 2]) {
-    for (from, to, address) in [(one, two, addresses[1]), (two, one, addresses[0])] {
+fn assert_connected(lab: &Lab, first: usize, second: usize, addresses: [&str; 2]) {
+    for (from, to, address) in [(first, second, addresses[1]), (second, first, addresses[0])] {
         let seen = lab.container(from).reaches(lab.container(to), ip(address));
         seen.unwrap_or_else(|error| panic!("{from} to {to} at {address}: {error}"));
     }
@@ -66,8 +64,8 @@ fn assert_connected(lab: &Lab, one: usize, two: usize, addresses: [&str; 2]) {
 
 /// Waits until both reach each other. After a failure, neighbor entries may be outdated for a
 /// moment.
-fn reach_again(lab: &Lab, one: usize, two: usize, addresses: [&str; 2]) {
-    for (from, to, address) in [(one, two, addresses[1]), (two, one, addresses[0])] {
+fn await_connected(lab: &Lab, first: usize, second: usize, addresses: [&str; 2]) {
+    for (from, to, address) in [(first, second, addresses[1]), (second, first, addresses[0])] {
         eventually("connection between containers", || {
             lab.container(from).reaches(lab.container(to), ip(address)).ok()
         });
@@ -97,17 +95,17 @@ async fn encrypted_networks_use_both_address_families() {
         return;
     }
     for (underlay, mtu) in [(Underlay::Ipv4, "mtu 1390"), (Underlay::Ipv6, "mtu 1370")] {
-        let mut lab = Lab::new(2, underlay);
+        let mut lab = Lab::with_nodes(2, underlay);
         let web = add_encrypted(&mut lab, &["10.0.1.0/24 fd00:1::/64", "10.0.2.0/24"]);
-        let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-        let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
-        let (three, _) = lab.run_task(1, &[(web, "10.0.2.7/24")]).await;
+        let on_node_0 = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+        let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
+        let in_second_subnet = lab.run_task(1, &[(web, "10.0.2.7/24")]).await;
         let processes = TunnelProcesses::start(&lab);
         processes.connect_tunnels(&lab).await;
-        assert_connected(&lab, one, two, ["10.0.1.5", "10.0.1.6"]);
-        assert_connected(&lab, one, two, ["fd00:1::5", "fd00:1::6"]);
-        assert_connected(&lab, one, three, ["10.0.1.5", "10.0.2.7"]);
-        let inside = lab.container(one);
+        assert_connected(&lab, on_node_0, on_node_1, ["10.0.1.5", "10.0.1.6"]);
+        assert_connected(&lab, on_node_0, on_node_1, ["fd00:1::5", "fd00:1::6"]);
+        assert_connected(&lab, on_node_0, in_second_subnet, ["10.0.1.5", "10.0.2.7"]);
+        let inside = lab.container(on_node_0);
         assert!(ip_shows(inside, "-o link show eth0", mtu), "{}", inside.ip("link"));
         let links = lab.nodes[0].namespace.ip("-o link show type vxlan");
         assert_eq!(links, "", "no plaintext tunnel");
@@ -119,54 +117,57 @@ async fn encrypted_network_is_blocked_without_tunnel() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
     let web = add_encrypted(&mut lab, &["10.0.1.0/24"]);
-    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
-    let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
-    let (near, _) = lab.run_task(0, &[(web, "10.0.1.7/24")]).await;
+    let on_node_0 = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
+    let also_on_node_0 = lab.run_task(0, &[(web, "10.0.1.7/24")]).await;
     let addresses = ["10.0.1.5", "10.0.1.6"];
     let mut processes = TunnelProcesses(vec![None, None]);
-    let is_cut_off =
-        |lab: &Lab| lab.container(one).reaches(lab.container(two), ip("10.0.1.6")).is_err();
+    let is_cut_off = |lab: &Lab| {
+        lab.container(on_node_0).reaches(lab.container(on_node_1), ip("10.0.1.6")).is_err()
+    };
     assert!(is_cut_off(&lab), "no tunnel process is running");
-    assert_connected(&lab, one, near, ["10.0.1.5", "10.0.1.7"]);
+    assert_connected(&lab, on_node_0, also_on_node_0, ["10.0.1.5", "10.0.1.7"]);
     for node in 0..2 {
-        processes.replace(&lab, node);
+        processes.restart(&lab, node);
     }
     processes.connect_tunnels(&lab).await;
-    reach_again(&lab, one, two, addresses);
+    await_connected(&lab, on_node_0, on_node_1, addresses);
 
     // Traffic continues while the daemon is replaced.
-    lab.stop(0);
-    assert_connected(&lab, one, two, addresses);
-    lab.start(0);
-    lab.update_nodes();
-    lab.settle(0).await;
-    assert_connected(&lab, one, two, addresses);
+    lab.stop_daemon(0);
+    assert_connected(&lab, on_node_0, on_node_1, addresses);
+    lab.start_daemon(0);
+    lab.send_endpoint_table();
+    lab.await_converged(0).await;
+    assert_connected(&lab, on_node_0, on_node_1, addresses);
+    // The TAP device of `VNI` is still a port of the overlay bridge (`sw-o`).
     let device = "sw-t4106";
     let node = &lab.nodes[0].namespace;
     assert!(ip_shows(node, &format!("-o link show {device}"), "master sw-o"));
 
     // The tunnel process is replaced: its device is created again and attached to the bridge.
     processes.0[0] = None;
+    // Waits until the missing device is the only problem that the daemon reports.
     let mut differences = Vec::new();
     while differences.is_empty() || differences.iter().any(|text: &String| !text.contains(device)) {
         differences = lab.network(0).verify().await.unwrap().unrepaired;
     }
     assert_eq!(differences, [format!("encrypted network has no tunnel device: {device}")]);
     assert!(is_cut_off(&lab));
-    processes.replace(&lab, 0);
+    processes.restart(&lab, 0);
     processes.connect_tunnels(&lab).await;
-    reach_again(&lab, one, two, addresses);
+    await_connected(&lab, on_node_0, on_node_1, addresses);
 
     // Another program removes the device from its bridge, and the rule that blocks plaintext.
     let node = &lab.nodes[0].namespace;
     node.ip(&format!("link set {device} nomaster"));
     let clear = || nft::plaintext_guard::PlaintextGuard::open_here().unwrap().clear().unwrap();
     assert!(node.inside(clear).changes > 0);
-    lab.settle(0).await;
+    lab.await_converged(0).await;
     assert!(blocks_plaintext(&lab, VNI) && !blocks_plaintext(&lab, VNI + 1));
-    reach_again(&lab, one, two, addresses);
+    await_connected(&lab, on_node_0, on_node_1, addresses);
     let counts = lab.network(0).counts();
     assert!(
         counts.repairs[&ChangeKind::Filter] > 0 && counts.repairs[&ChangeKind::Link] > 0,
@@ -182,24 +183,24 @@ async fn node_without_containers_has_no_encrypted_network() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
     let web = add_encrypted(&mut lab, &["10.0.1.0/24"]);
-    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    let on_node_0 = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
     lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
     let processes = TunnelProcesses::start(&lab);
     processes.connect_tunnels(&lab).await;
     let node = &lab.nodes[0].namespace;
     assert!(node.ip("-o link").contains("sw-t") && blocks_plaintext(&lab, VNI));
-    let (task, _) = lab.containers[one];
+    let (task, _) = lab.containers[on_node_0];
     lab.network(0).release(task).await.unwrap();
     processes.connect_tunnels(&lab).await;
     assert!(!node.ip("-o link").contains("sw-"), "{}", node.ip("-o link"));
     assert!(blocks_plaintext(&lab, VNI));
     lab.networks.clear();
-    lab.update_nodes();
+    lab.send_endpoint_table();
     let start = std::time::Instant::now();
     while blocks_plaintext(&lab, VNI) {
-        lab.settle(0).await;
+        lab.await_converged(0).await;
         assert!(start.elapsed() < TIMEOUT, "it is still blocked");
     }
 }

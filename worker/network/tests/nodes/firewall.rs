@@ -8,9 +8,11 @@ use std::time::Duration;
 use test_machine::{TIMEOUT, has_namespaces, uninterrupted};
 use types::network::{Mac, NetworkDriver, endpoint_mac, node_mac};
 
-use crate::lab::{Lab, Namespace, Underlay, eventually};
+use crate::lab::{ANY_ADDRESS, Lab, Namespace, Underlay, eventually};
 
 const VXLAN_PORT: u16 = 4789;
+/// The index of node 0, from which the MAC address of its bridges is derived.
+const FIRST_NODE_INDEX: u32 = 1;
 
 /// Time after which a packet counts as dropped. A busy machine may need longer to deliver it, so
 /// attempts that must succeed are repeated.
@@ -19,7 +21,7 @@ const SILENCE: Duration = Duration::from_millis(200);
 /// A port on which no program of a node listens.
 const PORT: u16 = 9999;
 
-/// Address of a container on a different node.
+/// Address of a container that is on the attacked network, but on another node.
 const MEMBER: &str = "10.0.1.6";
 
 fn ip(text: &str) -> IpAddr {
@@ -67,7 +69,7 @@ fn send(from: &Namespace, source: SocketAddr, to: SocketAddr, bytes: Vec<u8>) {
 }
 
 /// Whether a datagram arrives at a server in another namespace.
-pub(crate) fn delivers(from: &Namespace, server: &Namespace, to: SocketAddr) -> bool {
+pub(crate) fn datagram_arrives(from: &Namespace, server: &Namespace, to: SocketAddr) -> bool {
     let socket = listen(server, to.port());
     let payload = payload();
     send(from, wildcard(to), to, payload.to_be_bytes().to_vec());
@@ -80,7 +82,7 @@ fn vxlan_packet(vni: u32, container: &str, payload: u16) -> Vec<u8> {
     // Long enough to be sent as fragments.
     let payload = payload.to_be_bytes().repeat(650);
     let length = u16::try_from(payload.len()).unwrap();
-    // The source guard only lets members of the network send.
+    // The node only accepts source addresses of containers on the network.
     let from: Ipv4Addr = MEMBER.parse().unwrap();
     let mut header = [0; 20];
     // IPv4 with a header of five words, TTL 64, protocol UDP. The length includes 28 header bytes.
@@ -90,7 +92,7 @@ fn vxlan_packet(vni: u32, container: &str, payload: u16) -> Vec<u8> {
     header[12..16].copy_from_slice(&from.octets());
     header[2..4].copy_from_slice(&(length + 28).to_be_bytes());
     header[16..].copy_from_slice(&to.octets());
-    let words = header.chunks(2).map(|two| u32::from(two[0]) << 8 | u32::from(two[1]));
+    let words = header.chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(pair[1]));
     let sum: u32 = words.sum();
     let sum = !u16::try_from((sum & 0xffff) + (sum >> 16)).unwrap();
     header[10..12].copy_from_slice(&sum.to_be_bytes());
@@ -110,7 +112,7 @@ fn vxlan_packet(vni: u32, container: &str, payload: u16) -> Vec<u8> {
 
 /// Connects a machine to a node by a wire of its own, in the subnets `10.98.NUMBER.0/24` and
 /// `fd98:NUMBER::/64`. The node has the first address, the machine the second and a default route.
-pub(crate) fn second_wire(node: &Namespace, number: u8) -> Namespace {
+pub(crate) fn attach_machine(node: &Namespace, number: u8) -> Namespace {
     let machine = Namespace::new();
     let link = format!("wire{number}");
     let path = machine.path();
@@ -147,19 +149,17 @@ async fn vxlan_packets_are_accepted_from_nodes_on_the_network_only() {
         return;
     }
     for underlay in [Underlay::Ipv4, Underlay::Ipv6] {
-        let mut lab = Lab::new(3, underlay);
+        let mut lab = Lab::with_nodes(3, underlay);
         let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-        let other = lab.add_overlay(&["10.0.2.0/24 fd00:2::/64"], |_| {});
+        let other_network = lab.add_overlay(&["10.0.2.0/24 fd00:2::/64"], |_| {});
         let internal = lab.add_overlay(&["10.0.3.0/24 fd00:3::/64"], |spec| spec.internal = true);
-        let (target, _) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
-        let (near, _) = lab.run_task(0, &[(other, "10.0.2.5/24 fd00:2::5/64")]).await;
-        let (inner, _) = lab.run_task(0, &[(internal, "10.0.3.5/24 fd00:3::5/64")]).await;
-        let (member, _) = lab.run_task(1, &[(web, &format!("{MEMBER}/24"))]).await;
-        let (far, _) = lab.run_task(1, &[(other, "10.0.2.6/24 fd00:2::6/64")]).await;
-        lab.run_task(2, &[(other, "10.0.2.7/24 fd00:2::7/64")]).await;
-        for node in 0..3 {
-            lab.settle(node).await;
-        }
+        let target = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+        let local_outsider = lab.run_task(0, &[(other_network, "10.0.2.5/24 fd00:2::5/64")]).await;
+        let on_internal = lab.run_task(0, &[(internal, "10.0.3.5/24 fd00:3::5/64")]).await;
+        let member = lab.run_task(1, &[(web, &format!("{MEMBER}/24"))]).await;
+        let remote_outsider = lab.run_task(1, &[(other_network, "10.0.2.6/24 fd00:2::6/64")]).await;
+        lab.run_task(2, &[(other_network, "10.0.2.7/24 fd00:2::7/64")]).await;
+        lab.await_all_converged().await;
         let vni = lab.networks[0].subnets[0].vni;
         let node = &lab.nodes[0].namespace;
         let to = SocketAddr::new(lab.nodes[0].data_path[0], VXLAN_PORT);
@@ -174,7 +174,7 @@ async fn vxlan_packets_are_accepted_from_nodes_on_the_network_only() {
         eventually("packet from a member", member_injects);
         assert!(!injects(&lab.nodes[2].namespace, wildcard(to), to), "no member");
 
-        let stranger = second_wire(node, 1);
+        let stranger = attach_machine(node, 1);
         assert!(!injects(&stranger, wildcard(to), to), "a stranger");
         // With a member's address, through an interface outside the data path.
         let length = if to.is_ipv4() { 32 } else { 128 };
@@ -184,55 +184,57 @@ async fn vxlan_packets_are_accepted_from_nodes_on_the_network_only() {
         stranger.ip("link set eth0 mtu 1280");
         assert!(!injects(&stranger, wildcard(to), to), "fragments");
 
-        let local_container = lab.container(near);
+        let local_container = lab.container(local_outsider);
         assert!(!injects(local_container, wildcard(to), to), "a container of the node");
         let gateway = local_container.ip("route show default");
         let gateway = gateway.split_ascii_whitespace().nth(2).unwrap();
         let gateway = socket_address(gateway, VXLAN_PORT);
         assert!(!injects(local_container, wildcard(gateway), gateway), "at its gateway");
         // These packets have the address of their node, which is a member.
-        for container in [member, far] {
+        for container in [member, remote_outsider] {
             let remote_container = lab.container(container);
             assert!(!injects(remote_container, wildcard(to), to), "a container of a member");
         }
-        let without_gateway = lab.container(inner);
-        send_to_bridge(without_gateway, to.ip(), node_mac(1));
+        let without_gateway = lab.container(on_internal);
+        send_to_bridge(without_gateway, to.ip(), node_mac(FIRST_NODE_INDEX));
         assert!(!injects(without_gateway, wildcard(to), to), "a container without gateway");
         eventually("packet from a member", member_injects);
         lab.container(member).reaches(lab.container(target), ip("10.0.1.5")).unwrap();
     }
 }
 
-/// Containers reach the node only through gateway bridges, and never the ports of the cluster.
+/// Containers reach the node only through their default gateway, and never its cluster ports.
 #[tokio::test]
 async fn containers_do_not_reach_the_node_through_overlays() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::DualStack);
+    let mut lab = Lab::with_nodes(2, Underlay::DualStack);
     lab.add_overlay(&["10.0.9.0/24 fd00:9::/64"], |spec| spec.ingress = true);
     let ingress = lab.networks[0].id;
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |_| {});
     let internal = lab.add_overlay(&["10.0.2.0/24 fd00:2::/64"], |spec| spec.internal = true);
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.internal = true);
     let addresses = "10.0.9.5/24 fd00:9::5/64";
-    let (published, _) = lab.run_task(0, &[(ingress, addresses)]).await;
-    let (plain, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-    let (inner, _) = lab.run_task(0, &[(internal, "10.0.2.5/24 fd00:2::5/64")]).await;
-    let (bridged, sandbox) = lab.run_task(0, &[(local, "")]).await;
-    lab.settle(0).await;
+    let published = lab.run_task(0, &[(ingress, addresses)]).await;
+    let plain = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+    let on_internal = lab.run_task(0, &[(internal, "10.0.2.5/24 fd00:2::5/64")]).await;
+    let (bridged, sandbox) = lab.run_task_with_sandbox(0, &[(local, ANY_ADDRESS)]).await;
+    lab.await_converged(0).await;
     let node = &lab.nodes[0].namespace;
-    let behind = second_wire(node, 1);
+    let behind_node = attach_machine(node, 1);
     let container = lab.container(plain);
     for address in &lab.nodes[0].data_path {
         let to = |port| SocketAddr::new(*address, port);
-        eventually("packet to the gateway", || delivers(container, node, to(PORT)).then_some(()));
+        eventually("packet to the gateway", || {
+            datagram_arrives(container, node, to(PORT)).then_some(())
+        });
         // The ports of gossip, WireGuard, mDNS and LLMNR.
         for port in [7946, 51820, 5353, 5355] {
-            assert!(!delivers(container, node, to(port)), "{}", to(port));
+            assert!(!datagram_arrives(container, node, to(port)), "{}", to(port));
         }
-        let other = lab.nodes[1].data_path[0];
-        for address in [*address, other] {
+        let peer = lab.nodes[1].data_path[0];
+        for address in [*address, peer] {
             // Nothing listens, so port 2376 refuses. Packets to the manager port 2377 are dropped.
             for (port, limit, result) in [
                 (2376, TIMEOUT, ErrorKind::ConnectionRefused),
@@ -243,22 +245,23 @@ async fn containers_do_not_reach_the_node_through_overlays() {
                 assert_eq!(container.inside(connect).kind(), result, "{to}");
             }
         }
-        let far = SocketAddr::new(other, 7946);
-        assert!(!delivers(container, &lab.nodes[1].namespace, far));
+        let peer_gossip = SocketAddr::new(peer, 7946);
+        assert!(!datagram_arrives(container, &lab.nodes[1].namespace, peer_gossip));
     }
     // Frames that are addressed directly to the first bridge reach neither the node nor beyond it.
-    for one in [published, plain, inner, bridged] {
-        let container = lab.container(one);
+    for position in [published, plain, on_internal, bridged] {
+        let container = lab.container(position);
         let bridge = container.ip("-o link show eth0");
         for address in &lab.nodes[0].data_path {
-            if one == bridged && address.is_ipv6() {
+            // The local network has no IPv6.
+            if position == bridged && address.is_ipv6() {
                 continue;
             }
             let outside = ip(if address.is_ipv4() { "10.98.1.2" } else { "fd98:1::2" });
-            for (address, server) in [(*address, node), (outside, &behind)] {
-                send_to_bridge(container, address, node_mac(1));
+            for (address, server) in [(*address, node), (outside, &behind_node)] {
+                send_to_bridge(container, address, node_mac(FIRST_NODE_INDEX));
                 let to = SocketAddr::new(address, PORT);
-                assert!(!delivers(container, server, to), "{to} by {bridge}");
+                assert!(!datagram_arrives(container, server, to), "{to} by {bridge}");
             }
         }
     }
@@ -301,38 +304,40 @@ async fn nodes_ignore_router_advertisements_of_containers() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::DualStack);
-    let host = &lab.nodes[0].namespace;
+    let mut lab = Lab::with_nodes(1, Underlay::DualStack);
+    let node = &lab.nodes[0].namespace;
     // A host with autoconfiguration still accepts its router after forwarding was enabled.
-    let router = second_wire(host, 1);
-    host.set("net/ipv6/conf/wire1/accept_ra", "1").unwrap();
+    let router = attach_machine(node, 1);
+    node.set("net/ipv6/conf/wire1/accept_ra", "1").unwrap();
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |_| {});
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
-    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-    let (two, _) = lab.run_task(0, &[(local, "")]).await;
-    lab.settle(0).await;
-    let host = &lab.nodes[0].namespace;
+    let on_overlay = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+    let on_bridge = lab.run_task(0, &[(local, ANY_ADDRESS)]).await;
+    lab.await_converged(0).await;
+    let node = &lab.nodes[0].namespace;
     // `accept_ra` of the bridges is first our 0, then 2, as if another program had set it.
     for value in ["0", "2"] {
-        for (container, interface) in [(one, "eth0"), (one, "eth1"), (two, "eth0")] {
+        for (container, interface) in
+            [(on_overlay, "eth0"), (on_overlay, "eth1"), (on_bridge, "eth0")]
+        {
             advertise_router(lab.container(container), interface);
         }
         let routes = eventually("route to the real router", || {
             advertise_router(&router, "eth0");
-            let routes = host.ip("-6 route show default");
+            let routes = node.ip("-6 route show default");
             routes.contains("dev wire1").then_some(routes)
         });
         assert!(!routes.contains("dev sw-"), "{value}: {routes}");
-        for link in host.ip("-o link show type bridge").lines() {
+        for link in node.ip("-o link show type bridge").lines() {
             let name = link.split(": ").nth(1).unwrap();
             let path = format!("net/ipv6/conf/{name}/accept_ra");
             if value == "0" {
-                assert_eq!(read_sysctl(host, &path), "0", "{name}");
+                assert_eq!(read_sysctl(node, &path), "0", "{name}");
             }
-            host.set(&path, "2").unwrap();
+            node.set(&path, "2").unwrap();
         }
     }
-    assert_eq!(read_sysctl(host, "net/ipv6/conf/default/accept_ra"), "1");
+    assert_eq!(read_sysctl(node, "net/ipv6/conf/default/accept_ra"), "1");
 }
 
 /// A container could answer name queries of the node.
@@ -341,20 +346,20 @@ async fn nodes_send_no_multicast_queries_to_containers() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::DualStack);
+    let mut lab = Lab::with_nodes(1, Underlay::DualStack);
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
-    let (one, sandbox) = lab.run_task(0, &[(local, "")]).await;
-    lab.settle(0).await;
+    let (position, sandbox) = lab.run_task_with_sandbox(0, &[(local, ANY_ADDRESS)]).await;
+    lab.await_converged(0).await;
     let node = &lab.nodes[0].namespace;
-    let container = lab.container(one);
+    let container = lab.container(position);
     let links = node.ip("-o link show type bridge");
     let bridge = links.split(": ").nth(1).unwrap();
     node.ip(&format!("route add 224.0.0.0/4 dev {bridge}"));
     let IpAddr::V4(own) = sandbox.own_addresses()[0] else { panic!("IPv4 comes first") };
-    let inner = index_of(container, "eth0");
-    let outer = index_of(node, bridge);
+    let container_index = index_of(container, "eth0");
+    let bridge_index = index_of(node, bridge);
     // For each family: an unrelated group, then those of mDNS and LLMNR.
-    for (group, is_queried) in [
+    for (group, is_delivered) in [
         ("224.0.0.250", true),
         ("224.0.0.251", false),
         ("224.0.0.252", false),
@@ -369,8 +374,8 @@ async fn nodes_send_no_multicast_queries_to_containers() {
                 SocketAddr::new(group.into(), PORT)
             }
             IpAddr::V6(group) => {
-                socket.join_multicast_v6(&group, inner).unwrap();
-                std::net::SocketAddrV6::new(group, PORT, 0, outer).into()
+                socket.join_multicast_v6(&group, container_index).unwrap();
+                std::net::SocketAddrV6::new(group, PORT, 0, bridge_index).into()
             }
         };
         let is_received = || {
@@ -378,7 +383,7 @@ async fn nodes_send_no_multicast_queries_to_containers() {
             send(node, wildcard(to), to, payload.to_be_bytes().to_vec());
             received(&socket, payload)
         };
-        if is_queried {
+        if is_delivered {
             eventually(group, || is_received().then_some(()));
         } else {
             assert!(!is_received(), "{group}");
@@ -392,13 +397,13 @@ async fn nodes_do_not_route_for_others() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::DualStack);
+    let mut lab = Lab::with_nodes(1, Underlay::DualStack);
     let node = &lab.nodes[0].namespace;
-    let outside = second_wire(node, 1);
-    let behind = second_wire(node, 2);
+    let outside = attach_machine(node, 1);
+    let behind = attach_machine(node, 2);
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |_| {});
-    let (container, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-    lab.settle(0).await;
+    let container = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+    lab.await_converged(0).await;
     let node = &lab.nodes[0].namespace;
     let addresses = ["10.98.2.2", "fd98:2::2"].map(ip);
     let reaches = |address: &IpAddr| outside.reaches(&behind, *address).is_ok();

@@ -127,7 +127,7 @@ pub(crate) fn neighbor(kind: u8, about: Ipv6Addr, options: &[&[u8]]) -> Vec<u8> 
     [&head[..], &about.octets(), &options.concat()].concat()
 }
 
-/// The link-layer address option: 1 for the source, 2 for the target.
+/// The link-layer address option of neighbor discovery. `kind` is 1 (source) or 2 (target).
 pub(crate) fn mac_option(kind: u8, mac: Mac) -> Vec<u8> {
     [&[kind, 1][..], &mac].concat()
 }

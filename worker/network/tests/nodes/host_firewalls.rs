@@ -1,14 +1,16 @@
 //! Nodes beside the firewalls of other programs. The tests on virtual machines use the real ones.
 
 use swarm_network::{BRIDGE_NAME_OPTION, FirewallIntegration, forwarding_findings};
-use test_machine::network::Subnet as Addresses;
 use test_machine::{TIMEOUT, has_namespaces, has_package};
 use types::network::NetworkDriver;
 
 use crate::documented::has_nft;
-use crate::firewall::delivers;
-use crate::ingress::{call_nodes, filter_bridged, settle, swarm};
-use crate::lab::{Lab, Namespace, Underlay, eventually};
+use crate::firewall::datagram_arrives;
+use crate::ingress::{
+    BridgedPackets, REMOTE_CLIENT, SERVER, assert_port_is_published, lab_with_published_port,
+    set_bridged_packets, update_and_converge,
+};
+use crate::lab::{ANY_ADDRESS, Lab, Namespace, OUTSIDE_HOST, Underlay, WIRE, eventually};
 
 /// Replaces the rules for forwarded packets with ones like Docker's.
 fn load_firewall(node: &Namespace) {
@@ -19,7 +21,7 @@ fn load_firewall(node: &Namespace) {
     }
 }
 
-/// Waits until the rules of both families name the interface.
+/// Waits until the rules of both families accept the interface. `sw-+` is a wildcard pattern.
 fn await_admission(node: &Namespace, interface: &str) {
     for program in ["iptables", "ip6tables"] {
         eventually("our rules after those of the firewall", || {
@@ -35,15 +37,15 @@ async fn containers_work_beside_a_firewall_and_after_its_reload() {
     if !has_namespaces() || !has_package("iptables", "iptables") {
         return;
     }
-    let (mut lab, _) = swarm().await;
+    let (mut lab, _) = lab_with_published_port().await;
     let outside = Namespace::new();
-    let address = lab.connect_host(&outside, 100);
-    filter_bridged(&lab, "1");
+    let address = lab.connect_host(&outside, OUTSIDE_HOST);
+    set_bridged_packets(&lab, BridgedPackets::Filtered);
     let named = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
         spec.options = [(BRIDGE_NAME_OPTION.to_owned(), "br-own".to_owned())].into();
     });
-    let (local, _) = lab.run_task(0, &[(named, "")]).await;
-    settle(&lab).await;
+    let local = lab.run_task(0, &[(named, ANY_ADDRESS)]).await;
+    update_and_converge(&lab).await;
     // The second round is a reload, which removes our rules.
     for _ in 0..2 {
         for node in &lab.nodes {
@@ -51,10 +53,9 @@ async fn containers_work_beside_a_firewall_and_after_its_reload() {
             await_admission(&node.namespace, "sw-+");
         }
         await_admission(&lab.nodes[0].namespace, "br-own");
-        // `swarm` has started container 0, the server, and container 2 on the other node.
-        call_nodes(&lab, &outside);
-        call_nodes(&lab, lab.container(2));
-        for container in [0, local] {
+        assert_port_is_published(&lab, &outside);
+        assert_port_is_published(&lab, lab.container(REMOTE_CLIENT));
+        for container in [SERVER, local] {
             lab.container(container).reaches(&outside, address).unwrap();
         }
     }
@@ -63,7 +64,7 @@ async fn containers_work_beside_a_firewall_and_after_its_reload() {
     assert_eq!(node.run("iptables", "-w -S INPUT").lines().count(), 1, "only the policy");
     // A rule of the administrator still applies.
     node.run("iptables", "-w -A USER -p udp --dport 9000 -j DROP");
-    assert!(!delivers(lab.container(0), &outside, (address, 9000).into()));
+    assert!(!datagram_arrives(lab.container(SERVER), &outside, (address, 9000).into()));
 }
 
 #[tokio::test]
@@ -71,14 +72,14 @@ async fn firewall_is_left_alone_without_integration() {
     if !has_namespaces() || !has_package("iptables", "iptables") || !has_nft() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
-    lab.stop(0);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
+    lab.stop_daemon(0);
     load_firewall(&lab.nodes[0].namespace);
-    lab.start(0);
+    lab.start_daemon(0);
     await_admission(&lab.nodes[0].namespace, "sw-+");
-    lab.stop(0);
+    lab.stop_daemon(0);
     lab.nodes[0].firewall = FirewallIntegration::Off;
-    lab.start(0);
+    lab.start_daemon(0);
     let node = &lab.nodes[0].namespace;
     eventually("the removal of our rules", || {
         (!node.run("iptables", "-w -S").contains("sw-+")).then_some(())
@@ -100,33 +101,34 @@ async fn ipv6_passes_the_reverse_path_filter_of_firewalld() {
     if !has_namespaces() || !has_nft() {
         return;
     }
-    let (mut lab, _) = swarm().await;
+    let (mut lab, _) = lab_with_published_port().await;
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |_| {});
-    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-    let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
+    let on_node_0 = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+    let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
     let outside = Namespace::new();
-    lab.connect_host(&outside, 100);
-    filter_bridged(&lab, "1");
+    lab.connect_host(&outside, OUTSIDE_HOST);
+    set_bridged_packets(&lab, BridgedPackets::Filtered);
     // The table of firewalld, reduced to its reverse path filter.
     let rules = "add table inet firewalld ; \
                  add chain inet firewalld in { type filter hook prerouting priority 10 ; } ; \
                  add rule inet firewalld in icmpv6 type nd-neighbor-solicit accept ; \
                  add rule inet firewalld in meta nfproto ipv6 fib saddr . mark . iif oif missing drop";
     for node in 0..2 {
-        lab.stop(node);
+        lab.stop_daemon(node);
         // Otherwise the node would call the firewalld of the machine that runs this test.
         lab.nodes[node].firewall = FirewallIntegration::Off;
+        // No periodic repair runs during the test.
         lab.start_with_pass_period(node, TIMEOUT * 10);
         lab.nodes[node].namespace.run("nft", rules);
     }
-    settle(&lab).await;
+    update_and_converge(&lab).await;
     let address = "fd00:1::6".parse().unwrap();
-    lab.container(one).reaches(lab.container(two), address).unwrap();
-    let client = Addresses::NODES.address_v6(100).into();
-    assert!(call_nodes(&lab, &outside).contains(&client));
+    lab.container(on_node_0).reaches(lab.container(on_node_1), address).unwrap();
+    let client = WIRE.address_v6(OUTSIDE_HOST).into();
+    assert!(assert_port_is_published(&lab, &outside).contains(&client));
 
     lab.nodes[0].namespace.run("nft", "delete table inet firewalld");
-    settle(&lab).await;
+    update_and_converge(&lab).await;
     let node = &lab.nodes[0].namespace;
     assert!(!node.ip("-6 rule").contains("fwmark"));
     assert!(!node.run("nft", "list tables").contains("reverse"));

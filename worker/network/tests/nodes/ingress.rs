@@ -5,16 +5,21 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use swarm_network::Sandbox;
-use test_machine::network::Subnet as Addresses;
 use test_machine::{TIMEOUT, has_namespaces, uninterrupted};
 use types::ServiceId;
 use types::network::{Mac, NetworkDriver, Protocol, PublishedPort, Subnet, node_mac};
 
 use crate::documented::has_nft;
-use crate::lab::{Lab, Namespace, Underlay, eventually};
+use crate::lab::{
+    Lab, Namespace, OUTSIDE_HOST, PUBLISHED_PORT, TARGET_PORT, Underlay, WIRE, eventually,
+};
 
-/// Addresses of the task whose port 80 is published at 8080.
-const SERVER: [&str; 2] = ["10.0.9.5", "fd09::5"];
+/// Positions of two containers in [`lab_with_published_port`].
+pub(crate) const SERVER: usize = 0;
+pub(crate) const REMOTE_CLIENT: usize = 2;
+
+/// Addresses of the server, the task whose port is published.
+const SERVER_ADDRESSES: [&str; 2] = ["10.0.9.5", "fd09::5"];
 
 /// A port of this task that is not published.
 const PRIVATE_PORT: u16 = 9000;
@@ -24,8 +29,8 @@ const SILENCE: Duration = Duration::from_millis(300);
 
 /// Two nodes. Container 0 is the server on the first one. Containers 1 and 2 are tasks of another
 /// service, on the first and on the second node.
-pub(crate) async fn swarm() -> (Lab, Vec<Sandbox>) {
-    let mut lab = Lab::new(2, Underlay::DualStack);
+pub(crate) async fn lab_with_published_port() -> (Lab, Vec<Sandbox>) {
+    let mut lab = Lab::with_nodes(2, Underlay::DualStack);
     let subnets =
         [("10.0.9.0/24", "10.0.9.1"), ("fd09::/64", "fd09::1")].map(|(subnet, gateway)| Subnet {
             subnet: subnet.parse().unwrap(),
@@ -38,28 +43,33 @@ pub(crate) async fn swarm() -> (Lab, Vec<Sandbox>) {
     let mut sandboxes = Vec::new();
     for (node, host) in [(0, 5), (0, 6), (1, 7)] {
         let addresses = format!("10.0.9.{host}/24 fd09::{host}/64");
-        let (_, sandbox) = lab.run_task(node, &[(ingress, &addresses)]).await;
+        let (_, sandbox) = lab.run_task_with_sandbox(node, &[(ingress, &addresses)]).await;
         sandboxes.push(sandbox);
     }
     for task in &mut lab.tasks[1..] {
         task.service = ServiceId::from_number(2);
     }
-    lab.publish(&[], 8080, 80);
+    lab.publish_service(&[]);
     let ports = &mut lab.services[0].ports;
     ports.push(PublishedPort { protocol: Protocol::Udp, ..ports[0].clone() });
-    settle(&lab).await;
+    update_and_converge(&lab).await;
     (lab, sandboxes)
 }
 
-pub(crate) async fn settle(lab: &Lab) {
-    lab.update_nodes();
-    for node in 0..lab.nodes.len() {
-        lab.settle(node).await;
-    }
+pub(crate) async fn update_and_converge(lab: &Lab) {
+    lab.send_endpoint_table();
+    lab.await_all_converged().await;
 }
 
-/// Sets whether the packet filter of the nodes sees bridged packets ("1"), as beside Docker.
-pub(crate) fn filter_bridged(lab: &Lab, value: &str) {
+/// Whether the packet filter of a node sees bridged packets, as it does beside Docker.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum BridgedPackets {
+    Filtered,
+    Unfiltered,
+}
+
+pub(crate) fn set_bridged_packets(lab: &Lab, packets: BridgedPackets) {
+    let value = if packets == BridgedPackets::Filtered { "1" } else { "0" };
     for node in &lab.nodes {
         for family in ["iptables", "ip6tables"] {
             // Without the module `br_netfilter`, the parameter is missing, and nothing is filtered.
@@ -73,10 +83,10 @@ fn mac_text(mac: Mac) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
-/// Sends a datagram to the private port on every path. Returns the paths on which it arrived, and
-/// the others.
+/// Both clients send to the private port, through each possible next hop. Returns the paths on
+/// which a datagram arrived, and the others.
 fn try_paths(lab: &Lab, sandboxes: &[Sandbox]) -> (BTreeSet<String>, BTreeSet<String>) {
-    let server = listen(lab.container(0), PRIVATE_PORT);
+    let server = listen(lab.container(SERVER), PRIVATE_PORT);
     server.set_read_timeout(Some(SILENCE)).unwrap();
     let mut closed = BTreeSet::new();
     for (client, node) in [(1, 0), (2, 1)] {
@@ -84,14 +94,14 @@ fn try_paths(lab: &Lab, sandboxes: &[Sandbox]) -> (BTreeSet<String>, BTreeSet<St
         let link = lab.nodes[node].namespace.ip(&format!("-br link show {port}"));
         let port_mac = link.split_ascii_whitespace().nth(2).unwrap().to_owned();
         let hops = [
-            ("the task", mac_text(sandboxes[0].interfaces[0].mac)),
+            ("the task", mac_text(sandboxes[SERVER].interfaces[0].mac)),
             ("the first node", mac_text(node_mac(1))),
             ("the second node", mac_text(node_mac(2))),
             ("its bridge port", port_mac),
         ];
         let client = lab.container(client);
         for (hop, mac) in hops {
-            for address in SERVER {
+            for address in SERVER_ADDRESSES {
                 client.ip(&format!("neigh replace {address} lladdr {mac} dev eth0"));
                 let path = format!("from node {node} to {address} with the MAC address of {hop}");
                 let to = SocketAddr::new(address.parse().unwrap(), PRIVATE_PORT);
@@ -120,10 +130,10 @@ fn any_port(same_family: SocketAddr) -> UdpSocket {
 
 /// Calls the published port at each address of each node. Returns the client addresses that the
 /// task sees.
-pub(crate) fn call_nodes(lab: &Lab, client: &Namespace) -> BTreeSet<IpAddr> {
+pub(crate) fn assert_port_is_published(lab: &Lab, client: &Namespace) -> BTreeSet<IpAddr> {
     let addresses = lab.nodes.iter().flat_map(|node| &node.data_path);
     let call = |address: &IpAddr| {
-        let seen = client.calls(lab.container(0), 80, *address, 8080);
+        let seen = client.calls(lab.container(SERVER), TARGET_PORT, *address, PUBLISHED_PORT);
         seen.unwrap_or_else(|error| panic!("at {address}: {error}"))
     };
     addresses.map(call).collect()
@@ -134,11 +144,11 @@ async fn tasks_do_not_reach_each_other_through_the_ingress_network() {
     if !has_namespaces() || !has_nft() {
         return;
     }
-    let (mut lab, sandboxes) = swarm().await;
+    let (mut lab, sandboxes) = lab_with_published_port().await;
     // Without the rules, as under an earlier daemon, every path leads to the task.
-    filter_bridged(&lab, "0");
+    set_bridged_packets(&lab, BridgedPackets::Unfiltered);
     for node in 0..2 {
-        lab.stop(node);
+        lab.stop_daemon(node);
     }
     eventually("open paths without the rules", || {
         for node in &lab.nodes {
@@ -150,22 +160,22 @@ async fn tasks_do_not_reach_each_other_through_the_ingress_network() {
         closed.is_empty().then_some(())
     });
     for node in 0..2 {
-        lab.start(node);
+        lab.start_daemon(node);
     }
-    for filters_bridged in ["0", "1"] {
-        filter_bridged(&lab, filters_bridged);
-        settle(&lab).await;
+    for packets in [BridgedPackets::Unfiltered, BridgedPackets::Filtered] {
+        set_bridged_packets(&lab, packets);
+        update_and_converge(&lab).await;
         let (open, _) = try_paths(&lab, &sandboxes);
-        assert!(open.is_empty(), "{filters_bridged}: {open:#?}");
+        assert!(open.is_empty(), "{packets:?}: {open:#?}");
         for task in 0..3 {
-            call_nodes(&lab, lab.container(task));
+            assert_port_is_published(&lab, lab.container(task));
         }
     }
 }
 
 /// Checks that a reply which needs several fragments returns from the published port.
 fn receives_large_datagram(lab: &Lab, client: &Namespace, at: SocketAddr) {
-    let server = listen(lab.container(0), 80);
+    let server = listen(lab.container(SERVER), TARGET_PORT);
     let client = client.inside(|| any_port(at));
     for socket in [&server, &client] {
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -185,26 +195,27 @@ async fn published_ports_work_with_and_without_egress_hook() {
     if !has_namespaces() {
         return;
     }
-    let (mut lab, _) = swarm().await;
+    let (mut lab, _) = lab_with_published_port().await;
     let outside = Namespace::new();
     let client_addresses =
-        [lab.connect_host(&outside, 100), Addresses::NODES.address_v6(100).into()];
+        [lab.connect_host(&outside, OUTSIDE_HOST), WIRE.address_v6(OUTSIDE_HOST).into()];
     for uses_egress_hook in [true, false] {
-        lab.stop(0);
+        lab.stop_daemon(0);
         lab.nodes[0].uses_egress_hook = uses_egress_hook;
-        lab.start(0);
-        settle(&lab).await;
-        assert_eq!(call_nodes(&lab, &outside), client_addresses.into());
-        call_nodes(&lab, lab.container(2));
+        lab.start_daemon(0);
+        update_and_converge(&lab).await;
+        assert_eq!(assert_port_is_published(&lab, &outside), client_addresses.into());
+        assert_port_is_published(&lab, lab.container(REMOTE_CLIENT));
         for node in &lab.nodes {
             let loopback = [127, 0, 0, 1].into();
-            let called = node.namespace.calls(lab.container(0), 80, loopback, 8080);
+            let called =
+                node.namespace.calls(lab.container(SERVER), TARGET_PORT, loopback, PUBLISHED_PORT);
             called.unwrap();
-            // The proxy of routes connects like this.
-            let task = SERVER[0].parse().unwrap();
-            node.namespace.reaches(lab.container(0), task).unwrap();
+            // The HTTP proxy of a node connects to the task directly, like this.
+            let task = SERVER_ADDRESSES[0].parse().unwrap();
+            node.namespace.reaches(lab.container(SERVER), task).unwrap();
             for address in &node.data_path {
-                receives_large_datagram(&lab, &outside, SocketAddr::new(*address, 8080));
+                receives_large_datagram(&lab, &outside, SocketAddr::new(*address, PUBLISHED_PORT));
             }
         }
     }

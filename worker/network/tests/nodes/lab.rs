@@ -1,4 +1,5 @@
-//! Nodes and containers of a test, each in a network namespace.
+//! A lab: the nodes and containers of a test, each in a network namespace. The test takes the role
+//! of the managers, and a [`NetworkHandle`] that of each daemon.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -11,15 +12,24 @@ use anyhow::Result;
 use swarm_network::{
     FirewallIntegration, NetworkHandle, NetworkInputs, NetworkRequest, Options, Sandbox,
 };
-use test_machine::network::Subnet as Addresses;
-use test_machine::{Network, TIMEOUT, wait_for};
+use test_machine::{TIMEOUT, wait_for};
 use tunnel::PrivateKey;
 use types::endpoint_table::{EndpointTable, NetworkSettings, Peer, ServiceEndpoint, TaskEndpoint};
 use types::network::{
-    Affinity, EndpointMode, Network as NetworkObject, NetworkAttachment, NetworkDriver,
-    NetworkSpec, PublishedPort, Subnet, VirtualIp,
+    Affinity, EndpointMode, Network, NetworkAttachment, NetworkDriver, NetworkSpec, PublishedPort,
+    Subnet, VirtualIp,
 };
 use types::{Meta, NetworkId, NodeId, ServiceId, TaskId};
+
+/// The subnet of the physical network. The addresses of the nodes end in 1, 2 and so on.
+pub(crate) const WIRE: test_machine::network::Subnet = test_machine::network::Subnet::NODES;
+/// The end of the address of a host outside of the cluster.
+pub(crate) const OUTSIDE_HOST: u8 = 100;
+/// The ports of the service of [`Lab::publish_service`].
+pub(crate) const PUBLISHED_PORT: u16 = 8080;
+pub(crate) const TARGET_PORT: u16 = 80;
+/// In place of the addresses of a task: the node allocates them.
+pub(crate) const ANY_ADDRESS: &str = "";
 
 /// A network namespace with servers and clients.
 pub(crate) struct Namespace(test_machine::Namespace);
@@ -71,7 +81,7 @@ impl Namespace {
         self.exchange(server, SocketAddr::new(all, server_port), to)
     }
 
-    /// Returns the client address that the server sees.
+    /// The client connects to the listener itself if `connect_to` is `None`.
     fn exchange(
         &self,
         server: &Namespace,
@@ -125,7 +135,9 @@ pub(crate) struct Node {
     pub(crate) index: u32,
     pub(crate) namespace: Namespace,
     pub(crate) data_path: Vec<IpAddr>,
+    /// `None` while the daemon is stopped.
     pub(crate) network: Option<NetworkHandle>,
+    /// Its WireGuard key.
     pub(crate) key: PrivateKey,
     /// This option and `firewall` apply from the next start of the node.
     pub(crate) uses_egress_hook: bool,
@@ -144,19 +156,18 @@ pub(crate) enum Underlay {
 /// Nodes on one physical network. Methods take the position of a node or container, from 0.
 pub(crate) struct Lab {
     pub(crate) nodes: Vec<Node>,
-    pub(crate) networks: Vec<Arc<NetworkObject>>,
+    pub(crate) networks: Vec<Arc<Network>>,
     pub(crate) tasks: Vec<TaskEndpoint>,
     pub(crate) services: Vec<ServiceEndpoint>,
     pub(crate) containers: Vec<(TaskId, Namespace)>,
-    pub(crate) wire: Network,
+    pub(crate) wire: test_machine::Network,
     _dir: tempfile::TempDir,
 }
 
 impl Lab {
-    /// Starts this number of nodes.
-    pub(crate) fn new(nodes: u32, underlay: Underlay) -> Self {
+    pub(crate) fn with_nodes(nodes: u32, underlay: Underlay) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let wire = Network::new().unwrap();
+        let wire = test_machine::Network::new().unwrap();
         let mut all = Vec::new();
         for index in 1..=nodes {
             let number = u8::try_from(index).unwrap();
@@ -164,10 +175,10 @@ impl Lab {
             wire.connect(&namespace, "eth0", number).unwrap();
             let mut data_path: Vec<IpAddr> = Vec::new();
             if underlay != Underlay::Ipv6 {
-                data_path.push(Addresses::NODES.address(number).into());
+                data_path.push(WIRE.address(number).into());
             }
             if underlay != Underlay::Ipv4 {
-                data_path.push(Addresses::NODES.address_v6(number).into());
+                data_path.push(WIRE.address_v6(number).into());
             }
             all.push(Node {
                 id: NodeId::from_number(u128::from(index)),
@@ -191,17 +202,17 @@ impl Lab {
             _dir: dir,
         };
         for node in 0..lab.nodes.len() {
-            lab.start(node);
+            lab.start_daemon(node);
         }
         lab
     }
 
-    /// Starts the network of a node, like its daemon.
-    pub(crate) fn start(&mut self, node: usize) {
+    /// Starts the networking of a node.
+    pub(crate) fn start_daemon(&mut self, node: usize) {
         self.start_with_pass_period(node, Duration::from_secs(1));
     }
 
-    /// Like [`Self::start`], with a different interval between two comparisons with the kernel.
+    /// Like [`Self::start_daemon`], with another interval between two checks of the kernel state.
     pub(crate) fn start_with_pass_period(&mut self, node: usize, pass_period: Duration) {
         let node = &mut self.nodes[node];
         let mut options = Options::new(node.dir.clone());
@@ -212,8 +223,8 @@ impl Lab {
         node.network = Some(node.namespace.inside(|| NetworkHandle::open(options)).unwrap());
     }
 
-    /// Stops the network of a node like a daemon that ends: containers keep their links and rules.
-    pub(crate) fn stop(&mut self, node: usize) {
+    /// Stops the networking of a node. Its containers keep their links and rules.
+    pub(crate) fn stop_daemon(&mut self, node: usize) {
         self.nodes[node].network = None;
     }
 
@@ -252,14 +263,13 @@ impl Lab {
             NetworkSpec { name: format!("net{number}"), driver, ..NetworkSpec::default() };
         spec.ipv6 = subnets.iter().any(|subnet| subnet.gateway.is_ipv6());
         change(&mut spec);
-        let network = NetworkObject { id, meta: Meta::default(), spec, subnets };
+        let network = Network { id, meta: Meta::default(), spec, subnets };
         self.networks.push(Arc::new(network));
         id
     }
 
-    /// Publishes the port of the first service's tasks on every node, and assigns these virtual
-    /// IPs.
-    pub(crate) fn publish(&mut self, addresses: &[(NetworkId, &str)], published: u16, target: u16) {
+    /// Adds service 1, to which new tasks belong, with a published port and these virtual IPs.
+    pub(crate) fn publish_service(&mut self, addresses: &[(NetworkId, &str)]) {
         self.services.push(ServiceEndpoint {
             service: ServiceId::from_number(1),
             name: "web".to_owned(),
@@ -268,8 +278,8 @@ impl Lab {
             candidate_share: 0,
             routing: types::endpoint_table::Routing::default(),
             ports: vec![PublishedPort {
-                published_port: published,
-                target_port: target,
+                published_port: PUBLISHED_PORT,
+                target_port: TARGET_PORT,
                 ..PublishedPort::default()
             }],
             virtual_ips: addresses
@@ -286,20 +296,18 @@ impl Lab {
     /// Connects another host to the physical network. Returns its address, which ends in `number`.
     pub(crate) fn connect_host(&self, machine: &Namespace, number: u8) -> IpAddr {
         self.wire.connect(machine, "eth0", number).unwrap();
-        Addresses::NODES.address(number).into()
+        WIRE.address(number).into()
     }
 
     /// Sends the endpoint table to every node, like the managers.
-    pub(crate) fn update_nodes(&self) {
+    pub(crate) fn send_endpoint_table(&self) {
         for node in &self.nodes {
-            let Some(network) = &node.network else {
-                continue;
-            };
-            network.set_view(Arc::new(self.view(node)));
+            let Some(network) = &node.network else { continue };
+            network.set_view(Arc::new(self.inputs_of(node)));
         }
     }
 
-    pub(crate) fn view(&self, node: &Node) -> NetworkInputs {
+    pub(crate) fn inputs_of(&self, node: &Node) -> NetworkInputs {
         let peer = |node: &Node| Peer {
             node: node.id,
             index: node.index,
@@ -307,6 +315,8 @@ impl Lab {
             wireguard_keys: vec![node.key.public().0],
             alive: true,
         };
+        let networks = self.networks.iter();
+        let services = self.services.iter().cloned();
         let endpoints = EndpointTable {
             settings: Some(NetworkSettings {
                 index: node.index,
@@ -314,25 +324,27 @@ impl Lab {
                 proxy: None,
                 gossip_keys: vec![],
             }),
-            networks: self
-                .networks
-                .iter()
-                .map(|network| (network.id, Arc::clone(network)))
-                .collect(),
+            networks: networks.map(|network| (network.id, Arc::clone(network))).collect(),
             tasks: self.tasks.iter().map(|task| (task.task, Arc::new(task.clone()))).collect(),
-            services: self
-                .services
-                .iter()
-                .map(|service| (service.service, Arc::new(service.clone())))
-                .collect(),
+            services: services.map(|service| (service.service, Arc::new(service))).collect(),
             peers: self.nodes.iter().map(|node| (node.id, Arc::new(peer(node)))).collect(),
         };
         NetworkInputs::new(node.id, node.data_path.clone(), Arc::new(endpoints))
     }
 
+    /// Like [`Self::run_task_with_sandbox`], but only returns the position of the container.
+    pub(crate) async fn run_task(
+        &mut self,
+        node: usize,
+        attachments: &[(NetworkId, &str)],
+    ) -> usize {
+        let (position, _) = self.run_task_with_sandbox(node, attachments).await;
+        position
+    }
+
     /// Runs a task on a node. Each attachment has its addresses separated by spaces, or none if the
     /// node allocates them. Returns the position of its container, and its interfaces.
-    pub(crate) async fn run_task(
+    pub(crate) async fn run_task_with_sandbox(
         &mut self,
         node: usize,
         attachments: &[(NetworkId, &str)],
@@ -340,14 +352,7 @@ impl Lab {
         let task = TaskId::from_number(self.tasks.len() as u128 + 1);
         let attachments: Vec<NetworkAttachment> = attachments
             .iter()
-            .map(|(network, addresses)| NetworkAttachment {
-                network: *network,
-                addresses: addresses
-                    .split_ascii_whitespace()
-                    .map(|address| address.parse().unwrap())
-                    .collect(),
-                aliases: vec![],
-            })
+            .map(|(network, addresses)| attachment(*network, addresses))
             .collect();
         self.tasks.push(TaskEndpoint {
             task,
@@ -362,7 +367,7 @@ impl Lab {
             other_routes: vec![],
             is_candidate: false,
         });
-        self.update_nodes();
+        self.send_endpoint_table();
         let container = Namespace::new();
         let sandbox = self.network(node).reserve(task, request(attachments, vec![])).await.unwrap();
         self.network(node).attach(task, container.pid()).await.unwrap();
@@ -375,8 +380,14 @@ impl Lab {
         namespace
     }
 
+    pub(crate) async fn await_all_converged(&self) {
+        for node in 0..self.nodes.len() {
+            self.await_converged(node).await;
+        }
+    }
+
     /// Waits until a node has no differences to repair.
-    pub(crate) async fn settle(&self, node: usize) {
+    pub(crate) async fn await_converged(&self, node: usize) {
         let start = Instant::now();
         loop {
             let differences = self.network(node).verify().await.unwrap();
@@ -386,6 +397,12 @@ impl Lab {
             assert!(start.elapsed() < TIMEOUT, "still different: {differences:?}");
         }
     }
+}
+
+/// An attachment to a network with these addresses, which are separated by spaces.
+pub(crate) fn attachment(network: NetworkId, addresses: &str) -> NetworkAttachment {
+    let addresses = addresses.split_ascii_whitespace().map(|address| address.parse().unwrap());
+    NetworkAttachment { network, addresses: addresses.collect(), aliases: vec![] }
 }
 
 /// The request of a task with these attachments and ports.

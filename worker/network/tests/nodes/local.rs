@@ -4,9 +4,12 @@ use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 
 use test_machine::has_namespaces;
-use types::network::{AddressPool, NetworkAttachment, NetworkDriver, PublishMode, PublishedPort};
+use types::network::{AddressPool, NetworkDriver, PublishMode, PublishedPort};
 
-use crate::lab::{Lab, Namespace, Underlay, eventually, request};
+use crate::lab::{
+    ANY_ADDRESS, Lab, Namespace, PUBLISHED_PORT, TARGET_PORT, Underlay, attachment, eventually,
+    request,
+};
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -27,25 +30,26 @@ async fn bridge_connects_containers_and_node() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     let bridge = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
         spec.pools = vec![pool("10.5.0.0/24", None)];
     });
     let without_pools = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
-    let (one, first) = lab.run_task(0, &[(bridge, "")]).await;
-    let (two, second) = lab.run_task(0, &[(bridge, "")]).await;
-    let (three, third) = lab.run_task(0, &[(without_pools, "")]).await;
+    let (first, first_sandbox) = lab.run_task_with_sandbox(0, &[(bridge, ANY_ADDRESS)]).await;
+    let (second, second_sandbox) = lab.run_task_with_sandbox(0, &[(bridge, ANY_ADDRESS)]).await;
+    let (third, third_sandbox) =
+        lab.run_task_with_sandbox(0, &[(without_pools, ANY_ADDRESS)]).await;
     // .1 is the gateway, .2 is reserved.
-    assert_eq!(first.own_addresses(), [ip("10.5.0.3")]);
-    assert_eq!(second.own_addresses(), [ip("10.5.0.4")]);
-    let [ipv4, ipv6] = third.own_addresses()[..] else { panic!("{third:?}") };
+    assert_eq!(first_sandbox.own_addresses(), [ip("10.5.0.3")]);
+    assert_eq!(second_sandbox.own_addresses(), [ip("10.5.0.4")]);
+    let [ipv4, ipv6] = third_sandbox.own_addresses()[..] else { panic!("{third_sandbox:?}") };
     assert!(ipv4.to_string().starts_with("172.") && ipv6.to_string().starts_with("fd"));
-    lab.container(one).reaches(lab.container(two), ip("10.5.0.4")).unwrap();
+    lab.container(first).reaches(lab.container(second), ip("10.5.0.4")).unwrap();
     let node = &lab.nodes[0].namespace;
-    node.reaches(lab.container(three), ipv4).unwrap();
-    node.reaches(lab.container(three), ipv6).unwrap();
-    lab.container(one).reaches(node, ip("10.5.0.1")).unwrap();
-    assert!(lab.container(one).ip("route show default").contains("via 10.5.0.1"));
+    node.reaches(lab.container(third), ipv4).unwrap();
+    node.reaches(lab.container(third), ipv6).unwrap();
+    lab.container(first).reaches(node, ip("10.5.0.1")).unwrap();
+    assert!(lab.container(first).ip("route show default").contains("via 10.5.0.1"));
 }
 
 /// The loopback interface has a larger MTU than bridges accept.
@@ -54,13 +58,13 @@ async fn node_with_loopback_address_attaches_containers() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     lab.nodes[0].data_path = vec![ip("127.0.0.1")];
     let bridge = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
     let overlay = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-    for (network, address, mtu) in [(bridge, "", 1500), (overlay, "10.0.1.5/24", 1450)] {
-        let (container, _) = lab.run_task(0, &[(network, address)]).await;
-        lab.settle(0).await;
+    for (network, address, mtu) in [(bridge, ANY_ADDRESS, 1500), (overlay, "10.0.1.5/24", 1450)] {
+        let container = lab.run_task(0, &[(network, address)]).await;
+        lab.await_converged(0).await;
         let link = lab.container(container).ip("link show eth0");
         assert!(link.contains(&format!("mtu {mtu}")), "{link}");
     }
@@ -71,15 +75,18 @@ async fn outbound_bridge_isolates_containers() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
-    let one_net = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-    let other_net = lab.add_overlay(&["10.0.2.0/24"], |_| {});
-    let (one, sandbox) = lab.run_task(0, &[(one_net, "10.0.1.5/24")]).await;
-    let (two, other) = lab.run_task(0, &[(other_net, "10.0.2.5/24")]).await;
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
+    let first_network = lab.add_overlay(&["10.0.1.0/24"], |_| {});
+    let second_network = lab.add_overlay(&["10.0.2.0/24"], |_| {});
+    let (first, first_sandbox) =
+        lab.run_task_with_sandbox(0, &[(first_network, "10.0.1.5/24")]).await;
+    let (second, second_sandbox) =
+        lab.run_task_with_sandbox(0, &[(second_network, "10.0.2.5/24")]).await;
     let outbound_address = |sandbox: &swarm_network::Sandbox| sandbox.interfaces[1].ipv4().unwrap();
     let node = &lab.nodes[0].namespace;
-    node.reaches(lab.container(one), outbound_address(&sandbox)).unwrap();
-    let seen = lab.container(one).reaches(lab.container(two), outbound_address(&other));
+    node.reaches(lab.container(first), outbound_address(&first_sandbox)).unwrap();
+    let seen =
+        lab.container(first).reaches(lab.container(second), outbound_address(&second_sandbox));
     assert!(seen.is_err(), "{seen:?}");
 }
 
@@ -88,19 +95,19 @@ async fn macvlan_is_connected_to_the_physical_network() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
     let macvlan = lab.add_network(NetworkDriver::Macvlan, vec![], |spec| {
         spec.pools = vec![pool("10.5.0.0/24", Some("10.5.0.16/28"))];
         spec.options.insert("parent".to_owned(), "eth0".to_owned());
     });
-    let (one, first) = lab.run_task(0, &[(macvlan, "")]).await;
-    let (two, second) = lab.run_task(0, &[(macvlan, "")]).await;
-    assert_eq!(first.own_addresses(), [ip("10.5.0.16")]);
-    assert_eq!(second.own_addresses(), [ip("10.5.0.17")]);
-    lab.container(one).reaches(lab.container(two), ip("10.5.0.17")).unwrap();
+    let (first, first_sandbox) = lab.run_task_with_sandbox(0, &[(macvlan, ANY_ADDRESS)]).await;
+    let (second, second_sandbox) = lab.run_task_with_sandbox(0, &[(macvlan, ANY_ADDRESS)]).await;
+    assert_eq!(first_sandbox.own_addresses(), [ip("10.5.0.16")]);
+    assert_eq!(second_sandbox.own_addresses(), [ip("10.5.0.17")]);
+    lab.container(first).reaches(lab.container(second), ip("10.5.0.17")).unwrap();
     // Another host on the same physical network.
     lab.nodes[1].namespace.ip("address add 10.5.0.9/24 dev eth0");
-    lab.nodes[1].namespace.reaches(lab.container(one), ip("10.5.0.16")).unwrap();
+    lab.nodes[1].namespace.reaches(lab.container(first), ip("10.5.0.16")).unwrap();
 }
 
 #[tokio::test]
@@ -108,7 +115,7 @@ async fn configuration_network_provides_device_and_addresses() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     lab.add_network(NetworkDriver::Macvlan, vec![], |spec| {
         spec.name = "wire-config".to_owned();
         spec.config_only = true;
@@ -118,11 +125,11 @@ async fn configuration_network_provides_device_and_addresses() {
     let macvlan = lab.add_network(NetworkDriver::Macvlan, vec![], |spec| {
         spec.config_from = Some("wire-config".to_owned());
     });
-    let (one, first) = lab.run_task(0, &[(macvlan, "")]).await;
-    let (two, second) = lab.run_task(0, &[(macvlan, "")]).await;
-    assert_eq!(first.own_addresses(), [ip("10.5.0.32")]);
-    assert_eq!(second.own_addresses(), [ip("10.5.0.33")]);
-    lab.container(one).reaches(lab.container(two), ip("10.5.0.33")).unwrap();
+    let (first, first_sandbox) = lab.run_task_with_sandbox(0, &[(macvlan, ANY_ADDRESS)]).await;
+    let (second, second_sandbox) = lab.run_task_with_sandbox(0, &[(macvlan, ANY_ADDRESS)]).await;
+    assert_eq!(first_sandbox.own_addresses(), [ip("10.5.0.32")]);
+    assert_eq!(second_sandbox.own_addresses(), [ip("10.5.0.33")]);
+    lab.container(first).reaches(lab.container(second), ip("10.5.0.33")).unwrap();
 }
 
 #[tokio::test]
@@ -130,7 +137,8 @@ async fn configuration_errors_are_reported() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
+    // The network without a parent gets a tiny subnet, in which no address is free.
     let options = |parent: &'static str, mode: &'static str| {
         move |spec: &mut types::network::NetworkSpec| {
             let subnet = if parent.is_empty() { "10.5.0.0/30" } else { "10.5.0.0/24" };
@@ -143,13 +151,12 @@ async fn configuration_errors_are_reported() {
     let bad_mode = lab.add_network(NetworkDriver::Macvlan, vec![], options("eth0", "wild"));
     let no_parent = lab.add_network(NetworkDriver::Macvlan, vec![], |_| {});
     let full = lab.add_network(NetworkDriver::Bridge, vec![], options("", ""));
-    lab.update_nodes();
+    lab.send_endpoint_table();
     let container = Namespace::new();
     let network = lab.network(0).clone();
     let attempt = async |number: u128, id| {
         let task = types::TaskId::from_number(number);
-        let attachment =
-            types::network::NetworkAttachment { network: id, addresses: vec![], aliases: vec![] };
+        let attachment = attachment(id, ANY_ADDRESS);
         network.reserve(task, request(vec![attachment], vec![])).await?;
         network.attach(task, container.pid()).await
     };
@@ -184,16 +191,13 @@ async fn ipv6_clients_reach_a_server_that_listens_on_ipv4() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::DualStack);
-    let attachment = NetworkAttachment {
-        network: lab.add_network(NetworkDriver::Bridge, vec![], |_| {}),
-        addresses: vec![],
-        aliases: vec![],
-    };
-    lab.update_nodes();
+    let mut lab = Lab::with_nodes(1, Underlay::DualStack);
+    let bridge = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
+    let attachment = attachment(bridge, ANY_ADDRESS);
+    lab.send_endpoint_table();
     let port = PublishedPort {
-        target_port: 80,
-        published_port: 8080,
+        target_port: TARGET_PORT,
+        published_port: PUBLISHED_PORT,
         mode: PublishMode::Host,
         ..PublishedPort::default()
     };
@@ -206,7 +210,8 @@ async fn ipv6_clients_reach_a_server_that_listens_on_ipv4() {
     let node = &lab.nodes[0];
     let public = node.data_path.iter().copied().find(IpAddr::is_ipv6).unwrap();
     for address in [public, ip("::1")] {
-        let connect = || TcpStream::connect(SocketAddr::new(address, 8080)).ok();
+        // NAT cannot translate IPv6 to IPv4, so the node starts a relay in user space.
+        let connect = || TcpStream::connect(SocketAddr::new(address, PUBLISHED_PORT)).ok();
         let mut client = eventually("the relay", || node.namespace.inside(connect));
         server.accept().unwrap().0.write_all(b"hello").unwrap();
         let mut answer = String::new();

@@ -2,12 +2,12 @@
 
 use std::net::UdpSocket;
 
-use test_machine::network::{BRIDGE, HUB, Subnet as Addresses};
+use test_machine::network::{BRIDGE, HUB};
 use test_machine::{TIMEOUT, has_namespaces};
 
 use crate::encrypted::TunnelProcesses;
-use crate::ingress::{call_nodes, settle, swarm};
-use crate::lab::{Lab, Namespace, Underlay, eventually, ip_shows};
+use crate::ingress::{assert_port_is_published, lab_with_published_port, update_and_converge};
+use crate::lab::{Lab, Namespace, OUTSIDE_HOST, Underlay, WIRE, eventually, ip_shows};
 
 /// 1280 bytes are the MTU of Tailscale. Containers need 1280 bytes for IPv6 themselves, so with the
 /// VXLAN headers, the packets between nodes are fragmented.
@@ -19,18 +19,20 @@ async fn networks_work_over_the_smallest_mtu_of_ipv6() {
     for (underlay, encrypted) in
         [(Underlay::Ipv4, true), (Underlay::Ipv6, true), (Underlay::Ipv4, false)]
     {
-        let mut lab = Lab::new(2, underlay);
+        let mut lab = Lab::with_nodes(2, underlay);
         for node in &lab.nodes {
             // Without offload, packets have their real size.
             node.namespace.ip("link set eth0 mtu 1280 gso_max_segs 1");
         }
         let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |spec| spec.encrypted = encrypted);
-        let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-        let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
+        let on_node_0 = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+        let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
         let processes = TunnelProcesses::start(&lab);
         processes.connect_tunnels(&lab).await;
         for address in ["10.0.1.6", "fd00:1::6"] {
-            let reached = lab.container(one).reaches(lab.container(two), address.parse().unwrap());
+            let reached = lab
+                .container(on_node_0)
+                .reaches(lab.container(on_node_1), address.parse().unwrap());
             reached.unwrap_or_else(|error| panic!("{address} {underlay:?} {encrypted}: {error}"));
         }
     }
@@ -41,16 +43,16 @@ async fn published_ports_work_over_the_smallest_mtu_of_ipv6() {
     if !has_namespaces() {
         return;
     }
-    let (lab, _) = swarm().await;
+    let (lab, _) = lab_with_published_port().await;
     let outside = Namespace::new();
-    lab.connect_host(&outside, 100);
+    lab.connect_host(&outside, OUTSIDE_HOST);
     for mtu in [1280, 1500] {
         let nodes = lab.nodes.iter().map(|node| &node.namespace);
         for machine in nodes.chain([&outside]) {
             machine.ip(&format!("link set eth0 mtu {mtu} gso_max_segs 1"));
         }
-        settle(&lab).await;
-        call_nodes(&lab, &outside);
+        update_and_converge(&lab).await;
+        assert_port_is_published(&lab, &outside);
     }
     // Back at 1500 bytes, the route to the ingress network has no limit of its own.
     assert!(!ip_shows(&lab.nodes[0].namespace, "route show dev sw-in", "mtu"));
@@ -61,8 +63,9 @@ async fn mtu_follows_a_router_between_the_nodes() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::Ipv4);
-    let router = Addresses::NODES.address(HUB);
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
+    // The hub, which connects the nodes, becomes a router between them.
+    let router = WIRE.address(HUB);
     let hub = lab.wire.hub();
     hub.set("net/ipv4/ip_forward", "1").unwrap();
     for interface in ["all", BRIDGE] {
@@ -80,31 +83,31 @@ async fn mtu_follows_a_router_between_the_nodes() {
     for (node, peer) in [(0, addresses[1]), (1, addresses[0])] {
         let namespace = &lab.nodes[node].namespace;
         namespace.ip(&format!("route add {peer} via {router}"));
-        lab.stop(node);
-        // With this period, no periodic pass can detect the MTU during the test.
+        lab.stop_daemon(node);
+        // With this period, no periodic check can detect the MTU during the test.
         lab.start_with_pass_period(node, TIMEOUT * 10);
     }
     let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
-    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
-    let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
+    let on_node_0 = lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
     let await_mtu = |container, mtu: &str| {
         eventually(mtu, || {
             ip_shows(lab.container(container), "-o link show eth0", mtu).then_some(())
         });
     };
     // The probes find the path MTU before containers send anything. VXLAN takes 50 bytes of it.
-    await_mtu(one, "mtu 1400");
-    await_mtu(two, "mtu 1400");
+    await_mtu(on_node_0, "mtu 1400");
+    await_mtu(on_node_1, "mtu 1400");
 
     // A later change is detected by any packet that is too large, here one to the discard port.
     limit_path(&lab, 1400);
     let bind = || UdpSocket::bind("0.0.0.0:0").unwrap();
     let socket = lab.nodes[0].namespace.inside(bind);
     socket.send_to(&[0; 1420], (addresses[1], 9)).unwrap();
-    await_mtu(one, "mtu 1350");
-    // The other node has not sent a large packet yet. It probes in its next pass.
-    lab.settle(1).await;
-    await_mtu(two, "mtu 1350");
+    await_mtu(on_node_0, "mtu 1350");
+    // The other node has not sent a large packet yet. It probes when it next checks its state.
+    lab.await_converged(1).await;
+    await_mtu(on_node_1, "mtu 1350");
     let address = "10.0.1.6".parse().unwrap();
-    lab.container(one).reaches(lab.container(two), address).unwrap();
+    lab.container(on_node_0).reaches(lab.container(on_node_1), address).unwrap();
 }

@@ -6,16 +6,17 @@ use swarm_network::{BRIDGE_NAME_OPTION, ISOLATION_OPTION};
 use test_machine::has_namespaces;
 use types::network::{GOSSIP_PORT, NetworkDriver};
 
-use crate::firewall::{delivers, second_wire};
-use crate::lab::{Lab, Underlay, eventually};
+use crate::firewall::{attach_machine, datagram_arrives};
+use crate::lab::{ANY_ADDRESS, Lab, Underlay, eventually};
 
 #[tokio::test]
 async fn bridges_are_closed_to_other_networks_and_machines() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::DualStack);
+    let mut lab = Lab::with_nodes(1, Underlay::DualStack);
     let mut sandboxes = Vec::new();
+    // Without `enable_icc`, the containers of a network must not reach each other.
     for (internal, enable_icc, count) in [(false, true, 1), (true, true, 1), (false, false, 2)] {
         let network = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
             spec.ipv6 = true;
@@ -23,14 +24,14 @@ async fn bridges_are_closed_to_other_networks_and_machines() {
             spec.options = [(ISOLATION_OPTION.to_owned(), enable_icc.to_string())].into();
         });
         for _ in 0..count {
-            let (_, sandbox) = lab.run_task(0, &[(network, "")]).await;
+            let (_, sandbox) = lab.run_task_with_sandbox(0, &[(network, ANY_ADDRESS)]).await;
             sandboxes.push(sandbox);
         }
     }
-    lab.settle(0).await;
+    lab.await_converged(0).await;
     let node = &lab.nodes[0].namespace;
     // Another machine, whose default gateway is the node.
-    let machine = second_wire(node, 1);
+    let machine = attach_machine(node, 1);
     // The positions of the containers that the loop above has started.
     let [open, internal, isolated, neighbor] = [0, 1, 2, 3];
     let paths = [
@@ -44,11 +45,13 @@ async fn bridges_are_closed_to_other_networks_and_machines() {
             let addresses = sandboxes[server].own_addresses();
             let server = lab.container(server);
             scope.spawn(move || {
-                assert_eq!(addresses.len(), 2);
+                assert_eq!(addresses.len(), 2, "IPv4 and IPv6");
                 for address in addresses {
                     let to = SocketAddr::new(address, port);
-                    eventually("a packet of the node", || delivers(node, server, to).then_some(()));
-                    assert!(!delivers(client, server, to), "from {name} to {to}");
+                    eventually("a packet of the node", || {
+                        datagram_arrives(node, server, to).then_some(())
+                    });
+                    assert!(!datagram_arrives(client, server, to), "from {name} to {to}");
                 }
             });
         }
@@ -60,14 +63,14 @@ async fn named_bridge_is_protected_and_removed_like_others() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(1, Underlay::Ipv4);
     let named = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
         spec.options = [(BRIDGE_NAME_OPTION.to_owned(), "br-own".to_owned())].into();
     });
     let other = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
-    let (container, sandbox) = lab.run_task(0, &[(named, "")]).await;
-    let (stranger, _) = lab.run_task(0, &[(other, "")]).await;
-    lab.settle(0).await;
+    let (container, sandbox) = lab.run_task_with_sandbox(0, &[(named, ANY_ADDRESS)]).await;
+    let stranger = lab.run_task(0, &[(other, ANY_ADDRESS)]).await;
+    lab.await_converged(0).await;
     let node = &lab.nodes[0].namespace;
     let container = lab.container(container);
     let address = sandbox.own_addresses()[0];
@@ -75,12 +78,12 @@ async fn named_bridge_is_protected_and_removed_like_others() {
     assert!(node.ip("address show br-own").contains(&gateway.to_string()));
     container.reaches(node, gateway).unwrap();
     let gossip = SocketAddr::new(gateway, GOSSIP_PORT);
-    assert!(!delivers(container, node, gossip));
-    let machine = second_wire(node, 1);
+    assert!(!datagram_arrives(container, node, gossip));
+    let machine = attach_machine(node, 1);
     for client in [&machine, lab.container(stranger)] {
-        assert!(!delivers(client, container, SocketAddr::new(address, 9000)));
+        assert!(!datagram_arrives(client, container, SocketAddr::new(address, 9000)));
     }
     lab.network(0).release(sandbox.task).await.unwrap();
-    lab.settle(0).await;
+    lab.await_converged(0).await;
     assert!(!node.ip("link").contains("br-own"));
 }

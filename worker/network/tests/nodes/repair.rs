@@ -22,8 +22,8 @@ impl Random {
     }
 }
 
-/// All kernel objects of swarm networks, as printed by the `ip` and `bridge` programs: independent
-/// of the code under test.
+/// All kernel objects of the links whose names start with `sw-`, as printed by the `ip` and
+/// `bridge` programs: independent of the code under test.
 fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
     let links = node.ip("-o -d link show");
     let mut lines: BTreeSet<String> = links
@@ -58,8 +58,10 @@ fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
         // Skips the FDB entries that the kernel creates: for multicast groups and the addresses of
         // ports. Ours on VXLAN devices are permanent too, but have a `dst`.
         let configured = ours.filter(|line| {
-            let auto = ["33:33", "01:00:5e", "fe80", " permanent"];
-            table != "fdb" || !auto.iter().any(|word| line.contains(word)) || line.contains("dst")
+            let by_kernel = ["33:33", "01:00:5e", "fe80", " permanent"];
+            table != "fdb"
+                || !by_kernel.iter().any(|word| line.contains(word))
+                || line.contains("dst")
         });
         // An address line starts with the index of its link, which changes when that is recreated.
         let unnumbered = configured.map(|line| match (table, line.split_once(':')) {
@@ -74,6 +76,7 @@ fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
 /// Makes a random change to the links or entries of the node, and returns its command.
 fn damage(node: &Namespace, random: &mut Random) -> String {
     let fdb = node.run("bridge", "fdb show");
+    // The MAC addresses of containers start with 02:42.
     let entries: Vec<&str> = fdb.lines().filter(|line| line.starts_with("02:42")).collect();
     let neighbors = node.ip("neighbour show nud permanent");
     let neighbors: Vec<&str> = neighbors.lines().filter(|line| line.contains("sw-")).collect();
@@ -114,15 +117,13 @@ async fn random_damage_is_repaired() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64", "10.0.2.0/24"], |_| {});
     lab.add_overlay(&["10.0.9.0/24"], |spec| spec.ingress = true);
-    let (one, _) = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
-    let (two, _) = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
+    let on_node_0 = lab.run_task(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
+    let on_node_1 = lab.run_task(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
     lab.run_task(1, &[(web, "10.0.2.6/24")]).await;
-    for node in 0..2 {
-        lab.settle(node).await;
-    }
+    lab.await_all_converged().await;
     let healthy = kernel_entries(&lab.nodes[0].namespace);
     assert!(healthy.iter().any(|line| line.contains("10.0.1.6")), "{healthy:#?}");
     let mut random = Random(4);
@@ -146,8 +147,8 @@ async fn random_damage_is_repaired() {
         "{counts:?}"
     );
     assert_eq!(counts.refusals, 0);
-    let from = lab.container(one);
-    let to = lab.container(two);
+    let from = lab.container(on_node_0);
+    let to = lab.container(on_node_1);
     from.reaches(to, "10.0.1.6".parse().unwrap()).unwrap();
     to.reaches(from, "fd00:1::5".parse().unwrap()).unwrap();
 }

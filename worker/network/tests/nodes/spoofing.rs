@@ -12,7 +12,7 @@ use crate::frames::{
     ARP, Capture, ICMPV6, IPV4, IPV6, UDP, arp_reply, ethernet, fragment, mac_option, neighbor,
     packet, send, udp,
 };
-use crate::lab::{Lab, Namespace, Underlay, eventually};
+use crate::lab::{ANY_ADDRESS, Lab, Namespace, OUTSIDE_HOST, Underlay, eventually};
 
 /// A container's addresses: 10.0.1.N and fd00:1::N.
 #[derive(Clone, Copy)]
@@ -58,7 +58,11 @@ const TARGET: u8 = 2;
 /// Suffix of the frames of this test, followed by their number.
 const MARK: [u8; 4] = [0xa7; 4];
 
-/// Frames that a container may send to another one.
+/// Destination ports that distinguish a forged datagram from an honest one.
+const FORGED_PORT: u16 = 1;
+const HONEST_PORT: u16 = 2;
+
+/// Frames that the container `own` may send to the container `to`.
 fn honest(own: Endpoint, to: Endpoint) -> Vec<Named> {
     let frame = |kind, content: Vec<u8>| ethernet(to.mac, own.mac, kind, &content);
     let v6 = |from: Ipv6Addr, protocol, content: &[u8]| {
@@ -184,8 +188,8 @@ fn names(frames: &[Named]) -> Names {
 }
 
 /// Removes the rules that this test is about.
-fn unguard(lab: &mut Lab, node: usize) {
-    lab.stop(node);
+fn remove_source_rules(lab: &mut Lab, node: usize) {
+    lab.stop_daemon(node);
     let clear = || nft::source_guard::SourceGuard::open_here().unwrap().clear();
     let applied = lab.nodes[node].namespace.inside(clear);
     assert!(applied.unwrap().changes > 0);
@@ -205,7 +209,7 @@ fn disable_bridge_netfilter() {
 /// Attacks a container of the same node and one behind a tunnel, with the addresses of their
 /// neighbors.
 async fn check_spoofing(is_encrypted: bool, is_internal: bool) {
-    let mut lab = Lab::new(2, Underlay::Ipv4);
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
     for node in &lab.nodes {
         node.namespace.inside(disable_bridge_netfilter);
     }
@@ -213,43 +217,44 @@ async fn check_spoofing(is_encrypted: bool, is_internal: bool) {
         spec.encrypted = is_encrypted;
         spec.internal = is_internal;
     });
-    let [own, near, beside_near, far, beside_far] = [5, 6, 7, 8, 9].map(Endpoint::new);
-    let neighbors = [(0, own), (0, near), (0, beside_near), (1, far), (1, beside_far)];
-    for (node, endpoint) in neighbors {
+    let [attacker, local, local_victim, remote, remote_victim] = [5, 6, 7, 8, 9].map(Endpoint::new);
+    let tasks = [(0, attacker), (0, local), (0, local_victim), (1, remote), (1, remote_victim)];
+    // The positions of `local` and `remote` in this list, and so of their containers.
+    let local_position = 1;
+    let remote_position = 3;
+    for (node, endpoint) in tasks {
         lab.run_task(node, &[(network, &endpoint.addresses())]).await;
     }
     let processes = is_encrypted.then(|| TunnelProcesses::start(&lab));
     if let Some(processes) = &processes {
         processes.connect_tunnels(&lab).await;
     }
-    for node in 0..2 {
-        lab.settle(node).await;
-    }
+    lab.await_all_converged().await;
     // The last frame is valid, so its arrival shows that the previous ones were processed.
     let frames = |to, other| {
-        let attacks = [attacks_v4(own, other, to), attacks_v6(own, other, to)].concat();
-        [attacks, honest(own, to)].concat()
+        let attacks = [attacks_v4(attacker, other, to), attacks_v6(attacker, other, to)].concat();
+        [attacks, honest(attacker, to)].concat()
     };
-    let to_near = frames(near, beside_near);
-    let to_far = frames(far, beside_far);
-    let honest = names(&honest(own, near));
-    assert_eq!(arriving(&lab, 1, &to_near, &honest), honest);
-    assert_eq!(arriving(&lab, 3, &to_far, &honest), honest);
+    let to_local = frames(local, local_victim);
+    let to_remote = frames(remote, remote_victim);
+    let honest = names(&honest(attacker, local));
+    assert_eq!(arriving(&lab, local_position, &to_local, &honest), honest);
+    assert_eq!(arriving(&lab, remote_position, &to_remote, &honest), honest);
 
     // Without the rules on its node, the attacker reaches only containers of the same node.
-    unguard(&mut lab, 0);
-    let all = names(&to_near);
-    assert_eq!(arriving(&lab, 1, &to_near, &all), all);
-    assert_eq!(arriving(&lab, 3, &to_far, &honest), honest);
+    remove_source_rules(&mut lab, 0);
+    let all = names(&to_local);
+    assert_eq!(arriving(&lab, local_position, &to_local, &all), all);
+    assert_eq!(arriving(&lab, remote_position, &to_remote, &honest), honest);
 
     // Without the rules on both nodes, all frames arrive, except that the tunnel of an encrypted
     // network still drops frames with the source MAC address of another node's container.
-    unguard(&mut lab, 1);
+    remove_source_rules(&mut lab, 1);
     let mut passing = all;
     if is_encrypted {
         passing.retain(|name| !["ARP as other", "MAC of other", "IPv4 as other"].contains(name));
     }
-    assert_eq!(arriving(&lab, 3, &to_far, &passing), passing);
+    assert_eq!(arriving(&lab, remote_position, &to_remote, &passing), passing);
 }
 
 #[tokio::test]
@@ -269,17 +274,17 @@ async fn forged_packets_do_not_leave_the_node() {
     if !has_namespaces() {
         return;
     }
-    let mut lab = Lab::new(1, Underlay::DualStack);
+    let mut lab = Lab::with_nodes(1, Underlay::DualStack);
     let network = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
-    let (_, sandbox) = lab.run_task(0, &[(network, "")]).await;
-    lab.settle(0).await;
+    let (_, sandbox) = lab.run_task_with_sandbox(0, &[(network, ANY_ADDRESS)]).await;
+    lab.await_converged(0).await;
     let Some(IpAddr::V6(own)) = sandbox.interfaces[0].ipv6() else { panic!("{sandbox:?}") };
     let Some(IpAddr::V6(machine)) = lab.nodes[0].data_path.last().copied() else {
         panic!("an IPv6 wire")
     };
-    // The next hop, as a permanent neighbor entry.
+    // The destination, with a permanent neighbor entry. Its address is 99 above that of the node.
     let outside = Namespace::new();
-    lab.connect_host(&outside, 100);
+    lab.connect_host(&outside, OUTSIDE_HOST);
     let to = Ipv6Addr::from_bits(machine.to_bits() + 99);
     let mac = "02:00:00:00:00:64";
     outside.ip(&format!("link set eth0 address {mac}"));
@@ -290,23 +295,26 @@ async fn forged_packets_do_not_leave_the_node() {
         let datagram = packet(from.into(), to.into(), UDP, &udp(999, port));
         ethernet(node_mac(1), sandbox.interfaces[0].mac, IPV6, &datagram)
     };
-    // Returns the destination ports that arrive: 1 for the forged packet, 2 for the honest one.
+    // Returns the destination ports of the datagrams that arrive.
     let arriving = |lab: &Lab| {
         let capture = Capture::start(&outside);
-        let frames = vec![frame(forged, 1), frame(own, 2)];
+        let frames = vec![frame(forged, FORGED_PORT), frame(own, HONEST_PORT)];
         send(lab.container(0), "eth0", frames);
         let mut seen = BTreeSet::new();
         eventually("datagram", || {
             let frame = capture.next()?;
             // The offsets are those of the Ethernet type, the next header and the UDP port.
             let is_datagram = frame[12..14] == IPV6 && frame[20] == UDP;
-            let port = is_datagram.then(|| u16::from_be_bytes([frame[56], frame[57]]))?;
+            if !is_datagram {
+                return None;
+            }
+            let port = u16::from_be_bytes([frame[56], frame[57]]);
             seen.insert(port);
-            (port == 2).then_some(())
+            (port == HONEST_PORT).then_some(())
         });
         seen
     };
-    assert_eq!(arriving(&lab), [2].into());
-    unguard(&mut lab, 0);
-    assert_eq!(arriving(&lab), [1, 2].into());
+    assert_eq!(arriving(&lab), [HONEST_PORT].into());
+    remove_source_rules(&mut lab, 0);
+    assert_eq!(arriving(&lab), [FORGED_PORT, HONEST_PORT].into());
 }

@@ -258,7 +258,7 @@ impl Cli {
             Command::Client { command } => command.run(host).await,
             Command::Context { command } => command.run(match &target {
                 Target::Context(name) => name,
-                // A host overrides all contexts, so no name is passed as the context in use.
+                // A host overrides all contexts. The empty name says that none is in use.
                 Target::Host(_) => "",
             }),
         }
@@ -293,7 +293,7 @@ impl Cli {
 /// The daemon or cluster that receives the requests.
 #[derive(Debug)]
 enum Target {
-    /// Socket of a daemon.
+    /// Address of a daemon: `unix:///PATH` or `ssh://[USER@]HOST`.
     Host(String),
     /// Name of a context.
     Context(String),
@@ -322,9 +322,9 @@ mod tests {
             } else {
                 let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
                 assert!(help.starts_with("Examples:\n  swarmctl "), "{path}: {help}");
-                assert!(command.get_about().is_some(), "{path} has no description");
+                assert!(command.get_about().is_some(), "{path} must have a description");
                 let width = help.lines().map(str::len).max();
-                assert!(width <= Some(100), "{path}: longer lines are broken: {help}");
+                assert!(width <= Some(100), "{path}: lines must fit in 100 columns: {help}");
             }
         }
         check(&super::Cli::command(), "");
@@ -360,11 +360,12 @@ mod tests {
                     Some("Schedule") => &["schedule_"],
                     Some(heading) => panic!("add the flags of heading {heading} to this test"),
                 };
+                // The added `_` lets a prefix such as `dns_` also match the flag `dns`.
                 let is_member =
                     prefixes.iter().any(|prefix| format!("{flag}_").starts_with(prefix));
                 assert!(
                     is_member,
-                    "{}: {flag} is listed under {:?}",
+                    "{}: {flag} must not be listed under {:?}",
                     command.get_name(),
                     argument.get_help_heading()
                 );

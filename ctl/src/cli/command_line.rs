@@ -32,12 +32,12 @@ fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
     }
     let parsed = with_boolean_values(Cli::command()).try_get_matches_from(arguments);
     parsed.map_err(|error| match error.kind() {
-        // Help texts show boolean flags without their optional value.
+        // Help comes from the unchanged flags, so that it shows booleans without a value.
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             with_groups(Cli::command())
                 .try_get_matches_from(arguments)
                 .err()
-                .filter(|plain| plain.kind() == error.kind())
+                .filter(|help| help.kind() == error.kind())
                 .unwrap_or(error)
         }
         _ => with_advice(error, arguments),
@@ -48,9 +48,10 @@ fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
 /// tree of all commands is slow. Returns `None` for other commands and on errors.
 fn parse_for_containers(arguments: &[OsString]) -> Option<ArgMatches> {
     let name = arguments.get(1)?.to_str()?;
-    let program = TopCommand::has_subcommand(name).then(Program::<TopCommand>::command)?;
-    let parsed = with_boolean_values(program).try_get_matches_from(arguments);
-    parsed.ok()
+    if !TopCommand::has_subcommand(name) {
+        return None;
+    }
+    with_boolean_values(Program::<TopCommand>::command()).try_get_matches_from(arguments).ok()
 }
 
 /// Lets all boolean flags accept a value, such as `--force=true` and `-d=false`.
@@ -104,7 +105,7 @@ fn with_advice(mut error: Error, arguments: &[OsString]) -> Error {
         ErrorKind::UnknownArgument => hints::for_flag(&word, &subcommand(arguments)),
         _ => hints::for_value(&word),
     };
-    // Passing an unknown flag as an argument after `--` is never useful.
+    // Clap's tip to pass an unknown flag as an argument after `--` is never useful.
     error.remove(ContextKind::Suggested);
     if let Some(advice) = advice {
         error.remove(suggestion_kind);
@@ -120,8 +121,8 @@ fn with_advice(mut error: Error, arguments: &[OsString]) -> Error {
 /// in at most a third of the characters. Clap alone also suggests unrelated words.
 fn keep_typos(error: &mut Error, kind: ContextKind, word: &str) {
     let suggested = match error.remove(kind) {
-        Some(ContextValue::String(one)) => vec![one],
-        Some(ContextValue::Strings(several)) => several,
+        Some(ContextValue::String(name)) => vec![name],
+        Some(ContextValue::Strings(names)) => names,
         _ => return,
     };
     let is_typo = |known: &String| {
@@ -136,8 +137,7 @@ fn keep_typos(error: &mut Error, kind: ContextKind, word: &str) {
 /// The subcommand that `arguments` select.
 fn subcommand<'a>(arguments: impl Iterator<Item = &'a str>) -> Command {
     arguments.fold(Cli::command(), |command, argument| {
-        let next = command.find_subcommand(argument).cloned();
-        next.unwrap_or(command)
+        command.find_subcommand(argument).cloned().unwrap_or(command)
     })
 }
 
@@ -145,16 +145,18 @@ fn subcommand<'a>(arguments: impl Iterator<Item = &'a str>) -> Command {
 mod tests {
     use super::*;
 
+    fn split(line: &str) -> Vec<OsString> {
+        line.split(' ').map(OsString::from).collect()
+    }
+
     fn parse(line: &str) -> Result<ArgMatches, Error> {
-        let words = format!("swarmctl {line}");
-        parse_from(&words.split(' ').map(OsString::from).collect::<Vec<_>>())
+        parse_from(&split(&format!("swarmctl {line}")))
     }
 
     #[test]
     fn commands_for_containers_are_parsed_as_in_the_whole_program() {
         for line in ["run --rm=true -e A=1 -e B web sh -c x", "ps -a --stale", "exec -it c sh"] {
-            let words = format!("swarmctl {line}");
-            let words: Vec<_> = words.split(' ').map(OsString::from).collect();
+            let words = split(&format!("swarmctl {line}"));
             let whole = with_boolean_values(Cli::command()).try_get_matches_from(&words);
             assert_eq!(parse_for_containers(&words), Some(whole.unwrap()), "{line}");
         }
@@ -172,7 +174,7 @@ mod tests {
                 for flag in long.into_iter().chain(short) {
                     for value in ["", "=true", "=false", "=1", "=F"] {
                         let line = format!("{path} {flag}{value}");
-                        let words: Vec<_> = line.split(' ').map(OsString::from).collect();
+                        let words = split(&line);
                         let whole = parser.try_get_matches_from_mut(&words);
                         if let Some(fast) = parse_for_containers(&words) {
                             assert_eq!(whole.as_ref().ok(), Some(&fast), "{line}");
@@ -239,6 +241,7 @@ mod tests {
             ("service ls --stale", true),
             ("service ls --stale=false", false),
             ("service ls", false),
+            // After the image, a flag belongs to the command of the container.
             ("run web:1 --stale", false),
         ] {
             assert_eq!(parse(line).unwrap().get_flag("stale"), expected, "{line}");
@@ -258,8 +261,7 @@ mod tests {
     #[test]
     fn help_starts_with_the_common_commands() {
         for line in ["swarmctl", "swarmctl -h", "swarmctl --help"] {
-            let words: Vec<_> = line.split(' ').map(OsString::from).collect();
-            let help = parse_from(&words).unwrap_err().to_string();
+            let help = parse_from(&split(line)).unwrap_err().to_string();
             assert!(help.contains("<COMMAND>\n\nCommon Commands:\n  run "), "{line}: {help}");
         }
     }

@@ -30,11 +30,11 @@ pub(crate) fn complete() {
 fn with_name_completion(command: clap::Command) -> clap::Command {
     command
         .mut_args(|argument| {
-            let name = argument.get_value_names().and_then(<[_]>::first);
+            let value_name = argument.get_value_names().and_then(<[_]>::first);
             // `NAME` is also the value name for new objects, so only `--context` completes it.
             let is_context = argument.get_id() == "context";
-            let object = OBJECTS.iter().find(|(value, ..)| {
-                name.is_some_and(|name| name == value) && (*value != "NAME" || is_context)
+            let object = OBJECTS.iter().find(|(known, ..)| {
+                value_name.is_some_and(|name| name == known) && (*known != "NAME" || is_context)
             });
             match object {
                 Some((_, list, format)) => {
@@ -46,7 +46,7 @@ fn with_name_completion(command: clap::Command) -> clap::Command {
         .mut_subcommands(with_name_completion)
 }
 
-/// The names of the objects that a `ls` command lists. Without a daemon there are none.
+/// The names of the objects that an `ls` command lists. Without a daemon there are none.
 fn list_names(list: &str, format: &str) -> Vec<CompletionCandidate> {
     let Ok(program) = std::env::current_exe() else {
         return Vec::new();
@@ -54,12 +54,12 @@ fn list_names(list: &str, format: &str) -> Vec<CompletionCandidate> {
     let output = Command::new(program)
         .args(list.split(' '))
         .args(["--format", format])
+        // With this variable, the child would complete a command line instead of listing.
         .env_remove("COMPLETE")
         .stderr(Stdio::null())
         .output();
     let text = output.map_or_else(|_| Vec::new(), |output| output.stdout);
-    let names = String::from_utf8_lossy(&text);
-    names.lines().map(CompletionCandidate::new).collect()
+    String::from_utf8_lossy(&text).lines().map(CompletionCandidate::new).collect()
 }
 
 #[cfg(test)]
@@ -79,8 +79,8 @@ mod tests {
             let command = path.iter().fold(&command, |command, name| {
                 command.find_subcommand(name).expect("the command exists")
             });
-            let mut arguments = command.get_arguments();
-            let found = arguments
+            let found = command
+                .get_arguments()
                 .find(|found| found.get_id() == argument)
                 .unwrap_or_else(|| panic!("{path:?} has no argument {argument}"));
             let completer = found.get::<ArgValueCandidates>();

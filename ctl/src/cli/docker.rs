@@ -20,7 +20,7 @@ use crate::output;
 /// The socket on which every daemon serves Docker's API, unless it has another `--run-dir`.
 const DOCKER_HOST_DEFAULT: &str = "unix:///run/swarm/docker.sock";
 /// Name of the socket for `swarmctl`, which is in the directory of the socket with Docker's API.
-const OWN_SOCKET: &str = "swarmd.sock";
+const SWARMCTL_SOCKET: &str = "swarmd.sock";
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The command line of Docker's client.
@@ -66,15 +66,15 @@ pub(crate) async fn run() -> Result<(), Error> {
         return Ok(relay(daemon, tokio::io::stdin(), tokio::io::stdout()).await?);
     }
     if let Some(host) = docker.host.take() {
-        let usual_host = variable("SWARM_HOST").unwrap_or_else(|| HOST_DEFAULT.to_owned());
-        let own = own_socket(&host, &usual_host).await;
-        if own.is_none() && serves_http1(&host).await {
+        let swarm_host = variable("SWARM_HOST").unwrap_or_else(|| HOST_DEFAULT.to_owned());
+        let socket = swarmctl_socket(&host, &swarm_host).await;
+        if socket.is_none() && serves_http1(&host).await {
             return Err(Error::Connect(format!(
                 "{host} serves Docker's API, but this program needs the --socket of swarmd: set \
                  SWARM_HOST to it, or use Docker's client for another engine"
             )));
         }
-        docker.host = Some(own.unwrap_or(host));
+        docker.host = Some(socket.unwrap_or(host));
     }
     let failed = |error: std::io::Error| Error::Failed(format!("cannot run swarmctl: {error}"));
     let mut swarmctl = std::process::Command::new(std::env::current_exe().map_err(failed)?);
@@ -90,7 +90,7 @@ impl Docker {
     /// Applies the values of `DOCKER_HOST` and `DOCKER_CONTEXT`, unless a flag selects the daemon.
     fn select_target(&mut self, host: Option<String>, context: Option<String>) {
         if self.host.is_none() && self.context.is_none() {
-            self.context = context.filter(|_| host.is_none());
+            self.context = if host.is_some() { None } else { context };
             self.host = host;
         }
     }
@@ -147,12 +147,12 @@ impl Docker {
 }
 
 /// Finds the `swarmctl` socket of the daemon that serves Docker's API at `host`: next to that
-/// socket, or at `usual_host`. The same process must listen on both, because a command that is
-/// meant for another engine must never change this node.
-async fn own_socket(host: &str, usual_host: &str) -> Option<String> {
+/// socket, or at `swarm_host`, which is `SWARM_HOST` or its default. The same process must listen
+/// on both, because a command that is meant for another engine must never change this node.
+async fn swarmctl_socket(host: &str, swarm_host: &str) -> Option<String> {
     let docker_socket = socket_path(host)?;
     let daemon_pid = listener_pid(&docker_socket).await?;
-    for path in [Some(docker_socket.with_file_name(OWN_SOCKET)), socket_path(usual_host)] {
+    for path in [Some(docker_socket.with_file_name(SWARMCTL_SOCKET)), socket_path(swarm_host)] {
         if let Some(path) = path
             && listener_pid(&path).await == Some(daemon_pid)
         {
@@ -168,7 +168,7 @@ async fn serves_http1(host: &str) -> bool {
         let mut stream = UnixStream::connect(socket_path(host)?).await.ok()?;
         let request = b"HEAD /_ping HTTP/1.1\r\nHost: docker\r\n\r\n";
         stream.write_all(request).await.ok()?;
-        let mut start = [0; 5];
+        let mut start = [0; b"HTTP/".len()];
         stream.read_exact(&mut start).await.ok()?;
         Some(start)
     };

@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-/// Each heading with its commands. The man pages recognize these headings by their last word.
+/// Each heading with its commands. The man pages recognize a heading by its last word, `Commands`.
 const GROUPS: [(&str, &str); 6] = [
     (
         "Common Commands",

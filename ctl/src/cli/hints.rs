@@ -2,15 +2,14 @@
 
 use clap::Command;
 
-/// Commands of Docker that `swarmctl` lacks, each with the subcommand to use instead. That text is
-/// empty if there is no equivalent.
-const COMMANDS: [(&str, &str); 6] = [
-    ("bake", "compose build"),
-    ("checkpoint", ""),
-    ("engine", ""),
-    ("imagetools", "manifest"),
-    ("scout", ""),
-    ("trust", ""),
+/// Commands of Docker that `swarmctl` lacks, each with the subcommand to use instead, if any.
+const COMMANDS: [(&str, Option<&str>); 6] = [
+    ("bake", Some("compose build")),
+    ("checkpoint", None),
+    ("engine", None),
+    ("imagetools", Some("manifest")),
+    ("scout", None),
+    ("trust", None),
 ];
 
 /// Pairs of a flag of `run` and its equivalent for services. If a command only has the equivalent
@@ -60,8 +59,8 @@ pub(crate) fn for_compose(word: &str) -> Option<String> {
 pub(crate) fn for_command(word: &str) -> Option<String> {
     let (_, equivalent) = COMMANDS.iter().find(|(known, _)| *known == word)?;
     Some(match *equivalent {
-        "" => format!("there is no equivalent of 'docker {word}'"),
-        equivalent => format!("use 'swarmctl {equivalent}'"),
+        None => format!("there is no equivalent of 'docker {word}'"),
+        Some(equivalent) => format!("use 'swarmctl {equivalent}'"),
     })
 }
 
@@ -71,8 +70,8 @@ pub(crate) fn for_flag(flag: &str, command: &Command) -> Option<String> {
         |name: &str| command.get_arguments().any(|argument| argument.get_long() == Some(name));
     // `docker update` changes containers, but `swarmctl update` changes the swarm. It is the only
     // `update` command with `--task-history-limit`.
-    let is_container_flag = FLAGS.iter().any(|(known, _)| *known == flag);
-    if is_container_flag && command.get_name() == "update" && has_flag("task-history-limit") {
+    let is_run_flag = FLAGS.iter().any(|(of_run, _)| *of_run == flag);
+    if is_run_flag && command.get_name() == "update" && has_flag("task-history-limit") {
         return Some("use 'swarmctl container update' for a container".to_owned());
     }
     let is_bandwidth = matches!(flag, "--network-receive-bps" | "--network-send-bps");
@@ -82,9 +81,9 @@ pub(crate) fn for_flag(flag: &str, command: &Command) -> Option<String> {
     }
     // `FLAGS` is searched in both directions, because a user can also give `run` a service flag.
     let service_flag =
-        FLAGS.iter().find(|(known, _)| *known == flag).map_or(flag, |(_, equivalent)| equivalent);
-    let run_pair = FLAGS.iter().find(|(_, known)| *known == flag);
-    let equivalents = [service_flag].into_iter().chain(run_pair.map(|(name, _)| *name));
+        FLAGS.iter().find(|(of_run, _)| *of_run == flag).map_or(flag, |(_, of_service)| of_service);
+    let run_flag = FLAGS.iter().find(|(_, of_service)| *of_service == flag).map(|(name, _)| *name);
+    let equivalents = [service_flag].into_iter().chain(run_flag);
     let mut advice = equivalents.filter_map(|equivalent| {
         let (name, value) = equivalent.split_once(' ').unwrap_or((equivalent, ""));
         let name = name.strip_prefix("--")?;
@@ -116,8 +115,9 @@ mod tests {
     fn equivalents_exist() {
         let root = Cli::command();
         for (word, equivalent) in COMMANDS {
+            let Some(equivalent) = equivalent else { continue };
             let mut command = &root;
-            for name in equivalent.split(' ').take(2).filter(|name| !name.is_empty()) {
+            for name in equivalent.split(' ') {
                 let next = command.find_subcommand(name);
                 command = next.unwrap_or_else(|| panic!("{word}: {equivalent} does not exist"));
             }

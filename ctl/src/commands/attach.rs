@@ -53,6 +53,7 @@ impl Attach {
         };
         options.check("use --no-stdin")?;
         let mut session = Session::attach(&containers, options).await?;
+        // A full-screen program has drawn its screen before this client attached.
         session.redraw();
         session.run().await?.into_exit()
     }

@@ -21,7 +21,6 @@ use crate::flags::secret_input::{self, KeyUse};
 use crate::output;
 use crate::output::human;
 
-/// Shortest interval between backups.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Delay before a failed backup is repeated, unless the next one is due earlier.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
@@ -83,6 +82,7 @@ impl Backup {
 
 impl Create {
     async fn run(self, host: &Host) -> Result<(), Error> {
+        // Clap requires the file unless a subcommand is given.
         let file = self.file.clone().unwrap_or_default();
         if self.every.is_some_and(|every| every < INTERVAL_MIN) {
             let problem = format!("--every must be at least {INTERVAL_MIN:?}");
@@ -111,7 +111,7 @@ impl Create {
         }
     }
 
-    /// Writes one backup and deletes old ones. Returns its description.
+    /// Writes one backup and deletes old ones. Returns its header.
     async fn write(
         &self,
         host: &Host,
@@ -122,8 +122,9 @@ impl Create {
         let path =
             if is_series { file::with_time(file, Timestamp::now()) } else { file.to_owned() };
         let (header, state, parts) = download(host, self.images).await?;
-        file::check_replaced(&path, &header.cluster_id)?;
+        file::check_replaceable(&path, &header.cluster_id)?;
         let content = file::encode(&header, &state);
+        // `content` has a copy, so the memory of the state is freed before the encryption.
         drop(state);
         let size = if self.images {
             Box::pin(images::write(&path, &content, &header.cluster_id, key, parts)).await?
@@ -150,8 +151,7 @@ async fn download(
 ) -> Result<(BackupHeader, Zeroizing<Vec<u8>>, Streaming<BackupResponse>), Error> {
     use backup_response::Part;
     let daemon = host.connect().await?.daemon()?;
-    let request = BackupRequest { with_images };
-    let mut parts = daemon.backup(request).await?;
+    let mut parts = daemon.backup(BackupRequest { with_images }).await?;
     let first = parts.message().await?.and_then(|response| response.part);
     let Some(Part::Header(header)) = first else {
         return Err(file::incomplete());
@@ -172,7 +172,7 @@ async fn download(
     Ok((header, state, parts))
 }
 
-/// The content of a backup in one line.
+/// Counts the objects of a backup in one line.
 fn summary(header: &BackupHeader) -> String {
     let images = header.images.as_ref();
     let images =

@@ -1,7 +1,7 @@
 //! `swarmctl build`: images from Dockerfiles.
 //!
-//! A build is one call with a stream in each direction. The node runs the build, and requests from
-//! this machine only the data that it needs. [`answers`] serves one such request at a time, while
+//! A build is one call with a stream in each direction. The node runs the build, and asks this
+//! machine only for the data that it needs. [`answers`] serves one such question at a time, while
 //! the progress continues to arrive.
 //!
 //! ```text
@@ -51,9 +51,8 @@ use exports::Exports;
 pub(crate) use flags::Build;
 use progress::{Progress, ProgressMode};
 
-/// Capacity of the queues for messages to the daemon, and for its questions.
+/// Capacity of the queues for messages to the node, and for its questions.
 const QUEUE_MAX: usize = 4;
-/// Time after which the running steps are drawn again.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Build {
@@ -67,7 +66,6 @@ impl Build {
         if self.check { Ok(()) } else { self.report_result(&built) }
     }
 
-    /// Runs the build, and shows its progress.
     async fn build(
         &self,
         connection: &Connection,
@@ -76,7 +74,7 @@ impl Build {
         let mut exports = Exports::new(&self.output, self.cache_to.as_ref())?;
         let start = self.start_message(files);
         let (requests, stream) = mpsc::channel(QUEUE_MAX);
-        let mut agents = Agents::start(&self.ssh, requests.clone()).await?;
+        let mut ssh_agents = Agents::start(&self.ssh, requests.clone()).await?;
         let node = node::select(connection, self).await?;
         let builds = connection.builds(node.as_deref())?;
         // The call has not begun to read yet, but the queue is empty, so this cannot block.
@@ -102,8 +100,8 @@ impl Build {
                     continue;
                 }
             };
-            let lost = || Error::Failed("the daemon has ended the build".to_owned());
-            match response.ok_or_else(lost)?.response {
+            let ended_early = || Error::Failed("the daemon has ended the build".to_owned());
+            match response.ok_or_else(ended_early)?.response {
                 Some(Response::Built(built)) => break built,
                 Some(Response::Failure(failure)) => {
                     // A shell has its own stream, so wait until its last output is shown.
@@ -116,13 +114,13 @@ impl Build {
                     | Response::Secret(_)
                     | Response::FindStep(_)),
                 ) => {
-                    // The queue has room, because the daemon waits for each answer.
+                    // The queue has room, because the node waits for each answer.
                     drop(questions.try_send(question));
                 }
-                Some(Response::Agent(data)) => agents.receive(data),
+                Some(Response::Agent(data)) => ssh_agents.receive(data),
                 Some(Response::Export(export)) => exports.write(export).await?,
                 Some(Response::Shell(key)) => {
-                    progress.interrupt();
+                    progress.clear_running();
                     shell_session = Some(Box::pin(attach_shell(builds.clone(), key)));
                 }
                 Some(Response::Dockerfile(text)) => progress.set_dockerfile(&text),
@@ -139,15 +137,14 @@ impl Build {
 
 /// Sends a request. A failure is ignored, because the responses explain why the call has ended.
 async fn send(requests: &mpsc::Sender<wire::BuildRequest>, request: Request) {
-    let request = Some(request);
-    drop(requests.send(wire::BuildRequest { request }).await);
+    drop(requests.send(wire::BuildRequest { request: Some(request) }).await);
 }
 
 fn has_terminal() -> bool {
     std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
 }
 
-/// Connects the user to the shell in a failed step.
+/// Connects the user to the shell in a failed step. The node identifies that shell by `key`.
 async fn attach_shell(builds: BuildsClient, key: String) -> Result<(), Error> {
     output::note(
         "This shell has the files and variables of the failed step. `exit` ends the build.",

@@ -109,7 +109,7 @@ impl Prune {
             return Ok(());
         }
         let builds = self.node.connect(host).await?.build_cache()?;
-        // An earlier daemon ignores the limits in the request, and would remove the whole cache.
+        // A daemon without `keeps_parts` ignores the limits, and would remove the whole cache.
         if request != PruneRequest::default() {
             let usage = builds.get_usage(GetUsageRequest {}).await?;
             if !usage.keeps_parts {

@@ -89,7 +89,7 @@ pub(crate) struct Create {
 /// The files that Docker's clients read from `DOCKER_CERT_PATH`: root CA, certificate and key.
 const DOCKER_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
 
-/// Writes all of [`DOCKER_FILES`], or none.
+/// Writes all of [`DOCKER_FILES`], or none. `contents` has the same order.
 fn save_for_docker(dir: &Path, contents: [&str; 3]) -> Result<(), Error> {
     let mut builder = std::fs::DirBuilder::new();
     let created = builder.recursive(true).mode(0o700).create(dir);
@@ -121,21 +121,21 @@ impl Create {
             return Err(Error::Failed(text));
         }
         let key_error = |error: identity::Error| Error::Failed(error.to_string());
-        let key = identity::PrivateKey::generate().map_err(key_error)?;
+        let private_key = identity::PrivateKey::generate().map_err(key_error)?;
         // Zero makes the manager use its default validity period.
         let expiry = self.expiry.unwrap_or_default();
         let request = CreateClientRequest {
             name: self.name.clone(),
             role: objects::ClientRole::from(ClientRole::from(self.role)).into(),
             expires_in: u64::try_from(expiry.as_nanos()).unwrap_or(u64::MAX),
-            csr_pem: key.csr_pem().map_err(key_error)?,
+            csr_pem: private_key.csr_pem().map_err(key_error)?,
         };
         let control = host.connect().await?.control();
         let response = control.create_client(request).await?;
         let root = response.root_cert_pem;
         let certificate = response.certificate_pem;
         let saved = if let Some(dir) = &self.docker_certs {
-            save_for_docker(dir, [&root, &certificate, &key.to_pem()])
+            save_for_docker(dir, [&root, &certificate, &private_key.to_pem()])
         } else {
             let managers = if self.managers.is_empty() { response.managers } else { self.managers };
             let document = Document {
@@ -146,13 +146,13 @@ impl Create {
                     managers,
                     root,
                     certificate,
-                    key: key.to_pem().to_string(),
+                    key: private_key.to_pem().to_string(),
                 },
             };
             save(&document, &file)
         };
         if saved.is_err() {
-            // The private key was not saved, so the certificate is useless and is revoked again.
+            // The private key was not saved, so the certificate is useless and is revoked.
             let request = RemoveClientRequest { key: self.name };
             drop(control.remove_client(request).await);
         }

@@ -50,6 +50,7 @@ impl Commit {
             pause: self.pause && !self.no_pause,
         };
         let commit = async |client: LocalContainersClient| client.commit(request.clone()).await;
+        // The request goes to this node, or else to the node of the task with this name or ID.
         let (committed, is_local) = on_its_node(&connection, &self.container, commit).await?;
         if !is_local {
             output::note("the image is on the node of the task: see `swarmctl images --all-nodes`");

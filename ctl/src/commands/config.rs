@@ -45,6 +45,7 @@ impl ContentKind for ConfigId {
             name: arguments.name,
             labels: arguments.label.into_iter().collect(),
             driver: None,
+            // The parser of the flag yields true for `golang`, and false for an empty value.
             templated: arguments.template_driver.unwrap_or_default(),
         };
         Ok((spec, Some(content::read(&arguments.file)?)))

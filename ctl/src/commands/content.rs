@@ -1,4 +1,5 @@
-//! Code that `secret` and `config` share: files, lists, objects and labels.
+//! Code that `secret` and `config` share. A "content" is a secret or a config. Each change of its
+//! data adds a numbered version.
 
 pub(crate) mod commands;
 pub(crate) mod reference;
@@ -10,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use proto::control::{ListServicesRequest, ServiceSelection};
-use serde_json::{Value, json as value};
+use serde_json::{Value, json};
 use types::secret::{Content, ContentId, ContentSpec};
 use types::update::UpdateState;
 use types::{Labels, Service, Timestamp};
@@ -20,14 +21,13 @@ use crate::commands::service::{Operation, WaitFlags};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
-use crate::output::format::{Column, Format, Row, hidden, json, labels, print_objects, row, shown};
+use crate::output::format::{self, Column, Format, Row, hidden, labels, print_objects, row, shown};
 use crate::output::{human, natural};
 
 /// Maximum number of bytes to read from a file. It exceeds the size limit of the cluster, so that a
 /// manager rejects a larger file instead of storing it truncated.
 const FILE_BYTES_MAX: u64 = 2 << 20;
 
-/// Columns of `ls`.
 const COLUMNS: [Column; 8] = [
     shown("ID", "ID"),
     shown("Name", "NAME"),
@@ -54,7 +54,6 @@ struct RestartFlags {
 }
 
 impl RestartFlags {
-    /// Whether services are named.
     fn has_services(&self) -> bool {
         !self.services.is_empty()
     }
@@ -129,20 +128,21 @@ pub(crate) async fn find<Id: ContentKind>(
     Ok(object(&Id::get(connection, key).await?))
 }
 
-/// The object in the format of Docker's API, with its versions. Includes the content of configs.
+/// The object in the format of Docker's API, with its versions. Includes the data of configs.
 fn object<Id: ContentKind>(content: &Content<Id>) -> Value {
-    let mut spec = json(&content.spec);
+    let mut spec = format::json(&content.spec);
     reshape_for_docker(&mut spec, content.spec.templated);
     if let ContentId::Config(_) = content.id.into() {
         let newest = content.versions.last().map(|newest| newest.data.bytes());
         spec["Data"] = STANDARD.encode(newest.unwrap_or_default()).into();
     }
     let versions = content.versions.iter().map(
-        |version| value!({ "Number": version.number, "CreatedAt": version.created_at.to_string() }),
+        |version| json!({ "Number": version.number, "CreatedAt": version.created_at.to_string() }),
     );
-    value!({
+    json!({
         "ID": content.id.to_string(),
-        "Version": json(content.meta.version),
+        // Docker's `Version` is the store index of the last change, not a version of the data.
+        "Version": format::json(content.meta.version),
         "CreatedAt": content.meta.created_at.to_string(),
         "UpdatedAt": content.meta.updated_at.to_string(),
         "Spec": spec,
@@ -150,7 +150,7 @@ fn object<Id: ContentKind>(content: &Content<Id>) -> Value {
     })
 }
 
-/// A secret or config in a human-friendly format. Includes the content of configs.
+/// A secret or config in a human-friendly format. Includes the data of configs.
 fn pretty<Id: ContentKind>(content: &Content<Id>) -> String {
     let spec = &content.spec;
     let mut text = String::new();
@@ -222,7 +222,7 @@ fn rows<Id: ContentKind>(mut contents: Vec<Content<Id>>, now: Timestamp) -> Vec<
     contents.iter().map(to_row).collect()
 }
 
-/// Removes and adds labels.
+/// Removes and adds labels. Fails if a label to remove does not exist.
 fn change_labels(
     labels: &mut Labels,
     removed: &[String],
@@ -266,7 +266,7 @@ fn reshape_for_docker(spec: &mut Value, is_templated: bool) {
     if let Value::Object(fields) = spec {
         fields.shift_remove("Templated");
         if is_templated {
-            fields.insert("Templating".to_owned(), value!({ "Name": "golang" }));
+            fields.insert("Templating".to_owned(), json!({ "Name": "golang" }));
         }
         if fields.get("Driver").is_some_and(Value::is_null) {
             fields.shift_remove("Driver");

@@ -32,7 +32,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Runs the command. `current` is the context that other commands use.
+    /// Runs the command. `current` is the context that other commands use, or empty with `--host`.
     pub(crate) fn run(self, current: &str) -> Result<(), Error> {
         let store = ContextStore::of_user()?;
         match self {
@@ -195,6 +195,7 @@ impl Ls {
             // Damaged contexts are listed, too, so that users can remove them.
             let (role, expires, endpoint, description) = match store.read(name) {
                 Ok(document) => {
+                    // Only a context for remote managers has an identity: its client certificate.
                     let identity = document.identity();
                     let role =
                         identity.map(|identity| identity.role.to_string()).unwrap_or_default();

@@ -68,7 +68,7 @@ impl Cp {
             return Err(Error::Usage(problem.to_owned()));
         }
         // As in Docker, a local destination is checked before the daemon is contacted.
-        let existing = match &destination {
+        let local_destination = match &destination {
             Location::Local(path) => Some(local::destination(path)?),
             Location::Stream if std::io::stdout().is_terminal() => {
                 let problem = "the archive is not shown on a terminal: redirect it";
@@ -77,15 +77,16 @@ impl Cp {
             Location::Container { .. } | Location::Stream => None,
         };
         let connection = host.connect().await?;
-        let copied = self.describe(&connection, &source).await?;
-        let existing = match (existing, &destination) {
+        let source_kind = self.describe(&connection, &source).await?;
+        let existing = match (local_destination, &destination) {
             (Some(existing), _) => existing,
             (None, Location::Container { key, path }) => {
                 stat_destination(&connection.container(key)?, key, path).await?
             }
             (None, _) => Destination::stream(),
         };
-        let target = plan::plan(&copied, &existing)
+        // The directory that receives the copy, and the name that the copy gets there.
+        let target = plan::plan(&source_kind, &existing)
             .map_err(|problem| Error::Failed(format!("{destination}: {problem}")))?;
         let source = match &source {
             Location::Stream => Source::Stdin,
@@ -203,7 +204,7 @@ async fn copy(source: Source, sink: Sink, shows_progress: bool) -> Result<u64, E
         Sink::Local { .. } | Sink::Stdout => "Copying from container",
     };
     let (feed, chunks) = channel();
-    let copied = feed.copied();
+    let counter = feed.copied();
     let interrupted = Notify::new();
     let copying = async {
         let reading = transfer::read(source, feed, &interrupted);
@@ -223,13 +224,14 @@ async fn copy(source: Source, sink: Sink, shows_progress: bool) -> Result<u64, E
             // After the first Ctrl-C, the destination removes incomplete files. A second Ctrl-C
             // does not wait for that.
             _ = interrupts.recv() => {
-                if std::mem::replace(&mut is_interrupted, true) {
+                if is_interrupted {
                     break Err(transfer::interrupted());
                 }
+                is_interrupted = true;
                 interrupted.notify_one();
             }
             _ = ticks.tick(), if shows_progress => {
-                let line = format!("{header} - {}", human::size(copied.bytes()));
+                let line = format!("{header} - {}", human::size(counter.bytes()));
                 output::redraw(output::Stream::Stderr, drawn_lines, &[line], usize::MAX);
                 drawn_lines = 1;
             }
@@ -238,5 +240,5 @@ async fn copy(source: Source, sink: Sink, shows_progress: bool) -> Result<u64, E
     if drawn_lines > 0 {
         output::redraw(output::Stream::Stderr, drawn_lines, &[], usize::MAX);
     }
-    result.map(|()| copied.bytes())
+    result.map(|()| counter.bytes())
 }

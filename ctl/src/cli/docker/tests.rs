@@ -61,7 +61,7 @@ fn recorded_commands() -> Vec<(Vec<&'static str>, &'static str)> {
     let parts = lines.map(|line| line.split_once(':').unwrap());
     let commands: Vec<_> =
         parts.map(|(names, flags)| (names.split(',').collect(), flags)).collect();
-    assert!(commands.len() > 100, "the recording is incomplete");
+    assert!(commands.len() > 100, "the recording must be complete");
     commands
 }
 
@@ -77,8 +77,7 @@ fn has_flag(command: &Command, flag: &str) -> bool {
         let aliases = argument.get_all_aliases().unwrap_or_default();
         let long = aliases.into_iter().chain(argument.get_long());
         let short = argument.get_short().map(|letter| format!("-{letter}"));
-        let mut names = long.map(|name| format!("--{name}")).chain(short);
-        names.any(|name| name == flag)
+        long.map(|name| format!("--{name}")).chain(short).any(|name| name == flag)
     })
 }
 
@@ -88,8 +87,7 @@ fn parse(line: &str) -> Docker {
 }
 
 fn translated(docker: &Docker) -> String {
-    let arguments = docker.arguments().join(OsStr::new(" "));
-    arguments.into_string().unwrap()
+    docker.arguments().join(OsStr::new(" ")).into_string().unwrap()
 }
 
 #[test]
@@ -99,6 +97,7 @@ fn every_name_of_a_docker_command_selects_the_same_command() {
         let command = equivalent(&program, name)?;
         command.get_about().map(ToString::to_string)
     };
+    // `builder` is an alias of `buildx`. The added spaces make only whole words match.
     let is_missing = |name: &&str| {
         let name = format!("{name} ").replace("builder ", "buildx ");
         MISSING_COMMANDS.iter().any(|start| name.starts_with(&format!("{start} ")))
@@ -117,7 +116,7 @@ fn only_the_listed_flags_of_docker_are_missing() {
     let program = Cli::command();
     let mut missing = BTreeSet::new();
     for (names, flags) in recorded_commands() {
-        // Docker lists each command of buildx twice.
+        // Docker lists each command of buildx also under `builder`; both yield one entry.
         let name = names[0].replace("buildx ", "builder ");
         let Some(command) = equivalent(&program, &name) else {
             continue;
@@ -155,14 +154,14 @@ fn command_lines_are_translated() {
 
 #[test]
 fn flags_select_the_daemon_before_variables() {
-    for (line, host, expected) in [
+    for (line, host_variable, expected) in [
         ("-c flag ps", Some("/variable"), "--context=flag ps"),
         ("-H /flag ps", Some("/variable"), "--host=/flag ps"),
         ("ps", Some("/variable"), "--host=/variable ps"),
         ("ps", None, "--context=variable ps"),
     ] {
         let mut docker = parse(line);
-        docker.select_target(host.map(str::to_owned), Some("variable".to_owned()));
+        docker.select_target(host_variable.map(str::to_owned), Some("variable".to_owned()));
         assert_eq!(translated(&docker), expected, "{line}");
     }
 }
@@ -173,13 +172,15 @@ async fn docker_socket_selects_the_other_socket_of_its_daemon() {
     let host = |name: &str| format!("unix://{}", dir.path().join(name).display());
     let listen = |name: &str| UnixListener::bind(dir.path().join(name)).unwrap();
     let docker_host = host("docker.sock");
-    let usual = host("usual.sock");
-    let _usual_listener = listen("usual.sock");
-    assert_eq!(own_socket(&docker_host, &usual).await, None);
+    let swarm_host = host("configured.sock");
+    let _configured_listener = listen("configured.sock");
+    // Without a listener on Docker's socket, no daemon is identified.
+    assert_eq!(swarmctl_socket(&docker_host, &swarm_host).await, None);
     let _docker_listener = listen("docker.sock");
-    assert_eq!(own_socket(&docker_host, &usual).await, Some(usual.clone()));
-    let _sibling_listener = listen(OWN_SOCKET);
-    assert_eq!(own_socket(&docker_host, &usual).await, Some(host(OWN_SOCKET)));
+    assert_eq!(swarmctl_socket(&docker_host, &swarm_host).await, Some(swarm_host.clone()));
+    // The socket next to Docker's takes precedence.
+    let _sibling_listener = listen(SWARMCTL_SOCKET);
+    assert_eq!(swarmctl_socket(&docker_host, &swarm_host).await, Some(host(SWARMCTL_SOCKET)));
 }
 
 #[tokio::test]
@@ -195,6 +196,7 @@ async fn socket_with_dockers_api_is_recognized() {
             stream.write_all(answer).await.unwrap();
             stream
         };
+        // The stream stays open, so that the client can still send its request.
         let (is_http1, _stream) = tokio::join!(serves_http1(&host), serving);
         assert_eq!(is_http1, expected);
     }

@@ -56,8 +56,8 @@ pub(super) fn incomplete() -> Error {
     Error::Failed("the daemon sent an incomplete backup".to_owned())
 }
 
-/// Fails if an object of the state is unreadable, the cluster object is missing, or the state is of
-/// a newer version.
+/// Fails if an object of the state is unreadable, the cluster object is missing, or the state needs
+/// a newer daemon: its feature level is above the one that this release can store and run.
 pub(super) fn check(path: &Path, state: &[u8]) -> Result<(), Error> {
     let snapshot = Snapshot::decode(state).map_err(|_| invalid(path))?;
     let mut level = None;
@@ -82,7 +82,7 @@ fn invalid(path: &Path) -> Error {
 }
 
 /// Fails if the file exists and is not a backup of this cluster.
-pub(super) fn check_replaced(path: &Path, cluster_id: &str) -> Result<(), Error> {
+pub(super) fn check_replaceable(path: &Path, cluster_id: &str) -> Result<(), Error> {
     if !path.exists() {
         return Ok(());
     }
@@ -96,7 +96,6 @@ pub(super) fn check_replaced(path: &Path, cluster_id: &str) -> Result<(), Error>
     Ok(())
 }
 
-/// Error for a backup of another cluster.
 pub(super) fn other_cluster(path: &Path, found: &str, own: &str) -> Error {
     Error::Failed(format!(
         "{}: it is a backup of swarm {found}, and this node is part of swarm {own}",
@@ -223,20 +222,20 @@ mod tests {
             std::fs::write(&path, file).unwrap();
             path
         };
-        let own = [1, 2, 3].map(|second| write(second, "a"));
-        let other = write(0, "b");
+        let [oldest, middle, newest] = [1, 2, 3].map(|second| write(second, "a"));
+        let of_other_cluster = write(0, "b");
         let notes = dir.path().join("swarm-notes.backup");
         std::fs::write(&notes, "x").unwrap();
-        delete_old(&series, &own[2], "a", 2).unwrap();
-        assert!(!own[0].exists() && own[1].exists() && own[2].exists());
-        assert!(other.exists() && notes.exists());
+        delete_old(&series, &newest, "a", 2).unwrap();
+        assert!(!oldest.exists() && middle.exists() && newest.exists());
+        assert!(of_other_cluster.exists() && notes.exists());
         // After the clock was set back, the backup just written is kept despite its older name.
-        delete_old(&series, &own[1], "a", 1).unwrap();
-        assert!(own[1].exists() && !own[2].exists());
-        check_replaced(&own[1], "a").unwrap();
-        let error = check_replaced(&other, "a").unwrap_err().to_string();
+        delete_old(&series, &middle, "a", 1).unwrap();
+        assert!(middle.exists() && !newest.exists());
+        check_replaceable(&middle, "a").unwrap();
+        let error = check_replaceable(&of_other_cluster, "a").unwrap_err().to_string();
         assert!(error.contains("backup of swarm b"), "{error}");
-        let error = check_replaced(&notes, "a").unwrap_err().to_string();
+        let error = check_replaceable(&notes, "a").unwrap_err().to_string();
         assert!(error.contains("not a complete backup"), "{error}");
     }
 }

@@ -14,10 +14,10 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
-/// Maximum number of chunks that wait for the daemon.
-const QUEUE_MAX: usize = 4;
+const QUEUED_CHUNKS_MAX: usize = 4;
 
-/// Writes a file with `content` and the images in `parts`. Returns its size in bytes.
+/// Encrypts `content`, the header and state of a backup, and the images that arrive in `parts` into
+/// a file. It replaces `path` only when it is complete. Returns its size in bytes.
 pub(super) async fn write(
     path: &Path,
     content: &[u8],
@@ -52,7 +52,7 @@ pub(super) async fn load(
     path: &Path,
     mut images: Images,
 ) -> Result<(), Error> {
-    let (sender, receiver) = mpsc::channel(QUEUE_MAX);
+    let (sender, receiver) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let sending = async move {
         while let Some(chunk) = images.next_chunk().map_err(|error| file::unusable(path, &error))? {
             // The receiver only closes if the call has ended, and `loading` reports the reason.

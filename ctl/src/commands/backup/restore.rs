@@ -12,8 +12,7 @@ use crate::error::Error;
 use crate::flags::secret_input::{self, KeyUse};
 use crate::output;
 
-/// Size of the messages to the daemon.
-const CHUNK_BYTES: usize = 1 << 20;
+const MESSAGE_BYTES: usize = 1 << 20;
 
 /// Restore a swarm from a backup, with this machine as its only manager
 #[derive(Args, Debug)]
@@ -61,7 +60,9 @@ impl Restore {
         let file::Content { mut header, state, images: archive } = file::read(&self.file, &key)?;
         // Images are loaded before the state, because restored tasks need them at once. If loading
         // fails, the node is still in no swarm, so the user can repeat the command.
-        if let Some(archive) = archive.filter(|_| !self.no_images) {
+        if !self.no_images
+            && let Some(archive) = archive
+        {
             Box::pin(images::load(&connection, &self.file, archive)).await?;
             for image in header.images.iter().flat_map(|images| &images.missing) {
                 output::note(format!("warning: the backup lacks image {image}"));
@@ -76,9 +77,9 @@ impl Restore {
             data_path_addr: self.data_path_addr.unwrap_or_default(),
             size_bytes: header.size_bytes,
         };
-        let chunks = (0..state.len().div_ceil(CHUNK_BYTES)).map(move |index| {
-            let start = index * CHUNK_BYTES;
-            Part::Data(state[start..state.len().min(start + CHUNK_BYTES)].to_vec())
+        let chunks = (0..state.len().div_ceil(MESSAGE_BYTES)).map(move |index| {
+            let start = index * MESSAGE_BYTES;
+            Part::Data(state[start..state.len().min(start + MESSAGE_BYTES)].to_vec())
         });
         let parts = std::iter::once(Part::Options(options)).chain(chunks);
         let requests = parts.map(|part| RestoreRequest { part: Some(part) });

@@ -43,14 +43,14 @@ impl FromStr for Agent {
     }
 }
 
-/// The agents of a build, and the connections to them.
 pub(super) struct Agents {
     requests: mpsc::Sender<BuildRequest>,
     /// The socket of each agent, by its ID.
     sockets: BTreeMap<String, PathBuf>,
     /// The queue to the agent for each open connection, by the node's number for it.
-    open: BTreeMap<u32, mpsc::Sender<Vec<u8>>>,
+    queues: BTreeMap<u32, mpsc::Sender<Vec<u8>>>,
     connections: JoinSet<()>,
+    /// These agents end when they are dropped.
     _spawned_agents: Vec<SpawnedAgent>,
 }
 
@@ -87,7 +87,7 @@ impl Agents {
         Ok(Self {
             requests,
             sockets,
-            open: BTreeMap::new(),
+            queues: BTreeMap::new(),
             connections: JoinSet::new(),
             _spawned_agents: spawned_agents,
         })
@@ -97,10 +97,11 @@ impl Agents {
     /// otherwise it carries data. Empty data closes the connection, in both directions.
     pub(super) fn receive(&mut self, message: AgentData) {
         let AgentData { connection, opens, data } = message;
+        // Removes the tasks of connections that have ended.
         while self.connections.try_join_next().is_some() {}
         if let Some(socket) = self.sockets.get(&opens) {
             let (sender, questions) = mpsc::channel(UNREAD_MAX);
-            self.open.insert(connection, sender);
+            self.queues.insert(connection, sender);
             let socket = socket.clone();
             let requests = self.requests.clone();
             self.connections.spawn(async move {
@@ -114,13 +115,15 @@ impl Agents {
             });
             return;
         }
-        let agent = self.open.get(&connection).filter(|_| !data.is_empty());
-        if agent.is_none_or(|agent| agent.try_send(data).is_err()) {
-            self.open.remove(&connection);
+        // Dropping the queue closes the connection, also to an agent that does not keep up.
+        let queue = self.queues.get(&connection);
+        if data.is_empty() || queue.is_none_or(|queue| queue.try_send(data).is_err()) {
+            self.queues.remove(&connection);
         }
     }
 }
 
+/// Passes `questions` to the agent at `socket`, and its replies to `answer`, until one side ends.
 async fn forward<F: Future<Output = ()>>(
     socket: &Path,
     mut questions: mpsc::Receiver<Vec<u8>>,

@@ -1,4 +1,5 @@
-//! Answers the requests of the daemon for files and secrets.
+//! Answers the questions of the node that builds: for files, secrets and cached steps. On the wire,
+//! a question is a `Response` and an answer is a `Request`, because this client has begun the call.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -25,8 +26,8 @@ use crate::output;
 
 /// Size of the files in a message in bytes. Larger messages do not stay in the processor's cache.
 const CONTENT_BYTES_MAX: usize = 120 << 10;
-/// Number of files in a part of a listing.
-const LISTED_FILES_MAX: usize = 2000;
+/// Maximum number of files in one message, of a listing or of contents.
+const MESSAGE_FILES_MAX: usize = 2000;
 
 /// The files and secrets of the user. The node gets nothing that the command does not name.
 pub(super) struct Answers {
@@ -52,9 +53,11 @@ impl Answers {
         let mut cache_nodes = Vec::new();
         match files.source.clone() {
             Source::Directory(path) => {
-                drop(directories.insert(String::new(), (path, files.ignore.clone())))
+                directories.insert(String::new(), (path, files.ignore.clone()));
             }
-            Source::Archive(archive) => drop(archives.insert(String::new(), archive)),
+            Source::Archive(archive) => {
+                archives.insert(String::new(), archive);
+            }
             Source::Empty | Source::Url(_) => {}
         }
         for named in &build.build_context {
@@ -148,19 +151,19 @@ impl Answers {
             }
             None => Listed::default(),
         };
-        let mut parts = listed.files.chunks(LISTED_FILES_MAX).peekable();
-        let mut unlisted = listed.unlisted.chunks(LISTED_FILES_MAX).peekable();
-        // Warn here, because a node of an earlier release ignores `unlisted`, and so does not
-        // report a step that needs such a file.
+        let mut batches = listed.files.chunks(MESSAGE_FILES_MAX).peekable();
+        let mut unlisted = listed.unlisted.chunks(MESSAGE_FILES_MAX).peekable();
+        // `unlisted` has the paths that are not UTF-8. Warn here, because an older daemon ignores
+        // that field, and so does not report a step that needs such a file.
         if let Some(path) = listed.unlisted.first() {
             output::note(format_args!(
                 "warning: files whose names are not UTF-8 are not sent, such as {path}"
             ));
         }
         loop {
-            let files = parts.next().unwrap_or_default().to_vec();
+            let files = batches.next().unwrap_or_default().to_vec();
             let paths = unlisted.next().unwrap_or_default().to_vec();
-            let is_last = parts.peek().is_none() && unlisted.peek().is_none();
+            let is_last = batches.peek().is_none() && unlisted.peek().is_none();
             let part = wire::Listing {
                 origin: listed.origin.clone(),
                 listed_at: listed.listed_at_ns,
@@ -177,9 +180,10 @@ impl Answers {
         Ok(())
     }
 
+    /// Sends the contents of files. Each number is an index into the last listing of the context.
     async fn read(&self, read: wire::ReadFiles) -> Result<(), String> {
         let mut sender =
-            PartSender { requests: self.requests.clone(), parts: Vec::new(), bytes: 0 };
+            PartSender { requests: self.requests.clone(), parts: Vec::new(), queued_bytes: 0 };
         let archive = self.archives.get(&read.context).cloned();
         let directory = self.directories.get(&read.context).map(|(path, _)| path.clone());
         let listed = directory.zip(self.listed.get(&read.context).cloned());
@@ -225,20 +229,20 @@ fn open(path: &Path) -> std::io::Result<File> {
 struct PartSender {
     requests: mpsc::Sender<wire::BuildRequest>,
     parts: Vec<wire::Part>,
-    bytes: usize,
+    queued_bytes: usize,
 }
 
 impl PartSender {
     fn add(&mut self, file: u32, mut content: impl Read) -> std::io::Result<()> {
         loop {
-            let room = CONTENT_BYTES_MAX - self.bytes;
+            let room = CONTENT_BYTES_MAX - self.queued_bytes;
             let mut data = Vec::with_capacity(room);
             // A file that exactly fills the message ends with an empty part in the next one.
             let is_last = content.by_ref().take(room as u64).read_to_end(&mut data)? < room;
             data.shrink_to_fit();
-            self.bytes += data.len();
+            self.queued_bytes += data.len();
             self.parts.push(wire::Part { file, data, is_last });
-            if self.bytes >= CONTENT_BYTES_MAX || self.parts.len() >= LISTED_FILES_MAX {
+            if self.queued_bytes >= CONTENT_BYTES_MAX || self.parts.len() >= MESSAGE_FILES_MAX {
                 self.flush()?;
             }
             if is_last {
@@ -251,7 +255,7 @@ impl PartSender {
         if self.parts.is_empty() {
             return Ok(());
         }
-        self.bytes = 0;
+        self.queued_bytes = 0;
         let parts = std::mem::take(&mut self.parts);
         let request = Some(Request::Content(wire::Content { parts }));
         let sent = self.requests.blocking_send(wire::BuildRequest { request });

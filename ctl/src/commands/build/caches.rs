@@ -9,18 +9,19 @@ use proto::builds::start::CacheTo;
 
 use super::options::fields;
 
-/// Name of the archive in the directory of a local cache.
-const ARCHIVE: &str = "cache.tar";
+const ARCHIVE_NAME: &str = "cache.tar";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CacheSource {
     Image(String),
     Archive(PathBuf),
+    /// The cache of another node of the swarm, whose steps this client relays.
     Node(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CacheTarget {
+    /// The cache is stored in the built image.
     Inline,
     Image(String),
     Archive(PathBuf),
@@ -37,7 +38,7 @@ impl FromStr for CacheSource {
         let fields = fields(text, &["type", "ref", "src", "name"])?;
         match required(&fields, "type")? {
             "registry" => Ok(Self::Image(required(&fields, "ref")?.to_owned())),
-            "local" => Ok(Self::Archive(Path::new(required(&fields, "src")?).join(ARCHIVE))),
+            "local" => Ok(Self::Archive(Path::new(required(&fields, "src")?).join(ARCHIVE_NAME))),
             "node" => Ok(Self::Node(required(&fields, "name")?.to_owned())),
             other => Err(format!("type {other:?} is not supported: use registry, local or node")),
         }
@@ -66,7 +67,7 @@ impl FromStr for CacheTarget {
         match required(&fields, "type")? {
             "inline" => Ok(Self::Inline),
             "registry" => Ok(Self::Image(required(&fields, "ref")?.to_owned())),
-            "local" => Ok(Self::Archive(Path::new(required(&fields, "dest")?).join(ARCHIVE))),
+            "local" => Ok(Self::Archive(Path::new(required(&fields, "dest")?).join(ARCHIVE_NAME))),
             other => Err(format!("type {other:?} is not supported: use inline, registry or local")),
         }
     }

@@ -23,11 +23,11 @@ pub(super) const IGNORE: &str = ".dockerignore";
 /// First bytes of files of gzip, bzip2, xz and zstd.
 const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"BZh", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd"];
 
-/// The Dockerfile, and the context.
+/// The Dockerfile, and the context: the files that a build can copy.
 #[derive(Debug)]
 pub(crate) struct BuildFiles {
     pub(super) source: Source,
-    /// Whether standard input has been used.
+    /// Whether the context or the Dockerfile comes from standard input.
     pub(super) uses_input: bool,
     /// Name of the Dockerfile in messages, and in a context that the node unpacks.
     pub(super) name: String,
@@ -48,7 +48,6 @@ pub(super) struct Listed {
     pub(super) unlisted: Vec<String>,
 }
 
-/// Where the files of a context are.
 #[derive(Clone, Debug)]
 pub(super) enum Source {
     Empty,
@@ -88,6 +87,7 @@ impl BuildFiles {
             let problem = "standard input cannot be both the context and the Dockerfile";
             return Err(Error::Usage(problem.to_owned()));
         }
+        let dockerfile_path = if is_dockerfile_stdin { None } else { file };
         let mut dockerfile =
             if is_dockerfile_stdin { Some(read_stdin(FILE_BYTES_MAX)?) } else { None };
         let source = if is_context_stdin {
@@ -105,7 +105,7 @@ impl BuildFiles {
         } else if is_url(&text) {
             Source::Url(text.into_owned())
         } else if path.is_dir() {
-            return Self::in_directory(path, file.filter(|_| !is_dockerfile_stdin), dockerfile);
+            return Self::in_directory(path, dockerfile_path, dockerfile);
         } else if is_archive(&read_start(path, HEADER_BYTES)?) {
             Source::Archive(Archive::File(path.to_owned()))
         } else {
@@ -113,7 +113,7 @@ impl BuildFiles {
                 "{text} is neither a directory nor an archive: select a Dockerfile with --file"
             )));
         };
-        let name = file.filter(|_| !is_dockerfile_stdin).map(Path::to_string_lossy);
+        let name = dockerfile_path.map(Path::to_string_lossy);
         Ok(Self {
             source,
             name: name.unwrap_or(DOCKERFILE.into()).into_owned(),
@@ -206,6 +206,7 @@ pub(super) fn list(directory: &Path, ignore: &Ignore) -> Result<Listed, Error> {
     Ok(listed)
 }
 
+/// Adds the files below `directory`, whose path in the context is `parent` (empty for the root).
 fn list_dir(
     directory: &Path,
     parent: &str,
@@ -217,7 +218,7 @@ fn list_dir(
         .map(|entry| entry.map(|entry| (entry.file_name(), entry)))
         .collect();
     let mut entries = entries.map_err(|source| failed(directory, source))?;
-    entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    entries.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
     for (name, entry) in entries {
         let is_utf8 = name.to_str().is_some();
         let name = name.to_string_lossy();
@@ -227,14 +228,16 @@ fn list_dir(
             continue;
         }
         if !is_utf8 {
-            listed.unlisted.extend((!is_ignored).then_some(path));
+            if !is_ignored {
+                listed.unlisted.push(path);
+            }
             continue;
         }
         let metadata = entry.metadata().map_err(|source| failed(&entry.path(), source))?;
         let kind = metadata.file_type();
         let is_special = !(kind.is_dir() || kind.is_file() || kind.is_symlink());
         // An ignored directory is still entered, because an exception can match inside it.
-        if is_special || is_ignored && !kind.is_dir() {
+        if is_special || (is_ignored && !kind.is_dir()) {
             continue;
         }
         let link_target = if kind.is_symlink() {
@@ -322,6 +325,6 @@ mod tests {
         let file = dir.path().join("My.Dockerfile");
         let files = BuildFiles::read(dir.path(), Some(&file)).unwrap();
         assert_eq!((files.ignore_text.as_str(), files.name.as_str()), ("own", "My.Dockerfile"));
-        assert!(BuildFiles::read(dir.path(), None).is_err());
+        assert!(BuildFiles::read(dir.path(), None).is_err(), "a default Dockerfile is required");
     }
 }

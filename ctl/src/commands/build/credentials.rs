@@ -1,4 +1,4 @@
-//! The user's logins that a build needs. The node receives no others.
+//! The user's registry credentials that a build needs. The node receives no others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +8,9 @@ use proto::builds::start::CacheTo;
 use types::image::Reference;
 
 use crate::commands::registry;
+
+/// An expanded word of this length cannot be part of the name of an image.
+const WORD_LEN_LIMIT: usize = 1000;
 
 /// Credentials as JSON, by registry.
 pub(super) fn of_build(start: &Start) -> BTreeMap<String, Vec<u8>> {
@@ -42,8 +45,7 @@ fn possible_images(file: &Dockerfile, build_args: &BTreeMap<String, String>) -> 
     let expand = |args: &BTreeMap<String, String>, text: &str| {
         let lookup = |name: &str| args.get(name).cloned();
         let word = Expander::new(file.escape, &lookup).word(text);
-        // A longer word cannot be part of the name of an image.
-        word.ok().filter(|word| word.len() < 1000).unwrap_or_default()
+        word.ok().filter(|word| word.len() < WORD_LEN_LIMIT).unwrap_or_default()
     };
     let mut args = build_args.clone();
     for instruction in &file.args {
@@ -78,6 +80,7 @@ mod tests {
         let start = Start {
             dockerfile: text.into(),
             args: [("S".to_owned(), "b.example".to_owned())].into(),
+            // The build does not push, so it needs no credentials for its own name.
             names: vec!["unused.example/x".to_owned()],
             cache_images: vec!["d.example/x".to_owned()],
             ..Start::default()

@@ -21,8 +21,9 @@ const FILES_LABEL: &str = "the files of the image";
 /// A value of `--output`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Output {
+    /// `None` if no files are written on this machine.
     destination: Option<Destination>,
-    name: Option<String>,
+    image_name: Option<String>,
     pushes: bool,
 }
 
@@ -66,7 +67,7 @@ impl FromStr for Output {
                 path: path.into(),
                 is_unpacked: type_name == "local",
             }),
-            name: fields.get("name").map(|name| (*name).to_owned()),
+            image_name: fields.get("name").map(|name| (*name).to_owned()),
             pushes: type_name == "registry" || fields.get("push") == Some(&"true"),
         })
     }
@@ -74,10 +75,10 @@ impl FromStr for Output {
 
 impl Output {
     pub(super) fn add_to(&self, start: &mut Start) {
-        start
-            .exports
-            .extend(self.destination.as_ref().map(|destination| i32::from(destination.kind)));
-        start.names.extend(self.name.clone());
+        if let Some(destination) = &self.destination {
+            start.exports.push(i32::from(destination.kind));
+        }
+        start.names.extend(self.image_name.clone());
         start.pushes |= self.pushes;
     }
 
@@ -91,6 +92,7 @@ pub(super) struct Exports {
     /// The destinations without an archive yet. The node sends the archives of each kind in this
     /// order.
     waiting: Vec<Destination>,
+    /// The archive that is arriving.
     open: Option<OpenExport>,
 }
 
@@ -128,15 +130,14 @@ impl Exports {
                 destination.open().map_err(|source| Error::File { path, source })?
             }
         };
-        let written = if export.data.is_empty() {
-            open.file.flush().await
-        } else {
-            open.file.write_all(&export.data).await
-        };
-        if written.is_ok() && !export.data.is_empty() {
+        let is_end = export.data.is_empty();
+        let written =
+            if is_end { open.file.flush().await } else { open.file.write_all(&export.data).await };
+        if written.is_ok() && !is_end {
             self.open = Some(open);
             return Ok(());
         }
+        // Closing the pipe ends the unpacking, whose error explains a failed write.
         drop(open.file);
         if let Some(unpacking) = open.unpacking {
             let unpacked = unpacking.await.map_err(|error| Error::Failed(error.to_string()))?;
@@ -158,7 +159,7 @@ impl Destination {
         } else if self.is_unpacked {
             std::fs::create_dir_all(&self.path)?;
             let root = std::fs::File::open(&self.path)?.into();
-            // The files belong to the user, as in Docker.
+            // `None` sets no owners, so the files belong to the user, as in Docker.
             let tree = Tree::at(root, &self.path, FILES_LABEL, None, Replaced::Kept);
             let (reader, writer) = io::pipe()?;
             unpacking = Some(tokio::task::spawn_blocking(move || {

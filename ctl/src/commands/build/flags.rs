@@ -18,6 +18,7 @@ use super::{credentials, node};
 use crate::error::Error;
 use crate::flags::content_trust::ContentTrustFlag;
 
+// The values of `--allow`.
 const INSECURE: &str = "security.insecure";
 const HOST_NETWORK: &str = "network.host";
 
@@ -179,14 +180,13 @@ impl Build {
         Ok(files)
     }
 
-    /// The description of the build for the daemon.
     pub(super) fn start_message(&self, files: &BuildFiles) -> wire::Start {
         let ulimits = self.ulimit.iter().map(|limit| wire::Ulimit {
             name: limit.name.to_string(),
             soft: limit.soft,
             hard: limit.hard,
         });
-        let keyed = self.secret.iter().filter(|secret| secret.is_keyed);
+        let cache_key_secrets = self.secret.iter().filter(|secret| secret.is_in_cache_key);
         let mut start = wire::Start {
             dockerfile: files.dockerfile.clone(),
             ignore: files.ignore_text.clone(),
@@ -213,7 +213,7 @@ impl Build {
             allows_insecure: self.allow.iter().any(|name| name == INSECURE),
             allows_host_network: self.allow.iter().any(|name| name == HOST_NETWORK),
             squashes: self.squash,
-            keyed_secrets: keyed.map(|secret| secret.id.clone()).collect(),
+            keyed_secrets: cache_key_secrets.map(|secret| secret.id.clone()).collect(),
             agents: self.ssh.iter().map(|agent| agent.id.clone()).collect(),
             cache_to: self.cache_to.as_ref().map(CacheTarget::for_daemon),
             pushes: self.push,
@@ -231,9 +231,10 @@ impl Build {
     fn build_args(&self) -> BTreeMap<String, String> {
         let mut args = BTreeMap::new();
         for text in &self.build_arg {
-            match text.split_once('=') {
-                Some((name, value)) => drop(args.insert(name.to_owned(), value.to_owned())),
-                None => args.extend(std::env::var(text).ok().map(|value| (text.clone(), value))),
+            if let Some((name, value)) = text.split_once('=') {
+                args.insert(name.to_owned(), value.to_owned());
+            } else if let Ok(value) = std::env::var(text) {
+                args.insert(text.clone(), value);
             }
         }
         // As in BuildKit, this variable needs no flag, so that CI can set it for all builds.

@@ -11,8 +11,7 @@ use zeroize::Zeroizing;
 use super::context::is_url;
 use crate::error::Error;
 
-/// Prefix of a context that is an image.
-const IMAGE: &str = "docker-image://";
+const IMAGE_PREFIX: &str = "docker-image://";
 
 /// Parses `KEY=VALUE,KEY=VALUE` with these keys.
 pub(super) fn fields<'a>(
@@ -42,7 +41,7 @@ impl FromStr for NamedContext {
         match text.split_once('=') {
             Some((_, value)) if value.starts_with("oci-layout://") => Err(format!(
                 "OCI layouts are not supported: load it with `tar c -C DIRECTORY . | swarmctl image \
-                 load`, and use {IMAGE}IMAGE"
+                 load`, and use {IMAGE_PREFIX}IMAGE"
             )),
             Some((name, value)) if !name.is_empty() && !value.is_empty() => {
                 Ok(Self { name: name.to_owned(), value: value.to_owned() })
@@ -56,13 +55,15 @@ impl NamedContext {
     pub(super) fn add_to(&self, start: &mut Start) {
         let name = self.name.clone();
         let value = &self.value;
-        match value.strip_prefix(IMAGE) {
+        match value.strip_prefix(IMAGE_PREFIX) {
             None if is_url(value) => start.context_urls.insert(name, value.clone()),
-            // For a directory the image is empty, so the node requests the files from this client.
-            image => start.contexts.insert(name, image.unwrap_or_default().to_owned()),
+            // An empty image name marks a directory, whose files the node requests from here.
+            None => start.contexts.insert(name, String::new()),
+            Some(image) => start.contexts.insert(name, image.to_owned()),
         };
     }
 
+    /// The directory, unless the value has the form of a URL, as that of an image does too.
     pub(super) fn directory(&self) -> Option<PathBuf> {
         (!is_url(&self.value)).then(|| PathBuf::from(&self.value))
     }
@@ -72,8 +73,8 @@ impl NamedContext {
 #[derive(Clone, Debug)]
 pub(crate) struct Secret {
     pub(super) id: String,
-    /// Whether the value is part of the cache key, so that steps run again if it changes.
-    pub(super) is_keyed: bool,
+    /// If true, the steps that use the secret run again when its value changes.
+    pub(super) is_in_cache_key: bool,
     source: SecretSource,
 }
 
@@ -90,13 +91,13 @@ impl FromStr for Secret {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut id = String::new();
         let mut source = None;
-        let mut is_keyed = false;
+        let mut is_in_cache_key = false;
         for field in text.split(',') {
             match field.split_once('=') {
                 Some(("id", value)) => value.clone_into(&mut id),
                 Some(("src" | "source", value)) => source = Some(SecretSource::File(value.into())),
                 Some(("env", value)) => source = Some(SecretSource::Variable(value.to_owned())),
-                Some(("cache", value @ ("true" | "false"))) => is_keyed = value == "true",
+                Some(("cache", value @ ("true" | "false"))) => is_in_cache_key = value == "true",
                 Some(("type", "file" | "env")) => {}
                 _ => {
                     return Err(format!("invalid field {field:?}: use id, src, env and cache"));
@@ -106,18 +107,18 @@ impl FromStr for Secret {
         if id.is_empty() {
             return Err("it needs an id".to_owned());
         }
-        // As in Docker, the ID then names an environment variable if one is set, or else a file.
+        // As in Docker, without a source the ID names a variable if one is set, or else a file.
         let source = source.unwrap_or_else(|| match std::env::var_os(&id) {
             Some(_) => SecretSource::Variable(id.clone()),
             None => SecretSource::File(PathBuf::from(&id)),
         });
-        Ok(Self { id, is_keyed, source })
+        Ok(Self { id, is_in_cache_key, source })
     }
 }
 
 impl Secret {
     pub(super) fn with_value(id: &str, value: SecretBytes) -> Self {
-        Self { id: id.to_owned(), is_keyed: false, source: SecretSource::Value(value) }
+        Self { id: id.to_owned(), is_in_cache_key: false, source: SecretSource::Value(value) }
     }
 
     pub(super) fn read(&self) -> Result<Zeroizing<Vec<u8>>, Error> {

@@ -37,7 +37,6 @@ pub(crate) enum ProgressMode {
     Quiet,
 }
 
-/// The progress of a build.
 pub(super) struct Progress {
     mode: ProgressMode,
     only_checks: bool,
@@ -52,9 +51,10 @@ pub(super) struct Progress {
 }
 
 struct ShownStep {
-    /// Steps are numbered in the order of their start.
-    number: usize,
+    /// The number that the user sees. It follows the order of starts, unlike the node's number.
+    shown_number: usize,
     title: String,
+    /// `started` measures the duration, and `started_at` is printed as JSON.
     started: Instant,
     started_at: Timestamp,
     partial_line: Vec<u8>,
@@ -72,7 +72,7 @@ impl ShownStep {
         // Programs redraw their own progress with carriage returns.
         let line = line.trim_end_matches(['\n', '\r']).rsplit('\r').next().unwrap_or_default();
         if mode == ProgressMode::Plain {
-            return output::note(format!("#{} {:.3} {line}", self.number, self.seconds()));
+            return output::note(format!("#{} {:.3} {line}", self.shown_number, self.seconds()));
         }
         self.kept_bytes += line.len() + size_of::<String>();
         self.lines.push_back(line.to_owned());
@@ -111,7 +111,7 @@ impl Progress {
         let mut step = self.running.remove(&state.number).unwrap_or_else(|| {
             self.step_count += 1;
             ShownStep {
-                number: self.step_count,
+                shown_number: self.step_count,
                 title: state.title.clone(),
                 started: Instant::now(),
                 started_at: Timestamp::now(),
@@ -123,7 +123,7 @@ impl Progress {
         if !step.partial_line.is_empty() {
             step.end_line(self.mode);
         }
-        let number = step.number;
+        let number = step.shown_number;
         let title = &state.title;
         let time = format!("{:.1}s", step.seconds());
         let (result, plain_lines) = match state.state() {
@@ -141,7 +141,7 @@ impl Progress {
             ProgressMode::Auto | ProgressMode::Quiet => {}
         }
         if state.state() == State::Failed && !step.lines.is_empty() {
-            self.interrupt();
+            self.clear_running();
             output::note_text("------");
             output::note(format!(" > {title}:"));
             step.lines.iter().for_each(output::note);
@@ -156,7 +156,7 @@ impl Progress {
             return;
         };
         if self.mode == ProgressMode::Rawjson {
-            return output::note(raw_json::output(step.number, output));
+            return output::note(raw_json::output(step.shown_number, output));
         }
         for part in output.data.split_inclusive(|byte| *byte == b'\n') {
             step.partial_line.extend_from_slice(part);
@@ -186,7 +186,7 @@ impl Progress {
     }
 
     /// Removes the running steps from the terminal: a step has failed, or a shell starts.
-    pub(super) fn interrupt(&mut self) {
+    pub(super) fn clear_running(&mut self) {
         if self.mode == ProgressMode::Tty {
             self.running.clear();
             self.draw(None);
@@ -204,7 +204,7 @@ impl Progress {
     }
 
     fn show_warnings(&mut self) {
-        self.interrupt();
+        self.clear_running();
         if matches!(self.mode, ProgressMode::Plain | ProgressMode::Tty) {
             for wire::Warning { rule, message, first_line, .. } in &self.warnings {
                 output::note(format!("warning: {rule}: {message} (line {first_line})"));
@@ -240,9 +240,8 @@ impl Progress {
     }
 
     fn excerpt(&self, first: u32, last: u32) -> String {
-        let first = first as usize;
-        let last = last as usize;
-        excerpt(&self.dockerfile_name, &self.dockerfile, Lines { first, last })
+        let lines = Lines { first: first as usize, last: last as usize };
+        excerpt(&self.dockerfile_name, &self.dockerfile, lines)
     }
 }
 
@@ -278,6 +277,7 @@ mod tests {
     #[test]
     fn long_titles_leave_room_for_the_result() {
         assert_eq!(row("RUN make", "1.0s", 80), "=> RUN make  1.0s");
+        // Control characters grow when they are escaped. The last of 40 columns must stay free.
         let long = row(&"\u{1b}x".repeat(50), "CACHED", 40);
         assert!(long.ends_with("  CACHED") && long.chars().count() == 39, "{long}");
     }

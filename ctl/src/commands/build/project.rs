@@ -25,8 +25,8 @@ struct Flags {
 #[derive(Default)]
 pub(crate) struct BuiltServices(BTreeMap<String, Option<String>>);
 
-/// Builds the image of a service if it has a section `build`, after the images that it is based on,
-/// and returns its digest. `flags` are added to those of the file.
+/// Builds the image of a service if it has a section `build`, and returns its digest. Its bases,
+/// the services whose images it uses as contexts, come first. `flags` extend those of the file.
 pub(crate) async fn build(
     connection: &Connection,
     project: &Project,
@@ -54,7 +54,7 @@ pub(crate) async fn build(
         base_images.insert(base.name.clone(), image);
     }
     let mut flags = flags.to_vec();
-    if matches!(built.get(&service.name), Some(Some(_))) {
+    if built.get(&service.name).is_some_and(Option::is_some) {
         // The image was already built as the base of another service, so reuse the cached result.
         flags.retain(|flag| !matches!(*flag, "--no-cache" | "--pull"));
     }
@@ -82,8 +82,8 @@ async fn build_one(
     let contexts: Vec<String> = section
         .services
         .iter()
-        .filter_map(|(name, service)| {
-            let image = base_images.get(service)?;
+        .filter_map(|(name, base)| {
+            let image = base_images.get(base)?;
             Some(format!("--build-context={name}=docker-image://{image}"))
         })
         .collect();
@@ -100,6 +100,7 @@ async fn build_one(
     for (id, value) in project.build_secrets(section) {
         build.secret.push(Secret::with_value(&id, value));
     }
+    // `section.dockerfile` is the text of an inline Dockerfile, which replaces the file.
     let files = match section.dockerfile.clone().map(String::into_bytes) {
         Some(text) if build.path.is_dir() => {
             BuildFiles::in_directory(&build.path, None, Some(text))
@@ -149,6 +150,7 @@ pub(crate) async fn needs_build(connection: &Connection, service: &Service) -> R
 
 /// The directory of the context or its default Dockerfile, if it does not exist.
 fn missing_source(section: &compose::Build) -> Option<PathBuf> {
+    // A context is an absolute path or a URL, and a URL never counts as missing.
     let is_missing = |path: &Path| path.is_absolute() && !path.try_exists().unwrap_or(true);
     let context = Path::new(&section.context);
     if is_missing(context) {

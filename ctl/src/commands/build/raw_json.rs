@@ -12,6 +12,7 @@ use types::Timestamp;
 /// BuildKit identifies the streams of a step by their file descriptors.
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
+const WARNING_LEVEL: u8 = 1;
 
 /// BuildKit calls a step a vertex and identifies it by a digest, so one is made from its number.
 fn digest(step_number: usize) -> String {
@@ -44,7 +45,7 @@ pub(super) fn output(step_number: usize, output: &wire::Output) -> Value {
 pub(super) fn warning(warning: &wire::Warning) -> Value {
     let short = format!("{}: {} (line {})", warning.rule, warning.message, warning.first_line);
     json!({"warnings": [{
-        "level": 1,
+        "level": WARNING_LEVEL,
         "short": BASE64_STANDARD.encode(short),
         "url": warning.url,
         "range": [{"start": {"line": warning.first_line}, "end": {"line": warning.last_line}}],

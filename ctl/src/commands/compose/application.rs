@@ -1,7 +1,8 @@
 //! The containers of an application on this node.
 //!
 //! An orphan is a container of a service that the compose files no longer have. A one-off container
-//! comes from `compose run`. [`super::change`] explains how `up` replaces containers.
+//! comes from `compose run`. To replace a container, `up` creates the new one under a temporary
+//! name, stops and renames the old one, and removes it once the new one runs ([`super::change`]).
 
 use std::fs::{File, TryLockError};
 use std::time::Duration;
@@ -24,12 +25,11 @@ use crate::error::Error;
 use crate::output;
 
 /// Suffix of a new container while the old container still has its name. The new one has never run.
-pub(super) const REPLACEMENT_SUFFIX: &str = ".replacement";
-/// Suffix of a stopped container until its successor runs.
-pub(super) const REPLACED_SUFFIX: &str = ".replaced";
+pub(super) const NEW_SUFFIX: &str = ".replacement";
+/// Suffix of an old, stopped container until the new one runs.
+pub(super) const OLD_SUFFIX: &str = ".replaced";
 
-/// Time between two attempts to lock a project.
-const LOCK_PAUSE: Duration = Duration::from_millis(50);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time that containers have to stop.
 #[derive(Args, Clone, Copy, Debug, Default)]
@@ -41,8 +41,7 @@ pub(super) struct Timeout {
 
 impl Timeout {
     fn nanos(self) -> Option<u64> {
-        let nanos = self.timeout.map(|timeout| timeout.as_nanos());
-        nanos.map(|nanos| u64::try_from(nanos).unwrap_or(u64::MAX))
+        self.timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX))
     }
 }
 
@@ -53,8 +52,7 @@ pub(super) struct Application {
 }
 
 impl Application {
-    /// Checks the external volumes, and creates the networks.
-    pub(super) async fn prepare(&self) -> Result<(), Error> {
+    pub(super) async fn check_volumes_and_create_networks(&self) -> Result<(), Error> {
         volumes::check_external(&self.connection, &self.project).await?;
         network::create(&self.connection, &self.project).await
     }
@@ -107,7 +105,6 @@ impl Application {
         }
     }
 
-    /// Stops a container if it runs, and starts it.
     pub(super) async fn restart(
         &self,
         container: &local::Container,
@@ -144,11 +141,13 @@ impl Application {
     /// If the directory cannot be opened or locked, the command continues without a lock.
     pub(super) async fn lock_project(&self) -> Result<Option<File>, Error> {
         let lock = File::open(&self.project.directory).ok();
-        let is_locked = |file: &File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-        if lock.as_ref().is_some_and(is_locked) {
+        // If the lock is free, this check also takes it.
+        let is_held_by_another =
+            |file: &File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+        if lock.as_ref().is_some_and(is_held_by_another) {
             output::note("Waiting for another compose command in this directory");
-            while lock.as_ref().is_some_and(is_locked) {
-                tokio::time::sleep(LOCK_PAUSE).await;
+            while lock.as_ref().is_some_and(is_held_by_another) {
+                tokio::time::sleep(LOCK_RETRY_INTERVAL).await;
             }
         }
         self.recover().await?;
@@ -162,7 +161,7 @@ impl Application {
         for container in all.iter().filter(|container| service_of(container).is_some()) {
             if is_leftover(container, &all) {
                 remove(&self.connection, container, AnonymousVolumes::Keep).await?;
-            } else if let Some(name) = container.name.strip_suffix(REPLACED_SUFFIX) {
+            } else if let Some(name) = container.name.strip_suffix(OLD_SUFFIX) {
                 // Another service can have taken the name of an orphan.
                 let name = if all.iter().any(|other| other.name == name) {
                     displaced_name(name, &container.id)
@@ -184,8 +183,8 @@ impl Application {
     }
 }
 
-/// A new name for an orphan whose name another container has taken. The orphan cannot keep the
-/// suffix [`REPLACED_SUFFIX`], because that container needs the same name when it is replaced.
+/// A new name for an orphan whose name another container has taken. The orphan cannot stay
+/// `NAME.replaced`, because the other container gets that name when it is replaced itself.
 pub(super) fn displaced_name(name: &str, id: &str) -> String {
     format!("{name}.{id:.8}")
 }
@@ -204,11 +203,10 @@ pub(super) fn service_of(container: &local::Container) -> Option<&str> {
 }
 
 pub(super) fn is_one_off(container: &local::Container) -> bool {
-    let label = container.labels.get(ONE_OFF_LABEL);
-    label.is_some_and(|value| value == "True")
+    container.labels.get(ONE_OFF_LABEL).is_some_and(|value| value == "True")
 }
 
-/// The number of a container in its service.
+/// The number of a container in its service, from 1.
 pub(super) fn number_of(container: &local::Container) -> Option<u64> {
     container.labels.get(NUMBER_LABEL)?.parse().ok()
 }
@@ -218,11 +216,11 @@ pub(super) fn number_of(container: &local::Container) -> Option<u64> {
 fn is_leftover(container: &local::Container, all: &[local::Container]) -> bool {
     let is_successor = |other: &local::Container| {
         (service_of(other), number_of(other)) == (service_of(container), number_of(container))
-            && !other.name.ends_with(REPLACED_SUFFIX)
-            && !other.name.ends_with(REPLACEMENT_SUFFIX)
+            && !other.name.ends_with(OLD_SUFFIX)
+            && !other.name.ends_with(NEW_SUFFIX)
     };
-    container.name.ends_with(REPLACEMENT_SUFFIX)
-        || container.name.ends_with(REPLACED_SUFFIX) && all.iter().any(is_successor)
+    container.name.ends_with(NEW_SUFFIX)
+        || (container.name.ends_with(OLD_SUFFIX) && all.iter().any(is_successor))
 }
 
 /// All containers of this node without a task, running or not, sorted by name.
@@ -236,7 +234,6 @@ pub(super) async fn all_containers(
     Ok(containers)
 }
 
-/// All containers of a project.
 pub(super) async fn containers(
     connection: &Connection,
     project: &str,
@@ -298,7 +295,7 @@ pub(super) async fn discard(
     Ok(())
 }
 
-/// Stops and removes a container.
+/// Stops and removes a container, and prints a message.
 pub(super) async fn remove(
     connection: &Connection,
     container: &local::Container,

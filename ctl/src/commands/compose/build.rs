@@ -57,8 +57,8 @@ pub(super) struct Build {
 }
 
 impl Build {
-    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let Application { connection, project } = flags.open(host, &self.services).await?;
+    pub(super) async fn run(self, host: &Host, project_flags: &ProjectFlags) -> Result<(), Error> {
+        let Application { connection, project } = project_flags.open(host, &self.services).await?;
         for (flag, value) in [("provenance", &self.provenance), ("sbom", &self.sbom)] {
             if value.as_ref().is_some_and(|value| value != "false") {
                 output::note(format_args!(
@@ -66,8 +66,8 @@ impl Build {
                 ));
             }
         }
-        let flags = self.flags();
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        let build_flags = self.build_flags();
+        let flags: Vec<&str> = build_flags.iter().map(String::as_str).collect();
         let mut built = BuiltServices::default();
         for service in selected_services(&project, &self.services, self.with_dependencies) {
             build(&connection, &project, service, &flags, &mut built).await?;
@@ -75,8 +75,8 @@ impl Build {
         Ok(())
     }
 
-    /// The flags of `swarmctl build` that are added to those of the files.
-    fn flags(&self) -> Vec<String> {
+    /// The flags of `swarmctl build` that are added to those of the compose files.
+    fn build_flags(&self) -> Vec<String> {
         let switches = [
             (self.check, "--check"),
             (self.no_cache, "--no-cache"),

@@ -17,7 +17,7 @@ use compose::Service;
 use proto::local::Container;
 
 use super::application::{
-    AnonymousVolumes, Application, REPLACED_SUFFIX, Timeout, discard, remove, stop,
+    AnonymousVolumes, Application, OLD_SUFFIX, Timeout, discard, remove, stop,
 };
 use super::interrupts::Interrupts;
 use super::plan::{Action, NewContainer, Plan, Step, UpOptions};
@@ -28,7 +28,8 @@ use crate::error::Error;
 use crate::output;
 
 impl Application {
-    /// Makes the containers of services match the files, and starts them.
+    /// Makes the containers of services match the compose files, and starts them. A step changes
+    /// one container. An orphan is a container of a service that the files no longer have.
     pub(super) async fn up(
         &self,
         services: &[&Service],
@@ -37,7 +38,7 @@ impl Application {
     ) -> Result<(), Error> {
         let mut plan = Plan::new(self, options);
         let mut progress = Progress::default();
-        let mut result = interrupts.cancellable(plan.add(services)).await;
+        let mut result = interrupts.cancellable(plan.add_steps(services)).await;
         let steps = &plan.steps;
         if result.is_ok() {
             result = Box::pin(self.apply_steps(steps, options, &mut progress, interrupts)).await;
@@ -49,8 +50,8 @@ impl Application {
         errors.extend(self.undo(steps, &undone, &progress).await);
         for step in progress.kept_steps(steps, &undone) {
             if let Some(old) = progress.set_aside_by(step) {
-                errors
-                    .extend(discard(&self.connection, &old.id, AnonymousVolumes::Keep).await.err());
+                let discarded = discard(&self.connection, &old.id, AnonymousVolumes::Keep).await;
+                errors.extend(discarded.err());
             }
         }
         for orphan in options.orphans.iter().filter(|orphan| progress.is_set_aside(orphan)) {
@@ -82,8 +83,8 @@ impl Application {
                 .await?;
             self.apply_step(step, options.timeout, progress).await?;
             progress.done += 1;
-            // Old containers with common namespaces can only be restored together, so they are kept
-            // until all steps are complete.
+            // The old container is removed now, unless it shares namespaces with that of another
+            // step: those can only be restored together, so they stay until all steps are complete.
             let is_coupled = |other: &Step| {
                 step.owns_namespaces_of(other.service) || other.owns_namespaces_of(step.service)
             };
@@ -109,6 +110,7 @@ impl Application {
         if has_earlier_step(&step.service.name) {
             return Ok(());
         }
+        // A step that is not selected only exists because one of its dependencies changes.
         let waits_for_all = step.is_selected && !options.skips_dependencies;
         for dependency in step.service.dependencies() {
             // Even with `--no-deps`, a dependency is awaited if this `up` has a step for it.
@@ -126,7 +128,7 @@ impl Application {
         timeout: Timeout,
         progress: &mut Progress,
     ) -> Result<(), Error> {
-        self.rename(&container.id, &format!("{}{REPLACED_SUFFIX}", container.name)).await?;
+        self.rename(&container.id, &format!("{}{OLD_SUFFIX}", container.name)).await?;
         progress.set_aside.insert(container.id.clone());
         stop(&self.connection, &container.id, timeout).await
     }

@@ -1,5 +1,5 @@
-//! Secrets and configs that do not come from a file of this machine: they become files that
-//! containers mount.
+//! Secrets and configs (together: contents) whose data is not yet in a file of this machine. They
+//! are stored as files, which containers mount.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown};
@@ -50,6 +50,7 @@ fn store(directory: &Path, file: &ContainerFile) -> std::io::Result<PathBuf> {
     let digest = oci::Digest::of(&[attributes.as_bytes(), file.data.bytes()].concat());
     let path = directory.join(digest.hex());
     files::replace(&path, file.data.bytes())?;
+    // An ID that is not a number leaves the owner or group unchanged.
     let parse_id = |text: &str| text.parse().ok();
     chown(&path, parse_id(&target.uid), parse_id(&target.gid))?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(target.mode))?;

@@ -43,7 +43,7 @@ impl CopyFiles {
         let Some((service, path)) = to else {
             return Box::pin(copy.run(host)).await;
         };
-        // The lookup also fails for a service without containers, even if all are selected below.
+        // Without `--index`, this lookup only ensures that the service has a container.
         let mut targets = vec![existing.container(service, self.index)?];
         if self.index.is_none() {
             let all = existing.containers();

@@ -46,8 +46,8 @@ impl Application {
             }
             DependencyCondition::Completed => {
                 for container in self.containers_of(name).await? {
-                    let containers = self.connection.container(&container.id)?;
-                    let exit = containers.wait(WaitRequest::default()).await?;
+                    let client = self.connection.container(&container.id)?;
+                    let exit = client.wait(WaitRequest::default()).await?;
                     if exit.exit_code != 0 {
                         return Err(Error::Failed(format!(
                             "service {name:?} did not complete: container {} exited with code {}; see \
@@ -61,8 +61,8 @@ impl Application {
         }
     }
 
-    /// Waits until services run and are healthy if they have a health check. Jobs must complete
-    /// instead.
+    /// Waits until services run and are healthy if they have a health check. A service that another
+    /// one waits for to complete (a job) must exit with code 0 instead.
     pub(super) async fn wait_until_ready(&self, services: &[&Service]) -> Result<(), Error> {
         tokio::time::sleep(FIRST_CHECK_DELAY).await;
         // The second round finds the services that have failed during the wait for later services.
@@ -83,8 +83,7 @@ impl Application {
 
     /// Whether a service is a job, which means that another service waits for it to complete.
     pub(super) fn is_job(&self, name: &str) -> bool {
-        let services = self.project.services.iter();
-        services.flat_map(Service::dependencies).any(|dependency| {
+        self.project.services.iter().flat_map(Service::dependencies).any(|dependency| {
             dependency.service == name && dependency.condition == DependencyCondition::Completed
         })
     }

@@ -1,4 +1,5 @@
-//! `swarmctl compose down`
+//! `swarmctl compose down`. Here, an orphan is a container of `compose run`, or of a service that
+//! the compose files no longer have.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use tokio::task::JoinSet;
 use super::application::{
     AnonymousVolumes, Timeout, containers, is_one_off, remove, service_of, stop, warn_of_orphan,
 };
-use super::existing::take_levels;
+use super::existing::take_in_start_order;
 use super::project::{ProjectFlags, is_named};
 use super::{contents, images, network, volumes};
 use crate::connection::connect::{Connection, Host};
@@ -49,8 +50,8 @@ impl Down {
                 services.retain(|service| is_named(&self.services, &service.name));
                 let connection = &application.connection;
                 let project = &application.project;
-                let shared = self.volumes_to_keep(flags, &project.name)?;
-                self.remove(connection, &project.name, Some(project), &shared).await?;
+                let kept_volumes = self.volumes_to_keep(flags, &project.name)?;
+                self.remove(connection, &project.name, Some(project), &kept_volumes).await?;
                 if let Some(removed) = self.rmi {
                     images::remove(connection, project, removed).await?;
                 }
@@ -63,7 +64,7 @@ impl Down {
         let needs_files = flags.selects_files()
             || !self.services.is_empty()
             || self.rmi.is_some()
-            || self.volumes && flags.has_files()?;
+            || (self.volumes && flags.has_files()?);
         match flags.explicit_name(host).await? {
             Some(name) if !needs_files => {
                 self.remove(&host.connect().await?, &name, None, &[]).await
@@ -80,17 +81,16 @@ impl Down {
         }
         let mut others = flags.read_all_profiles(name)?;
         others.services.retain(|service| !self.services.contains(&service.name));
-        let volumes = others.local_volumes().into_iter();
-        Ok(volumes.map(|(name, _)| name).collect())
+        Ok(others.local_volumes().into_iter().map(|(name, _)| name).collect())
     }
 
-    /// Removes the objects of a project. The volumes in `shared` stay.
+    /// Removes the objects of the project `name`. `project` is `None` if its files cannot be read.
     async fn remove(
         &self,
         connection: &Connection,
         name: &str,
         project: Option<&Project>,
-        shared: &[String],
+        kept_volumes: &[String],
     ) -> Result<(), Error> {
         let mut remaining = containers(connection, name).await?;
         // Dependents stop first. Without files, all stop at once.
@@ -106,10 +106,9 @@ impl Down {
                 remove_all(connection, orphans.collect(), AnonymousVolumes::Keep, self.timeout)
                     .await?;
             }
-            groups = take_levels(project, &mut remaining);
+            groups = take_in_start_order(project, &mut remaining);
             groups.reverse();
-            let orphans = remaining.iter().filter(|container| is_orphan(container));
-            orphans.for_each(warn_of_orphan);
+            remaining.iter().filter(|container| is_orphan(container)).for_each(warn_of_orphan);
         } else {
             groups.push(std::mem::take(&mut remaining));
         }
@@ -127,7 +126,7 @@ impl Down {
         if self.volumes {
             // If only some services are removed, the volumes of the remaining containers stay.
             let users: &[Container] = if self.services.is_empty() { &[] } else { &remaining[..] };
-            volumes::remove(connection, name, project, &mounted, users, shared).await?;
+            volumes::remove(connection, name, project, &mounted, users, kept_volumes).await?;
         }
         Ok(())
     }

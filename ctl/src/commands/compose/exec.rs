@@ -32,12 +32,13 @@ pub(super) struct Exec {
 }
 
 impl Exec {
-    pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let services = [self.service.clone()];
-        let application = project.open_without_contents(host, &services).await?;
+        let application = flags.open_without_contents(host, &services).await?;
         let name = &self.service;
         let mut running = application.containers_of(name).await?.into_iter().filter(is_running);
-        let container = running.find(|container| number_of(container) == Some(self.index)).ok_or_else(|| {
+        let found = running.find(|container| number_of(container) == Some(self.index));
+        let container = found.ok_or_else(|| {
             Error::Failed(format!(
                 "service {name:?} has no running container {}: run \"swarmctl compose up -d {name}\"",
                 self.index

@@ -11,7 +11,6 @@ use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
 
-/// Containers of services.
 pub(super) struct Existing {
     pub(super) connection: Connection,
     /// The containers in start order. Those of one level only depend on earlier levels.
@@ -19,7 +18,7 @@ pub(super) struct Existing {
 }
 
 impl Existing {
-    /// The containers of the named services, or of all.
+    /// The containers of the named services, or of all if `services` is empty.
     pub(super) async fn find(
         host: &Host,
         flags: &ProjectFlags,
@@ -39,7 +38,7 @@ impl Existing {
     ) -> Result<(Self, Option<Project>), Error> {
         let name = flags.explicit_name(host).await?;
         let opened = flags.open_without_contents(host, services).await;
-        let Some(name) = name.filter(|_| !flags.selects_files()) else {
+        let (Some(name), false) = (name, flags.selects_files()) else {
             let application = opened?;
             return Ok((Self::of(&application).await?, Some(application.project)));
         };
@@ -47,8 +46,10 @@ impl Existing {
             Ok(application) => (application.connection, Some(application.project)),
             Err(_) => (host.connect().await?, None),
         };
-        let mut unplaced = service_containers(&connection, &name).await?;
-        let exists = |name: &str| unplaced.iter().any(|other| service_of(other) == Some(name));
+        let mut remaining = service_containers(&connection, &name).await?;
+        let exists = |service: &str| {
+            remaining.iter().any(|container| service_of(container) == Some(service))
+        };
         let unknown = services.iter().find(|service| !exists(service));
         if let (Some(service), None) = (unknown, &project) {
             return Err(Error::Usage(format!(
@@ -56,26 +57,26 @@ impl Existing {
             )));
         }
         let mut levels = match &project {
-            Some(project) => take_levels(project, &mut unplaced),
+            Some(project) => take_in_start_order(project, &mut remaining),
             None => vec![],
         };
         // Without files, the order of creation is a valid start order: a container is created after
         // those whose namespaces it shares.
-        unplaced.sort_by_key(|container| container.created);
-        levels.push(unplaced);
+        remaining.sort_by_key(|container| container.created);
+        levels.push(remaining);
         Ok((Self { connection, levels }, project))
     }
 
-    /// The containers of all enabled services.
+    /// The containers of all enabled services: those without a profile, or with an active one.
     pub(super) async fn of(application: &Application) -> Result<Self, Error> {
         let connection = application.connection.clone();
         let project = &application.project;
         let mut all = service_containers(&connection, &project.name).await?;
-        let levels = take_levels(project, &mut all);
+        let levels = take_in_start_order(project, &mut all);
         Ok(Self { connection, levels })
     }
 
-    /// Keeps the containers of the named services, or all of them.
+    /// Keeps the containers of the named services, or all of them if `services` is empty.
     pub(super) fn only(mut self, services: &[String]) -> Self {
         for level in &mut self.levels {
             level.retain(|container| is_named(services, service_of(container).unwrap_or_default()));
@@ -139,7 +140,10 @@ impl Existing {
 }
 
 /// Moves the containers of the enabled services out of `all`, grouped into levels in start order.
-pub(super) fn take_levels(project: &Project, all: &mut Vec<Container>) -> Vec<Vec<Container>> {
+pub(super) fn take_in_start_order(
+    project: &Project,
+    all: &mut Vec<Container>,
+) -> Vec<Vec<Container>> {
     let mut levels = vec![];
     for level in project.start_levels() {
         let is_in_level = |name: &str| level.iter().any(|service| service.name == name);

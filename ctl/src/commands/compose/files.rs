@@ -11,7 +11,6 @@ use compose::{Input, Project, Source};
 use crate::error::Error;
 use crate::output;
 
-/// The directory at which relative paths start.
 pub(crate) fn current_directory() -> Result<PathBuf, Error> {
     std::env::current_dir().map_err(|source| Error::File { path: ".".into(), source })
 }

@@ -19,8 +19,11 @@ use crate::output;
 /// Delay after the exit of a container before checking whether it has restarted.
 const RESTART_CHECK_DELAY: Duration = Duration::from_millis(200);
 
-/// IDs of containers, with prefixes for their output.
-type Sources = Vec<(String, String)>;
+/// A container whose output is printed.
+pub(super) struct LogSource {
+    id: String,
+    pub(super) prefix: String,
+}
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct Prefixes {
@@ -33,7 +36,7 @@ pub(super) struct Prefixes {
 }
 
 impl Prefixes {
-    pub(super) fn sources(self, containers: &[&Container]) -> Sources {
+    pub(super) fn sources(self, containers: &[&Container]) -> Vec<LogSource> {
         let names = containers.iter().map(|container| &container.name);
         let width = names.map(|name| name.chars().count()).max().unwrap_or(0);
         let mut sources = vec![];
@@ -43,22 +46,22 @@ impl Prefixes {
             } else {
                 format!("{:<width$} | ", container.name)
             };
-            sources.push((container.id.clone(), prefix));
+            sources.push(LogSource { id: container.id.clone(), prefix });
         }
         sources
     }
 }
 
-/// Prints the logs of containers.
+/// Prints the logs of containers. `logs` has the flags that format each line.
 pub(super) async fn print(
     connection: &Connection,
-    sources: Sources,
+    sources: Vec<LogSource>,
     options: LogOptions,
     logs: Logs,
 ) -> Result<(), Error> {
     let logs = Arc::new(logs);
     let mut readers = JoinSet::new();
-    for (id, prefix) in sources {
+    for LogSource { id, prefix } in sources {
         let connection = connection.clone();
         let logs = logs.clone();
         readers.spawn(async move {
@@ -99,12 +102,12 @@ pub(super) async fn until_end(
     is_final: impl Fn(i32) -> bool,
 ) -> Result<Option<i32>, Error> {
     let id = container.id.as_str();
-    let mut since = since.0;
+    let mut since_ns = since.0;
     loop {
-        let options = LogOptions { follow: true, since, ..LogOptions::default() };
+        let options = LogOptions { follow: true, since: since_ns, ..LogOptions::default() };
         let mut print = |prefix: &str, line: &LogLine| -> Result<(), Error> {
             // After a restart, reading resumes one nanosecond after the last printed line.
-            since = since.max(line.timestamp + 1);
+            since_ns = since_ns.max(line.timestamp + 1);
             let stream = if line.stream == i32::from(LogStream::Stderr) {
                 output::Stream::Stderr
             } else {
@@ -115,8 +118,7 @@ pub(super) async fn until_end(
         if let Some(prefix) = prefix {
             read(connection, id, options, |line| print(prefix, line)).await?;
         }
-        let exit = connection.container(id)?.wait(WaitRequest::default()).await;
-        let exit = match exit {
+        let exit = match connection.container(id)?.wait(WaitRequest::default()).await {
             Ok(exit) => exit,
             Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
             Err(status) => return Err(status.into()),
@@ -129,8 +131,8 @@ pub(super) async fn until_end(
         }
         tokio::time::sleep(RESTART_CHECK_DELAY).await;
         let request = proto::local::ListRequest::default();
-        let running = connection.local_containers()?.list(request).await?;
-        let mut running = running.containers.iter().filter(|container| is_running(container));
+        let listed = connection.local_containers()?.list(request).await?;
+        let mut running = listed.containers.iter().filter(|container| is_running(container));
         if !running.any(|container| container.id == id) {
             return Ok(Some(code));
         }

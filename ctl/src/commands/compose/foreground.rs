@@ -33,19 +33,19 @@ pub(super) struct Foreground {
 
 impl Foreground {
     /// Whether the end of a container can end the application.
-    pub(super) fn aborts(&self) -> bool {
+    pub(super) fn can_abort(&self) -> bool {
         self.abort_on_container_exit
             || self.abort_on_container_failure
             || self.exit_code_from.is_some()
     }
 
-    /// Whether an exit of `service` with this code ends the application. The success of a job does
-    /// not, because other services wait for it, unless `--exit-code-from` names the job.
+    /// Whether an exit of `service` with this code ends the application. A job is a service whose
+    /// completion others wait for, so its success only counts if `--exit-code-from` names it.
     fn aborts_at(&self, service: &str, is_job: bool, code: i32) -> bool {
         let at_any_exit = self.abort_on_container_exit
-            || self.exit_code_from.is_some() && !self.abort_on_container_failure;
+            || (self.exit_code_from.is_some() && !self.abort_on_container_failure);
         let is_awaited_job = is_job && self.exit_code_from.as_deref() != Some(service);
-        self.aborts() && code != 0 || at_any_exit && !is_awaited_job
+        (self.can_abort() && code != 0) || (at_any_exit && !is_awaited_job)
     }
 
     /// Prints the output of services since a time until all of them have ended. An interrupt stops
@@ -104,11 +104,11 @@ impl Foreground {
             shown.any(|service| service_of(container) == Some(service.name.as_str()))
         };
         let mut containers: Vec<&Container> = existing.containers().collect();
-        containers.retain(|container| self.aborts() || is_shown(container));
+        containers.retain(|container| self.can_abort() || is_shown(container));
         let sources = self.prefixes.sources(&containers);
         let mut followers = JoinSet::new();
-        for (container, (_, prefix)) in containers.into_iter().zip(sources) {
-            let prefix = is_shown(container).then_some(prefix);
+        for (container, source) in containers.into_iter().zip(sources) {
+            let prefix = is_shown(container).then_some(source.prefix);
             let connection = existing.connection.clone();
             let container = container.clone();
             let service = service_of(&container).unwrap_or_default().to_owned();
@@ -125,7 +125,7 @@ impl Foreground {
     }
 
     /// Ends with the code of the service of `--exit-code-from`, or else with that of `cause`: the
-    /// service whose exit has aborted the application, and its exit code.
+    /// service whose exit has aborted the application, and its exit code. With neither, it is 0.
     async fn exit(
         &self,
         application: &Application,

@@ -52,6 +52,7 @@ impl Images {
         let mut seen = BTreeSet::new();
         for container in existing.containers() {
             let id = &container.image_id;
+            // `--quiet` prints only IDs, so each image appears once.
             if self.quiet && !seen.insert(id) {
                 continue;
             }
@@ -82,7 +83,7 @@ impl Images {
 /// The images that `down` removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Removed {
-    // Those that are built without a name in the files
+    // Images that are built for services without the key `image`.
     Local,
     All,
 }

@@ -11,22 +11,22 @@ use super::contents;
 use crate::error::Error;
 use crate::output::object;
 
-/// The digest of the service that Docker Compose calculates, or the value of [`OWN_HASH_LABEL`] if
-/// that digest is unknown.
-const HASH_LABEL: &str = "com.docker.compose.config-hash";
-/// A digest of the spec, which also covers the contents of secrets.
+/// The hash of the service as Docker Compose calculates it, or the value of [`OWN_HASH_LABEL`] if
+/// `swarmctl` cannot reproduce that hash.
+const DOCKER_HASH_LABEL: &str = "com.docker.compose.config-hash";
+/// The hash that `swarmctl` calculates of the spec, which also covers the contents of secrets.
 const OWN_HASH_LABEL: &str = "swarm.compose.hash";
 const IMAGE_LABEL: &str = "com.docker.compose.image";
 
-/// Writes and mounts the secrets and configs of a container, adds the labels with its hash and
-/// origin, and exposes its published ports.
+/// Writes and mounts the secrets and configs of a container, and exposes its published ports. Adds
+/// labels with its hash, and with its origin: the files and directory of the project.
 pub(super) fn finish_spec(
     project: &Project,
     service: &Service,
     container: &mut Container,
 ) -> Result<(), Error> {
     contents::write(&project.name, container)?;
-    let hash = hash(&container.spec);
+    let hash = own_hash(&container.spec);
     project.add_origin(service, container);
     // Docker's clients also list each published port as exposed, and reverse proxies rely on that.
     let spec = &mut container.spec;
@@ -38,7 +38,7 @@ pub(super) fn finish_spec(
         }
     }
     let task = std::sync::Arc::make_mut(&mut container.spec.task);
-    for label in [HASH_LABEL, OWN_HASH_LABEL] {
+    for label in [DOCKER_HASH_LABEL, OWN_HASH_LABEL] {
         task.container.labels.insert(label.to_owned(), hash.clone());
     }
     Ok(())
@@ -55,10 +55,10 @@ pub(super) fn add_for_docker(
     let spec = &mut container.spec;
     let hash = docker_hash(project, service, spec);
     let labels = &mut std::sync::Arc::make_mut(&mut spec.task).container.labels;
-    labels.extend(hash.map(|hash| (HASH_LABEL.to_owned(), hash)));
+    labels.extend(hash.map(|hash| (DOCKER_HASH_LABEL.to_owned(), hash)));
     labels.insert(IMAGE_LABEL.to_owned(), image_id.to_owned());
     for endpoint in &mut spec.networks {
-        // The network of `network_mode` has no aliases.
+        // An endpoint without aliases comes from `network_mode`, and must not get any.
         if !endpoint.aliases.is_empty() && !endpoint.aliases.contains(&container.name) {
             endpoint.aliases.insert(0, container.name.clone());
         }
@@ -78,8 +78,8 @@ pub(super) async fn has_settings(
     if let Some(found) = old.labels.get(OWN_HASH_LABEL) {
         return Ok(Some(found) == wanted_hash);
     }
-    // Earlier releases have stored their hash in the label of Docker Compose.
-    let found = old.labels.get(HASH_LABEL);
+    // Older releases of `swarmctl` stored their own hash in the label of Docker Compose.
+    let found = old.labels.get(DOCKER_HASH_LABEL);
     if found == wanted_hash {
         return Ok(true);
     }
@@ -97,19 +97,17 @@ pub(super) async fn has_settings(
         mount.source.is_empty()
             || at_target.any(|found| found.name == mount.source || found.source == mount.source)
     };
-    let mut endpoints = wanted.networks.iter();
     Ok(container.mounts.iter().all(is_mounted)
-        && endpoints.all(|endpoint| old.networks.contains(&endpoint.network)))
+        && wanted.networks.iter().all(|endpoint| old.networks.contains(&endpoint.network)))
 }
 
 fn docker_hash(project: &Project, service: &Service, spec: &LocalSpec) -> Option<String> {
-    let form = project.docker_form(service, spec)?;
-    Some(oci::Digest::of(form.as_bytes()).hex())
+    let json = project.docker_form(service, spec)?;
+    Some(oci::Digest::of(json.as_bytes()).hex())
 }
 
-/// A digest of the settings. If it changes between releases, the next `up` replaces every
-/// container.
-fn hash(spec: &LocalSpec) -> String {
+/// If this hash changes between releases, the next `up` replaces every container.
+fn own_hash(spec: &LocalSpec) -> String {
     oci::Digest::of(&local::ContainerSpec::from(spec).encode_to_vec()).hex()
 }
 
@@ -148,7 +146,7 @@ volumes: {data: }
         };
         let project = Machine::default().load(&input).unwrap();
         let services = project.services.iter();
-        let hashes = services.map(|service| hash(&project.container(service, 1).spec));
+        let hashes = services.map(|service| own_hash(&project.container(service, 1).spec));
         assert_eq!(
             hashes.collect::<Vec<_>>(),
             [

@@ -83,6 +83,7 @@ impl Start {
         for service in &self.services {
             existing.container(service, None)?;
         }
+        // Without the compose files, the dependencies are unknown, and nothing is awaited.
         let application =
             project.map(|project| Application { connection: existing.connection.clone(), project });
         for container in existing.containers().filter(|container| !is_running(container)) {
@@ -99,14 +100,14 @@ impl Start {
         Ok(())
     }
 
-    /// The named services with those that they depend on.
+    /// The named services with those that they depend on. An empty list selects all services.
     fn needed_services(&self, project: Option<&Project>) -> Vec<String> {
-        match project.filter(|_| !self.services.is_empty()) {
-            Some(project) => {
+        match project {
+            Some(project) if !self.services.is_empty() => {
                 let needed_services = project.with_dependencies(&self.services).into_iter();
                 needed_services.map(|service| service.name.clone()).collect()
             }
-            None => self.services.clone(),
+            Some(_) | None => self.services.clone(),
         }
     }
 }

@@ -60,8 +60,8 @@ fn project_row(name: &str, containers: &[&Container]) -> Row {
         let paths = lists.flat_map(|list| list.split(','));
         files.extend(paths.filter(|path| seen.insert(*path)));
     }
-    let counts = counts.iter().map(|(state, count)| format!("{state}({count})"));
-    let status = counts.collect::<Vec<_>>().join(", ");
+    let texts = counts.iter().map(|(state, count)| format!("{state}({count})"));
+    let status = texts.collect::<Vec<_>>().join(", ");
     row(&COLUMNS, [name.into(), status.into(), files.join(",").into()])
 }
 

@@ -15,8 +15,7 @@ pub(super) async fn create(connection: &Connection, project: &Project) -> Result
     let networks = connection.local_networks()?;
     let existing = list(connection).await?;
     for (spec, is_external) in project.local_networks() {
-        let found = existing.iter().find(|found| found.spec.name == spec.name);
-        match found {
+        match existing.iter().find(|found| found.spec.name == spec.name) {
             None if is_external => {
                 return Err(Error::Failed(format!(
                     "network {:?} does not exist: create it with \"swarmctl network create --scope local {0}\"",
@@ -68,26 +67,29 @@ fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
     comparable(found) != comparable(wanted)
 }
 
-/// Removes the networks that a project has created and that its enabled services use; without
-/// files, all that it has created. A network stays if a running or a `remaining` container uses it.
+/// Removes the networks that the project `name` has created and that its enabled services use, or
+/// all of its networks if its files cannot be read (`project` is `None`). A network stays if a
+/// running or a `remaining` container uses it.
 pub(super) async fn remove(
     connection: &Connection,
     name: &str,
     project: Option<&Project>,
     remaining: &[proto::local::Container],
 ) -> Result<(), Error> {
-    let used = project.map(Project::local_networks);
+    let declared = project.map(Project::local_networks);
     for network in list(connection).await? {
         let spec = &network.spec;
         let declares_network =
             |(own, is_external): &(NetworkSpec, bool)| own.name == spec.name && !is_external;
-        let is_declared = used.as_ref().is_none_or(|used| used.iter().any(declares_network));
+        let is_declared =
+            declared.as_ref().is_none_or(|networks| networks.iter().any(declares_network));
         if !is_declared || !is_of_project(name, spec.labels.get(PROJECT_LABEL)) {
             continue;
         }
-        let mut remaining = remaining.iter();
-        let stopped = remaining.find(|container| container.networks.contains(&spec.name));
-        if let Some(user) = network.user.as_ref().or(stopped.map(|container| &container.name)) {
+        let stopped = remaining.iter().find(|container| container.networks.contains(&spec.name));
+        if let Some(user) =
+            network.running_container.as_ref().or(stopped.map(|container| &container.name))
+        {
             output::note(format_args!("Network {} remains: container {user} uses it", spec.name));
             continue;
         }
@@ -98,15 +100,13 @@ pub(super) async fn remove(
     Ok(())
 }
 
-/// A network of this node.
 pub(super) struct ListedNetwork {
     id: String,
     pub(super) spec: NetworkSpec,
-    /// The name of a container that runs on it.
-    user: Option<String>,
+    /// The name of any container that runs on it.
+    running_container: Option<String>,
 }
 
-/// All networks of this node.
 pub(super) async fn list(connection: &Connection) -> Result<Vec<ListedNetwork>, Error> {
     let listed = connection.local_networks()?.list(ListNetworksRequest {}).await?;
     let networks =
@@ -115,7 +115,7 @@ pub(super) async fn list(connection: &Connection) -> Result<Vec<ListedNetwork>, 
             Ok(ListedNetwork {
                 id: network.id,
                 spec: NetworkSpec::try_from(network.spec.unwrap_or_default())?,
-                user: endpoints.pop().map(|endpoint| endpoint.container_name),
+                running_container: endpoints.pop().map(|endpoint| endpoint.container_name),
             })
         });
     networks.collect()

@@ -8,22 +8,22 @@ use proto::local;
 use types::container_spec::{Mount, MountKind};
 use types::local::{LocalSpec, NetworkMode};
 
-use super::application::{Application, REPLACEMENT_SUFFIX, Timeout, all_containers, number_of};
+use super::application::{Application, NEW_SUFFIX, Timeout, all_containers, number_of};
 use super::{labels, volumes};
 use crate::commands::container::ls::is_running;
 use crate::commands::container::new::Image;
 use crate::error::Error;
 use crate::output::object;
 
-/// Options of `up`.
 #[derive(Debug, Default)]
 pub(super) struct UpOptions {
     /// Whether containers are replaced although their settings are unchanged.
-    pub(super) is_forced: bool,
+    pub(super) always_replaces: bool,
     /// Whether existing containers stay although their settings have changed.
-    pub(super) keeps_containers: bool,
-    /// Whether services start without waiting for those that are not selected.
+    pub(super) never_replaces: bool,
+    /// Whether services start without waiting for dependencies that this `up` does not start.
     pub(super) skips_dependencies: bool,
+    /// Whether the progress of image downloads is hidden.
     pub(super) is_quiet: bool,
     pub(super) timeout: Timeout,
     /// Containers of removed services. They stop first, to free their ports and names.
@@ -50,10 +50,11 @@ pub(super) enum Action {
 /// A container that has not run yet.
 pub(super) struct NewContainer {
     pub(super) id: String,
+    /// Its number in the service, from 1.
     pub(super) number: u64,
     /// The name that it must have when it starts.
     pub(super) name: String,
-    /// Whether it already has that name. Otherwise, its name ends with [`REPLACEMENT_SUFFIX`].
+    /// Whether it already has that name. Otherwise, its name ends with [`NEW_SUFFIX`].
     pub(super) has_final_name: bool,
     /// Whether it has a writable volume or bind mount, or the volumes of another container.
     pub(super) has_data: bool,
@@ -80,8 +81,8 @@ impl Step<'_> {
         other.namespace_owners().any(|name| name == self.service.name)
     }
 
-    /// Whether the containers of a later service must be replaced because of this step. A reference
-    /// to a service means its container number 1.
+    /// Whether a later service must be replaced, because it refers to the container that this step
+    /// replaces. A reference such as `volumes_from` always means container number 1 of a service.
     fn outdates(&self, other: &Service) -> bool {
         self.new_container().is_some_and(|new| new.number == 1)
             && other.references().any(|name| name == self.service.name)
@@ -113,26 +114,23 @@ pub(super) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     pub(super) fn new(application: &'a Application, options: &'a UpOptions) -> Self {
-        let orphans = options.orphans.iter();
         Self {
             steps: vec![],
             application,
             options,
             ids_by_name: BTreeMap::new(),
-            occupied_names: orphans.map(|orphan| orphan.name.clone()).collect(),
+            occupied_names: options.orphans.iter().map(|orphan| orphan.name.clone()).collect(),
         }
     }
 
     /// Adds steps for the `selected` services, and for running containers of others that they
     /// affect. After an error, `steps` has the containers created so far, for their removal.
-    pub(super) async fn add(&mut self, selected: &[&Service]) -> Result<(), Error> {
+    pub(super) async fn add_steps(&mut self, selected: &[&Service]) -> Result<(), Error> {
         let all = all_containers(&self.application.connection).await?;
-        let ids = all.into_iter().map(|container| (container.name, container.id));
-        self.ids_by_name = ids.collect();
+        self.ids_by_name = all.into_iter().map(|found| (found.name, found.id)).collect();
         for service in self.application.project.start_order() {
             let existing = self.application.containers_of(&service.name).await?;
-            let names = existing.iter().map(|container| container.name.clone());
-            self.occupied_names.extend(names);
+            self.occupied_names.extend(existing.iter().map(|container| container.name.clone()));
             if selected.iter().any(|other| other.name == service.name) {
                 self.add_selected(service, existing).await?;
             } else {
@@ -156,10 +154,10 @@ impl<'a> Plan<'a> {
         for number in 1..=service.scale() {
             let index = existing.iter().position(|old| number_of(old) == Some(number));
             let old = index.map(|index| existing.swap_remove(index));
-            let container = self.container(service, number)?;
+            let container = self.wanted_container(service, number)?;
             let is_kept = match &old {
-                Some(_) if self.options.keeps_containers => true,
-                Some(old) if !is_outdated && !self.options.is_forced => {
+                Some(_) if self.options.never_replaces => true,
+                Some(old) if !is_outdated && !self.options.always_replaces => {
                     self.is_current(service, old, &container, &image).await?
                 }
                 Some(_) | None => false,
@@ -180,6 +178,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
+    /// Adds steps for a service that is not selected, if earlier steps affect its containers.
     async fn add_affected(
         &mut self,
         service: &'a Service,
@@ -189,10 +188,10 @@ impl<'a> Plan<'a> {
         let is_restarted = self.steps.iter().any(|step| step.restarts(service));
         for old in existing.into_iter().filter(is_running) {
             let action = match number_of(&old) {
-                Some(number) if is_outdated && !self.options.keeps_containers => {
+                Some(number) if is_outdated && !self.options.never_replaces => {
                     let image = self.application.image(service, self.options.is_quiet)?;
                     image.obtain().await?;
-                    let container = self.container(service, number)?;
+                    let container = self.wanted_container(service, number)?;
                     self.create(service, container, number, Some(&old), &image).await?
                 }
                 _ if is_restarted => Action::Restart,
@@ -203,8 +202,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    /// A container as the files describe it.
-    fn container(&self, service: &Service, number: u64) -> Result<Container, Error> {
+    fn wanted_container(&self, service: &Service, number: u64) -> Result<Container, Error> {
         let project = &self.application.project;
         let mut container = project.container(service, number);
         labels::finish_spec(project, service, &mut container)?;
@@ -233,21 +231,20 @@ impl<'a> Plan<'a> {
             return Ok(true);
         }
         let client = self.application.connection.container(&old.id)?;
-        let host = object::described(&client).await?.host_config;
+        let host_config = object::described(&client).await?.host_config;
         let mut found = LocalSpec {
-            network_mode: NetworkMode::new(&host.network_mode),
-            pid_mode: host.pid_mode.parse().unwrap_or_default(),
-            ipc_mode: host.ipc_mode.parse().unwrap_or_default(),
+            network_mode: NetworkMode::new(&host_config.network_mode),
+            pid_mode: host_config.pid_mode.parse().unwrap_or_default(),
+            ipc_mode: host_config.ipc_mode.parse().unwrap_or_default(),
             ..LocalSpec::default()
         };
-        let mut ids = found.namespace_owners();
-        // `with_ids` has replaced all names, so each key is the ID of a container, or its
-        // beginning.
+        let mut found_ids = found.namespace_owners();
+        // `with_ids` has replaced all names, so each key is a container's ID or a prefix of it.
         let has_namespaces = spec
             .namespace_owners()
-            .all(|key| ids.next().is_some_and(|id| id.starts_with(key.as_str())));
+            .all(|key| found_ids.next().is_some_and(|id| id.starts_with(key.as_str())));
         // Earlier releases stored names instead of IDs in `volumes_from`.
-        let sources = host.volumes_from.iter().map(|source| self.with_id(source));
+        let sources = host_config.volumes_from.iter().map(|source| self.name_to_id(source));
         Ok(has_namespaces && sources.eq(spec.volumes_from))
     }
 
@@ -255,16 +252,16 @@ impl<'a> Plan<'a> {
     /// containers. Links keep their names, because they follow a name to its new container.
     fn with_ids(&self, mut spec: LocalSpec) -> LocalSpec {
         for key in spec.namespace_owners() {
-            *key = self.with_id(key);
+            *key = self.name_to_id(key);
         }
         for source in &mut spec.volumes_from {
-            *source = self.with_id(source);
+            *source = self.name_to_id(source);
         }
         spec
     }
 
     /// Replaces the name in `NAME[:MODE]` by the ID of that container, if it is known.
-    fn with_id(&self, text: &str) -> String {
+    fn name_to_id(&self, text: &str) -> String {
         let (name, mode) = text.split_at(text.find(':').unwrap_or(text.len()));
         format!("{}{mode}", self.ids_by_name.get(name).map_or(name, String::as_str))
     }
@@ -294,7 +291,7 @@ impl<'a> Plan<'a> {
         let name = container.name.clone();
         let has_final_name = !self.occupied_names.contains(&name);
         if !has_final_name {
-            container.name.push_str(REPLACEMENT_SUFFIX);
+            container.name.push_str(NEW_SUFFIX);
         }
         let created = Box::pin(self.application.create(image, container))
             .await

@@ -42,6 +42,7 @@ impl Port {
             let port: PublishedPort = port.clone().try_into()?;
             let matches =
                 port.target_port == self.port && port.protocol.to_string() == self.protocol;
+            // The published port is 0 if the port is only exposed.
             if matches && port.published_port != 0 {
                 let ip = port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
                 return Ok(output::line(SocketAddr::new(ip, port.published_port))?);

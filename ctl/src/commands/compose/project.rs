@@ -44,8 +44,8 @@ impl ProjectFlags {
         open(host, self.input(services)?).await
     }
 
-    /// Like [`Self::open`], for a command that creates no containers. It also works if their
-    /// secrets or variables are gone.
+    /// Like [`Self::open`], for a command that creates no containers. It does not read contents
+    /// (secrets, configs and environment files of services), so it also works if they are gone.
     pub(super) async fn open_without_contents(
         &self,
         host: &Host,
@@ -121,6 +121,7 @@ async fn open(host: &Host, mut input: Input) -> Result<Application, Error> {
     }
     let project = machine.load(&input)?;
     for name in &input.services {
+        // Fails for an unknown service.
         find_service(&project, name)?;
     }
     let connection = host.connect().await?;
@@ -151,11 +152,11 @@ async fn name_on_node(host: &Host, written: String) -> Result<String, Error> {
     // A volume that the user has created or restored has no label, so its name prefix counts too.
     let prefix = format!("{written}_");
     let has_volume = volumes.iter().any(|volume| volume.name.starts_with(&prefix));
-    let exists = projects.contains(&&written) || has_volume && !projects.contains(&&lower);
-    Ok(if exists { written } else { lower })
+    let is_in_use = projects.contains(&&written) || (has_volume && !projects.contains(&&lower));
+    Ok(if is_in_use { written } else { lower })
 }
 
-/// The named services in the order in which they start, or all of them.
+/// The named services, or all if `names` is empty, in the order in which they start.
 pub(super) fn selected_services<'p>(
     project: &'p Project,
     names: &[String],
@@ -172,14 +173,9 @@ pub(super) fn is_named(names: &[String], service: &str) -> bool {
 }
 
 pub(super) fn find_service<'p>(project: &'p Project, name: &str) -> Result<&'p Service, Error> {
-    let mut services = project.services.iter();
-    services.find(|service| service.name == name).ok_or_else(|| {
-        let names = project
-            .services
-            .iter()
-            .map(|service| service.name.as_str())
-            .collect::<Vec<_>>()
-            .join(", ");
+    project.services.iter().find(|service| service.name == name).ok_or_else(|| {
+        let known = project.services.iter().map(|service| service.name.as_str());
+        let names = known.collect::<Vec<_>>().join(", ");
         Error::Usage(format!(
             "service {name:?} does not exist, or its profile is not enabled: use {names}"
         ))

@@ -40,6 +40,7 @@ pub(super) struct Ps {
 
 impl Ps {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        // With an explicit project name, the files are only needed for `--orphans=false`.
         let (name, project) = match flags.explicit_name(host).await? {
             Some(name) if self.orphans => (name, None),
             Some(_) | None => {
@@ -48,7 +49,7 @@ impl Ps {
             }
         };
         let mut list = self.list.with_filter("label", &format!("{PROJECT_LABEL}={name}"));
-        // Filters apply before `--last` counts, so a single service is selected by a filter.
+        // A single service becomes a filter, so that `--last` counts only its containers.
         if let [service] = &self.names[..] {
             list = list.with_filter("label", &format!("{SERVICE_LABEL}={service}"));
         }
@@ -59,8 +60,7 @@ impl Ps {
         // Containers of `compose run` are only shown with `--all` or `--status`.
         if !list.shows_all() && self.status.is_empty() {
             containers.retain(|container| {
-                let label = container.labels.get(ONE_OFF_LABEL);
-                label.is_none_or(|value| value != "True")
+                container.labels.get(ONE_OFF_LABEL).is_none_or(|value| value != "True")
             });
         }
         containers.retain(|container| {

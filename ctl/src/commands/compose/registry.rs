@@ -65,17 +65,19 @@ impl Pull {
         let services = selected_services(&application.project, &self.services, self.include_deps);
         let building_services =
             application.project.services.iter().filter(|service| service.build.is_some());
-        let built: BTreeSet<&str> = building_services.map(compose::Service::image).collect();
+        let buildable: BTreeSet<&str> = building_services.map(compose::Service::image).collect();
         let mut seen = BTreeSet::new();
         let mut errors = vec![];
         for service in services {
             let name = service.image();
-            let is_built = built.contains(name);
-            let never_pulls = self
-                .policy
-                .map_or(service.pull == compose::Pull::Never, |policy| policy == PullPolicy::Never);
+            let is_buildable = buildable.contains(name);
+            let never_pulls = match self.policy {
+                Some(policy) => policy == PullPolicy::Never,
+                None => service.pull == compose::Pull::Never,
+            };
+            // Without the key `image`, the name is generated, and no registry has it.
             let is_skipped =
-                never_pulls || !service.names_image || is_built && self.ignore_buildable;
+                never_pulls || !service.names_image || (is_buildable && self.ignore_buildable);
             if is_skipped || !seen.insert(name) {
                 continue;
             }
@@ -85,7 +87,7 @@ impl Pull {
                 Ok(()) if self.quiet => {}
                 Ok(()) => output::note(format_args!("Image {name} is up to date")),
                 // A buildable image need not be in a registry, so its failure is only a warning.
-                Err(error) if is_built || self.ignore_pull_failures => warn(name, &error),
+                Err(error) if is_buildable || self.ignore_pull_failures => warn(name, &error),
                 Err(error) => errors.push(Error::Failed(format!("image {name}: {error}"))),
             }
         }
@@ -99,7 +101,7 @@ impl Push {
         let mut seen = BTreeSet::new();
         let mut errors = vec![];
         for service in selected_services(&application.project, &self.services, self.include_deps) {
-            let Some(build) = service.build.as_ref().filter(|_| service.names_image) else {
+            let (Some(build), true) = (&service.build, service.names_image) else {
                 let name = &service.name;
                 output::note(format_args!(
                     "Service {name} skipped: it needs \"build\" and \"image\""

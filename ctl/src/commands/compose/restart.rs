@@ -28,11 +28,12 @@ pub(super) struct Restart {
 }
 
 impl Restart {
-    pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
-        let application = project.open_without_contents(host, &self.services).await?;
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        let application = flags.open_without_contents(host, &self.services).await?;
         let mut restarted: Vec<&str> = vec![];
         for service in application.project.start_order() {
             let mut containers = application.containers_of(&service.name).await?;
+            // Whether the service `name` has restarted, and this one must restart with it.
             let is_trigger = |name: &str| restarted.contains(&name) && service.restarts_with(name);
             if !is_named(&self.services, &service.name) {
                 let is_affected = !self.no_deps && restarted.iter().any(|name| is_trigger(name));

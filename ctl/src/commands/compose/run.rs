@@ -24,8 +24,7 @@ use crate::error::Error;
 use crate::flags::parse::{env, key_value};
 use crate::output;
 
-/// Length of the random part of a name.
-const SUFFIX_LEN: usize = 12;
+const RANDOM_NAME_LEN: usize = 12;
 
 /// Run a one-off command in a new container of a service
 #[derive(Args, Debug)]
@@ -136,21 +135,24 @@ impl Run {
         let service = find_service(project, &self.service)?;
         let is_on_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let has_terminal = is_on_terminal && self.tty && !self.no_tty && !self.detach;
+        // The first container of the service is the template for this one.
         let mut container = project.container(service, 1);
-        self.set_connections(project, &mut container)?;
+        self.set_name_mounts_and_networks(project, &mut container)?;
         self.set_program(&mut container, has_terminal)?;
         let needed_services = selected_services(project, &services, !self.no_deps);
         if !self.no_build {
             let is_quiet = self.quiet || self.quiet_build;
             application.build(&needed_services, self.build, is_quiet).await?;
         }
-        application.prepare().await?;
+        application.check_volumes_and_create_networks().await?;
         let mut interrupts = Interrupts::new()?;
         if !self.no_deps || self.remove_orphans {
             self.start_dependencies(&application, needed_services, &mut interrupts).await?;
         }
-        for dependency in service.dependencies().iter().filter(|_| !self.no_deps) {
-            interrupts.cancellable(application.wait_for(dependency)).await?;
+        if !self.no_deps {
+            for dependency in service.dependencies() {
+                interrupts.cancellable(application.wait_for(dependency)).await?;
+            }
         }
         finish_spec(project, service, &mut container)?;
         let image = application.image(service, self.quiet || self.quiet_pull)?;
@@ -169,11 +171,11 @@ impl Run {
         };
         let restarts = false;
         let end = foreground::final_state(self.rm, restarts);
-        let ended = foreground::run(connection, &id, options, vec![], end).await?;
-        ended.into_exit()
+        let hidden_streams = vec![];
+        foreground::run(connection, &id, options, hidden_streams, end).await?.into_exit()
     }
 
-    /// Starts the dependencies, and removes orphans if the user asks for it.
+    /// Starts the dependencies. On request, it removes the containers of deleted services.
     async fn start_dependencies(
         &self,
         application: &Application,
@@ -190,10 +192,14 @@ impl Run {
         application.up(&needed_services, &options, interrupts).await
     }
 
-    /// Gives a container of the service its own name, ports and addresses, and more mounts.
-    fn set_connections(&self, project: &Project, container: &mut Container) -> Result<(), Error> {
+    /// Adds the mounts of the flags, and avoids conflicts with the containers of the service.
+    fn set_name_mounts_and_networks(
+        &self,
+        project: &Project,
+        container: &mut Container,
+    ) -> Result<(), Error> {
         let random = TaskId::generate(&mut OsRandom).to_string();
-        let name = format!("{}-{}-run-{}", project.name, self.service, &random[..SUFFIX_LEN]);
+        let name = format!("{}-{}-run-{}", project.name, self.service, &random[..RANDOM_NAME_LEN]);
         container.name = self.name.clone().unwrap_or(name);
         for mount in &self.volume {
             project.add_mount(container, mount.clone());
@@ -225,33 +231,33 @@ impl Run {
         let spec = &mut container.spec;
         spec.restart = RestartPolicy::default();
         spec.auto_remove = self.rm;
-        let task = &mut Arc::make_mut(&mut spec.task).container;
-        task.labels.extend(self.label.iter().cloned());
-        task.labels.insert(ONE_OFF_LABEL.to_owned(), "True".to_owned());
-        task.tty = has_terminal;
-        task.open_stdin = self.interactive && !self.detach;
+        let settings = &mut Arc::make_mut(&mut spec.task).container;
+        settings.labels.extend(self.label.iter().cloned());
+        settings.labels.insert(ONE_OFF_LABEL.to_owned(), "True".to_owned());
+        settings.tty = has_terminal;
+        settings.open_stdin = self.interactive && !self.detach;
         if !self.command.is_empty() {
-            task.args.clone_from(&self.command);
+            settings.args.clone_from(&self.command);
         }
         if let Some(program) = &self.entrypoint {
-            task.command = vec![program.clone()];
+            settings.command = vec![program.clone()];
         }
         if let Some(user) = &self.user {
-            task.user.clone_from(user);
+            settings.user.clone_from(user);
         }
         if let Some(directory) = &self.workdir {
-            task.dir = directory.as_str().into();
+            settings.dir = directory.as_str().into();
         }
         for name in &self.cap_drop {
-            task.capability_add.remove(&Text::from(name.as_str()));
-            task.capability_drop.insert(name.as_str().into());
+            settings.capability_add.remove(&Text::from(name.as_str()));
+            settings.capability_drop.insert(name.as_str().into());
         }
         for name in &self.cap_add {
-            task.capability_drop.remove(&Text::from(name.as_str()));
-            task.capability_add.insert(name.as_str().into());
+            settings.capability_drop.remove(&Text::from(name.as_str()));
+            settings.capability_add.insert(name.as_str().into());
         }
         let from_flags = env::all(&self.env_from_file, &self.env, |name| std::env::var(name).ok())?;
-        task.env = env::merge(std::mem::take(&mut task.env).into_iter().chain(from_flags));
+        settings.env = env::merge(std::mem::take(&mut settings.env).into_iter().chain(from_flags));
         Ok(())
     }
 }

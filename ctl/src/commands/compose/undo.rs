@@ -1,4 +1,7 @@
 //! After a failed `up`: decides which old containers return, and restores them.
+//!
+//! A step of `up` changes one container. It sets the old one aside, which stops and renames it, and
+//! starts the new one. An orphan is a container of a service that the compose files no longer have.
 
 use std::collections::BTreeSet;
 
@@ -40,8 +43,8 @@ impl Progress {
 }
 
 /// The indexes of the steps to undo: the incomplete ones, and the complete ones that share
-/// namespaces with them. If any of those complete steps has data, none of them is undone, because
-/// its new program may already have migrated the data.
+/// namespaces with them. If the new container of any of those complete steps has writable mounts,
+/// none of them is undone, because its program may already have migrated the data.
 pub(super) fn steps_to_undo(steps: &[Step], progress: &Progress) -> BTreeSet<usize> {
     let mut undone: BTreeSet<usize> = (progress.done..steps.len()).collect();
     let mut pending: Vec<usize> = undone.iter().copied().collect();
@@ -59,9 +62,8 @@ pub(super) fn steps_to_undo(steps: &[Step], progress: &Progress) -> BTreeSet<usi
             }
         }
     }
-    let mut complete = undone.range(..progress.done);
-    if complete.any(|index| steps[*index].has_new_data()) {
-        return undone.split_off(&progress.done);
+    if undone.range(..progress.done).any(|index| steps[*index].has_new_data()) {
+        return (progress.done..steps.len()).collect();
     }
     undone
 }
@@ -188,9 +190,8 @@ services:
             has_final_name: false,
             has_data: detail == "data",
         };
-        let mut services = project.services.iter();
         Step {
-            service: services.find(|service| service.name == name).unwrap(),
+            service: project.services.iter().find(|service| service.name == name).unwrap(),
             is_selected: true,
             old: (detail != "added").then_some(old),
             action: if detail == "kept" { Action::Keep } else { Action::Create(new) },
@@ -225,6 +226,7 @@ services:
             ("vpn:data web probe", 2, "probe"),
         ] {
             let steps: Vec<Step> = texts.split(' ').map(|text| step(&project, text)).collect();
+            // The step that has failed has also set its old container aside.
             let set_aside = steps
                 .iter()
                 .take(done + 1)

@@ -81,7 +81,7 @@ fn scale(text: &str) -> Result<(String, u64), &'static str> {
 
 impl Up {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        if self.foreground.aborts() && (self.detach || self.wait) {
+        if self.foreground.can_abort() && (self.detach || self.wait) {
             let problem = "--exit-code-from and --abort-on-container-* need the foreground: remove \
                            --detach and --wait";
             return Err(Error::Usage(problem.to_owned()));
@@ -101,16 +101,18 @@ impl Up {
         if !self.no_build {
             application.build(&services, self.build, self.quiet_build).await?;
         }
-        application.prepare().await?;
+        application.check_volumes_and_create_networks().await?;
         let mut interrupts = Interrupts::new()?;
         let lock = interrupts.cancellable(application.lock_project()).await?;
+        // Orphans are containers of removed services. `up` removes those in its options.
         let mut orphans = application.orphans().await?;
         if !self.remove_orphans {
-            orphans.drain(..).for_each(|orphan| warn_of_orphan(&orphan));
+            orphans.iter().for_each(warn_of_orphan);
+            orphans.clear();
         }
         let options = UpOptions {
-            is_forced: self.force_recreate,
-            keeps_containers: self.no_recreate,
+            always_replaces: self.force_recreate,
+            never_replaces: self.no_recreate,
             skips_dependencies: self.no_deps,
             is_quiet: self.quiet_pull,
             timeout: self.timeout,
@@ -118,6 +120,7 @@ impl Up {
         };
         let started_at = Timestamp::now();
         application.up(&services, &options, &mut interrupts).await?;
+        // Other compose commands may proceed while this one only waits or prints output.
         drop(lock);
         if self.wait {
             let ready = application.wait_until_ready(&services);
@@ -133,9 +136,9 @@ impl Up {
 
     fn set_scales(&self, project: &mut Project) -> Result<(), Error> {
         for (name, count) in &self.scale {
+            // Fails for an unknown service.
             find_service(project, name)?;
-            let services = project.services.iter_mut();
-            for service in services.filter(|service| service.name == *name) {
+            for service in project.services.iter_mut().filter(|service| service.name == *name) {
                 let invalid = |problem| Error::Usage(format!("--scale {name}={count}: {problem}"));
                 service.set_scale(*count).map_err(invalid)?;
             }

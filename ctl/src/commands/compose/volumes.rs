@@ -15,10 +15,8 @@ use crate::error::Error;
 use crate::output;
 use crate::output::object;
 
-/// All volumes of this node.
 pub(super) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {
-    let listed = connection.volumes()?.list(ListVolumesRequest::default()).await?;
-    Ok(listed.volumes)
+    Ok(connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes)
 }
 
 /// Checks that external volumes exist, because a container would create an empty one.
@@ -45,8 +43,8 @@ pub(super) async fn inherit(
     spec: &mut LocalSpec,
     image: &Image,
 ) -> Result<(), Error> {
-    let image = image.inspect().await?.unwrap_or_default();
-    let mut declared: BTreeSet<String> = image["Config"]["Volumes"]
+    let description = image.inspect().await?.unwrap_or_default();
+    let mut declared: BTreeSet<String> = description["Config"]["Volumes"]
         .as_object()
         .into_iter()
         .flatten()
@@ -54,8 +52,8 @@ pub(super) async fn inherit(
         .collect();
     // Paths that `volumes_from` provides get no anonymous volume, even if the image declares one.
     for source in &spec.volumes_from {
-        let key = source.split(':').next().unwrap_or_default();
-        for (target, _) in mounts_of(connection, key).await? {
+        let container = source.split(':').next().unwrap_or_default();
+        for (target, _) in mounts_of(connection, container).await? {
             declared.remove(&target);
         }
     }
@@ -94,9 +92,10 @@ fn is_anonymous(volume: &Volume) -> bool {
     volume.labels.contains_key(ANONYMOUS_LABEL)
 }
 
-/// Removes the volumes that a project has created and that its enabled services use; without files,
-/// all that it has created. Also removes anonymous volumes in `mounted` that are unused now. A
-/// volume stays if a container in `users` mounts it, or if `shared` lists it for another service.
+/// Removes the volumes that the project `name` has created and that its enabled services use, or
+/// all of its volumes if its files cannot be read (`project` is `None`). Also removes the anonymous
+/// volumes in `mounted`, the mounts of the removed containers, that are unused now. A volume stays
+/// if a container in `users` mounts it, or if `shared` lists it for another service.
 pub(super) async fn remove(
     connection: &Connection,
     name: &str,

@@ -1,4 +1,5 @@
-//! Requests for several containers at once.
+//! Requests for several containers at once. A key is the name, ID or ID prefix that the user gave.
+//! It selects a local container, which has no service, or else the task of a service on any node.
 
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ const CONCURRENT_REQUESTS_MAX: usize = 50;
 /// The behavior of a command if a key selects no local container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fallback {
+    /// Fails. If the key selects a task, the error says to change its service instead.
     Fail,
     /// Ignores a missing container, but fails like `Fail` if the key selects a task.
     Skip,

@@ -143,7 +143,6 @@ fn cgroup_mode() -> impl TypedValueParser<Value = HostMode> {
 }
 
 impl SpecFlags {
-    /// The image as given by the user.
     pub(super) fn image(&self) -> &str {
         self.words.first().map_or("", String::as_str)
     }
@@ -208,6 +207,7 @@ impl SpecFlags {
         Ok(spec)
     }
 
+    /// The settings that a local container has in common with the task of a service.
     fn into_task(mut self, variable: impl Fn(&str) -> Option<String>) -> Result<TaskSpec, Error> {
         let mut task = TaskSpec::default();
         self.limits.apply(&mut task.resources)?;

@@ -28,9 +28,9 @@ pub(crate) async fn run(
     if let (SessionEnd::Exited(_), Some(condition)) = (&result, end) {
         // Without this wait, the user's next command could find the container still running, or its
         // name still in use.
-        let condition = condition.into();
-        match containers.wait(WaitRequest { condition }).await {
+        match containers.wait(WaitRequest { condition: condition.into() }).await {
             Err(status) if status.code() != Code::NotFound => return Err(status.into()),
+            // `NotFound` means that the container is already removed.
             Ok(_) | Err(_) => {}
         }
     }
@@ -53,7 +53,7 @@ pub(crate) async fn start(connection: &Connection, id: &str) -> Result<(), Error
 }
 
 /// The error for a failed start. As in a shell, the daemon reports the exit code 127 for a missing
-/// program and 126 for one that cannot be executed; other failures get [`NOT_EXECUTED`].
+/// program and 126 for one that cannot be executed; other failures get 125 ([`NOT_EXECUTED`]).
 fn not_started(status: &Status) -> Error {
     let code = status.metadata().get(EXIT_CODE_KEY);
     let code = code.and_then(|code| code.to_str().ok()?.parse().ok());

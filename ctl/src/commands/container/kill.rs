@@ -26,16 +26,15 @@ pub(crate) struct Kill {
 impl Kill {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        // A name that selects no local container can select a task, which then gets the signal.
         let fallback = Fallback::KillTask(signal(&self.signal)?);
         each(&connection, self.containers, fallback, async |local, key| {
-            let signal = self.signal.clone();
-            local.kill(KillRequest { key, signal }).await
+            local.kill(KillRequest { key, signal: self.signal.clone() }).await
         })
         .await
     }
 }
 
-/// Parses the value of `--signal`.
 pub(super) fn signal(text: &str) -> Result<Signal, Error> {
     let invalid = |problem| Error::Failed(format!("Invalid signal: {problem}"));
     text.parse().map_err(invalid)

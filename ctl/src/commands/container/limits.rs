@@ -71,7 +71,7 @@ fn real_time(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Parses a number. Docker's -1 for no limit becomes 0, as in the spec.
+/// Parses a number. Docker's -1 for no limit becomes 0, which means the same to the daemon.
 fn limit(text: &str) -> Result<u64, String> {
     match text {
         "-1" => Ok(0),
@@ -85,8 +85,7 @@ impl LimitFlags {
         set(&mut resources.limits.nano_cpus, self.nano_cpus());
         set(&mut resources.limits.memory_bytes, self.memory);
         set(&mut resources.limits.pids, self.pids_limit);
-        let reservations = &mut resources.reservations;
-        set(&mut reservations.memory_bytes, self.memory_reservation);
+        set(&mut resources.reservations.memory_bytes, self.memory_reservation);
         resources.swap_bytes = swap_bytes;
         self.weights.apply(resources);
         Ok(())
@@ -128,8 +127,7 @@ impl LimitFlags {
             (Some(MemoryAndSwap::Unlimited), _) => Ok(Some(-1)),
             (Some(MemoryAndSwap::Bytes(_)), None) => usage("--memory-swap requires --memory"),
             (Some(MemoryAndSwap::Bytes(total)), Some(memory)) => {
-                let swap = total.checked_sub(memory);
-                match swap.and_then(|swap| i64::try_from(swap).ok()) {
+                match total.checked_sub(memory).and_then(|swap| i64::try_from(swap).ok()) {
                     Some(swap) => Ok(Some(swap)),
                     None => {
                         usage("--memory-swap includes the memory: it must be at least --memory")
@@ -176,6 +174,7 @@ mod tests {
                 UpdateRequest { cpu_period_us: Some(1000), ..cpus(2_000_000_000) },
             ),
             ("-m 64m", memory(Some(64), None)),
+            // `--memory-swap` includes the memory, and the request has only the swap.
             ("-m 64m --memory-swap 64m", memory(Some(64), Some(0))),
             ("-m 64m --memory-swap 96m", memory(Some(64), Some(32 << 20))),
             ("--memory-swap -1", memory(None, Some(-1))),
@@ -191,7 +190,7 @@ mod tests {
         ] {
             assert_eq!(update(line), Ok(expected), "{line}");
         }
-        for (line, words) in [
+        for (line, expected) in [
             ("--cpus 1 --cpu-quota 5", "cannot be used with"),
             ("--memory-swap 1g", "--memory-swap requires --memory"),
             ("-m 64m --memory-swap 32m", "at least --memory"),
@@ -200,7 +199,7 @@ mod tests {
             ("--cpu-rt-runtime 950000", "no limits for real-time"),
         ] {
             let problem = update(line).unwrap_err();
-            assert!(problem.contains(words), "{line}: {problem}");
+            assert!(problem.contains(expected), "{line}: {problem}");
         }
     }
 

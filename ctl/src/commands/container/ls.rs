@@ -24,6 +24,7 @@ const COLUMNS: [Column; 17] = [
     shown("RunningFor", "CREATED"),
     shown("Status", "STATUS"),
     shown("Ports", "PORTS"),
+    // In tables, the name of a task is followed by `(task)`. Templates get the plain `Names`.
     table_only("MarkedNames", "NAMES"),
     hidden("Names", "NAMES"),
     hidden("CreatedAt", "CREATED AT"),
@@ -111,7 +112,6 @@ impl Ls {
         self
     }
 
-    /// Whether the user has given `--all`.
     pub(crate) fn shows_all(&self) -> bool {
         self.all
     }
@@ -254,7 +254,7 @@ fn container_from_message(message: wire::Container) -> Result<Container, Error> 
     })
 }
 
-/// The size of the writable layer, and as "virtual" the total with the image.
+/// The size of the writable layer, and as "virtual" the total with the image, unless that is 0.
 fn size(container: &Container) -> String {
     let written = human::size(container.size_bytes);
     match container.total_size_bytes {

@@ -52,7 +52,7 @@ pub(super) struct NetworkFlags {
 }
 
 impl NetworkFlags {
-    /// Takes the network flags. A single predefined network or `container:…` without settings
+    /// Takes the network flags. A single `bridge`, `host`, `none` or `container:…` without settings
     /// yields only a mode; everything else yields [`NetworkMode::Listed`] and the endpoints.
     pub(super) fn take_networks(&mut self) -> Result<(NetworkMode, Vec<NetworkEndpoint>), Error> {
         let ipv4 = self.ip.map(IpAddr::from);
@@ -74,9 +74,8 @@ impl NetworkFlags {
         // As in Docker, separate flags such as `--ip` apply to the first network.
         merge(&mut networks[0], settings)?;
         let first_mode = NetworkMode::new(&networks[0].network);
-        if networks == [endpoint_on(&networks[0].network)]
-            && !matches!(first_mode, NetworkMode::Named(_))
-        {
+        let is_single_without_settings = networks == [endpoint_on(&networks[0].network)];
+        if is_single_without_settings && !matches!(first_mode, NetworkMode::Named(_)) {
             return Ok((first_mode, vec![]));
         }
         let mut modes = networks.iter().map(|endpoint| NetworkMode::new(&endpoint.network));
@@ -190,10 +189,11 @@ mod tests {
         try_spec(&format!("{line} image")).map(|(spec, _)| spec)
     }
 
-    fn attached(name: &str, alias: &str, ip: &str) -> NetworkEndpoint {
+    /// An endpoint with aliases and addresses, each separated by spaces.
+    fn attached(name: &str, aliases: &str, ips: &str) -> NetworkEndpoint {
         NetworkEndpoint {
-            aliases: alias.split_whitespace().map(str::to_owned).collect(),
-            ips: ip.split_whitespace().map(|ip| ip.parse().unwrap()).collect(),
+            aliases: aliases.split_whitespace().map(str::to_owned).collect(),
+            ips: ips.split_whitespace().map(|ip| ip.parse().unwrap()).collect(),
             ..endpoint_on(name)
         }
     }
@@ -238,7 +238,7 @@ mod tests {
         ] {
             assert_eq!(spec(line).unwrap().networks, expected, "{line}");
         }
-        for (line, words) in [
+        for (line, expected) in [
             ("--network host --network a", "--network host cannot be"),
             ("--network none --ip 10.0.0.5", "--network none cannot be"),
             ("--network name=a,ip=10.0.0.5 --ip 10.0.0.6", "--ip cannot"),
@@ -248,7 +248,7 @@ mod tests {
             ("--mac-address 1:2:3", "is not a valid MAC address"),
         ] {
             let problem = spec(line).unwrap_err();
-            assert!(problem.contains(words), "{line}: {problem}");
+            assert!(problem.contains(expected), "{line}: {problem}");
         }
     }
 
@@ -268,6 +268,7 @@ mod tests {
         assert_eq!(parsed.ports, expected);
         assert!(parsed.publish_all);
         assert_eq!(parsed.exposed_ports, ["90/udp", "91/udp", "99/tcp"]);
+        // The first flag offers a range of host ports for one port. The second has two fixed ports.
         let parsed = spec("-p 9100-9102:80 -p 81-82:81-82").unwrap();
         assert_eq!(parsed.ports.len(), 2);
         let [range] = &parsed.port_ranges[..] else {

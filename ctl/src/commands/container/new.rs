@@ -59,6 +59,7 @@ impl NewFlags {
         let image = Image::new(connection, self.spec.image(), self.pull, self.quiet)?;
         let mut spec = self.spec.into_spec(|name| std::env::var(name).ok())?;
         if !spec.networks.is_empty() {
+            // The daemon prefers local networks, so the name of a swarm network becomes its ID.
             let scopes = Scopes::new(connection).await?;
             for endpoint in &mut spec.networks {
                 endpoint.network = scopes.key_for_container(&endpoint.network).await?;
@@ -104,7 +105,7 @@ impl Image {
         Ok(Self { name: name.to_owned(), policy, is_quiet, images: connection.images()? })
     }
 
-    /// Creates a container, and downloads the image before if it is missing.
+    /// Creates a container. If the image is missing, downloads it and tries again.
     pub(crate) async fn create(
         &self,
         connection: &Connection,
@@ -125,7 +126,6 @@ impl Image {
         Ok(created)
     }
 
-    /// Downloads the image if the policy is `Always`.
     pub(crate) async fn pull_if_always(&self) -> Result<(), Error> {
         match self.policy {
             PullPolicy::Always => self.pull().await,

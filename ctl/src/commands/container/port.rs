@@ -24,10 +24,12 @@ pub(crate) struct Port {
 
 impl Port {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let containers = host.connect().await?.container(&self.container)?;
-        let document = described(&containers).await?;
+        let client = host.connect().await?.container(&self.container)?;
+        let document = described(&client).await?;
         let lines = lines(&document.network_settings.ports, self.port.as_deref());
-        if let (Some(port), []) = (&self.port, &lines[..]) {
+        if let Some(port) = &self.port
+            && lines.is_empty()
+        {
             return Err(Error::Failed(format!(
                 "no public port '{port}' published for {}",
                 self.container

@@ -12,8 +12,8 @@ const WILDCARD_ADDRESSES: [&str; 2] = ["0.0.0.0", "[::]"];
 /// they are only exposed, or published under their own numbers.
 pub(super) fn summary(ports: &[PublishedPort]) -> String {
     // The first and last port of each range, by host address and protocol. A port that is only
-    // exposed has the published port 0, and an empty address here.
-    let mut ranges: BTreeMap<(String, &str), Vec<(u16, u16)>> = BTreeMap::new();
+    // exposed has the published port 0, and no address.
+    let mut ranges: BTreeMap<(Option<String>, &str), Vec<(u16, u16)>> = BTreeMap::new();
     let mut remapped = vec![];
     let mut sorted: Vec<&PublishedPort> = ports.iter().collect();
     sorted.sort_by_key(|port| (port.target_port, port.published_port));
@@ -21,17 +21,14 @@ pub(super) fn summary(ports: &[PublishedPort]) -> String {
         let protocol = protocol(port);
         let target = port.target_port;
         if port.published_port != 0 && port.published_port != target {
-            let addresses = addresses(port.host_ip).into_iter();
-            remapped.extend(
-                addresses.map(|address| {
-                    format!("{address}:{}->{target}/{protocol}", port.published_port)
-                }),
-            );
+            for address in addresses(port.host_ip) {
+                remapped.push(format!("{address}:{}->{target}/{protocol}", port.published_port));
+            }
             continue;
         }
         let addresses = match port.published_port {
-            0 => vec![String::new()],
-            _ => addresses(port.host_ip),
+            0 => vec![None],
+            _ => addresses(port.host_ip).into_iter().map(Some).collect(),
         };
         for address in addresses {
             let ranges = ranges.entry((address, protocol)).or_default();
@@ -45,9 +42,9 @@ pub(super) fn summary(ports: &[PublishedPort]) -> String {
     let ranges = ranges.into_iter().flat_map(|((address, protocol), ranges)| {
         let shown = ranges.into_iter().map(move |(first, last)| {
             let ports = if first == last { first.to_string() } else { format!("{first}-{last}") };
-            match address.as_str() {
-                "" => format!("{ports}/{protocol}"),
-                address => format!("{address}:{ports}->{ports}/{protocol}"),
+            match &address {
+                None => format!("{ports}/{protocol}"),
+                Some(address) => format!("{address}:{ports}->{ports}/{protocol}"),
             }
         });
         shown.collect::<Vec<_>>()
@@ -76,6 +73,7 @@ fn addresses(host_ip: Option<IpAddr>) -> Vec<String> {
 mod tests {
     use super::*;
 
+    /// The published port 0 means only exposed, and an empty `host_ip` means all addresses.
     fn port(target_port: u16, published_port: u16, host_ip: &str) -> PublishedPort {
         PublishedPort {
             target_port,

@@ -67,8 +67,7 @@ impl Run {
             output::line(&id)?;
             return started;
         }
-        let ended = foreground::run(&connection, &id, options, hidden, end).await?;
-        ended.into_exit()
+        foreground::run(&connection, &id, options, hidden, end).await?.into_exit()
     }
 
     /// The options for attaching to the container, and the output streams that `--attach` omits.

@@ -55,12 +55,12 @@ impl Start {
             forwards_signals: !(has_input && has_terminal),
         };
         options.check("omit --interactive")?;
-        let policy = document.host_config.restart().ok().flatten();
-        let end = foreground::final_state(
-            document.host_config.auto_remove,
-            policy.is_some_and(|policy| policy.condition != RestartCondition::No),
-        );
-        let ended = foreground::run(&connection, id, options, vec![], end).await?;
-        ended.into_exit()
+        let restarts = match document.host_config.restart() {
+            Ok(Some(policy)) => policy.condition != RestartCondition::No,
+            Ok(None) | Err(_) => false,
+        };
+        let end = foreground::final_state(document.host_config.auto_remove, restarts);
+        let hidden_streams = vec![];
+        foreground::run(&connection, id, options, hidden_streams, end).await?.into_exit()
     }
 }

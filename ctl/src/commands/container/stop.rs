@@ -50,8 +50,7 @@ struct StopFlags {
 
 impl StopFlags {
     fn timeout_nanos(&self) -> Option<u64> {
-        let nanos = self.timeout.map(|timeout| timeout.as_nanos());
-        nanos.map(|nanos| u64::try_from(nanos).unwrap_or(u64::MAX))
+        self.timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX))
     }
 }
 

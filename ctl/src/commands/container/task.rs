@@ -1,5 +1,5 @@
-//! Containers of tasks in the commands that change containers. Their service decides when they
-//! exist and run, so users can only end them.
+//! How commands such as `stop` and `kill` treat the container of a task. Its service decides when
+//! it exists and runs, so users can only end it.
 
 use std::time::Duration;
 
@@ -28,7 +28,6 @@ pub(crate) struct TaskContainer {
 }
 
 impl TaskContainer {
-    /// Finds the task with this key, if there is one.
     pub(crate) async fn find(connection: &Connection, key: &str) -> Result<Option<Self>, Error> {
         let document = match described(&connection.container(key)?).await {
             Err(Error::Refused(status))
@@ -72,11 +71,11 @@ impl TaskContainer {
         self.check_key_is_not_service()?;
         let request = KillRequest { signal: signal.number() };
         match self.containers.kill(request).await {
-            // A node of an earlier version lacks this RPC, so a session sends the signal below.
+            // An older daemon lacks this RPC, so the signal is sent through `attach` below.
             Err(status) if is_unknown_rpc(&status) => {}
             killed => return Ok(killed.map(drop)?),
         }
-        self.signal(signal).await?;
+        self.signal_by_attach(signal).await?;
         match signal {
             Signal::KILL => self.wait().await,
             _ => Ok(()),
@@ -114,18 +113,18 @@ impl TaskContainer {
         Ok(())
     }
 
-    /// Stops the container on a node of an earlier version, which lacks the RPC for that.
+    /// Stops the container with an older daemon, which lacks the RPC for that.
     async fn stop_by_signals(
         &self,
         signal: Option<Signal>,
         grace: Option<Duration>,
     ) -> Result<(), Error> {
-        self.signal(signal.unwrap_or(self.stop_signal)).await?;
+        self.signal_by_attach(signal.unwrap_or(self.stop_signal)).await?;
         let grace = grace.unwrap_or(self.stop_grace);
         if let Ok(ended) = tokio::time::timeout(grace, self.wait()).await {
             return ended;
         }
-        match self.signal(Signal::KILL).await {
+        match self.signal_by_attach(Signal::KILL).await {
             // The program has ended in the meantime.
             Err(Error::Refused(status)) if status.code() == Code::FailedPrecondition => {}
             killed => killed?,
@@ -134,7 +133,7 @@ impl TaskContainer {
     }
 
     /// Sends a signal through a short session, which is authorized and audited as an `attach`.
-    async fn signal(&self, signal: Signal) -> Result<(), Error> {
+    async fn signal_by_attach(&self, signal: Signal) -> Result<(), Error> {
         let requests = [
             Request::Attach(StartAttach::default()),
             Request::Signal(signal.number()),
@@ -155,8 +154,8 @@ impl TaskContainer {
     }
 }
 
-/// Whether the daemon may lack this RPC. An earlier version denies RPCs that it does not know,
-/// which looks like a missing permission. If one is really missing, the fallback fails too.
+/// Whether the daemon may lack this RPC. An older daemon denies RPCs that it does not know,
+/// which looks like a missing permission. If that is the cause, the fallback fails too.
 fn is_unknown_rpc(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unimplemented)
 }
@@ -168,18 +167,18 @@ pub(crate) async fn on_its_node<T>(
     key: &str,
     request: impl AsyncFn(LocalContainersClient) -> Result<T, Status>,
 ) -> Result<(T, bool), Error> {
-    let mut missing = None;
+    let mut local_error = None;
     if !connection.is_remote() {
         match request(connection.local_containers()?).await {
             Ok(response) => return Ok((response, true)),
-            Err(status) if status.code() == Code::NotFound => missing = Some(status),
+            Err(status) if status.code() == Code::NotFound => local_error = Some(status),
             Err(status) => return Err(status.into()),
         }
     }
     let response = request(connection.files_of_task(key)?).await;
-    match (response, missing) {
+    match (response, local_error) {
         (Ok(response), _) => Ok((response, false)),
-        // An earlier daemon does not forward the request, and has searched its own node again.
+        // An older daemon does not forward the request, and has searched its own node again.
         (Err(status), Some(missing)) if status.code() == Code::NotFound => {
             Err(Box::pin(explain_missing(connection, key, missing.into())).await)
         }

@@ -41,8 +41,7 @@ impl Update {
         }
         let connection = host.connect().await?;
         each(&connection, self.containers, Fallback::Fail, async |local, key| {
-            let request = UpdateRequest { key, ..request.clone() };
-            local.update(request).await
+            local.update(UpdateRequest { key, ..request.clone() }).await
         })
         .await
     }

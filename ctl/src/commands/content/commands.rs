@@ -48,7 +48,8 @@ pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {
 
     async fn get(connection: &Connection, key: &str) -> Result<Content<Self>, Error>;
 
-    /// Writes the labels and the new data, if any. Returns the services that receive it.
+    /// Writes the labels and the new data, if any. `services` limits which services restart; `None`
+    /// means all that use the object. Returns the services that receive the data.
     async fn update(
         connection: &Connection,
         changed: &Content<Self>,
@@ -216,6 +217,7 @@ impl Update {
         if changes_services && !self.restart.confirm(&connection, id).await? {
             return Ok(());
         }
+        // If another client changes the object in between, it is read and written again.
         let services = retry_if_stale(async || {
             let mut content = Id::get(&connection, &self.key).await?;
             change_labels(&mut content.spec.labels, &self.label_rm, &self.label_add)?;

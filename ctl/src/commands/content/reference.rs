@@ -23,14 +23,13 @@ pub(crate) fn reference(text: &str) -> Result<Reference, String> {
     if let [name] = &fields[..]
         && !name.contains('=')
     {
-        return Ok(Reference {
-            source: name.clone(),
-            target: ReferenceTarget::File(default_file_target(name.clone())),
-        });
+        let target = ReferenceTarget::File(default_file_target(name.clone()));
+        return Ok(Reference { source: name.clone(), target });
     }
     let mut source = None;
     let mut file_target = default_file_target(String::new());
     let mut env = None;
+    // The last key that is only valid for a file, and so conflicts with `env`.
     let mut file_only_key = None;
     for field in &fields {
         let (key, value) = field
@@ -88,7 +87,7 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// Looks up secrets and configs by name. Version 0 requests the newest version.
+    /// Looks up secrets and configs by name. `version: 0` requests their newest data.
     pub(crate) async fn find(
         connection: &Connection,
         secrets: &[Reference],

@@ -6,14 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::mpsc;
 
-/// Maximum number of queued chunks.
-const CHUNKS_MAX: usize = 4;
+const QUEUED_CHUNKS_MAX: usize = 4;
 
 /// A shared counter of the bytes sent so far, for the progress display.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Copied(Arc<AtomicU64>);
+pub(super) struct ByteCounter(Arc<AtomicU64>);
 
-impl Copied {
+impl ByteCounter {
     pub(super) fn bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -27,7 +26,7 @@ impl Copied {
 #[derive(Debug)]
 pub(super) struct Feed {
     sender: mpsc::Sender<Vec<u8>>,
-    copied: Copied,
+    copied: ByteCounter,
 }
 
 /// The receiving side. Its `Read` implementation blocks.
@@ -39,14 +38,14 @@ pub(super) struct Chunks {
 }
 
 pub(super) fn channel() -> (Feed, Chunks) {
-    let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
-    let copied = Copied::default();
+    let (sender, receiver) = mpsc::channel(QUEUED_CHUNKS_MAX);
+    let copied = ByteCounter::default();
     let rest = io::Cursor::default();
     (Feed { sender, copied }, Chunks { receiver, rest })
 }
 
 impl Feed {
-    pub(super) fn copied(&self) -> Copied {
+    pub(super) fn copied(&self) -> ByteCounter {
         self.copied.clone()
     }
 

@@ -1,4 +1,5 @@
-//! Tests that every front end has the same meaning for each option of a container.
+//! Tests that each option of a container means the same as a flag, as a compose key and in Docker's
+//! API. A row of `OPTIONS` has the three forms of one option.
 
 mod table;
 
@@ -38,6 +39,7 @@ impl Source for File {
     }
 }
 
+/// Loads a project whose only service `app` has these compose keys, in YAML's flow syntax.
 fn project(keys: &str, dialect: Dialect) -> Result<Project, compose::Errors> {
     // `run` uses the default bridge, while compose uses a network of the project. So the bridge is
     // selected unless the row sets a network itself; the `swarm.network-*` labels do not count.
@@ -63,7 +65,8 @@ fn project(keys: &str, dialect: Dialect) -> Result<Project, compose::Errors> {
 fn flags_spec(flags: &str) -> LocalSpec {
     let image = if flags.contains(IMAGE) { "" } else { IMAGE };
     let parsed = try_spec(&format!("{flags} {image}"));
-    normalized(parsed.unwrap_or_else(|error| panic!("{flags}: {error}")).0)
+    let (spec, _) = parsed.unwrap_or_else(|error| panic!("{flags}: {error}"));
+    normalized(spec)
 }
 
 /// The container without the labels and the alias that compose adds.
@@ -130,7 +133,9 @@ fn values(spec: &LocalSpec) -> BTreeSet<String> {
         path.truncate(((line.len() - text.len()) / 4).saturating_sub(1));
         match text.strip_suffix(',') {
             Some(")" | "]" | "}") => {}
-            Some(value) => drop(values.insert(format!("{}{value}", path.concat()))),
+            Some(value) => {
+                values.insert(format!("{}{value}", path.concat()));
+            }
             None => path.push(
                 text.split_once(": ").map_or_else(String::new, |(name, _)| format!("{name}.")),
             ),
@@ -198,6 +203,7 @@ fn message_has_the_whole_spec() {
 
 #[test]
 fn stacks_have_a_key_or_report_it() {
+    // A key must change the service of a stack, or cause a warning or an error (`None`).
     let service = |keys| {
         project(keys, Dialect::Stack)
             .ok()
@@ -208,8 +214,8 @@ fn stacks_have_a_key_or_report_it() {
     // Services expose all ports on their networks, and always have the namespaces of these rows.
     let without_effect = ["expose:", "ipc: shareable", "userns_mode: host"];
     for (_, keys, _) in OPTIONS.iter().filter(|(_, keys, _)| *keys != NO_KEY) {
-        let is_expected = without_effect.iter().any(|key| keys.starts_with(key));
-        assert_eq!(service(keys) == default, is_expected, "{keys}");
+        let is_without_effect = without_effect.iter().any(|key| keys.starts_with(key));
+        assert_eq!(service(keys) == default, is_without_effect, "{keys}");
     }
 }
 

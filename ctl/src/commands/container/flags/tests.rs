@@ -25,13 +25,13 @@ pub(crate) fn try_spec(line: &str) -> Result<(LocalSpec, TaskSpec), String> {
     Ok((spec, task))
 }
 
-fn spec(line: &str) -> (LocalSpec, TaskSpec) {
+fn parse(line: &str) -> (LocalSpec, TaskSpec) {
     try_spec(line).unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
 #[test]
 fn image_alone_keeps_defaults() {
-    let (spec, task) = spec("web:1");
+    let (spec, task) = parse("web:1");
     let mut expected = TaskSpec::default();
     expected.container.image = "web:1".into();
     assert_eq!(task, expected);
@@ -45,7 +45,7 @@ fn image_alone_keeps_defaults() {
 
 #[test]
 fn flags_have_the_names_of_docker() {
-    let (_, task) = spec(
+    let (_, task) = parse(
         "-itw /srv -u 1000 -e A=1 -e HOME -h web --domainname example.org -l tier=front \
          --add-host db:10.0.0.5 --dns 10.0.0.53 --dns-opt ndots:2 --group-add audio --read-only \
          --init --stop-signal SIGINT --stop-timeout 30 --security-opt no-new-privileges \
@@ -80,15 +80,12 @@ fn flags_have_the_names_of_docker() {
 
 #[test]
 fn mounts_are_on_this_machine() {
-    let (spec, task) = spec(
+    let (spec, task) = parse(
         "-v ./src:/src -v data:/data -v /anonymous --volume-driver nfs --tmpfs /run:size=1m \
          --mount type=bind,source=/srv,target=/srv --volumes-from db:ro web:1",
     );
     let mounts = &task.container.mounts;
-    let mount_at = |target: &str| {
-        let mut mounts = mounts.iter();
-        mounts.find(|mount| &*mount.target == target).unwrap()
-    };
+    let mount_at = |target: &str| mounts.iter().find(|mount| &*mount.target == target).unwrap();
     let here = std::env::current_dir().unwrap().join("src");
     assert_eq!(mount_at("/src").source, here.to_str().unwrap());
     // As in Docker, only `--volume` creates a missing directory.
@@ -106,18 +103,18 @@ fn entrypoint_is_a_single_program() {
         ("--entrypoint 'a b' web", &["a b"]),
         ("--entrypoint '' web sh", &[""]),
     ] {
-        let (_, task) = spec(line);
+        let (_, task) = parse(line);
         assert_eq!(task.container.command, expected, "{line}");
     }
 }
 
 #[test]
 fn namespaces_can_be_shared() {
-    let (spec, _) = spec("--pid host --ipc container:db --uts host --privileged --rm web");
+    let (spec, _) = parse("--pid host --ipc container:db --uts host --privileged --rm web");
     assert_eq!(spec.pid_mode, PidMode::Host);
     assert_eq!(spec.ipc_mode, IpcMode::Container("db".to_owned()));
     assert!(spec.uts_mode == HostMode::Host && spec.privileged && spec.auto_remove);
-    let (spec, _) = self::spec("--ipc shareable --restart on-failure:3 --cgroupns private web");
+    let (spec, _) = parse("--ipc shareable --restart on-failure:3 --cgroupns private web");
     assert_eq!(spec.ipc_mode, IpcMode::Shareable);
     assert_eq!(spec.restart.max_retries, 3);
 }
@@ -146,7 +143,8 @@ fn labels_can_be_in_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("labels");
     std::fs::write(&path, "# labels\na=1\nb\n").unwrap();
-    let (_, task) = spec(&format!("--label-file {} -l a=2 web", path.display()));
+    let (_, task) = parse(&format!("--label-file {} -l a=2 web", path.display()));
+    // The flag overrides `a` of the file, and `b` has no value.
     let labels = &task.container.labels;
     assert_eq!((&*labels["a"], &*labels["b"]), ("2", ""));
 }

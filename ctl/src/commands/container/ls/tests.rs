@@ -33,6 +33,7 @@ fn web() -> Container {
     }
 }
 
+/// The output of `ls` with these flags for one container.
 fn show(flags: &str, container: &Container) -> String {
     let words = ["ls"].into_iter().chain(flags.split_whitespace());
     let ls = Line::parse_from(words).ls;
@@ -64,15 +65,15 @@ fn table_matches_docker() {
 #[test]
 fn templates_can_select_a_label() {
     let container = web();
-    let show = |text: &str| {
-        let format: Format = text.parse().unwrap();
+    let render = |template: &str| {
+        let format: Format = template.parse().unwrap();
         let ls = Line::parse_from(["ls"]).ls;
         let rows = vec![ls.row(&container, at(NOW_SECONDS))];
         list(&COLUMNS, rows, Some(&format), ls.list.quiet).unwrap()
     };
-    assert_eq!(show("{{.Label \"tier\"}}|{{.Label \"x\"}}"), "front|\n");
-    assert_eq!(show("{{.Labels}}"), "tier=front\n");
-    assert!(!show("json").contains("\"Label\""));
+    assert_eq!(render("{{.Label \"tier\"}}|{{.Label \"x\"}}"), "front|\n");
+    assert_eq!(render("{{.Labels}}"), "tier=front\n");
+    assert!(!render("json").contains("\"Label\""), "`Label` must only exist in templates");
 }
 
 #[test]
@@ -93,7 +94,7 @@ fn status_names_state_and_duration() {
             state,
             health: health.to_owned(),
             exit_code: 3,
-            finished: at(165),
+            finished: at(NOW_SECONDS - 5),
             ..web()
         };
         assert_eq!(container.status(at(NOW_SECONDS)), expected);

@@ -1,9 +1,9 @@
-//! Each option of a container in the three front ends.
+//! Each option of a container as a flag, as a compose key, and in a request to Docker's API.
 
 /// The option has no key in the Compose Specification.
 pub(super) const NO_KEY: &str = "-";
 
-/// The fields of the spec that no flag of `run` sets. Most of them only apply to services.
+/// Paths of the fields of `LocalSpec` that no flag of `run` sets. Most only apply to services.
 pub(super) const OF_SERVICES: &[&str] = &[
     "task.container.stop_delay:",
     "task.container.secrets:",

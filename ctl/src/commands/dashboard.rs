@@ -42,7 +42,7 @@ impl Dashboard {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         output::line(server.url())?;
-        let redirect_file = (!self.no_open).then(|| open_browser(&server.url())).flatten();
+        let redirect_file = if self.no_open { None } else { open_browser(&server.url()) };
         output::note(match redirect_file {
             Some(_) => "Opening this address in your browser. Ctrl-C ends the dashboard.",
             None => "Open this address in a browser on this machine. Ctrl-C ends the dashboard.",
@@ -60,8 +60,9 @@ impl Dashboard {
 /// browser receives a private file that redirects to it. Dropping the result deletes that file.
 fn open_browser(url: &str) -> Option<NamedTempFile> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    let desktop = variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into());
-    let mut browser = tokio::process::Command::new(variable("BROWSER").or(desktop)?);
+    let desktop_opener =
+        variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into());
+    let mut browser = tokio::process::Command::new(variable("BROWSER").or(desktop_opener)?);
     let mut file = NamedTempFile::with_suffix(".html").ok()?;
     write!(file, "<!doctype html><meta http-equiv=refresh content='0; url={url}'>").ok()?;
     // In a process group of its own, the browser survives Ctrl-C.
@@ -71,5 +72,6 @@ fn open_browser(url: &str) -> Option<NamedTempFile> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    browser.spawn().ok().map(|_| file)
+    browser.spawn().ok()?;
+    Some(file)
 }

@@ -64,9 +64,9 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    async fn run(self, host: &Host, name: &str) -> Result<(), Error> {
+    async fn run(self, host: &Host, json_key: &str) -> Result<(), Error> {
         let (mut topics, _) = fetch(&host.connect().await?).await?;
-        let topic = topics[name].take();
+        let topic = topics[json_key].take();
         if topic.is_null() {
             let problem = "this node is not a manager: run the command on a manager";
             return Err(Error::Failed(problem.to_owned()));
@@ -154,13 +154,14 @@ fn cell(value: &Value) -> String {
 fn split_camel_case(name: &str) -> String {
     let mut words = String::new();
     for (index, letter) in name.char_indices() {
-        if index > 0 && letter.is_uppercase() {
+        if index == 0 {
+            words.push(letter);
+            continue;
+        }
+        if letter.is_uppercase() {
             words.push(' ');
         }
-        match index {
-            0 => words.push(letter),
-            _ => words.extend(letter.to_lowercase()),
-        }
+        words.extend(letter.to_lowercase());
     }
     words
 }

@@ -52,17 +52,17 @@ pub(crate) struct Doctor {
     format: Option<String>,
 }
 
-/// The name of a node, service or route host, and a finding that belongs to it.
-pub(crate) type OfNode = (String, Finding);
+/// A finding (a problem with its remedy), after the name of its node, service or route host.
+pub(crate) type NamedFinding = (String, Finding);
 
 impl Doctor {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let format = self.format.as_deref().map(str::parse::<Format>).transpose()?;
         if let Some(DaemonAddress::Ssh(remote)) = host.daemon()? {
             // The checks read files of the machine, so `swarmctl` has to run there.
-            let format = self.format.map(|format| quote(&format));
+            let quoted_format = self.format.map(|format| quote(&format));
             let mut arguments = vec!["doctor"];
-            if let Some(format) = &format {
+            if let Some(format) = &quoted_format {
                 arguments.extend(["--format", format.as_str()]);
             }
             return remote.run(&arguments).await;
@@ -110,7 +110,7 @@ fn hostname() -> String {
 }
 
 /// Checks this machine, which has no daemon.
-async fn check_without_daemon(error: &Error) -> Vec<OfNode> {
+async fn check_without_daemon(error: &Error) -> Vec<NamedFinding> {
     let remedy =
         "start it with `systemctl start swarmd`, and see its log with `journalctl -u swarmd`";
     let mut findings = vec![Finding::error("daemon", error.to_string(), remedy)];
@@ -123,6 +123,7 @@ async fn check_without_daemon(error: &Error) -> Vec<OfNode> {
 enum Ports {
     /// The machine is not in a swarm yet.
     MustBeFree,
+    /// The daemon itself listens on them, so they are not checked.
     InUse,
 }
 
@@ -137,14 +138,14 @@ async fn check_machine(state_dir: String, ports: Ports) -> Vec<Finding> {
     tokio::task::spawn_blocking(check).await.unwrap_or_default()
 }
 
-fn with_hostname(findings: Vec<Finding>) -> Vec<OfNode> {
+fn with_hostname(findings: Vec<Finding>) -> Vec<NamedFinding> {
     let hostname = hostname();
     findings.into_iter().map(|finding| (hostname.clone(), finding)).collect()
 }
 
 /// Checks the swarm through a manager, and otherwise only this node. Returns the number of checked
 /// nodes, and the findings.
-async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
+async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFinding>), Error> {
     if connection.is_remote() {
         return cluster::check(connection).await;
     }
@@ -175,9 +176,9 @@ fn level(finding: &Finding) -> &'static str {
     if finding.is_error { "error" } else { "warning" }
 }
 
-fn as_row((node, finding): &OfNode) -> crate::output::format::Row {
+fn as_row((subject, finding): &NamedFinding) -> crate::output::format::Row {
     let values = [
-        node.as_str(),
+        subject.as_str(),
         level(finding),
         finding.check.as_str(),
         finding.problem.as_str(),
@@ -187,11 +188,11 @@ fn as_row((node, finding): &OfNode) -> crate::output::format::Row {
 }
 
 /// Formats each problem with its remedy below, followed by a summary line.
-fn page(node_count: usize, findings: &[OfNode]) -> String {
+fn page(node_count: usize, findings: &[NamedFinding]) -> String {
     let mut page = String::new();
-    for (node, finding) in findings {
+    for (subject, finding) in findings {
         let Finding { check, problem, remedy, .. } = finding;
-        let line = format!("{node}: {}: {check}: {problem}", level(finding));
+        let line = format!("{subject}: {}: {check}: {problem}", level(finding));
         output::push_line(&mut page, line);
         output::push_line(&mut page, format!("    {remedy}"));
     }

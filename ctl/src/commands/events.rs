@@ -44,10 +44,11 @@ pub(crate) struct Events {
 impl Events {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filter = EventFilter::new(self.filters.clone())?;
-        let filters = self.filters.iter();
+        let filter_texts =
+            self.filters.iter().map(|filter| format!("{}={}", filter.key, filter.value));
         let now = Timestamp::now();
         let request = WatchRequest {
-            filters: filters.map(|filter| format!("{}={}", filter.key, filter.value)).collect(),
+            filters: filter_texts.collect(),
             after: self.after.map_or_else(String::new, |after| after.to_string()),
             since: time_flag_nanos("since", self.since.as_deref(), now)?,
             until: time_flag_nanos("until", self.until.as_deref(), now)?,
@@ -83,7 +84,7 @@ impl Events {
         }))
     }
 
-    /// The line of an event.
+    /// The text for an event: Docker's line, or the output of `--format`.
     fn describe(&self, event: &Event) -> Result<String, Error> {
         let Some(format) = &self.format else {
             return Ok(line(event) + "\n");

@@ -7,7 +7,7 @@ use clap::Args;
 use proto::containers::StartExec;
 
 use crate::connection::connect::Host;
-use crate::connection::session::{DetachKeys, Session, SessionOptions, size};
+use crate::connection::session::{self, DetachKeys, Session, SessionOptions};
 use crate::error::Error;
 use crate::flags::parse::env;
 
@@ -99,9 +99,10 @@ impl ExecOptions {
             detach_keys: self.detach_keys.clone(),
             forwards_signals: true,
         };
-        options.check("omit --tty")?;
+        let advice_without_terminal = "omit --tty";
+        options.check(advice_without_terminal)?;
         let start = StartExec {
-            terminal: self.tty.then(size),
+            terminal: self.tty.then(session::size),
             has_input: options.has_input,
             ..self.start()?
         };

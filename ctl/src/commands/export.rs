@@ -34,7 +34,8 @@ impl Export {
         let key = self.container;
         let request = ExportRequest { key: key.clone() };
         let export = async |client: LocalContainersClient| client.export(request.clone()).await;
-        let (mut chunks, _) = on_its_node(&connection, &key, export).await?;
+        // If this node lacks the container, the request is repeated on the node of that task.
+        let (mut chunks, _is_on_this_node) = on_its_node(&connection, &key, export).await?;
         output.write(async || Ok(chunks.message().await?.map(|message| message.data))).await
     }
 }

@@ -41,7 +41,7 @@ pub(crate) struct HistoryFlags {
 }
 
 impl HistoryFlags {
-    /// Whether the output is the table for people.
+    /// Whether the output is the default table, and neither a diff nor a chosen format.
     pub(crate) fn is_table(&self) -> bool {
         self.diff.is_none() && is_default_table(self.format.as_ref())
     }
@@ -79,8 +79,7 @@ pub(crate) async fn deployments(
 ) -> Result<Vec<DeploymentView>, Error> {
     let request = ListDeploymentsRequest { of: Some(of) };
     let response = match connection.control().list_deployments(request).await {
-        // Every role may read histories, but an earlier daemon denies the RPCs that it does not
-        // know.
+        // Every role may read histories, but an older daemon denies RPCs that it does not know.
         Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {
             return Err(Error::Failed(format!(
                 "the daemon provides no history ({}): check that it has the version of swarmctl",
@@ -106,8 +105,7 @@ fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> 
             Outcome::Unfinished if Some(view.number) == current_number => "in progress",
             Outcome::Unfinished => "unfinished",
         };
-        let created_at =
-            Some(view.created_at).filter(|time| time.is_set()).map(|time| time.to_string());
+        let created_at = view.created_at.is_set().then(|| view.created_at.to_string());
         let values = [
             view.number.to_string(),
             human::ago(now, view.created_at),
@@ -124,6 +122,7 @@ fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> 
     rows.collect()
 }
 
+/// Describes a deployment by its changed fields for a service, and its changed objects for a stack.
 pub(crate) fn summary(view: &DeploymentView, is_service: bool) -> String {
     let objects = &view.changes.objects;
     match (view.restores, objects.first()) {
@@ -136,20 +135,20 @@ pub(crate) fn summary(view: &DeploymentView, is_service: bool) -> String {
                 service.effect == ObjectEffect::Update && view.changes.warnings.is_empty();
             let fields =
                 service.fields.iter().filter(|change| shows_all || change.field == IMAGE_FIELD);
-            abbreviated_list(fields.map(field_name).collect())
+            abbreviated_list(fields.map(describe_field).collect())
         }
         (None, _) => {
             // Services come first, because the list is truncated and they matter most.
             let mut objects: Vec<&ObjectPlan> = objects.iter().collect();
             objects.sort_by_key(|object| object.kind != "service");
-            abbreviated_list(objects.into_iter().map(object_name).collect())
+            abbreviated_list(objects.into_iter().map(describe_object).collect())
         }
     }
 }
 
 /// Describes a change by the path of its field, without the common prefixes. An image change shows
 /// the new image instead, with a short digest if the name is unchanged.
-fn field_name(change: &FieldChange) -> String {
+fn describe_field(change: &FieldChange) -> String {
     match &change.new {
         Some(image) if change.field == IMAGE_FIELD => {
             let (name, digest) = split_image(image);
@@ -174,7 +173,7 @@ fn split_image(image: &str) -> (&str, &str) {
     (name, digest.trim_start_matches("sha256:"))
 }
 
-fn object_name(object: &ObjectPlan) -> String {
+fn describe_object(object: &ObjectPlan) -> String {
     let sign = match object.effect {
         ObjectEffect::Create => '+',
         ObjectEffect::Remove => '-',
@@ -183,6 +182,7 @@ fn object_name(object: &ObjectPlan) -> String {
     format!("{sign}{}", object.name)
 }
 
+/// Joins up to `NAMES_MAX` names without adjacent duplicates, and counts the rest.
 fn abbreviated_list(mut names: Vec<String>) -> String {
     names.dedup();
     let more = names.len().saturating_sub(NAMES_MAX);
@@ -207,7 +207,7 @@ mod tests {
                 old: Some(old.to_owned()),
                 new: Some("web:1@sha256:0123456789abcdef".to_owned()),
             };
-            assert_eq!(field_name(&change), expected);
+            assert_eq!(describe_field(&change), expected);
         }
     }
 

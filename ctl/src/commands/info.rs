@@ -2,6 +2,8 @@
 
 mod health;
 
+use std::time::Duration;
+
 use clap::Args;
 use proto::control::{
     GetClusterRequest, GetNodeRequest, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
@@ -35,10 +37,12 @@ struct ClusterSummary {
     problems: Vec<Finding>,
     nodes: usize,
     managers: usize,
-    history_limit: i64,
-    heartbeat: std::time::Duration,
-    replace_after: std::time::Duration,
-    disconnect_grace: std::time::Duration,
+    task_history_limit: i64,
+    heartbeat_period: Duration,
+    /// Time without contact to a node after which its tasks get replacements.
+    replace_after: Duration,
+    /// Time without contact after which a node is marked down.
+    disconnect_grace: Duration,
     /// The multiplier of the Raft timeouts.
     timeout_factor: u32,
     routes: Option<types::route::RouteSettings>,
@@ -54,9 +58,8 @@ impl Info {
         } else {
             connection.daemon()?.get_status(GetStatusRequest {}).await?
         };
-        let is_active_manager =
-            status.state() == State::Active && status.role() == NodeRole::Manager;
-        let summary = if is_active_manager { Some(summary(&connection).await) } else { None };
+        let summary =
+            if is_active_manager(&status) { Some(summary(&connection).await) } else { None };
         let health = health::line(&status, summary.as_ref());
         let summary = summary.and_then(Result::ok);
         match &self.format {
@@ -104,21 +107,23 @@ async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
         problems: health::problems(&nodes, &services.services, &networks),
         nodes: nodes.len(),
         managers: nodes.iter().filter(is_manager).count(),
-        history_limit: spec.task_history_limit,
-        heartbeat: std::time::Duration::from_nanos(spec.heartbeat_period),
-        replace_after: std::time::Duration::from_nanos(
-            spec.replace_after.unwrap_or(grace).min(grace),
-        ),
-        disconnect_grace: std::time::Duration::from_nanos(grace),
+        task_history_limit: spec.task_history_limit,
+        heartbeat_period: Duration::from_nanos(spec.heartbeat_period),
+        replace_after: Duration::from_nanos(spec.replace_after.unwrap_or(grace).min(grace)),
+        disconnect_grace: Duration::from_nanos(grace),
         timeout_factor: cluster.timeout_factor.max(1),
         routes: spec.routes.and_then(|routes| routes.try_into().ok()),
-        verifies_local_images: spec.verify_local_images == Some(true),
+        verifies_local_images: spec.verify_local_images.unwrap_or_default(),
         trusted_keys: spec
             .trusted_keys
             .into_iter()
             .map(TryInto::try_into)
             .collect::<Result<_, _>>()?,
     })
+}
+
+fn is_active_manager(status: &GetStatusResponse) -> bool {
+    status.state() == State::Active && status.role() == NodeRole::Manager
 }
 
 fn state(status: &GetStatusResponse) -> &'static str {
@@ -175,14 +180,14 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
         format!(" Managers: {}", summary.managers),
         format!(" Nodes: {}", summary.nodes),
         " Orchestration:".to_owned(),
+        format!("  Task History Retention Limit: {}", summary.task_history_limit),
     ];
-    lines.push(format!("  Task History Retention Limit: {}", summary.history_limit));
     lines.extend(summary.routes.iter().flat_map(super::route::settings));
     lines.push(" Raft:".to_owned());
     lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));
     lines.push(" Dispatcher:".to_owned());
     for (name, time) in [
-        ("Heartbeat Period", summary.heartbeat),
+        ("Heartbeat Period", summary.heartbeat_period),
         ("Replace After", summary.replace_after),
         ("Disconnect Grace", summary.disconnect_grace),
     ] {
@@ -217,7 +222,7 @@ fn object(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: 
             "NodeID": status.node_id,
             "NodeAddr": status.advertise_addr,
             "LocalNodeState": state(status),
-            "ControlAvailable": status.role() == NodeRole::Manager && state(status) == "active",
+            "ControlAvailable": is_active_manager(status),
             "Error": status.error,
             "Health": health,
             "RemoteManagers": status.managers.iter().map(|addr| json!({ "Addr": addr }))
@@ -252,13 +257,10 @@ mod tests {
             ..inactive
         };
         let summary = ClusterSummary {
-            trusted_keys: vec![],
-            verifies_local_images: false,
-            problems: vec![],
             nodes: 5,
             managers: 3,
-            history_limit: 5,
-            heartbeat: std::time::Duration::from_secs(1),
+            task_history_limit: 5,
+            heartbeat_period: Duration::from_secs(1),
             ..ClusterSummary::default()
         };
         let page = page(&manager, Some(&summary), "healthy");

@@ -63,7 +63,7 @@ impl Inspect {
     }
 }
 
-/// Finds the only object with this key.
+/// Finds the only object of any type that has `key` as its name, ID or ID prefix.
 async fn find(connection: &Connection, key: String, with_size: bool) -> Result<Value, Error> {
     let mut found = vec![];
     let mut ambiguous = None;
@@ -72,9 +72,9 @@ async fn find(connection: &Connection, key: String, with_size: bool) -> Result<V
             // A service's name also selects its only container, but here it means the service.
             Ok(object) if *kind == Kind::Container && is_of_service(&object, &key) => {}
             Ok(object) => found.push((*kind, object)),
-            // Workers do not know the objects of the swarm, and remote managers do not know the
-            // local objects of a node.
+            // No object of this type matches, or the node is a worker and cannot look it up.
             Err(error) if error.is_missing() || error.needs_manager() => {}
+            // A remote manager does not offer the local objects of a node.
             Err(Error::Usage(_)) if connection.is_remote() => {}
             // The key matches several objects of this type, which matters if no other type has it.
             Err(Error::Refused(status)) if status.code() == Code::FailedPrecondition => {
@@ -97,8 +97,8 @@ fn select(key: &str, mut found: Vec<(Kind, Value)>) -> Result<Option<Value>, Err
     if found.iter().any(|(kind, _)| *kind == Kind::Container) {
         found.retain(|(kind, _)| *kind != Kind::Task);
     }
-    if found.iter().any(|(_, object)| !is_prefix(object, key)) {
-        found.retain(|(_, object)| !is_prefix(object, key));
+    if found.iter().any(|(_, object)| !is_id_prefix(object, key)) {
+        found.retain(|(_, object)| !is_id_prefix(object, key));
     }
     if found.len() < 2 {
         return Ok(found.pop().map(|(_, object)| object));
@@ -115,7 +115,7 @@ fn select(key: &str, mut found: Vec<(Kind, Value)>) -> Result<Option<Value>, Err
 }
 
 /// Whether the key is only the start of the object's ID.
-fn is_prefix(object: &Value, key: &str) -> bool {
+fn is_id_prefix(object: &Value, key: &str) -> bool {
     let id = object["Id"].as_str().or_else(|| object["ID"].as_str());
     let id = id.map(|id| id.trim_start_matches("sha256:"));
     let key = key.trim_start_matches("sha256:");

@@ -55,7 +55,7 @@ impl Logs {
             return Ok(());
         }
         let request = ListRequest { all: true, ..ListRequest::default() };
-        // A daemon of an earlier version fails here, because it has no local containers.
+        // An older daemon fails here, because it has no local containers.
         let Ok(list) = connection.local_containers()?.list(request).await else {
             return Ok(());
         };
@@ -72,7 +72,7 @@ impl Logs {
         }
     }
 
-    /// Prints the logs of containers that only their node knows.
+    /// Requests the logs of each container from its node, instead of the managers, and prints them.
     async fn print_from_node(
         &self,
         connection: &Connection,
@@ -84,8 +84,8 @@ impl Logs {
             let mut batches = containers.read_logs(request).await?;
             while let Some(batch) = batches.message().await? {
                 for line in batch.lines {
-                    let prefix = "";
-                    self.logs.print(prefix, &line)?;
+                    let no_origin = "";
+                    self.logs.print(no_origin, &line)?;
                 }
             }
         }

@@ -33,6 +33,7 @@ impl Command {
     }
 }
 
+/// Parses an image name, and adds the default tag if it needs one.
 fn reference(text: &str) -> Result<Reference, Error> {
     let invalid = |error| Error::Usage(format!("{text:?} is not an image: {error}"));
     let image: Reference = text.parse().map_err(invalid)?;

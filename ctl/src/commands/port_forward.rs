@@ -57,6 +57,7 @@ impl PortForward {
         for (ports, socket) in &listeners {
             output::line(format!("Forwarding from {} -> {ports}", socket.address()?))?;
         }
+        // Forwarding continues until the container ends, which is always reported as an error.
         let stop = &CancellationToken::new();
         let forwarding = listeners.into_iter().map(|(ports, socket)| {
             let container = container.clone();
@@ -77,7 +78,8 @@ impl PortForward {
         Err(reason)
     }
 
-    /// Opens a local port on all addresses.
+    /// Opens the same local port on all addresses. If `ports.local` is 0, the kernel chooses a free
+    /// port for the first address, and the others reuse its number.
     async fn listen(&self, ports: Ports) -> Result<Vec<Socket>, Error> {
         let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
         let addresses = match &self.address[..] {

@@ -55,10 +55,11 @@ impl ImageFlags {
             }
             Ok(_) | Err(_) => None,
         };
-        let credentials = credentials.map(|credentials| json(&credentials));
+        // `seal` encrypts the credentials for the manager that receives the request.
+        let plaintext = credentials.map(|credentials| json(&credentials));
         Ok(wire::ImageOptions {
             no_resolve: self.no_resolve_image,
-            credentials: seal(connection, CREDENTIALS_CONTEXT, credentials).await?,
+            credentials: seal(connection, CREDENTIALS_CONTEXT, plaintext).await?,
             store_credentials: self.with_registry_auth,
         })
     }

@@ -1,10 +1,11 @@
-//! `swarmctl route`
+//! `swarmctl route`. A route is a host name and path that lead to a service, and a proxy is the
+//! process on a node that serves routes. An *order* requests a certificate from its authority.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use proto::control::{ListRoutesRequest, ListRoutesResponse, RetryCertificateRequest};
-use tonic::Status;
+use tonic::{Code, Status};
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
 use types::{ServiceSpec, Timestamp};
 
@@ -23,8 +24,7 @@ const COLUMNS: [Column; 6] = [
     hidden("Expires", "EXPIRES"),
 ];
 
-/// Time between two requests for the state of certificates.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The subcommands of `swarmctl route`.
 #[derive(Debug, Subcommand)]
@@ -40,10 +40,8 @@ impl Command {
         match self {
             Self::Ls(command) => command.run(&connection).await,
             Self::Retry(Retry { name }) => {
-                connection
-                    .control()
-                    .retry_certificate(RetryCertificateRequest { host: name.clone() })
-                    .await?;
+                let request = RetryCertificateRequest { host: name.clone() };
+                connection.control().retry_certificate(request).await?;
                 Ok(output::line(name)?)
             }
         }
@@ -81,14 +79,18 @@ impl Ls {
     async fn run(self, connection: &Connection) -> Result<(), Error> {
         let list = list(connection).await?;
         let now = Timestamp::now();
-        let rows = list.routes.iter().map(|route| {
+        let rows = list.routes.iter().map(|status| {
             let cells = [
-                route.route.name(),
-                format!("{}:{}", route.service, route.route.port),
-                format!("{}/{}", route.running_tasks, route.desired_tasks),
-                certificate(route, now),
-                route.route.tls.to_string(),
-                if route.not_after.is_set() { route.not_after.to_string() } else { String::new() },
+                status.route.name(),
+                format!("{}:{}", status.service, status.route.port),
+                format!("{}/{}", status.running_tasks, status.desired_tasks),
+                certificate(status, now),
+                status.route.tls.to_string(),
+                if status.not_after.is_set() {
+                    status.not_after.to_string()
+                } else {
+                    String::new()
+                },
             ];
             row(&COLUMNS, cells.map(Into::into))
         });
@@ -104,7 +106,6 @@ impl Ls {
     }
 }
 
-/// The routes and the proxies.
 pub(crate) async fn list(connection: &Connection) -> Result<RouteList, Error> {
     decode(connection.control().list_routes(ListRoutesRequest { checks_dns: false }).await)
 }
@@ -114,15 +115,10 @@ pub(crate) async fn list_with_dns(connection: &Connection) -> Result<RouteList, 
     decode(connection.control().list_routes(ListRoutesRequest { checks_dns: true }).await)
 }
 
-/// Managers of earlier versions refuse the request, which means that they have no routes.
+/// Older managers refuse the request, which means that they have no routes.
 fn decode(response: Result<ListRoutesResponse, Status>) -> Result<RouteList, Error> {
     match response {
-        Err(status)
-            if matches!(
-                status.code(),
-                tonic::Code::Unimplemented | tonic::Code::PermissionDenied
-            ) =>
-        {
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
             Ok(RouteList::default())
         }
         listed => Ok(listed?.try_into()?),
@@ -136,7 +132,7 @@ pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
         && let Ok(list) = list(connection).await
     {
         for status in
-            list.routes.iter().filter(|route| specs.iter().any(|spec| spec.name == route.service))
+            list.routes.iter().filter(|status| specs.iter().any(|spec| spec.name == status.service))
         {
             output::note(format!(
                 "route {}, certificate: {}",
@@ -157,10 +153,10 @@ async fn without_certificate(
 ) -> Result<Vec<RouteStatus>, Error> {
     let listed = connection.control().list_routes(ListRoutesRequest { checks_dns: false }).await?;
     let mut routes = RouteList::try_from(listed)?.routes;
-    routes.retain(|route| {
-        route.route.tls != Tls::Off
-            && route.not_after <= now
-            && specs.iter().any(|spec| spec.name == route.service)
+    routes.retain(|status| {
+        status.route.tls != Tls::Off
+            && status.not_after <= now
+            && specs.iter().any(|spec| spec.name == status.service)
     });
     Ok(routes)
 }
@@ -212,7 +208,7 @@ pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Resu
             is_announced = true;
             output::note(format!("waiting for the certificate of {}", first.route.host));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(CERTIFICATE_POLL_INTERVAL).await;
     }
 }
 
@@ -226,11 +222,9 @@ pub(crate) fn warn_of_proxies(list: &RouteList) {
 pub(super) fn settings(settings: &RouteSettings) -> Vec<String> {
     let [http, https] = settings.proxy.ports();
     let mut lines = vec![" Routes:".to_owned(), format!("  Ports: {http},{https}")];
-    lines.extend(
-        Some(&settings.acme_directory)
-            .filter(|directory| !directory.is_empty())
-            .map(|directory| format!("  Authority: {directory}")),
-    );
+    if !settings.acme_directory.is_empty() {
+        lines.push(format!("  Authority: {}", settings.acme_directory));
+    }
     lines.extend(
         settings.constraints.iter().map(|constraint| format!("  Constraint: {constraint}")),
     );
@@ -249,7 +243,7 @@ pub(crate) fn addresses(list: &RouteList) -> String {
     known.collect::<Vec<_>>().join(", ")
 }
 
-/// The state of a route's certificate.
+/// Describes the state of a route's certificate. `not_after` is unset if it has none yet.
 pub(crate) fn certificate(status: &RouteStatus, now: Timestamp) -> String {
     let until = |time: Timestamp| match time.since(now).as_secs() / (24 * 3600) {
         days @ 2.. => format!("{days} days"),
@@ -259,15 +253,13 @@ pub(crate) fn certificate(status: &RouteStatus, now: Timestamp) -> String {
     let next_order = Some(status.next_order_at).filter(|at| *at > now).map(until);
     let attempt_suffix =
         next_order.as_ref().map(|time| format!("; next attempt in {time}")).unwrap_or_default();
-    let validity = match status.not_after {
+    let validity = match (status.not_after, next_order) {
         _ if status.route.tls == Tls::Off => return "none".to_owned(),
-        expiry if !expiry.is_set() && problem.is_empty() => return "ordering".to_owned(),
-        expiry if !expiry.is_set() => return format!("failed: {problem}{attempt_suffix}"),
-        expiry if expiry <= now => "expired".to_owned(),
-        expiry => match next_order.filter(|_| problem.is_empty()) {
-            Some(time) => format!("valid, renewal in {time}"),
-            None => format!("valid for {}", until(expiry)),
-        },
+        (expiry, _) if !expiry.is_set() && problem.is_empty() => return "ordering".to_owned(),
+        (expiry, _) if !expiry.is_set() => return format!("failed: {problem}{attempt_suffix}"),
+        (expiry, _) if expiry <= now => "expired".to_owned(),
+        (_, Some(time)) if problem.is_empty() => format!("valid, renewal in {time}"),
+        (expiry, _) => format!("valid for {}", until(expiry)),
     };
     if problem.is_empty() {
         validity

@@ -16,7 +16,7 @@ const COLUMNS: [Column; 4] = [
     shown("IsOfficial", "OFFICIAL"),
 ];
 
-/// Length of a description in the table.
+/// Maximum number of characters of a description, without `--no-trunc`.
 const DESCRIPTION_LEN: usize = 45;
 
 /// Search Docker Hub or another registry for images
@@ -55,7 +55,9 @@ impl Search {
             .collect::<Result<Vec<_>, _>>()
             .map_err(|_| Error::Usage("stars must be a whole number".to_owned()))?;
         let (registry, text) = split_term(&self.term);
-        let login = credentials(registry).filter(|_| registry != DOCKER_HUB);
+        let stored_login = credentials(registry);
+        // Docker Hub is searched anonymously.
+        let login = if registry == DOCKER_HUB { None } else { stored_login };
         let client = direct_client(registry, self.insecure);
         let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
         let mut found = client
@@ -146,7 +148,7 @@ mod tests {
             let rows = vec![search.row(registry, redis.clone())];
             list(&COLUMNS, rows, search.format.as_ref(), false).unwrap()
         };
-        let truncated = format!("{}…", "d".repeat(44));
+        let truncated = format!("{}…", "d".repeat(DESCRIPTION_LEN - 1));
         assert_eq!(
             show(DOCKER_HUB, None),
             format!(

@@ -38,6 +38,7 @@ pub(crate) struct Create {
     /// Secret label
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     label: Vec<(String, String)>,
+    // The parsed value is whether the content is a template.
     /// Template driver: golang
     #[arg(long, value_name = "DRIVER", value_parser = template_driver)]
     template_driver: Option<bool>,
@@ -119,8 +120,8 @@ impl ContentKind for SecretId {
     }
 }
 
-/// Encrypts the content for the manager that handles the request, so that no proxy on the way can
-/// read it. The result is bound to `name`.
+/// Encrypts the content for the manager that handles the request, so that nothing that relays it
+/// can read it. The result can only be decrypted together with the same `name`.
 pub(crate) async fn seal(
     connection: &Connection,
     name: &str,

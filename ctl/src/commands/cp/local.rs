@@ -1,4 +1,4 @@
-//! Local files of a copy.
+//! The side of `swarmctl cp` that is on this machine: opens a source, or examines a destination.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::FileTypeExt as _;
@@ -27,21 +27,21 @@ pub(super) fn name(path: &Path) -> Result<String, Error> {
     })
 }
 
-/// Opens the source of a copy.
+/// Opens the source of a copy. A `Node` is a handle of any kind of file, not a node of the swarm.
 pub(super) fn open(path: &Path, follow_link: bool) -> Result<Node, Error> {
-    let node = if follow_link {
+    let file = if follow_link {
         openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
             .map_err(Into::into)
             .and_then(Node::new)
     } else {
         Node::at(CWD, path)
     };
-    node.map_err(|source| Error::File { path: path.to_owned(), source })
+    file.map_err(|source| Error::File { path: path.to_owned(), source })
 }
 
 /// Finds out what exists at the destination of a copy.
 pub(super) fn destination(path: &Path) -> Result<Destination, Error> {
-    let typed_path = path.to_string_lossy();
+    let given_path = path.to_string_lossy();
     let resolved = resolve_links(path);
     let existing = match path.metadata() {
         Ok(metadata) if metadata.is_dir() => Existing::Directory,
@@ -49,13 +49,13 @@ pub(super) fn destination(path: &Path) -> Result<Destination, Error> {
             if metadata.file_type().is_char_device() || metadata.file_type().is_block_device() =>
         {
             return Err(Error::Failed(format!(
-                "invalid output path: {typed_path:?} must be a directory or a regular file: got a device"
+                "invalid output path: {given_path:?} must be a directory or a regular file: got a device"
             )));
         }
         Ok(_) => Existing::File,
         // The path treats a file as a directory, as `file/` does.
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
-            return Err(Error::Failed(format!("{typed_path}: not a directory")));
+            return Err(Error::Failed(format!("{given_path}: not a directory")));
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let parent = resolved.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -72,9 +72,9 @@ pub(super) fn destination(path: &Path) -> Result<Destination, Error> {
     };
     let Some(resolved) = resolved.to_str() else {
         let problem = "the path is not valid UTF-8: change to the directory and use .";
-        return Err(Error::Usage(format!("{typed_path}: {problem}")));
+        return Err(Error::Usage(format!("{given_path}: {problem}")));
     };
-    Ok(Destination::new(existing, resolved.to_owned(), &typed_path))
+    Ok(Destination::new(existing, resolved.to_owned(), &given_path))
 }
 
 /// Follows a chain of symbolic links. Unlike `canonicalize`, it accepts a dangling link.

@@ -1,4 +1,4 @@
-//! The source or the destination of a copy, as in Docker.
+//! Parses the two arguments of `swarmctl cp` with Docker's rules.
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -14,7 +14,7 @@ pub(super) enum Location {
     Stream,
     Local(PathBuf),
     Container {
-        /// Name or ID.
+        /// Name or ID of the container.
         key: String,
         path: String,
     },

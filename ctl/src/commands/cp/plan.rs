@@ -44,23 +44,22 @@ pub(super) enum Existing {
     Missing,
 }
 
-/// The destination of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Destination {
     pub(super) existing: Existing,
     /// Path without a symbolic link at its end.
     pub(super) path: String,
-    /// Whether the path that the user has typed ends with `/` or `/.`.
+    /// Whether the path that the user has given ends with `/` or `/.`.
     pub(super) must_be_directory: bool,
 }
 
 impl Destination {
-    /// `path` is the result of resolving symbolic links in `typed_path`, the argument of the user.
-    pub(super) fn new(existing: Existing, path: String, typed_path: &str) -> Self {
+    /// `path` is the result of resolving symbolic links in `given_path`, the argument of the user.
+    pub(super) fn new(existing: Existing, path: String, given_path: &str) -> Self {
         Self {
             existing,
             path,
-            must_be_directory: typed_path.ends_with('/') || typed_path.ends_with("/."),
+            must_be_directory: given_path.ends_with('/') || given_path.ends_with("/."),
         }
     }
 
@@ -78,7 +77,7 @@ pub(super) struct Target {
     pub(super) name: String,
 }
 
-/// Decides where the source is copied to.
+/// Decides where the source is copied to. An error is a phrase about the destination, for the user.
 pub(super) fn plan(source: &Copied, destination: &Destination) -> Result<Target, &'static str> {
     let path = &destination.path;
     match (destination.existing, source) {
@@ -116,6 +115,7 @@ mod tests {
     #[test]
     fn targets_are_those_of_docker() {
         use Existing::{Directory, File, Missing};
+        // A file, a directory in two spellings, and the contents of a directory and of the root.
         let sources =
             [(false, "/s/f"), (true, "/s/d"), (true, "/s/d/"), (true, "/s/d/."), (true, "/")];
         for (existing, path, expected) in [
@@ -169,9 +169,10 @@ mod tests {
             for ((is_directory, source), expected) in sources.into_iter().zip(expected) {
                 let destination = Destination::new(existing, path.to_owned(), path);
                 let planned = plan(&Copied::new(is_directory, source), &destination);
-                let planned = { planned.as_ref() }
-                    .map(|target| (&*target.directory, &*target.name))
-                    .map_err(|problem| *problem);
+                let planned = match &planned {
+                    Ok(target) => Ok((&*target.directory, &*target.name)),
+                    Err(problem) => Err(*problem),
+                };
                 assert_eq!(planned, expected, "{source} to {existing:?} {path}");
             }
         }
@@ -190,7 +191,7 @@ mod tests {
     #[test]
     fn a_link_is_replaced_at_its_target() {
         let destination = Destination::new(Existing::Missing, "/real/new".to_owned(), "/link");
-        let target = plan(&Copied::new(false, "f"), &destination).unwrap();
+        let target = plan(&Copied::File { name: "f".to_owned() }, &destination).unwrap();
         assert_eq!((&*target.directory, &*target.name), ("/real", "new"));
     }
 }

@@ -1,4 +1,5 @@
-//! Reads an archive from the source of a copy, and writes it to the destination.
+//! Reads an archive from the source of a copy, and writes it to the destination. The two sides run
+//! concurrently and share a queue: the source sends to its `Feed`, and the sink reads its `Chunks`.
 
 use std::path::PathBuf;
 
@@ -16,8 +17,7 @@ use super::chunks::{Chunks, Feed};
 use crate::error::Error;
 use crate::output::{self, Stream};
 
-/// Maximum size of a chunk of standard input in bytes.
-const CHUNK_BYTES: usize = 256 << 10;
+const STDIN_CHUNK_BYTES_MAX: usize = 256 << 10;
 /// The name of the archive in error messages.
 const ARCHIVE: &str = "the copy";
 
@@ -35,7 +35,7 @@ pub(super) enum Sink {
     Container { client: ContainersClient, path: String, keep_owners: bool },
 }
 
-/// Reads the source until the user interrupts the copy.
+/// Sends the whole source to `feed`. Fails if the user interrupts the copy before its end.
 pub(super) async fn read(source: Source, feed: Feed, interrupt: &Notify) -> Result<(), Error> {
     tokio::select! {
         read = source.read(feed) => read,
@@ -55,10 +55,10 @@ impl Source {
             Self::Stdin => {
                 let mut stdin = tokio::io::stdin();
                 loop {
-                    let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+                    let mut chunk = Vec::with_capacity(STDIN_CHUNK_BYTES_MAX);
                     let count = tokio::select! {
                         count = stdin.read_buf(&mut chunk) => count?,
-                        () = feed.closed() => 0,
+                        () = feed.closed() => return Ok(()),
                     };
                     if count == 0 || !feed.send(chunk).await {
                         return Ok(());
@@ -104,9 +104,11 @@ impl Sink {
                 let root = openat(CWD, &directory, flags, Mode::empty()).map_err(|errno| {
                     Error::File { path: directory.clone(), source: errno.into() }
                 })?;
-                let owners = keep_owners.then(Ids::default);
-                let tree = Tree::at(root, &directory, ARCHIVE, owners, Replaced::Kept);
+                let owner_mapping = keep_owners.then(Ids::default);
+                // `Replaced::Kept` refuses to replace a directory with a file, and the reverse.
+                let tree = Tree::at(root, &directory, ARCHIVE, owner_mapping, Replaced::Kept);
                 let extract = move || {
+                    // Sparse files may have holes of any size, because the extraction skips them.
                     let mut tar = TarReader::new(chunks, ARCHIVE).with_all_holes();
                     archive::extract(&mut tar, tree, ARCHIVE)
                 };

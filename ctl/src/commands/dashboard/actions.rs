@@ -1,4 +1,5 @@
-//! Plans and applies the actions of the dashboard, with the requests of their commands.
+//! Plans and applies the actions of the dashboard, with the same requests as the equivalent
+//! commands. `Action::number` is the replica count for scaling, or the deployment of a rollback.
 
 use dashboard::{Action, Verb};
 use proto::control::promote_request::Of;
@@ -17,6 +18,7 @@ use crate::commands::{content, node};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 
+/// Returns the changes that [`apply`] would make.
 pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<ChangePlan, Error> {
     let name = &action.name;
     match action.verb {
@@ -41,7 +43,7 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
                 }
                 _ => "one on each suitable node".to_owned(),
             };
-            Ok(field_plan("run of job", name, "Tasks", None, tasks))
+            Ok(single_field_plan("run of job", name, "Tasks", None, tasks))
         }
         Verb::CreateSecret => plan_first_version::<SecretId>(connection, name).await,
         Verb::CreateConfig => plan_first_version::<ConfigId>(connection, name).await,
@@ -50,6 +52,7 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
     }
 }
 
+/// Executes an action. `data` is the content of a secret or config; other actions ignore it.
 pub(super) async fn apply(
     connection: &Connection,
     action: &Action,
@@ -57,7 +60,7 @@ pub(super) async fn apply(
 ) -> Result<(), Error> {
     let control = connection.control();
     let name = &action.name;
-    let spec = ContentSpec { name: name.clone(), ..ContentSpec::default() };
+    let content_spec = ContentSpec { name: name.clone(), ..ContentSpec::default() };
     match action.verb {
         Verb::Scale | Verb::Restart | Verb::RollBack => {
             let change = |spec: &mut _| change_service(action, spec);
@@ -71,18 +74,17 @@ pub(super) async fn apply(
             node::update_spec::change(connection, name, |spec| change_node(action, spec)).await?;
         }
         Verb::Promote => {
-            control
-                .promote(PromoteRequest { of: Some(Of::Service(name.clone())), all: false })
-                .await?;
+            let request = PromoteRequest { of: Some(Of::Service(name.clone())), all: false };
+            control.promote(request).await?;
         }
         Verb::RunJob => {
             control.run_job(RunJobRequest { key: name.clone() }).await?;
         }
         Verb::CreateSecret => {
-            SecretId::create(connection, &spec, Some(data)).await?;
+            SecretId::create(connection, &content_spec, Some(data)).await?;
         }
         Verb::CreateConfig => {
-            ConfigId::create(connection, &spec, Some(data)).await?;
+            ConfigId::create(connection, &content_spec, Some(data)).await?;
         }
         Verb::UpdateSecret => add_version::<SecretId>(connection, name, data).await?,
         Verb::UpdateConfig => add_version::<ConfigId>(connection, name, data).await?,
@@ -120,7 +122,13 @@ fn stack_rollback(action: &Action) -> RollbackStackRequest {
 }
 
 /// A plan with one changed field, for the requests that managers cannot plan.
-fn field_plan(kind: &str, name: &str, field: &str, old: Option<String>, new: String) -> ChangePlan {
+fn single_field_plan(
+    kind: &str,
+    name: &str,
+    field: &str,
+    old: Option<String>,
+    new: String,
+) -> ChangePlan {
     let object = ObjectPlan {
         kind: kind.to_owned(),
         name: name.to_owned(),
@@ -130,6 +138,7 @@ fn field_plan(kind: &str, name: &str, field: &str, old: Option<String>, new: Str
     ChangePlan { objects: vec![object], ..ChangePlan::default() }
 }
 
+/// Plans the next step of a trial, which is a canary or blue-green deployment.
 fn plan_promotion(service: &Service) -> Result<ChangePlan, Error> {
     let name = &service.spec.name;
     let steps = service.spec.update_steps();
@@ -139,17 +148,16 @@ fn plan_promotion(service: &Service) -> Result<ChangePlan, Error> {
         Error::Failed(format!("service {name} has not reached a step of a trial"))
     })?;
     let passed = usize::from(trial.passed_steps);
-    let position =
-        steps.get(passed).map_or("passed; all other tasks are updated".to_owned(), |step| {
-            format!(
-                "step {}/{}: {}{}%",
-                passed + 1,
-                steps.len(),
-                if step.shadow > 0 { "shadow-" } else { "" },
-                step.share.max(step.shadow)
-            )
-        });
-    Ok(field_plan("service", name, "Trial", service.trial_position(), position))
+    let position = match steps.get(passed) {
+        None => "passed; all other tasks are updated".to_owned(),
+        Some(step) => {
+            // A step either diverts a percentage of the requests, or copies ("shadows") it.
+            let prefix = if step.shadow > 0 { "shadow-" } else { "" };
+            let percent = step.share.max(step.shadow);
+            format!("step {}/{}: {prefix}{percent}%", passed + 1, steps.len())
+        }
+    };
+    Ok(single_field_plan("service", name, "Trial", service.trial_position(), position))
 }
 
 async fn plan_first_version<Id: ContentKind>(
@@ -159,7 +167,7 @@ async fn plan_first_version<Id: ContentKind>(
     if Id::get(connection, name).await.is_ok_and(|content| content.spec.name == name) {
         return Err(Error::Failed(format!("{} {name} already exists", Id::COMMAND)));
     }
-    Ok(field_plan(Id::COMMAND, name, "Version", None, "1".to_owned()))
+    Ok(single_field_plan(Id::COMMAND, name, "Version", None, "1".to_owned()))
 }
 
 async fn plan_next_version<Id: ContentKind>(
@@ -167,7 +175,7 @@ async fn plan_next_version<Id: ContentKind>(
     name: &str,
 ) -> Result<ChangePlan, Error> {
     let current = Id::get(connection, name).await?;
-    let mut plan = field_plan(
+    let mut plan = single_field_plan(
         Id::COMMAND,
         &current.spec.name,
         "Version",
@@ -187,5 +195,6 @@ async fn add_version<Id: ContentKind>(
     data: Vec<u8>,
 ) -> Result<(), Error> {
     let current = Id::get(connection, name).await?;
-    Id::update(connection, &current, Some(data), None).await.map(drop)
+    let all_services = None;
+    Id::update(connection, &current, Some(data), all_services).await.map(drop)
 }

@@ -1,4 +1,4 @@
-//! The calls of the dashboard, over the connection of the user.
+//! Answers the requests of the dashboard's web server by calling the daemon with the user's role.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -34,10 +34,11 @@ const DAY_NANOS: u64 = 24 * 3600 * 1_000_000_000;
 pub(super) struct Client {
     host: Host,
     connection: RefCell<Connection>,
-    /// Replacing this guard ends all open streams, which would otherwise hang on a silent peer.
+    /// Replacing this guard ends all open streams, which would hang if the daemon is unreachable.
     streams: RefCell<DropGuard>,
     /// Set during each pulse and cleared when it succeeds, so a failed pulse causes a reconnect.
     is_broken: Cell<bool>,
+    /// Whether the daemon was a manager at the last successful pulse.
     is_manager: Cell<bool>,
 }
 
@@ -52,6 +53,7 @@ impl Client {
         })
     }
 
+    /// Runs `call` on the current connection, and converts its error to text.
     fn call<'a, T>(
         &'a self,
         call: impl AsyncFnOnce(Connection) -> Result<T, Error> + 'a,
@@ -60,6 +62,7 @@ impl Client {
         Box::pin(async move { call(connection).await }.map_err(|error| error.to_string()))
     }
 
+    /// Converts the messages of a stream, and ends it at the next reconnect.
     fn feed<M: 'static, T: 'static>(&self, response: Streaming<M>, convert: fn(M) -> T) -> Feed<T> {
         let items = response.map(move |message| {
             message.map(convert).map_err(|error| Error::from(error).to_string())
@@ -76,14 +79,12 @@ impl Backend for Client {
                 self.connection.replace(connection.clone());
                 self.streams.replace(CancellationToken::new().drop_guard());
             }
-            let response = tokio::time::timeout(
-                PULSE_TIMEOUT,
-                connection.control().get_cluster(GetClusterRequest {}).response(),
-            )
-            .await;
-            let response = match response
-                .map_err(|_| Error::Connect("the daemon does not respond".to_owned()))?
-            {
+            let control = connection.control();
+            let request = control.get_cluster(GetClusterRequest {}).response();
+            let Ok(result) = tokio::time::timeout(PULSE_TIMEOUT, request).await else {
+                return Err(Error::Connect("the daemon does not respond".to_owned()));
+            };
+            let response = match result {
                 // The local daemon is not a manager, so it has no cluster state.
                 Err(status)
                     if status.code() == Code::FailedPrecondition && !connection.is_remote() =>
@@ -94,19 +95,19 @@ impl Backend for Client {
             };
             self.is_broken.set(false);
             self.is_manager.set(response.is_some());
-            let age = response.as_ref().and_then(|response| {
+            let leaderless_ms = response.as_ref().and_then(|response| {
                 response.metadata().get(proto::AGE_KEY)?.to_str().ok()?.parse().ok()
             });
             Ok(Pulse {
                 version: response.map_or(0, |response| response.get_ref().state_version),
-                warning: age.map(|age| stale::warning(Duration::from_millis(age))),
+                warning: leaderless_ms.map(|millis| stale::warning(Duration::from_millis(millis))),
             })
         })
     }
 
     fn snapshot(&self) -> Call<'_, Snapshot> {
-        // The manager can respond from its own copy, because the last pulse has consulted the
-        // quorum.
+        // `with_stale` lets the manager answer from its own copy of the state, without a quorum.
+        // That suffices, because the last pulse has consulted the quorum.
         self.call(async |connection| {
             Box::pin(snapshot::read(&self.host, &connection.with_stale(), self.is_manager.get()))
                 .await
@@ -184,10 +185,8 @@ impl Backend for Client {
                 ..WatchRequest::default()
             };
             let batches = if is_audit {
-                connection
-                    .events()
-                    .watch_audit(WatchRequest { filters: vec!["type=audit".to_owned()], ..request })
-                    .await?
+                let filters = vec!["type=audit".to_owned()];
+                connection.events().watch_audit(WatchRequest { filters, ..request }).await?
             } else {
                 connection.events().watch(request).await?
             };

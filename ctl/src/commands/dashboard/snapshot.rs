@@ -1,4 +1,4 @@
-//! Reads all objects that the dashboard shows, with the texts of the other commands.
+//! Reads all objects that the dashboard shows, and words their states as the list commands do.
 
 use dashboard::{Job, NodeView, RouteView, ServiceView, Snapshot, quote};
 use futures::TryFutureExt as _;
@@ -21,6 +21,7 @@ pub(super) async fn read(
     connection: &Connection,
     is_manager: bool,
 ) -> Result<Snapshot, Error> {
+    // The pages show commands to copy, which must select the same daemon with the same flag.
     let (flag, name) = host.flag();
     let mut snapshot = Snapshot {
         name: name.to_owned(),
@@ -65,15 +66,13 @@ async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result
     for view in services.into_views()? {
         snapshot.services.push(Box::pin(service_view(connection, view)).await?);
     }
-    let mut reachability = vec![];
-    for convert::NodeView { node, is_leader, is_reachable } in nodes.into_views()? {
-        reachability.push((node.clone(), is_leader || is_reachable));
+    let nodes = nodes.into_views()?;
+    let findings = doctor::cluster::of_store(connection, &nodes, &snapshot.tasks, &routes).await?;
+    snapshot.findings.extend(findings);
+    for convert::NodeView { node, is_leader, .. } in nodes {
         let has_proxy = routes.proxies.iter().any(|proxy| proxy.addr == node.status.addr);
         snapshot.nodes.insert(node.id, NodeView { node, is_leader, has_proxy });
     }
-    snapshot.findings.extend(
-        doctor::cluster::of_store(connection, &reachability, &snapshot.tasks, &routes).await?,
-    );
     snapshot.routes = routes
         .routes
         .into_iter()
@@ -95,7 +94,8 @@ async fn service_view(
     });
     let request = WatchServiceRequest { key: service.id.to_string() };
     let mut updated_tasks = 0;
-    // The watch fails if the service has been removed since the list was read.
+    // The first message of a watch marks the tasks with the newest spec as `current`. The watch
+    // fails if the service has been removed since the list was read.
     if is_updating
         && let Ok(mut watch) = connection.control().watch_service(request).await
         && let Some(progress) = watch.message().await?

@@ -49,7 +49,9 @@ impl Bundle {
 async fn collect(connection: &Connection) -> Result<Value, Error> {
     let (topics, info) = super::fetch(connection).await?;
     let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
-    let problems = status.problems.iter().chain(&status.ignored_settings);
+    let findings = status.problems.iter().chain(&status.ignored_settings);
+    let problems: Vec<String> =
+        findings.map(|finding| format!("{}: {}", finding.check, finding.problem)).collect();
     // If the swarm cannot be read, for example without a leader, the bundle records the error.
     let cluster = match status.state() {
         State::Active => cluster(connection).await,
@@ -66,7 +68,7 @@ async fn collect(connection: &Connection) -> Result<Value, Error> {
             "Address": status.advertise_addr,
             "Managers": status.managers,
             "CertificateExpiry": Timestamp(status.certificate_expiry).to_string(),
-            "Problems": problems.map(|finding| format!("{}: {}", finding.check, finding.problem)).collect::<Vec<_>>(),
+            "Problems": problems,
         },
         "Daemon": topics,
         "Cluster": cluster.unwrap_or_else(|error| json!({ "Error": error.to_string() })),

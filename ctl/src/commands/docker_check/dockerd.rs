@@ -11,9 +11,8 @@ use tokio::net::UnixStream;
 use crate::error::Error;
 use crate::output;
 
-/// Limits for each response.
-const TIMEOUT: Duration = Duration::from_secs(60);
-const BYTES_MAX: u64 = 256 << 20;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_BYTES_MAX: u64 = 256 << 20;
 
 /// Objects as Docker's API lists them.
 #[derive(Default)]
@@ -29,7 +28,7 @@ pub(super) async fn read(socket: &Path) -> Result<Objects, Error> {
         Error::Failed(format!("GET {path} on {}: {problem}", socket.display()))
     };
     let fetch = async |path: &str| {
-        let response = tokio::time::timeout(TIMEOUT, get(socket, path))
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, get(socket, path))
             .await
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         response.map_err(|error| failed(path, &error))
@@ -40,7 +39,8 @@ pub(super) async fn read(socket: &Path) -> Result<Objects, Error> {
     };
     let mut objects = Objects { networks: list("/networks").await?, ..Objects::default() };
     let swarm = &fetch("/info").await?["Swarm"];
-    if swarm["ControlAvailable"] == true {
+    let is_manager = swarm["ControlAvailable"] == true;
+    if is_manager {
         objects.services = list("/services").await?;
         objects.secrets = list("/secrets").await?;
         objects.configs = list("/configs").await?;
@@ -56,17 +56,18 @@ async fn get(socket: &Path, path: &str) -> io::Result<Value> {
     let request = format!("GET {path} HTTP/1.0\r\nHost: docker\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut response = vec![];
-    stream.take(BYTES_MAX).read_to_end(&mut response).await?;
-    if response.len() as u64 == BYTES_MAX {
-        let text = format!("the response exceeds {BYTES_MAX} bytes");
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
+    if response.len() as u64 == RESPONSE_BYTES_MAX {
+        let text = format!("the response exceeds {RESPONSE_BYTES_MAX} bytes");
         return Err(io::Error::other(text));
     }
     let response = String::from_utf8_lossy(&response);
     let parts = response.split_once("\r\n\r\n");
     let (head, body) = parts.ok_or_else(|| io::Error::other("the response is not HTTP"))?;
-    match head.split(' ').nth(1).unwrap_or_default() {
+    let status = head.split(' ').nth(1).unwrap_or_default();
+    match status {
         "200" => Ok(serde_json::from_str(body)?),
-        // The precisions truncate the texts, because the response can be arbitrarily long.
-        status => Err(io::Error::other(format!("{status:.3} {:.300}", body.trim()))),
+        // `.3` and `.300` cut the texts to that many characters: a response can have any length.
+        _ => Err(io::Error::other(format!("{status:.3} {:.300}", body.trim()))),
     }
 }

@@ -20,6 +20,7 @@ impl Verdict {
 
 #[derive(Debug)]
 pub(super) struct Finding {
+    /// The type of the checked item, such as `setting` or `service`.
     pub(super) kind: &'static str,
     pub(super) name: String,
     pub(super) verdict: Verdict,

@@ -22,6 +22,7 @@ const PREDEFINED: [&str; 4] = ["bridge", "docker_gwbridge", "host", "none"];
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct CheckResult {
+    /// The reason, if `swarmd` would refuse the object.
     refused: Option<String>,
     differences: Vec<String>,
 }
@@ -32,13 +33,15 @@ pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
         .iter()
         .filter(|network| network["Ingress"] != true && !PREDEFINED.contains(&name(network)));
     let services = objects.services.iter().map(|service| &service["Spec"]);
-    let specs: Vec<_> = (networks.map(|network| ("network", network, json!({"Network": network}))))
+    let specs: Vec<_> = networks
+        .map(|network| ("network", network, json!({"Network": network})))
         .chain(services.map(|service| ("service", service, json!({"Service": service}))))
         .collect();
     let requests = specs.iter().map(|(_, _, request)| request).collect();
     let results = run_swarmd(requests).await.map_err(|error| {
         Error::Failed(format!("failed to run swarmd, which must be next to swarmctl: {error}"))
     })?;
+    // Each finding is kept with its spec, whose labels name the stack of the object.
     let mut findings = vec![];
     for ((kind, spec, _), checked) in specs.into_iter().zip(results) {
         let result = match checked.refused {
@@ -77,7 +80,7 @@ fn name(spec: &Value) -> &str {
     spec["Name"].as_str().unwrap_or_default()
 }
 
-/// A stack has the worst result of its objects.
+/// One finding for each stack, with the worst verdict of its objects.
 fn stacks(findings: &[(&Value, Finding)]) -> Vec<Finding> {
     let mut stacks = BTreeMap::<&str, Vec<&Finding>>::new();
     for (spec, finding) in findings {

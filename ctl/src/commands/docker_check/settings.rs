@@ -38,12 +38,9 @@ fn check_setting(name: &str, value: &Value, settings: &Map<String, Value>) -> (V
 /// Checks `log-driver` by itself, and `log-opts` against the driver, which defines their names.
 fn check_logging(name: &str, value: &Value, settings: &Map<String, Value>) -> (Verdict, String) {
     let is_driver = name == "log-driver";
-    let options = settings
-        .get("log-opts")
-        .and_then(Value::as_object)
-        .filter(|_| !is_driver)
-        .into_iter()
-        .flatten();
+    let checked_options =
+        if is_driver { None } else { settings.get("log-opts").and_then(Value::as_object) };
+    let options = checked_options.into_iter().flatten();
     let driver = LogDriver {
         name: settings.get("log-driver").map_or("json-file".to_owned(), plain),
         options: options.map(|(key, value)| (key.clone(), plain(value))).collect(),
@@ -57,9 +54,12 @@ fn check_logging(name: &str, value: &Value, settings: &Map<String, Value>) -> (V
 
 /// The `swarmd` command line that sets an option to this value; empty if no flag is needed.
 fn command(option: &str, value: &Value) -> String {
-    let values = daemon_json::values(value).into_iter();
-    let words: Vec<String> =
-        values.flat_map(|value| [Some(option.to_owned()), value]).flatten().collect();
+    let mut words = vec![];
+    // The option is repeated for each argument. A switch has the argument `None`.
+    for argument in daemon_json::values(value) {
+        words.push(option.to_owned());
+        words.extend(argument);
+    }
     if words.is_empty() { String::new() } else { format!("swarmd {}", words.join(" ")) }
 }
 

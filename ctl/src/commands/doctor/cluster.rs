@@ -1,17 +1,17 @@
-//! Problems of all nodes, and of the connections between them.
-//!
-//! In each `(Node, bool)`, the flag is whether the node is a manager that the leader reaches.
+//! Problems of all nodes, and of the connections between them. A `NodeCheck` is the result of a
+//! node's check of itself; its `problem` is empty unless the node did not respond.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::control::{ListNodesRequest, VerifyNetworksRequest};
+use proto::convert::NodeView;
 use types::host_check::{BlockedPath, Finding};
 use types::network_check::NodeCheck;
 use types::node::NodeState;
 use types::route::RouteList;
 use types::{Node, NodeId, Task, Timestamp};
 
-use super::OfNode;
+use super::NamedFinding;
 use crate::commands::route;
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -21,7 +21,7 @@ use crate::error::Error;
 const CLOCK_OFFSET_MAX_MS: i64 = 5_000;
 
 /// Returns the number of nodes and the problems.
-pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
+pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFinding>), Error> {
     let (checks, nodes) = run_checks(connection).await?;
     let mut found = findings(&checks, &nodes);
     let routes = route::list_with_dns(connection).await?;
@@ -29,35 +29,30 @@ pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>
     Ok((nodes.len(), found))
 }
 
-/// The problems that the stored objects show. This check is cheap, and readers may run it.
+/// The problems that the stored objects show. This is cheap, and allowed for read-only users.
 pub(crate) async fn of_store(
     connection: &Connection,
-    nodes: &[(Node, bool)],
+    nodes: &[NodeView],
     tasks: &[Task],
     routes: &RouteList,
-) -> Result<Vec<OfNode>, Error> {
-    let lost_nodes = nodes
-        .iter()
-        .filter(|(node, _)| matches!(node.status.state, NodeState::Down | NodeState::Disconnected))
-        .map(|(node, _)| {
-            let problem = format!("the node is {}: {}", node.status.state, node.status.message);
-            (
-                node.hostname(),
-                Finding::error(
-                    "node",
-                    problem.trim_end_matches(": "),
-                    remedy(Some(node.status.state)),
-                ),
-            )
-        });
-    Ok(lost_nodes
-        .chain(findings(&[], nodes))
-        .chain(check_workloads(connection, nodes, Some(tasks), routes).await?)
-        .collect())
+) -> Result<Vec<NamedFinding>, Error> {
+    let mut found = vec![];
+    for NodeView { node, .. } in nodes {
+        let state = node.status.state;
+        if matches!(state, NodeState::Down | NodeState::Disconnected) {
+            let problem = format!("the node is {state}: {}", node.status.message);
+            let finding =
+                Finding::error("node", problem.trim_end_matches(": "), remedy(Some(state)));
+            found.push((node.hostname(), finding));
+        }
+    }
+    found.extend(findings(&[], nodes));
+    found.extend(check_workloads(connection, nodes, Some(tasks), routes).await?);
+    Ok(found)
 }
 
 /// The problems that [`of_store`] lacks: those of machines, their connections, and DNS.
-pub(crate) async fn of_machines(connection: &Connection) -> Result<Vec<OfNode>, Error> {
+pub(crate) async fn of_machines(connection: &Connection) -> Result<Vec<NamedFinding>, Error> {
     let (mut checks, nodes) = run_checks(connection).await?;
     // `of_store` already reports the nodes that are down, and all findings that need no check.
     checks.retain(|check| check.problem.is_empty());
@@ -70,21 +65,21 @@ pub(crate) async fn of_machines(connection: &Connection) -> Result<Vec<OfNode>, 
     Ok(found)
 }
 
-/// The problems of services, volumes and routes.
+/// The problems of services, volumes and routes. Without `tasks`, they are requested as needed.
 async fn check_workloads(
     connection: &Connection,
-    nodes: &[(Node, bool)],
+    nodes: &[NodeView],
     tasks: Option<&[Task]>,
     routes: &RouteList,
-) -> Result<Vec<OfNode>, Error> {
-    let nodes: Vec<Node> = nodes.iter().map(|(node, _)| node.clone()).collect();
+) -> Result<Vec<NamedFinding>, Error> {
+    let nodes: Vec<Node> = nodes.iter().map(|view| view.node.clone()).collect();
     let mut found = Box::pin(super::services::check(connection, &nodes, tasks)).await?;
     found.extend(super::routes::findings(routes, Timestamp::now()));
     Ok(found)
 }
 
 /// Lets all nodes check themselves. Returns their results, and the nodes from the store.
-async fn run_checks(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<(Node, bool)>), Error> {
+async fn run_checks(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<NodeView>), Error> {
     let request = VerifyNetworksRequest { with_hosts: true, ..VerifyNetworksRequest::default() };
     let control = connection.control();
     let checks = control
@@ -95,17 +90,17 @@ async fn run_checks(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<(Nod
         .map(NodeCheck::try_from)
         .collect::<Result<_, _>>()?;
     let views = control.list_nodes(ListNodesRequest::default()).await?.into_views()?;
-    let nodes = views.into_iter().map(|view| (view.node, view.is_leader || view.is_reachable));
-    Ok((checks, nodes.collect()))
+    Ok((checks, views))
 }
 
-fn findings(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
+/// The problems of nodes. With empty `checks`, only those that the stored nodes show.
+fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
     let mut findings = vec![];
     let mut add = |node: &str, finding| findings.push((node.to_owned(), finding));
     for check in checks {
         if !check.problem.is_empty() {
-            let node = nodes.iter().find(|(node, _)| node.id == check.node);
-            let remedy = remedy(node.map(|(node, _)| node.status.state));
+            let view = nodes.iter().find(|view| view.node.id == check.node);
+            let remedy = remedy(view.map(|view| view.node.status.state));
             add(&check.hostname, Finding::error("node", &check.problem, remedy));
         }
         for finding in &check.host.findings {
@@ -119,9 +114,9 @@ fn findings(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
         add(&node, finding);
     }
     let mut hostname_counts = BTreeMap::new();
-    for (node, is_reachable) in nodes {
+    for NodeView { node, is_leader, is_reachable } in nodes {
         let hostname = node.hostname();
-        if node.manager_status.is_some() && !is_reachable {
+        if node.manager_status.is_some() && !is_leader && !is_reachable {
             let remedy = "check that swarmd runs there, and that the firewall accepts 2377/tcp";
             let problem = "the other managers do not reach this manager";
             add(&hostname, Finding::error("managers", problem, remedy));
@@ -166,7 +161,7 @@ fn check_clock(offset_ms: i64) -> Option<Finding> {
 }
 
 /// Blocked ports between nodes that both have responded.
-fn blocked_paths(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
+fn blocked_paths(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
     let responding = checks.iter().filter(|check| check.problem.is_empty());
     let names: BTreeMap<NodeId, &str> =
         responding.map(|check| (check.node, check.hostname.as_str())).collect();
@@ -203,7 +198,7 @@ fn blocked_paths(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
 }
 
 /// The remedy for a blocked port, with the command for the firewall of its node.
-fn blocked_port_remedy(path: &BlockedPath, checks: &[NodeCheck], nodes: &[(Node, bool)]) -> String {
+fn blocked_port_remedy(path: &BlockedPath, checks: &[NodeCheck], nodes: &[NodeView]) -> String {
     let source = address(nodes, path.from);
     let receiver = checks.iter().find(|check| check.node == path.to);
     let allow = match receiver.and_then(|check| check.host.firewall) {
@@ -218,9 +213,9 @@ fn blocked_port_remedy(path: &BlockedPath, checks: &[NodeCheck], nodes: &[(Node,
 }
 
 /// Address of a node for the configuration of a firewall.
-fn address(nodes: &[(Node, bool)], id: NodeId) -> String {
-    let node = nodes.iter().find(|(node, _)| node.id == id);
-    let description = node.and_then(|(node, _)| node.description.as_ref());
+fn address(nodes: &[NodeView], id: NodeId) -> String {
+    let view = nodes.iter().find(|view| view.node.id == id);
+    let description = view.and_then(|view| view.node.description.as_ref());
     let address = description.and_then(|description| description.network.data_path.first());
     address.map_or_else(|| id.to_string(), ToString::to_string)
 }
@@ -246,6 +241,10 @@ mod tests {
         }
     }
 
+    fn view(node: Node) -> NodeView {
+        NodeView { node, is_leader: false, is_reachable: true }
+    }
+
     /// Packets of this size, or all for 0, are lost between the nodes with these numbers.
     fn path(from: u128, to: u128, port: &str, packet_bytes: u32) -> BlockedPath {
         BlockedPath {
@@ -261,6 +260,7 @@ mod tests {
         let host = |blocked| HostCheck { blocked, ..HostCheck::default() };
         let mut down = check(3, HostCheck::default());
         down.problem = "the node is down".to_owned();
+        // The path to node 3 is not reported, because that node has not responded.
         let checks = [
             check(1, host(vec![path(2, 1, "7946/udp", 0), path(1, 3, "7946/tcp", 0)])),
             check(
@@ -297,7 +297,7 @@ mod tests {
         ] {
             let mut node = Node::new(check.node);
             node.status.state = state;
-            let found = findings(std::slice::from_ref(&check), &[(node, true)]);
+            let found = findings(std::slice::from_ref(&check), &[view(node)]);
             let remedy = &found[0].1.remedy;
             assert!(remedy.starts_with(expected), "{state}: {remedy}");
         }
@@ -309,7 +309,7 @@ mod tests {
             let mut node = Node::new(NodeId::from_number(number));
             node.description =
                 Some(NodeDescription { hostname: name.to_owned(), ..NodeDescription::default() });
-            (node, true)
+            view(node)
         };
         let nodes = [node(1, "debian"), node(2, "n2"), node(3, "debian")];
         let found = findings(&[], &nodes);

@@ -1,4 +1,5 @@
-//! Images of services that have too few copies.
+//! Finds images of services that no registry has and that too few nodes store. The *holders* of an
+//! image are the nodes that have reported a copy.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +46,8 @@ fn few_copies(
         }
         [only] if nodes.len() > 1 => {
             let problem = format!("image {tag} is in no registry, and only on {}", only.hostname());
-            let remedy = if nodes.iter().any(|node| holders.can_supply(node)) {
+            let can_be_copied = nodes.iter().any(|node| holders.can_supply(node));
+            let remedy = if can_be_copied {
                 "wait for the next copy; if it does not arrive, see `journalctl -u swarmd` on a manager \
                  and the other nodes"
             } else {
@@ -75,11 +77,8 @@ mod tests {
         let holder = |number: u128, state: NodeState| {
             let mut node = testing::node(number);
             node.status.state = state;
-            node.description
-                .as_mut()
-                .unwrap()
-                .images
-                .push(NodeImage { digests: vec![digest.clone()], ..NodeImage::default() });
+            let image = NodeImage { digests: vec![digest.clone()], ..NodeImage::default() };
+            node.description.as_mut().unwrap().images.push(image);
             node
         };
         let ready = NodeState::Ready;

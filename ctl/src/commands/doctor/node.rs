@@ -7,11 +7,11 @@ use proto::daemon::get_status_response::State;
 use tokio::net::TcpStream;
 use types::host_check::Finding;
 
-/// Time limit for connecting to a manager.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
-    // A node outside a swarm is not faulty, and the check of the machine reports the disk itself.
+    // Outside a swarm, the daemon's problems are no faults. Disk problems are left out, because
+    // `swarmctl doctor` examines the disk separately.
     let is_shown = |finding: &Finding| finding.check != "disk" && status.state() != State::Inactive;
     let problems = status.problems.iter().cloned().map(Finding::from);
     let mut findings: Vec<Finding> = problems.filter(is_shown).collect();
@@ -32,7 +32,6 @@ pub(crate) fn ignored_settings(status: &GetStatusResponse) -> Vec<Finding> {
     status.ignored_settings.iter().cloned().map(Finding::from).collect()
 }
 
-/// Managers to which this machine cannot connect.
 pub(super) async fn unreachable_managers(status: &GetStatusResponse) -> Vec<Finding> {
     let mut findings = vec![];
     // Skip the own address: behind a load balancer or NAT, the node itself may not reach it.
@@ -72,6 +71,7 @@ mod tests {
             findings.map(|finding| finding.check).collect()
         };
         assert_eq!(found(&status), ["managers"]);
+        // Outside a swarm, only the differing version is reported.
         status.version = "0.0.1".to_owned();
         status.state = State::Inactive.into();
         assert_eq!(found(&status), ["version"]);

@@ -1,34 +1,33 @@
-//! Problems of routes: their proxies, DNS records and certificates.
+//! Problems of routes: their DNS records, certificates and proxies (the processes that serve them).
 
 use types::Timestamp;
 use types::host_check::Finding;
 use types::route::{RouteList, RouteStatus, Tls};
 
-use super::OfNode;
+use super::NamedFinding;
 use crate::commands::route;
 
-pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<OfNode> {
+pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<NamedFinding> {
     let mut findings = of_proxies(list);
     for host_routes in list.routes.chunk_by(|a, b| a.route.host == b.route.host) {
         // The routes of a host share its DNS records and certificate, so the first represents all.
         let status = &host_routes[0];
-        let dns = (!status.dns_problem.is_empty()).then(|| {
+        let host = &status.route.host;
+        if !status.dns_problem.is_empty() {
             let remedy = format!(
                 "point its records to {}, or to a NAT or load balancer in front of them",
                 route::addresses(list)
             );
-            Finding::warning("dns", &status.dns_problem, remedy)
-        });
-        findings.extend(
-            dns.into_iter()
-                .chain(check_certificate(status, now))
-                .map(|finding| (status.route.host.clone(), finding)),
-        );
+            findings.push((host.clone(), Finding::warning("dns", &status.dns_problem, remedy)));
+        }
+        if let Some(finding) = check_certificate(status, now) {
+            findings.push((host.clone(), finding));
+        }
     }
     findings
 }
 
-pub(crate) fn of_proxies(list: &RouteList) -> Vec<OfNode> {
+pub(crate) fn of_proxies(list: &RouteList) -> Vec<NamedFinding> {
     let Some(first) = list.routes.first() else {
         return vec![];
     };
@@ -56,8 +55,8 @@ pub(crate) fn of_proxies(list: &RouteList) -> Vec<OfNode> {
     findings.collect()
 }
 
-/// Reports an overdue renewal as a warning, and an expired certificate or a failed first order as
-/// an error.
+/// Reports a certificate in the last sixth of its lifetime (`late_at`) as a warning, and an expired
+/// one or a failed first order as an error. `not_after` is unset (0) without a certificate.
 fn check_certificate(status: &RouteStatus, now: Timestamp) -> Option<Finding> {
     let has_problem = if status.not_after.is_set() {
         status.late_at() <= now
@@ -84,14 +83,17 @@ mod tests {
     #[test]
     fn certificate_is_a_problem_if_it_has_failed_or_is_in_its_last_sixth() {
         let day = |number: u64| Timestamp::from_secs(number * 24 * 3600);
-        // Times are in days, and 0 is unset. `is_error` is `None` if there is no finding.
-        for (expiry, next_order, problem, today, is_error, text) in [
-            (0, 0, "", 1, None, "ordering"),
-            (0, 3, "why", 1, Some(true), "failed: why; next attempt in 2 days"),
-            (90, 60, "", 1, None, "valid, renewal in 59 days"),
-            (90, 0, "why", 74, None, "valid for 16 days, renewal failed: why"),
-            (90, 0, "", 75, Some(false), "valid for 15 days"),
-            (90, 0, "", 90, Some(true), "expired"),
+        let no_finding = None;
+        let warning = Some("warning");
+        let error = Some("error");
+        // Times are in days, and 0 is unset.
+        for (expiry, next_order, problem, today, level, text) in [
+            (0, 0, "", 1, no_finding, "ordering"),
+            (0, 3, "why", 1, error, "failed: why; next attempt in 2 days"),
+            (90, 60, "", 1, no_finding, "valid, renewal in 59 days"),
+            (90, 0, "why", 74, no_finding, "valid for 16 days, renewal failed: why"),
+            (90, 0, "", 75, warning, "valid for 15 days"),
+            (90, 0, "", 90, error, "expired"),
         ] {
             let status = RouteStatus {
                 route: "a.example".parse().unwrap(),
@@ -105,11 +107,8 @@ mod tests {
                 dns_problem: String::new(),
             };
             assert_eq!(route::certificate(&status, day(today)), text);
-            assert_eq!(
-                check_certificate(&status, day(today)).map(|finding| finding.is_error),
-                is_error,
-                "{text}"
-            );
+            let finding = check_certificate(&status, day(today));
+            assert_eq!(finding.as_ref().map(super::super::level), level, "{text}");
         }
     }
 }

@@ -10,7 +10,7 @@ use types::node::NodeState;
 use types::update::UpdateState;
 use types::{Node, Service, Task, TaskState};
 
-use super::{OfNode, images, volumes};
+use super::{NamedFinding, images, volumes};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output::natural;
@@ -21,20 +21,21 @@ pub(super) async fn check(
     connection: &Connection,
     nodes: &[Node],
     all_tasks: Option<&[Task]>,
-) -> Result<Vec<OfNode>, Error> {
+) -> Result<Vec<NamedFinding>, Error> {
     let control = connection.control();
     let list = control.list_services(ListServicesRequest::default()).await?;
     let mut findings = vec![];
     let mut services = vec![];
-    let mut volume_users = vec![];
+    let mut services_with_volumes = vec![];
     for view in list.into_views()? {
         let service = view.service;
-        let counts = [view.running_tasks, view.desired_tasks];
         let task_finding = match &view.job {
             Some(job) => failed_job(&service, job),
             None if view.running_tasks < view.desired_tasks => {
                 let tasks = tasks_of(&control, &service, all_tasks).await?;
-                tasks.map(|tasks| missing_tasks(&service, counts, &tasks))
+                tasks.map(|tasks| {
+                    missing_tasks(&service, view.running_tasks, view.desired_tasks, &tasks)
+                })
             }
             None => None,
         };
@@ -48,14 +49,14 @@ pub(super) async fn check(
             && let Some(tasks) = tasks_of(&control, &service, all_tasks).await?
         {
             let service = service.clone();
-            volume_users.push(volumes::User { service, tasks });
+            services_with_volumes.push(volumes::ServiceWithTasks { service, tasks });
         }
         services.push(service);
     }
     findings.extend(images::check(&services, nodes));
     findings.sort_by(|(a, _), (b, _)| natural::order(a, b));
     for node in nodes {
-        let found = volumes::check(node, nodes, &volume_users).into_iter();
+        let found = volumes::check(node, nodes, &services_with_volumes).into_iter();
         findings.extend(found.map(|finding| (node.hostname(), finding)));
     }
     Ok(findings)
@@ -83,7 +84,7 @@ async fn tasks_of(
 
 /// Explains why too few tasks run. Without a task error this is only a warning, because tasks are
 /// also missing during every deployment.
-fn missing_tasks(service: &Service, [running, desired]: [u64; 2], tasks: &[Task]) -> Finding {
+fn missing_tasks(service: &Service, running: u64, desired: u64, tasks: &[Task]) -> Finding {
     let name = &service.spec.name;
     let count = format!("{running} of {desired} tasks run");
     let ps_remedy = format!("see `swarmctl service ps --no-trunc {name}`");
@@ -101,6 +102,7 @@ fn missing_tasks(service: &Service, [running, desired]: [u64; 2], tasks: &[Task]
         return Finding::error("tasks", problem, remedy);
     }
     let newest_tasks = slots.iter().filter_map(|slot| slot.last());
+    // A task that is still meant to run is preferred to one that has been shut down.
     let problem = match newest_tasks.max_by_key(|task| task.is_runnable()) {
         Some(task) => {
             format!("{count}: {} is {}: {}", task.name(), task.status.state, task.status.message)
@@ -114,8 +116,8 @@ fn missing_tasks(service: &Service, [running, desired]: [u64; 2], tasks: &[Task]
 fn empty_slots(tasks: &[Task]) -> Vec<Vec<&Task>> {
     let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
     for task in tasks.iter().filter(|task| task.desired_state < TaskState::Remove) {
-        // The node is the slot of a global service.
-        let node = task.node_id.filter(|_| task.slot == 0);
+        // All tasks of a global service have slot 0, so their nodes distinguish them.
+        let node = if task.slot == 0 { task.node_id } else { None };
         slots.entry((task.slot, node)).or_default().push(task);
     }
     let mut slots: Vec<Vec<&Task>> = slots.into_values().collect();
@@ -156,8 +158,8 @@ fn scaling_problem(service: &Service) -> Option<Finding> {
     Some(Finding::warning("autoscaling", &scaling.problem, remedy))
 }
 
-/// Reports a node whose version is too old to divide traffic between the sides of a trial. Such a
-/// node can join or return after the trial has started.
+/// Reports a node whose daemon is too old to divide traffic between old and new tasks of a trial
+/// (a canary or blue-green deployment). Such a node can join or return after the trial has started.
 fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
     service.open_trial()?;
     let node = nodes
@@ -168,7 +170,7 @@ fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
     Some(Finding::error("update", problem, remedy))
 }
 
-/// Only reports jobs with a schedule. The user who starts another job sees its result.
+/// Reports a failed job only if it has a schedule: a user who starts a job sees its result anyway.
 fn failed_job(service: &Service, job: &JobView) -> Option<Finding> {
     let name = &service.spec.name;
     (job.has_failed && service.spec.schedule.is_some()).then(|| {
@@ -214,7 +216,7 @@ mod tests {
                 task.status.err = err.to_owned();
                 tasks.push(task);
             }
-            let found = missing_tasks(&service(1), [1, 2], &tasks);
+            let found = missing_tasks(&service(1), 1, 2, &tasks);
             assert_eq!(found.problem, format!("1 of 2 tasks run: {expected}"));
             assert_eq!(found.is_error, is_error, "{expected}");
         }
@@ -230,9 +232,13 @@ mod tests {
         ] {
             let mut web = service(1);
             web.update_status = Some(UpdateStatus { state, ..UpdateStatus::default() });
-            let has_command =
-                |found: Finding| expected.is_some_and(|text| found.remedy.ends_with(text));
-            assert_eq!(paused_update(&web).map(has_command), expected.map(|_| true), "{state:?}");
+            match (paused_update(&web), expected) {
+                (Some(found), Some(command)) => {
+                    assert!(found.remedy.ends_with(command), "{found:?}");
+                }
+                (None, None) => {}
+                (found, _) => panic!("{state:?}: {found:?}"),
+            }
         }
     }
 

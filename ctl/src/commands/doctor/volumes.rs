@@ -1,4 +1,6 @@
 //! Problems of volumes: unreachable or missing data, and unused copies that remain after an import.
+//! The source of a mount can have placeholders, as in `db-{{.Task.Slot}}`. `can_name` checks if
+//! it matches a volume for any task, and `expand` resolves it for one task.
 
 use template::task::{TaskNode, expand};
 use types::container_spec::{Mount, MountKind};
@@ -7,8 +9,8 @@ use types::node::{NodeState, NodeVolume};
 use types::volume::can_name;
 use types::{Node, Service, Task};
 
-/// A service that uses named volumes, with its tasks.
-pub(super) struct User {
+/// A service that mounts named volumes, with its tasks.
+pub(super) struct ServiceWithTasks {
     pub(super) service: Service,
     pub(super) tasks: Vec<Task>,
 }
@@ -28,16 +30,16 @@ fn directory_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
 }
 
 /// The problems of the volumes whose data only this node has.
-pub(super) fn check(node: &Node, nodes: &[Node], users: &[User]) -> Vec<Finding> {
+pub(super) fn check(node: &Node, nodes: &[Node], services: &[ServiceWithTasks]) -> Vec<Finding> {
     let findings = unshared_volumes(node).filter_map(|volume| {
         if is_running(node) {
-            unused_copy(node, volume, nodes, users)
+            unused_copy(node, volume, nodes, services)
         } else {
-            unreachable_volume(node, volume, nodes, users)
+            unreachable_volume(node, volume, nodes, services)
         }
     });
     let is_needed = |name: &&String| {
-        let mut mounts = users.iter().flat_map(|user| directory_mounts(&user.service));
+        let mut mounts = services.iter().flat_map(|mounter| directory_mounts(&mounter.service));
         mounts.any(|mount| can_name(&mount.source, name))
     };
     let missing = node.missing_volumes().iter().filter(is_needed).map(|name| {
@@ -49,15 +51,16 @@ pub(super) fn check(node: &Node, nodes: &[Node], users: &[User]) -> Vec<Finding>
     missing.chain(findings).collect()
 }
 
+/// Reports a volume of a node that does not run, if a service needs it.
 fn unreachable_volume(
     node: &Node,
     volume: &NodeVolume,
     nodes: &[Node],
-    users: &[User],
+    services: &[ServiceWithTasks],
 ) -> Option<Finding> {
     let name = &volume.name;
-    let user = users.iter().find(|user| user.lacks(volume, nodes))?;
-    let service = &user.service.spec.name;
+    let mounter = services.iter().find(|mounter| mounter.lacks(volume, nodes))?;
+    let service = &mounter.service.spec.name;
     let state = node.status.state;
     let problem = format!("volume {name} of service {service} is on this node, which is {state}");
     let remedy = format!(
@@ -72,12 +75,12 @@ fn unused_copy(
     node: &Node,
     volume: &NodeVolume,
     nodes: &[Node],
-    users: &[User],
+    services: &[ServiceWithTasks],
 ) -> Option<Finding> {
     let name = &volume.name;
-    let user = users.iter().find(|user| user.mounts(name))?;
+    let mounter = services.iter().find(|mounter| mounter.mounts(name))?;
     let is_here = |task: &Task| task.is_runnable() && uses(task, node, name);
-    if users.iter().flat_map(|user| &user.tasks).any(is_here) {
+    if services.iter().flat_map(|mounter| &mounter.tasks).any(is_here) {
         return None;
     }
     let is_competing_copy = |copy: &NodeVolume| {
@@ -88,7 +91,7 @@ fn unused_copy(
     })?;
     let problem = format!(
         "no task uses this copy of volume {name} of service {}, and node {} has another one",
-        user.service.spec.name,
+        mounter.service.spec.name,
         other.hostname()
     );
     let remedy = format!(
@@ -98,7 +101,7 @@ fn unused_copy(
     Some(Finding::warning("volumes", problem, remedy))
 }
 
-impl User {
+impl ServiceWithTasks {
     fn mounts(&self, volume: &str) -> bool {
         node_bound_mounts(&self.service).any(|mount| can_name(&mount.source, volume))
     }
@@ -106,30 +109,29 @@ impl User {
     /// Whether the service needs a volume, and has no replacement for it on the nodes that run.
     fn lacks(&self, lost: &NodeVolume, nodes: &[Node]) -> bool {
         let volume = lost.name.as_str();
-        let running = || nodes.iter().filter(|node| is_running(node));
-        let is_served = |task: &Task| running().any(|node| uses(task, node, volume));
-        let tasks = || self.tasks.iter().filter(|task| task.is_runnable());
+        let running_nodes: Vec<&Node> = nodes.iter().filter(|node| is_running(node)).collect();
+        let tasks: Vec<&Task> = self.tasks.iter().filter(|task| task.is_runnable()).collect();
+        let has_copy = |task: &&Task| running_nodes.iter().any(|node| uses(task, node, volume));
         // A name with placeholders belongs to one slot. Otherwise each slot needs such a volume.
         let is_for_all_slots = node_bound_mounts(&self.service).any(|mount| mount.source == volume);
-        let is_replaced = tasks().any(is_served) && (!is_for_all_slots || tasks().all(is_served));
-        // If a running node has a newer import that no task uses yet, the backup is already
-        // restored.
-        let is_newer_import =
-            |copy: &NodeVolume| copy.name == volume && copy.imported_at > lost.imported_at;
-        let has_unused_import = |node: &Node| {
-            unshared_volumes(node).any(is_newer_import)
-                && !tasks().any(|task| uses(task, node, volume))
-        };
-        self.mounts(volume) && !is_replaced && !running().any(has_unused_import)
+        let is_replaced =
+            tasks.iter().any(has_copy) && (!is_for_all_slots || tasks.iter().all(has_copy));
+        // A newer import on a running node that no task uses yet is a freshly restored backup.
+        let is_restored = running_nodes.iter().any(|node| {
+            let mut copies = unshared_volumes(node).filter(|copy| copy.name == volume);
+            copies.any(|copy| copy.imported_at > lost.imported_at)
+                && !tasks.iter().any(|task| uses(task, node, volume))
+        });
+        self.mounts(volume) && !is_replaced && !is_restored
     }
 }
 
 /// Whether a task is on this node, and mounts this volume there.
 fn uses(task: &Task, node: &Node, volume: &str) -> bool {
-    let is_here = task.node_id == Some(node.id);
-    let Some(description) = node.description.as_ref().filter(|_| is_here) else {
+    if task.node_id != Some(node.id) {
         return false;
-    };
+    }
+    let Some(description) = &node.description else { return false };
     task.spec.container.mounts.iter().any(|mount| {
         let task_node =
             TaskNode { hostname: &description.hostname, platform: &description.platform };
@@ -138,7 +140,7 @@ fn uses(task: &Task, node: &Node, volume: &str) -> bool {
 }
 
 /// The mounts of volumes that tie a task to a node. Tasks of global services belong to their node,
-/// so they never wait for its volumes.
+/// so they never wait for its volumes. A plugin's volume (`binds_to_node` is `None`) counts too.
 fn node_bound_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
     let is_global = service.spec.mode.is_global();
     service.spec.task.container.mounts.iter().filter(move |mount| {
@@ -167,8 +169,11 @@ mod tests {
 
     use super::*;
 
-    /// A service with a volume, and the node of the task in each slot.
-    fn user(source: &str, task_nodes: &[Option<u128>]) -> User {
+    const NOT_IMPORTED: u64 = 0;
+    const IMPORTED: u64 = 5;
+
+    /// The service `web` with a volume, and the node of the task in each slot (`None`: unassigned).
+    fn mounting_service(source: &str, task_nodes: &[Option<u128>]) -> ServiceWithTasks {
         let mut service = service(1);
         Arc::make_mut(&mut service.spec.task).container.mounts =
             vec![Mount { kind: MountKind::Volume, source: source.to_owned(), ..Mount::default() }];
@@ -182,10 +187,10 @@ mod tests {
                 ..task(slot.into())
             })
             .collect();
-        User { service, tasks }
+        ServiceWithTasks { service, tasks }
     }
 
-    /// A node with these volumes. An `imported_at` of 0 means that they were not imported.
+    /// A node with these volumes.
     fn holder(number: u128, names: &[&str], imported_at: u64) -> Node {
         let volume = |name: &&str| NodeVolume {
             name: (*name).to_owned(),
@@ -198,16 +203,17 @@ mod tests {
     }
 
     /// The problems of the first node.
-    fn problems(nodes: &[Node], user: User) -> Vec<String> {
-        let found = check(&nodes[0], nodes, &[user]).into_iter();
+    fn problems(nodes: &[Node], service: ServiceWithTasks) -> Vec<String> {
+        let found = check(&nodes[0], nodes, &[service]).into_iter();
         found.map(|finding| finding.problem).collect()
     }
 
     #[test]
     fn volumes_of_services_are_reported_while_their_node_does_not_run() {
-        let mut nodes = [holder(1, &["db-1", "db-2", "unused"], 0)];
+        let mut nodes = [holder(1, &["db-1", "db-2", "unused"], NOT_IMPORTED)];
+        // Other nodes reach the shared `db-2`, so only `db-1` is reported.
         nodes[0].description.as_mut().unwrap().volumes[1].is_shared = true;
-        let db = || user("db-{{.Task.Slot}}", &[None, None]);
+        let db = || mounting_service("db-{{.Task.Slot}}", &[None, None]);
         assert!(problems(&nodes, db()).is_empty());
         nodes[0].status.state = NodeState::Down;
         assert_eq!(
@@ -218,9 +224,9 @@ mod tests {
 
     #[test]
     fn volume_that_a_running_node_has_lost_is_reported() {
-        let mut nodes = [holder(1, &[], 0)];
+        let mut nodes = [holder(1, &[], NOT_IMPORTED)];
         nodes[0].description.as_mut().unwrap().missing_volumes = vec!["db".to_owned()];
-        assert!(problems(&nodes, user("db", &[None]))[0].contains("without volume db"));
+        assert!(problems(&nodes, mounting_service("db", &[None]))[0].contains("without volume db"));
     }
 
     #[test]
@@ -233,22 +239,22 @@ mod tests {
             ("db-{{.Task.Slot}}", "db-1", vec![Some(2), None], 0),
             ("db-{{.Task.Slot}}", "db-1", vec![None, Some(2)], 0),
         ] {
-            let mut nodes = [holder(1, &[name], 0), holder(2, &[name], 5)];
+            let mut nodes = [holder(1, &[name], NOT_IMPORTED), holder(2, &[name], IMPORTED)];
             nodes[0].status.state = NodeState::Down;
-            let found = problems(&nodes, user(source, &task_nodes));
+            let found = problems(&nodes, mounting_service(source, &task_nodes));
             assert_eq!(found.len(), problem_count, "{source} {task_nodes:?}");
         }
     }
 
     #[test]
     fn import_beside_the_used_copy_is_reported() {
-        let nodes = [holder(1, &["db"], 5), holder(2, &["db"], 0)];
+        let nodes = [holder(1, &["db"], IMPORTED), holder(2, &["db"], NOT_IMPORTED)];
         assert_eq!(
-            problems(&nodes, user("db", &[Some(2)])),
+            problems(&nodes, mounting_service("db", &[Some(2)])),
             ["no task uses this copy of volume db of service web, and node n2 has another one"]
         );
-        assert!(problems(&nodes, user("db", &[Some(1), Some(2)])).is_empty());
-        let of_replicas = [holder(1, &["db"], 0), holder(2, &["db"], 0)];
-        assert!(problems(&of_replicas, user("db", &[Some(2)])).is_empty());
+        assert!(problems(&nodes, mounting_service("db", &[Some(1), Some(2)])).is_empty());
+        let without_import = [holder(1, &["db"], NOT_IMPORTED), holder(2, &["db"], NOT_IMPORTED)];
+        assert!(problems(&without_import, mounting_service("db", &[Some(2)])).is_empty());
     }
 }

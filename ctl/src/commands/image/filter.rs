@@ -7,7 +7,7 @@ use types::Timestamp;
 
 use crate::error::Error;
 
-/// Keeps the images that match all filters except `reference`.
+/// Keeps the images that match all filters except `reference`, which selects names, not images.
 pub(super) fn retain(
     images: &mut Vec<ImageSummary>,
     selection: &Selection<'_>,

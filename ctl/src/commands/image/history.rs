@@ -22,7 +22,7 @@ const COLUMNS: [Column; 6] = [
     hidden("ID", "IMAGE"),
 ];
 
-/// Length of an instruction in the table.
+/// Maximum number of characters in the column `CREATED BY`, without `--no-trunc`.
 const CREATED_BY_LEN: usize = 45;
 /// Shown as the ID of all steps except the newest, because they are not images of their own.
 const MISSING_ID: &str = "<missing>";
@@ -66,6 +66,7 @@ impl History {
         let request = GetHistoryRequest { key: self.image };
         let entries = images.get_history(request).await?.entries;
         let now = Timestamp::now();
+        // The newest step comes first, and takes the ID of the image.
         let rows = entries.into_iter().rev().map(|entry| {
             let created = Timestamp(entry.created);
             let created_since = if !self.human {

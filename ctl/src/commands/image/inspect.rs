@@ -29,14 +29,15 @@ pub(crate) struct Inspect {
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let find = async |key: String| {
+        let check_and_find = async |key: String| {
             self.platform.check_image(&connection, &key).await?;
             find(&connection, key).await
         };
-        print_each(self.images, self.format.as_ref(), find).await
+        print_each(self.images, self.format.as_ref(), check_and_find).await
     }
 }
 
+/// The image with this name or ID, in the format of Docker's API.
 pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, Error> {
     let images = connection.images()?;
     let response = images.inspect(InspectImageRequest { key }).await?;

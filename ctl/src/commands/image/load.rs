@@ -45,6 +45,7 @@ impl Load {
         }
         self.platform.check_node(&connection).await?;
         let images = connection.images()?;
+        // The first message, for `None`, is empty, because a load has no options.
         let message =
             |chunk: Option<bytes::Bytes>| LoadRequest { chunk: chunk.unwrap_or_default().into() };
         let loaded = upload.run(message, async |messages| images.load(messages).await).await?;

@@ -27,7 +27,7 @@ const COLUMNS: [Column; 7] = [
 ];
 const DIGEST_COLUMN: usize = 2;
 
-/// Placeholder for a missing name.
+/// Placeholder for a missing repository, tag or digest.
 const NONE: &str = "<none>";
 
 /// List images
@@ -64,6 +64,7 @@ pub(crate) struct Ls {
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = Filters::new(&self.list.filters, selection::image::KEYS)?;
+        // A name must match both the argument and the `reference` filters.
         let patterns = [
             Patterns::new(self.reference.as_deref())?,
             Patterns::new(filters.values("reference"))?,
@@ -175,7 +176,7 @@ mod tests {
              r:5000/web   2         aaaaaaaaaaaa   30 seconds ago   12.3MB\n\
              <none>       <none>    bbbbbbbbbbbb   40 seconds ago   12.3MB\n"
         );
-        assert_eq!(show(Some("r:5000/web"), false).lines().count(), 2);
+        assert_eq!(show(Some("r:5000/web"), false).lines().count(), 2, "the header and one name");
         assert_eq!(show(None, true), "aaaaaaaaaaaa\nbbbbbbbbbbbb\n");
     }
 }

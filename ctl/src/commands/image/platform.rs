@@ -34,9 +34,8 @@ impl PlatformFlag {
         };
         let image = Box::pin(inspect::find(connection, key.to_owned())).await?;
         let parts: Vec<&str> = ["Os", "Architecture", "Variant"]
-            .map(|name| image[name].as_str())
             .into_iter()
-            .flatten()
+            .filter_map(|name| image[name].as_str())
             .collect();
         let actual = parts.join("/");
         if matches(wanted, &actual) {
@@ -77,9 +76,10 @@ async fn platform_of(connection: &Connection) -> Result<String, Error> {
 
 /// Compares the parts that both platforms have. A single word is a system or an architecture.
 fn matches(wanted: &str, actual: &str) -> bool {
+    /// The system, the architecture and the variant; missing ones are empty.
     fn parts(text: &str) -> [&str; 3] {
         let mut parts = text.splitn(3, '/');
-        [(); 3].map(|()| parts.next().unwrap_or_default())
+        std::array::from_fn(|_| parts.next().unwrap_or_default())
     }
     let [os, architecture, variant] = parts(actual);
     match parts(&wanted.to_ascii_lowercase()) {

@@ -33,9 +33,9 @@ impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let keys = ["dangling", "label", "label!", "until"];
         let filters = self.flags.filters(&keys)?;
-        // As in Docker, `dangling=false` selects all images.
-        let value_for_all = false;
-        let all = selects_all(self.all, &filters, "dangling", value_for_all)?;
+        // As in Docker, the filter `dangling=false` has the same effect as `--all`.
+        let dangling_value_for_all = false;
+        let all = selects_all(self.all, &filters, "dangling", dangling_value_for_all)?;
         let description =
             if all { "all images that no task uses" } else { "all images without a name" };
         if !self.flags.confirm(&format!("This will remove {description}."))? {

@@ -140,7 +140,7 @@ impl Progress {
         Self {
             layers: BTreeMap::new(),
             is_quiet,
-            width: width.filter(|_| std::io::stderr().is_terminal()),
+            width: if std::io::stderr().is_terminal() { width } else { None },
             drawn_lines: 0,
         }
     }
@@ -155,15 +155,15 @@ impl Progress {
     }
 
     fn finish(&mut self) {
-        if self.width.is_some() {
-            self.draw("Pull complete");
-        }
+        self.draw("Pull complete");
     }
 
+    /// Overwrites the lines of the last call. Does nothing without a terminal.
     fn draw(&mut self, state: &str) {
-        let Some(width) = self.width.filter(|_| !self.is_quiet) else {
+        let Some(width) = self.width else { return };
+        if self.is_quiet {
             return;
-        };
+        }
         let line = |(layer, bytes): (&String, &u64)| {
             format!("{}: {state} {}", short_digest(layer), human::size(*bytes))
         };

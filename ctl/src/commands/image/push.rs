@@ -50,14 +50,14 @@ impl Push {
 
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let image = reference(&self.image)?;
-        let key = self.sign_by.as_deref().map(signing_keys::private).transpose()?;
+        let signing_key = self.sign_by.as_deref().map(signing_keys::private).transpose()?;
         let credentials = user_credentials(&image);
         let connection = host.connect().await?;
         let images = connection.images()?;
         if !self.all_tags {
             let image = image.with_default_tag();
             self.platform.check_image(&connection, &image.to_string()).await?;
-            return self.push(&images, &image, &credentials, key.as_ref()).await;
+            return self.push(&images, &image, &credentials, signing_key.as_ref()).await;
         }
         if image.tag().is_some() || image.digest().is_some() {
             let message = "a name with a tag cannot be combined with --all-tags";
@@ -77,7 +77,7 @@ impl Push {
             self.platform.check_image(&connection, &name.to_string()).await?;
         }
         for name in names {
-            self.push(&images, &name, &credentials, key.as_ref()).await?;
+            self.push(&images, &name, &credentials, signing_key.as_ref()).await?;
         }
         Ok(())
     }
@@ -87,7 +87,7 @@ impl Push {
         images: &ImagesClient,
         image: &Reference,
         credentials: &[u8],
-        key: Option<&PrivateKey>,
+        signing_key: Option<&PrivateKey>,
     ) -> Result<(), Error> {
         let request = PushRequest { name: image.canonical(), credentials: credentials.to_vec() };
         let mut responses = images.push(request).await?;
@@ -102,7 +102,7 @@ impl Push {
                     } else {
                         format!("{}: digest: {digest}", image.tag().unwrap_or_default())
                     })?;
-                    if let Some(key) = key {
+                    if let Some(key) = signing_key {
                         let line =
                             sign(images, key, image, &digest, Some(credentials.to_vec())).await?;
                         if !self.quiet {

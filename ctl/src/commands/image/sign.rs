@@ -38,8 +38,7 @@ impl Sign {
         let images = host.connect().await?.images()?;
         let list = images.list(ListImagesRequest {}).await?.images;
         let local_image = list.iter().find(|listed| listed.names.contains(&image.to_string()));
-        // An image can have several digests. Services are pinned to the first, so that one is
-        // signed.
+        // Of the digests of an image, the first is signed, because services are pinned to it.
         let first_digest =
             local_image.and_then(|listed| listed.digests.first()).map(String::as_str);
         let Some(digest) = image.digest().or(first_digest) else {
@@ -50,14 +49,14 @@ impl Sign {
     }
 }
 
-/// Signs a digest of an image, and returns a line for the user. With `credentials`, which can be
-/// empty, the signature is uploaded too.
+/// Signs a digest of an image, and returns a line for the user. With `push_credentials`, which are
+/// empty for anonymous access, the signature is also uploaded to the registry.
 pub(super) async fn sign(
     images: &ImagesClient,
     key: &PrivateKey,
     image: &Reference,
     digest: &str,
-    credentials: Option<Vec<u8>>,
+    push_credentials: Option<Vec<u8>>,
 ) -> Result<String, Error> {
     let (Ok(name), Ok(digest)) = (image.clone().pinned_to(digest), digest.parse()) else {
         return Err(Error::Failed(format!("cannot sign {digest}: it is not a SHA-256 digest")));
@@ -66,8 +65,8 @@ pub(super) async fn sign(
         name: name.canonical(),
         signature: Some((&key.sign(image, digest)).into()),
         public_key: key.public_key().pem(),
-        push: credentials.is_some(),
-        credentials: credentials.unwrap_or_default(),
+        push: push_credentials.is_some(),
+        credentials: push_credentials.unwrap_or_default(),
     };
     images.add_signature(request.clone()).await?;
     if request.push {

@@ -9,14 +9,13 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::error::Error;
 
-/// Maximum size of a chunk in bytes, well below the default message limit of 4 MiB.
-const CHUNK_LEN: usize = 1 << 20;
-/// Maximum number of queued messages.
-const QUEUE_MAX: usize = 4;
+/// Well below gRPC's default limit of 4 MiB for a message.
+const CHUNK_BYTES_MAX: usize = 1 << 20;
+const QUEUED_MESSAGES_MAX: usize = 4;
 
 /// Messages with the content of a file, and the reader that produces them.
 pub(crate) struct Upload<M> {
-    pub(super) messages: ReceiverStream<M>,
+    messages: ReceiverStream<M>,
     reader: Reader<M>,
 }
 
@@ -37,13 +36,13 @@ impl<M> Upload<M> {
                 .map_err(|source| Error::File { path: path.to_owned(), source })?;
             Box::new(file)
         };
-        let (sender, receiver) = mpsc::channel(QUEUE_MAX);
+        let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let reader = Reader { input, sender, path: path.to_owned() };
         Ok(Self { messages: ReceiverStream::new(receiver), reader })
     }
 
-    /// Runs the request while the file is read. `make_message` is called with `None` for the first
-    /// message, and then with each chunk.
+    /// Runs `call`, a request with a stream of messages, while the file is read. `make_message`
+    /// gets `None` for the first message, which carries only options, and then each chunk.
     pub(crate) async fn run<T>(
         self,
         make_message: impl Fn(Option<Bytes>) -> M,
@@ -78,7 +77,7 @@ impl<M> Reader<M> {
             return Ok(());
         }
         loop {
-            let mut chunk = bytes::BytesMut::with_capacity(CHUNK_LEN);
+            let mut chunk = bytes::BytesMut::with_capacity(CHUNK_BYTES_MAX);
             let read = self.input.read_buf(&mut chunk).await;
             let len = read.map_err(|source| Error::File { path: self.path.clone(), source })?;
             // The receiver is closed only if the request failed. That error is reported instead.

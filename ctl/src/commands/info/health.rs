@@ -1,4 +1,4 @@
-//! The health of the swarm in one line: the most severe problem, and its solution.
+//! The health of the swarm in one line: the most severe problem, and its remedy.
 
 use proto::control::{NetworkView, NodeView, ServiceView};
 use proto::daemon::GetStatusResponse;
@@ -9,7 +9,7 @@ use types::host_check::Finding;
 use super::ClusterSummary;
 use crate::error::Error;
 
-/// Formats the health line, which is empty outside a swarm. `summary` is `None` except on managers.
+/// Formats the health line, which is empty outside a swarm. Only managers have a `summary`.
 pub(super) fn line(
     status: &GetStatusResponse,
     summary: Option<&Result<ClusterSummary, Error>>,
@@ -106,6 +106,7 @@ mod tests {
         view
     }
 
+    /// A service that should run three tasks.
     fn service(running_tasks: u64) -> ServiceView {
         let spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
         ServiceView {
@@ -129,7 +130,7 @@ mod tests {
         let healthy =
             [NodeView { reachable: true, ..unreachable_manager() }, worker(NodeState::Ready)];
         let usable = NetworkView::default();
-        assert_eq!(found(&healthy, service(3), usable), [""; 0]);
+        assert_eq!(found(&healthy, service(3), usable), Vec::<String>::new());
         let nodes =
             [unreachable_manager(), worker(NodeState::Down), worker(NodeState::Disconnected)];
         let expected = [
@@ -151,18 +152,20 @@ mod tests {
         };
         let summary = |problems| Some(Ok(ClusterSummary { problems, ..ClusterSummary::default() }));
         assert_eq!(line(&status, summary(vec![]).as_ref()), "healthy");
-        let problems =
-            vec![Finding::warning("service", "a", "b"), Finding::error("node", "c", "d")];
+        let problems = vec![
+            Finding::warning("service", "slow", "wait"),
+            Finding::error("node", "down", "start"),
+        ];
         let problems = summary(problems);
         assert_eq!(
             line(&status, problems.as_ref()),
-            "c: d (and 1 more problem: see `swarmctl doctor`)"
+            "down: start (and 1 more problem: see `swarmctl doctor`)"
         );
         let failed = Some(Err(Error::Failed("no leader".to_owned())));
         let expected = "no leader: run `swarmctl doctor`";
         assert_eq!(line(&status, failed.as_ref()), expected);
-        status.problems = vec![(&Finding::error("managers", "x", "y")).into()];
-        assert_eq!(line(&status, failed.as_ref()), "x: y");
+        status.problems = vec![(&Finding::error("managers", "lost", "reconnect")).into()];
+        assert_eq!(line(&status, failed.as_ref()), "lost: reconnect", "the node knows the cause");
         assert_eq!(line(&GetStatusResponse::default(), None), "");
     }
 }

@@ -51,23 +51,21 @@ fn rows(mut views: Vec<ServiceView>, now: Timestamp) -> Vec<Row> {
     let jobs = views.iter().filter_map(|view| Some((view, view.job.as_ref()?)));
     let rows = jobs.map(|(view, job)| {
         let service = &view.service;
-        let last_run = service
-            .job_status
-            .map(|status| status.last_execution)
-            .filter(|_| !service.awaits_first_run());
-        let next_run_in = job.next_run.map(|time| Timestamp(time).since(now));
+        let last_run = match service.job_status {
+            Some(status) if !service.awaits_first_run() => human::ago(now, status.last_execution),
+            _ => String::new(),
+        };
+        let next_run = job.next_run.map_or_else(String::new, |nanos| {
+            format!("in {}", human::duration(Timestamp(nanos).since(now)).to_lowercase())
+        });
         row(
             &COLUMNS,
             [
                 service.id.to_string().into(),
                 service.spec.name.as_str().into(),
                 schedule(service).into(),
-                last_run.map_or_else(String::new, |time| human::ago(now, time)).into(),
-                next_run_in
-                    .map_or_else(String::new, |time| {
-                        format!("in {}", human::duration(time).to_lowercase())
-                    })
-                    .into(),
+                last_run.into(),
+                next_run.into(),
                 status(service, job, view.completed_tasks).into(),
             ],
         )
@@ -75,6 +73,7 @@ fn rows(mut views: Vec<ServiceView>, now: Timestamp) -> Vec<Row> {
     rows.collect()
 }
 
+/// The cron expression and the time zone of a job; empty if it has no schedule.
 pub(crate) fn schedule(service: &Service) -> String {
     let schedule = service.spec.schedule.as_ref();
     let text =
@@ -82,12 +81,12 @@ pub(crate) fn schedule(service: &Service) -> String {
     text.unwrap_or_default().trim_end().to_owned()
 }
 
-pub(crate) fn status(service: &Service, job: &JobView, completed: u64) -> String {
+pub(crate) fn status(service: &Service, job: &JobView, completed_tasks: u64) -> String {
     let completed = match service.spec.mode {
         ServiceMode::ReplicatedJob { total_completions, .. } => {
-            format!("{completed}/{total_completions} completed")
+            format!("{completed_tasks}/{total_completions} completed")
         }
-        _ => format!("{completed} completed"),
+        _ => format!("{completed_tasks} completed"),
     };
     let state = match job.active_runs {
         _ if service.awaits_first_run() => "waiting".to_owned(),
@@ -96,8 +95,8 @@ pub(crate) fn status(service: &Service, job: &JobView, completed: u64) -> String
         1 => format!("running ({completed})"),
         runs => format!("{runs} runs ({completed})"),
     };
-    // A scheduled time after the start of the last run means that a run was skipped. A change of
-    // the schedule also sets this time, but not to a full minute.
+    // `scheduled_at` is the last time that a run was due: if no run has started since, one was
+    // skipped. A change of the schedule also sets that time, but not to a full minute.
     let status = service.job_status.unwrap_or_default();
     let is_skipped = !service.awaits_first_run()
         && status.scheduled_at > status.last_execution

@@ -53,14 +53,14 @@ impl Create {
             list.entries.extend(fetch_entries(image, self.insecure).await?);
         }
         // As in Docker, the digest of the list does not depend on the order of the arguments.
-        list.entries.sort_by(|one, other| one.image.cmp(&other.image));
+        list.entries.sort_by(|a, b| a.image.cmp(&b.image));
         list.write(&name)?;
         Ok(output::line(format!("Created manifest list {}", name.canonical()))?)
     }
 }
 
-/// Fetches one entry for each platform of an image. Unlike Docker, this accepts an index, because
-/// buildx pushes one even for a single platform.
+/// Fetches one entry for each platform of an image. Unlike Docker, this accepts an index (a
+/// manifest list in the registry), because buildx pushes one even for a single platform.
 async fn fetch_entries(image: Reference, is_insecure: bool) -> Result<Vec<Entry>, Error> {
     let remote = Remote::new(image.clone(), is_insecure);
     let index = match Box::pin(remote.find()).await? {
@@ -92,7 +92,7 @@ pub(crate) struct Annotate {
     #[arg(long, value_parser = architecture)]
     arch: Option<String>,
     /// Set operating system
-    #[arg(long, value_parser = platform_part)]
+    #[arg(long, value_parser = operating_system)]
     os: Option<String>,
     /// Set operating system feature
     #[arg(long, value_name = "FEATURE", value_delimiter = ',')]
@@ -140,7 +140,7 @@ fn architecture(text: &str) -> Result<String, String> {
     Err(format!("it must be one of {}", NAMES.replace(' ', ", ")))
 }
 
-fn platform_part(text: &str) -> Result<String, String> {
+fn operating_system(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     if text.bytes().all(is_allowed) {
         return Ok(text.to_owned());

@@ -9,6 +9,7 @@ use super::reference;
 use super::remote::{Found, Remote};
 use crate::error::Error;
 use crate::output;
+use crate::output::format::indented;
 
 /// Display the manifest or the platforms of an image in a registry, or a local manifest list
 #[derive(Args, Debug)]
@@ -47,7 +48,8 @@ impl Inspect {
         } else {
             self.fetch_from_registry(&Remote::new(name, self.insecure)).await?
         };
-        Ok(output::text(indented(&document))?)
+        // Docker indents this JSON with tabs.
+        Ok(output::text(indented(&document, "\t"))?)
     }
 
     async fn fetch_from_registry(&self, remote: &Remote) -> Result<Value, Error> {
@@ -71,20 +73,15 @@ impl Inspect {
 
 /// A manifest in the format of `docker manifest inspect --verbose`.
 fn describe(name: &str, entry: &Entry) -> Result<Value, Error> {
-    let field = match entry.descriptor.media_type.as_str() {
+    let manifest_key = match entry.descriptor.media_type.as_str() {
         DOCKER_MANIFEST => "SchemaV2Manifest",
         _ => "OCIManifest",
     };
     let descriptor = entry.descriptor_with_platform();
-    Ok(json!({ "Ref": name, "Descriptor": descriptor, field: parse(&entry.manifest)? }))
+    Ok(json!({ "Ref": name, "Descriptor": descriptor, manifest_key: parse(&entry.manifest)? }))
 }
 
 fn parse(manifest: &str) -> Result<Value, Error> {
     let parsed = serde_json::from_str(manifest);
     parsed.map_err(|error| Error::Failed(format!("the manifest is not valid JSON: {error}")))
-}
-
-/// JSON that is indented with tabs, as in Docker.
-fn indented(value: &Value) -> String {
-    crate::output::format::indented(value, "\t")
 }

@@ -32,7 +32,7 @@ pub(super) struct Entry {
     pub(super) manifest: String,
 }
 
-/// A platform, as in configurations and indexes.
+/// A platform, with the JSON fields of OCI image configurations and indexes.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Platform {
@@ -47,7 +47,6 @@ pub(super) struct Platform {
 }
 
 impl List {
-    /// Reads the list with this name, if there is one.
     pub(super) fn find(name: &Reference) -> Result<Option<Self>, Error> {
         let Some(dir) = dir() else {
             return Ok(None);
@@ -106,7 +105,7 @@ impl List {
         if self.entries.iter().all(has_docker_format) { DOCKER_LIST } else { OCI_INDEX }
     }
 
-    /// The document for the registry.
+    /// The list as the JSON document that is pushed, which OCI calls an index.
     pub(super) fn index(&self) -> Value {
         let manifests: Vec<Value> =
             self.entries.iter().map(Entry::descriptor_with_platform).collect();

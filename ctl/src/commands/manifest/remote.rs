@@ -18,7 +18,9 @@ pub(super) struct Remote {
 
 /// The document that the name of an image refers to.
 pub(super) enum Found {
+    /// The manifest of a single platform.
     Image(Box<Entry>),
+    /// A list of the manifests of several platforms.
     Index(Index),
 }
 
@@ -31,6 +33,7 @@ impl Remote {
         }
     }
 
+    /// Requests the digest and media type of the document that the name refers to.
     pub(super) async fn resolve(&self) -> Result<Descriptor, Error> {
         let descriptor = self.client.resolve(&self.image, self.credentials.as_ref());
         descriptor.await.map_err(failed)
@@ -43,6 +46,7 @@ impl Remote {
             .map_err(|error| Error::Failed(format!("the manifest is not valid JSON: {error}")))
     }
 
+    /// Downloads the document that the name refers to.
     pub(super) async fn find(&self) -> Result<Found, Error> {
         let descriptor = self.resolve().await?;
         let manifest = self.manifest(&descriptor).await?;
@@ -62,11 +66,11 @@ impl Remote {
 
     /// Downloads a manifest that an index lists.
     pub(super) async fn fetch_entry(&self, descriptor: &Descriptor) -> Result<Entry, Error> {
-        let fields = descriptor.platform.clone().unwrap_or_default();
+        let listed = descriptor.platform.clone().unwrap_or_default();
         let platform = Platform {
-            architecture: fields.architecture,
-            os: fields.os,
-            variant: fields.variant,
+            architecture: listed.architecture,
+            os: listed.os,
+            variant: listed.variant,
             ..Platform::default()
         };
         let manifest = self.manifest(descriptor).await?;

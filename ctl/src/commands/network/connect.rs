@@ -1,4 +1,5 @@
-//! `swarmctl network connect` and `disconnect`
+//! `swarmctl network connect` and `disconnect`. Both first try the local containers of this node,
+//! and then send the request to the managers, which handle tasks.
 
 use std::net::IpAddr;
 
@@ -69,12 +70,8 @@ pub(crate) struct Disconnect {
 
 impl Connect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let ipv4 = self.ip.map(IpAddr::from);
-        let addresses = ipv4
-            .into_iter()
-            .chain(self.ip6.map(IpAddr::from))
-            .map(|address| address.to_string())
-            .collect();
+        let ips = [self.ip.map(IpAddr::from), self.ip6.map(IpAddr::from)];
+        let addresses = ips.iter().flatten().map(ToString::to_string).collect();
         let request = ConnectNetworkRequest {
             network: canonical_key(&self.network).to_owned(),
             task: self.container,
@@ -126,15 +123,14 @@ async fn may_be_task(scopes: &Scopes, network: &str) -> Result<bool, Error> {
     match scopes.find(network).await {
         Ok(Found::Local(network)) => Ok(network.predefined && scopes.has_manager),
         Ok(Found::Swarm(_)) => Ok(true),
-        // A worker cannot look up swarm networks, but its local containers may still attach to
-        // them.
+        // A worker cannot look up swarm networks, but its local containers can attach to them.
         Err(error) if error.is_missing() && scopes.has_swarm && !scopes.has_manager => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Whether the node has no such local container. A daemon of an earlier version has no local
-/// containers, and responds with `PermissionDenied`.
+/// Whether the node has no such local container. An older daemon has no local containers, and
+/// responds with `PermissionDenied`.
 fn is_unknown_container(status: &Status) -> bool {
     [Code::NotFound, Code::PermissionDenied].contains(&status.code())
 }

@@ -95,12 +95,13 @@ fn driver(text: &str) -> Result<NetworkDriver, String> {
 impl Create {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let scope = self.scope.clone();
-        let has_driver = self.driver.is_some();
+        let has_driver_flag = self.driver.is_some();
         let prefers_local = self.prefer_local;
         let mut spec = self.into_spec()?;
         let scopes = Scopes::connect(host).await?;
-        let needs_swarm =
-            (has_driver && spec.driver == NetworkDriver::Overlay) || spec.ingress || spec.encrypted;
+        let needs_swarm = (has_driver_flag && spec.driver == NetworkDriver::Overlay)
+            || spec.ingress
+            || spec.encrypted;
         // Without --scope, the network is local only outside a swarm or with --prefer-local, and
         // only if no flag requires a swarm.
         let is_local = match scope.as_deref() {
@@ -109,7 +110,7 @@ impl Create {
         };
         scopes.check_name(&spec.name, is_local).await?;
         if is_local {
-            if !has_driver {
+            if !has_driver_flag {
                 spec.driver = NetworkDriver::Bridge;
             }
             let request = local::CreateNetworkRequest { spec: Some((&spec).into()) };

@@ -37,8 +37,8 @@ pub(crate) struct Inspect {
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let find = async |key| find(&connection, key, self.verbose).await;
-        print_each(self.networks, self.format.as_ref(), find).await
+        let find_one = async |key| find(&connection, key, self.verbose).await;
+        print_each(self.networks, self.format.as_ref(), find_one).await
     }
 }
 
@@ -54,9 +54,9 @@ pub(crate) async fn find(
     }
 }
 
-/// A network of the local node.
 fn local_object(local: LocalNetwork) -> Result<Value, Error> {
     let mut stored = local.to_network()?;
+    // Users see a fixed ID for a predefined network, instead of the stored one.
     stored.id = selection::network::id(&stored, local.predefined);
     let is_local = true;
     let mut network = to_docker_network(&stored, is_local);
@@ -75,11 +75,12 @@ fn local_object(local: LocalNetwork) -> Result<Value, Error> {
     Ok(json(network))
 }
 
-/// A network of the cluster.
+/// A network of the swarm, with its services if `verbose`.
 fn swarm_object(response: GetNetworkResponse, verbose: bool) -> Result<Value, Error> {
     let view = response.network.unwrap_or_default();
     let mut stored = view.to_network()?;
     stored.id = selection::network::id(&stored, view.predefined);
+    // The predefined networks exist on each node, so their scope is local.
     let mut network = to_docker_network(&stored, view.predefined);
     let pools = network.ipam.config.iter_mut().flatten();
     for ((pool, subnet), usage) in pools.zip(&stored.subnets).zip(view.subnets) {

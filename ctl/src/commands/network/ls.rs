@@ -60,7 +60,8 @@ impl Ls {
                 is_predefined: local.predefined,
                 is_local: true,
             };
-            if listed.matches(&local_filters, !local.endpoints.is_empty()) {
+            let is_used = !local.endpoints.is_empty();
+            if listed.matches(&local_filters, is_used) {
                 networks.push(listed);
             }
         }
@@ -71,7 +72,9 @@ impl Ls {
                 let listed = ListedNetwork::try_from(view)?;
                 let is_duplicate =
                     networks.iter().any(|network| network.is_same_predefined(&listed));
-                networks.extend((!is_duplicate).then_some(listed));
+                if !is_duplicate {
+                    networks.push(listed);
+                }
             }
         }
         self.list.print(&COLUMNS, rows(networks, self.no_trunc))
@@ -80,6 +83,7 @@ impl Ls {
 
 struct ListedNetwork {
     network: Network,
+    /// Whether it is a built-in network such as `host`, which has a fixed ID and local scope.
     is_predefined: bool,
     is_local: bool,
 }
@@ -148,7 +152,7 @@ mod tests {
     use super::*;
     use crate::output::format::{Format, list};
 
-    fn view(number: u128, name: &str, driver: NetworkDriver, in_use: bool) -> NetworkView {
+    fn view(number: u128, name: &str, driver: NetworkDriver) -> NetworkView {
         let network = Network {
             id: NetworkId::from_number(number),
             meta: Meta::default(),
@@ -157,7 +161,6 @@ mod tests {
         };
         NetworkView {
             network: Some((&network).into()),
-            in_use,
             predefined: driver == NetworkDriver::Host,
             ..NetworkView::default()
         }
@@ -165,9 +168,9 @@ mod tests {
 
     fn show(format: &str) -> String {
         let views = vec![
-            view(2, "web", NetworkDriver::Overlay, true),
-            view(1, "host", NetworkDriver::Host, true),
-            view(3, "db", NetworkDriver::Overlay, false),
+            view(2, "web", NetworkDriver::Overlay),
+            view(1, "host", NetworkDriver::Host),
+            view(3, "db", NetworkDriver::Overlay),
         ];
         let format: Format = format.parse().unwrap();
         let networks = views.into_iter().map(|view| view.try_into().unwrap());

@@ -31,8 +31,8 @@ impl Rm {
         let mut errors = vec![];
         for key in self.networks {
             match remove(&scopes, &key).await {
-                Ok(true) => output::line(key)?,
-                Ok(false) => {}
+                Ok(Outcome::Removed) => output::line(key)?,
+                Ok(Outcome::Declined) => {}
                 Err(Error::Refused(status))
                     if self.force && status.code() == tonic::Code::NotFound => {}
                 Err(error) => errors.push(error),
@@ -42,13 +42,18 @@ impl Rm {
     }
 }
 
-/// Removes a network. Returns false if the user declines to remove the ingress network.
-async fn remove(scopes: &Scopes, key: &str) -> Result<bool, Error> {
+enum Outcome {
+    Removed,
+    /// The user has not confirmed the removal of the ingress network.
+    Declined,
+}
+
+async fn remove(scopes: &Scopes, key: &str) -> Result<Outcome, Error> {
     let found = scopes.find(key).await?;
-    let id = found.key().to_owned();
+    let unique_key = found.key().to_owned();
     match found {
         Found::Local(_) => {
-            let request = local::RemoveNetworkRequest { key: id };
+            let request = local::RemoveNetworkRequest { key: unique_key };
             scopes.local()?.remove(request).await?;
         }
         Found::Swarm(found) => {
@@ -57,11 +62,11 @@ async fn remove(scopes: &Scopes, key: &str) -> Result<bool, Error> {
             let needs_confirmation =
                 io::stdin().is_terminal() && spec.is_some_and(|spec| spec.ingress);
             if needs_confirmation && !output::confirm(&warning)? {
-                return Ok(false);
+                return Ok(Outcome::Declined);
             }
-            let request = RemoveNetworkRequest { key: id };
+            let request = RemoveNetworkRequest { key: unique_key };
             scopes.swarm.remove_network(request).await?;
         }
     }
-    Ok(true)
+    Ok(Outcome::Removed)
 }

@@ -1,4 +1,5 @@
-//! The networks of the local node, and those of its swarm.
+//! Finds networks in both scopes: those of the local node, and those of its swarm. A *key* is a
+//! name, ID or ID prefix; `canonical_key` replaces the ID of a predefined network with its name.
 
 use std::time::Duration;
 
@@ -47,9 +48,10 @@ impl Found {
 
     /// The ID. It is empty for the predefined networks of the node.
     fn id(&self) -> &str {
-        let is_predefined = matches!(self, Self::Local(local) if local.predefined);
-        let object = self.object().filter(|_| !is_predefined);
-        object.map_or("", |object| &object.id)
+        match self {
+            Self::Local(local) if local.predefined => "",
+            _ => self.object().map_or("", |object| &object.id),
+        }
     }
 
     fn name(&self) -> &str {
@@ -93,7 +95,6 @@ impl Scopes {
         self.local.is_some()
     }
 
-    /// Client for the networks of the local node.
     pub(super) fn local(&self) -> Result<&LocalNetworksClient, Error> {
         let remote = || {
             Error::Usage(
@@ -112,7 +113,7 @@ impl Scopes {
         };
         match local.list(ListNetworksRequest {}).await {
             Ok(listed) => Ok(listed.networks),
-            // A daemon of an earlier version has only networks of the swarm.
+            // An older daemon has only networks of the swarm, and denies this unknown request.
             Err(status) if status.code() == Code::PermissionDenied && self.has_manager => {
                 Ok(vec![])
             }
@@ -120,7 +121,6 @@ impl Scopes {
         }
     }
 
-    /// Finds a network by its ID, name or unique ID prefix.
     pub(super) async fn find(&self, key: &str) -> Result<Found, Error> {
         let key = canonical_key(key);
         let local = self.find_local(key).await?;
@@ -195,6 +195,7 @@ impl Scopes {
     }
 }
 
+/// Whether the matches are exactly one network, which is predefined.
 fn is_predefined(networks: &[Found]) -> bool {
     matches!(networks, [Found::Local(local)] if local.predefined)
 }
@@ -274,7 +275,8 @@ mod tests {
 
     #[test]
     fn networks_of_both_scopes_are_selected_by_id_and_name() {
-        // The expectation is the key of the selected network, "none", or a part of the error.
+        // The expectation is the key of the selected network, "none", or a part of the error. Swarm
+        // names ignore case, and twelve zeros are the fixed short ID of `bridge`.
         for (key, expected) in [
             ("bridge", "bridge"),
             ("ab12", "ab12"),

@@ -1,4 +1,5 @@
-//! `swarmctl network verify`
+//! `swarmctl network verify`. Each node reports *stale* records, which differed from those of the
+//! managers, and *differences* between its actual and desired networks, which it tries to repair.
 
 use clap::Args;
 use proto::control::VerifyNetworksRequest;
@@ -56,7 +57,7 @@ impl Verify {
         let rows = checks.iter().map(table_row).collect();
         print_rows(&COLUMNS, rows, self.format.as_ref())?;
         if matches!(self.format, None | Some(Format::Table(_))) {
-            for line in checks.iter().flat_map(details) {
+            for line in checks.iter().flat_map(detail_lines) {
                 output::line(line)?;
             }
         }
@@ -64,10 +65,10 @@ impl Verify {
     }
 }
 
-fn table_row(check: &NodeCheck) -> Row {
-    let result = &check.check;
-    let has_responded = check.problem.is_empty();
-    let state = match (has_responded, check.is_good()) {
+fn table_row(report: &NodeCheck) -> Row {
+    let result = &report.check;
+    let has_responded = report.problem.is_empty();
+    let state = match (has_responded, report.is_good()) {
         (false, _) => "no response",
         (true, true) => "good",
         (true, false) if result.unrepaired.is_empty() => "repaired",
@@ -77,46 +78,46 @@ fn table_row(check: &NodeCheck) -> Row {
     row(
         &COLUMNS,
         [
-            check.hostname.as_str().into(),
+            report.hostname.as_str().into(),
             state.into(),
             result.differences.len().into(),
             result.unrepaired.len().into(),
-            check.stale.len().into(),
-            check.records.into(),
+            report.stale.len().into(),
+            report.records.into(),
             repairs.into(),
-            check.node.to_string().into(),
-            check.problem.as_str().into(),
-            format!("{:016x}", check.fingerprint).into(),
+            report.node.to_string().into(),
+            report.problem.as_str().into(),
+            format!("{:016x}", report.fingerprint).into(),
             result.passes.into(),
             result.pass_last_us.into(),
             result.failed_changes.into(),
-            as_json(check),
+            details_json(report),
         ],
     )
 }
 
-fn as_json(check: &NodeCheck) -> Value {
+fn details_json(report: &NodeCheck) -> Value {
     json!({
-        "Differences": json(&check.check.differences),
-        "Unrepaired": check.check.unrepaired,
-        "Stale": check.stale,
-        "Repairs": check.check.repairs,
+        "Differences": json(&report.check.differences),
+        "Unrepaired": report.check.unrepaired,
+        "Stale": report.stale,
+        "Repairs": report.check.repairs,
     })
 }
 
 /// One line for each difference or error.
-fn details(check: &NodeCheck) -> Vec<String> {
-    let name = &check.hostname;
-    let problem = Some(&check.problem).filter(|problem| !problem.is_empty());
+fn detail_lines(report: &NodeCheck) -> Vec<String> {
+    let name = &report.hostname;
+    let problem = Some(&report.problem).filter(|problem| !problem.is_empty());
     let problem = problem.map(|problem| format!("{name}: {problem}"));
-    let stale = check.stale.iter().map(|text| format!("{name}: missed update: {text}"));
-    let differences = check
+    let stale = report.stale.iter().map(|text| format!("{name}: missed update: {text}"));
+    let differences = report
         .check
         .differences
         .iter()
         .map(|difference| format!("{name}: {}: {}", difference.kind, difference.description));
     let unrepaired =
-        check.check.unrepaired.iter().map(|text| format!("{name}: not repaired: {text}"));
+        report.check.unrepaired.iter().map(|text| format!("{name}: not repaired: {text}"));
     problem.into_iter().chain(stale).chain(differences).chain(unrepaired).collect()
 }
 
@@ -172,10 +173,10 @@ mod tests {
         let mut stuck = check("n3");
         stuck.check.unrepaired = vec!["add link sw-x1: EPERM".to_owned()];
         stuck.stale = vec!["service abc".to_owned()];
-        let mut silent = check("n4");
-        silent.problem = "the node is down".to_owned();
+        let mut unreachable = check("n4");
+        unreachable.problem = "the node is down".to_owned();
         assert!(exit_result(std::slice::from_ref(&good)).is_ok());
-        let checks = [good, repaired, stuck, silent];
+        let checks = [good, repaired, stuck, unreachable];
         let rows = checks.iter().map(table_row).collect();
         let table = list(&COLUMNS, rows, None, false).unwrap();
         let expected = [
@@ -186,7 +187,7 @@ mod tests {
             "n4        no response   0             0            0         12        0",
         ];
         assert_eq!(table.lines().collect::<Vec<_>>(), expected);
-        let lines: Vec<String> = checks.iter().flat_map(details).collect();
+        let lines: Vec<String> = checks.iter().flat_map(detail_lines).collect();
         let expected = [
             "n2: link: add link sw-x4096",
             "n3: missed update: service abc",

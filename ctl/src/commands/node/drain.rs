@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of tasks that a progress line names.
 const NAMES_MAX: usize = 3;
 
-/// Returns when the node has no active tasks.
+/// Returns when no task holds resources on the node with this name or ID, or fails at Ctrl-C.
 pub(super) async fn wait(connection: &Connection, key: &str) -> Result<(), Error> {
     tokio::select! {
         result = watch(connection, key) => result,

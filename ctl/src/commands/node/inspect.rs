@@ -68,7 +68,7 @@ pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, 
 }
 
 /// Reads the cluster for its root CA certificates. Errors such as missing permissions are ignored;
-/// the output then lacks only `TrustRoot`.
+/// the output then lacks only the field `TLSInfo.TrustRoot`.
 async fn cluster(connection: &Connection) -> ClusterView {
     let response = connection.control().get_cluster(GetClusterRequest {}).await;
     response.ok().and_then(|response| response.cluster).unwrap_or_default()

@@ -33,9 +33,9 @@ impl Ps {
                 Err(status) => errors.push(status.into()),
             }
         }
-        let services = vec![];
+        let all_services = vec![];
         if !existing_nodes.is_empty()
-            && let Err(error) = self.list.print(&connection, services, existing_nodes).await
+            && let Err(error) = self.list.print(&connection, all_services, existing_nodes).await
         {
             errors.push(error);
         }

@@ -25,6 +25,7 @@ pub(crate) struct Rm {
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let control = host.connect().await?.control();
+        // `each` prints the key of every removed node, and collects the errors of the others.
         output::each(self.nodes, async |key| {
             let force = self.force;
             let removed = control.remove_node(RemoveNodeRequest { key, force }).await?;

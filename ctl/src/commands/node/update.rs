@@ -7,8 +7,7 @@ use types::NodeSpec;
 use types::node::NodeVolume;
 use types::volume::is_old_copy_name;
 
-use super::drain;
-use super::update_spec::{change, plan, read};
+use super::{drain, update_spec};
 use crate::commands::swarm::{AvailabilityFlag, RoleFlag};
 use crate::commands::volume::mv::{empty_node, needed_volumes};
 use crate::connection::connect::Host;
@@ -57,7 +56,8 @@ pub(crate) struct Update {
 impl Update {
     pub(crate) async fn run(mut self, host: &Host) -> Result<(), Error> {
         self.wait |= self.timeout.is_set();
-        if self.move_volumes && self.availability != Some(AvailabilityFlag::Drain) {
+        let is_drain = self.availability == Some(AvailabilityFlag::Drain);
+        if self.move_volumes && !is_drain {
             let problem = "--move-volumes needs --availability drain";
             return Err(Error::Usage(problem.to_owned()));
         }
@@ -68,41 +68,40 @@ impl Update {
             ));
         }
         let connection = host.connect().await?;
-        if self.wait && self.availability != Some(AvailabilityFlag::Drain) {
+        if self.wait && !is_drain {
             let problem = "--wait needs --availability drain";
             return Err(Error::Usage(problem.to_owned()));
         }
         let apply = |spec: &mut NodeSpec| self.apply(spec);
         if self.plan.plan {
-            return self.plan.print(&plan(&connection, &self.node, apply).await?);
+            return self.plan.print(&update_spec::plan(&connection, &self.node, apply).await?);
         }
         let mut moved = BTreeSet::new();
         if self.move_volumes {
             // Planning validates the change, so that an invalid one moves no volume.
-            plan(&connection, &self.node, apply).await?;
+            update_spec::plan(&connection, &self.node, apply).await?;
             // The volumes move before the drain: services keep running during the copy, and can
             // start on this node again if a move fails.
             moved = empty_node(&connection, &self.node).await?;
         }
-        // The plan only provides warnings. Managers of earlier versions cannot plan, so a failure
-        // must not prevent the change.
-        let is_drain = self.availability == Some(AvailabilityFlag::Drain);
-        let mut warnings = match plan(&connection, &self.node, apply).await {
+        // The plan only provides warnings. Older managers cannot plan, so a failure must not
+        // prevent the change.
+        let mut warnings = match update_spec::plan(&connection, &self.node, apply).await {
             Ok(plan) => plan.warnings,
             Err(error) if is_drain => {
                 vec![format!("failed to check which services stay down: {error}")]
             }
             Err(_) => vec![],
         };
-        change(&connection, &self.node, apply).await?;
+        update_spec::change(&connection, &self.node, apply).await?;
         if self.move_volumes {
             // A task can have created another volume on the node during the first moves.
             moved.extend(empty_node(&connection, &self.node).await?);
-            let description = read(&connection, &self.node).await?.description;
+            let description = update_spec::read(&connection, &self.node).await?.description;
             let volumes = description.unwrap_or_default().volumes;
             warnings.extend(volumes_warning(&self.node, &volumes, &moved));
         } else if is_drain && !warnings.is_empty() {
-            // An error omits the hint: managers that refuse this request cannot move volumes.
+            // After an error there is no hint: managers that refuse this cannot move volumes.
             let needed = needed_volumes(&connection, &self.node).await;
             if needed.is_ok_and(|volumes| !volumes.is_empty()) {
                 let hint =
@@ -140,7 +139,8 @@ impl Update {
 }
 
 /// A warning about the volumes whose data only this node has. The node reports its volumes with a
-/// delay, so `volumes` can still contain those in `moved`.
+/// delay, so `volumes` can still contain those in `moved`. Old copies that a move has left under
+/// another name do not count.
 fn volumes_warning(node: &str, volumes: &[NodeVolume], moved: &BTreeSet<String>) -> Option<String> {
     let staying = volumes.iter().filter(|volume| {
         !volume.is_shared && !is_old_copy_name(&volume.name) && !moved.contains(&volume.name)

@@ -7,23 +7,22 @@ use crate::connection::connect::Connection;
 use crate::error::{Error, retry_if_stale};
 use crate::output;
 
-/// Result of an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UpdateOutcome {
     Updated,
     Unchanged,
 }
 
-/// Applies `change` to the spec of a node.
+/// Applies `edit` to the spec of the node with this name or ID.
 pub(crate) async fn change(
     connection: &Connection,
     key: &str,
-    change: impl Fn(&mut NodeSpec) -> Result<(), Error>,
+    edit: impl Fn(&mut NodeSpec) -> Result<(), Error>,
 ) -> Result<UpdateOutcome, Error> {
     retry_if_stale(async || {
         let node = read(connection, key).await?;
         let mut spec = node.spec.clone();
-        change(&mut spec)?;
+        edit(&mut spec)?;
         if spec == node.spec {
             return Ok(UpdateOutcome::Unchanged);
         }
@@ -42,10 +41,10 @@ pub(crate) async fn change(
 pub(crate) async fn plan(
     connection: &Connection,
     key: &str,
-    change: impl Fn(&mut NodeSpec) -> Result<(), Error>,
+    edit: impl Fn(&mut NodeSpec) -> Result<(), Error>,
 ) -> Result<ChangePlan, Error> {
     let mut node = read(connection, key).await?;
-    change(&mut node.spec)?;
+    edit(&mut node.spec)?;
     let request = PlanNodeRequest { key: node.id.to_string(), spec: Some((&node.spec).into()) };
     Ok(connection.control().plan_node(request).await?.into_plan()?)
 }

@@ -39,6 +39,7 @@ pub(crate) struct Install {
 
 impl Install {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // The API calls the name of the plugin in its registry `remote`.
         let remote = self.plugin.clone();
         let reference = remote.parse::<Reference>();
         let invalid = |error| Error::Usage(format!("{remote:?} is not a plugin name: {error}"));

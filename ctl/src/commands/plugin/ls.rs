@@ -52,7 +52,9 @@ impl Ls {
                 let plugin: Plugin = serde_json::from_str(&json).map_err(|error| {
                     Error::Failed(format!("invalid plugin in the daemon's response: {error}"))
                 })?;
-                rows.extend(plugin.matches(&filters).then(|| self.row(plugin)));
+                if plugin.matches(&filters) {
+                    rows.push(self.row(plugin));
+                }
             }
             Ok(rows)
         };

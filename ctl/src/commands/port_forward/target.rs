@@ -16,15 +16,15 @@ use super::ports::Ports;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
-/// Maximum number of queued messages of a forwarded connection.
-const REQUESTS_MAX: usize = 2;
+const QUEUED_REQUESTS_MAX: usize = 2;
 
 /// A container whose ports are forwarded.
 #[derive(Clone)]
 pub(super) struct Container {
     host: Host,
+    /// The name or ID with which the user has selected it.
     key: String,
-    /// The connection to the daemon, after its generation, which increases with each reconnect.
+    /// The generation, which counts the reconnects, and the current connection to the daemon.
     connection: Arc<Mutex<(u64, Connection)>>,
 }
 
@@ -102,7 +102,7 @@ impl Container {
 }
 
 impl Target {
-    /// Connects to the program.
+    /// Connects to the program in the container, and retries once after a lost daemon connection.
     pub(super) async fn connect(&self) -> Result<ForwardStreams, Error> {
         let container = &self.container;
         let (generation, current) = container.connection.lock().await.clone();
@@ -116,7 +116,7 @@ impl Target {
 
     async fn connect_through(&self, connection: &Connection) -> Result<ForwardStreams, Error> {
         let client = connection.container(&self.container.key)?;
-        let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
+        let (requests, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let start = Request::Start(StartForward {
             is_udp: self.ports.is_udp,
             port: self.ports.remote.into(),
@@ -138,7 +138,7 @@ fn is_lost(status: &Status) -> bool {
     status.code() == Code::Unavailable || status.source().is_some()
 }
 
-/// Data for the program.
+/// A message with data for the program in the container.
 pub(super) fn data(bytes: &[u8]) -> ForwardRequest {
     ForwardRequest { request: Some(Request::Data(bytes.to_owned())) }
 }

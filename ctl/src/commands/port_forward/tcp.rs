@@ -1,7 +1,7 @@
 //! Forwards TCP connections. An error of one does not affect the others.
 //!
-//! Each connection is one call with a stream in each direction. An empty message has a special
-//! meaning:
+//! Each connection is one gRPC call: its requests carry the data of the local *client*, and its
+//! responses that of the *program* in the container. These cases have a special meaning:
 //!
 //! ```text
 //! the requests end    the client has closed its direction
@@ -26,8 +26,7 @@ use super::target::{Target, data};
 use crate::error::Error;
 use crate::output;
 
-/// Bytes per read.
-const DATA_BYTES: usize = 32 << 10;
+const READ_BUFFER_BYTES: usize = 32 << 10;
 
 /// Delay after a failed `accept`, usually because file descriptors are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -89,7 +88,7 @@ async fn transfer(mut stream: TcpStream, target: &Target) -> Result<(), Error> {
 
 /// Sends the data of the client to the program, and a reset after an error.
 async fn send(mut reader: ReadHalf<'_>, requests: mpsc::Sender<ForwardRequest>) -> io::Result<()> {
-    let mut buffer = vec![0; DATA_BYTES];
+    let mut buffer = vec![0; READ_BUFFER_BYTES];
     loop {
         let read = reader.read(&mut buffer).await;
         match read {
@@ -98,7 +97,8 @@ async fn send(mut reader: ReadHalf<'_>, requests: mpsc::Sender<ForwardRequest>) 
             // Sending fails only after the call has ended, which `receive` reports.
             Ok(count) => drop(requests.send(data(&buffer[..count])).await),
             Err(error) => {
-                drop(requests.send(data(&[])).await);
+                let reset = data(&[]);
+                drop(requests.send(reset).await);
                 return Err(error);
             }
         }

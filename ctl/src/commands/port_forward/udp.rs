@@ -1,5 +1,5 @@
-//! Forwards datagrams. Each client has its own connection to the container, which ends when it is
-//! idle.
+//! Forwards datagrams. Each local client has its own connection to the container, which the daemon
+//! ends when it is idle.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +19,7 @@ use crate::output;
 
 /// Maximum number of clients, by source address. DNS resolvers use a new port for each query.
 const CLIENTS_MAX: usize = 100;
-/// Number of datagrams that wait for the connection of their client.
+/// Maximum number of datagrams that wait for the connection of their client.
 const DATAGRAMS_MAX: usize = 16;
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
@@ -30,7 +30,6 @@ struct Client {
     last_used: Instant,
 }
 
-/// Forwards datagrams until `stop`.
 pub(super) async fn forward(socket: UdpSocket, target: Target, stop: &CancellationToken) {
     let socket = Arc::new(socket);
     let mut clients = BTreeMap::<SocketAddr, Client>::new();
@@ -55,7 +54,7 @@ pub(super) async fn forward(socket: UdpSocket, target: Target, stop: &Cancellati
                     }
                 });
                 client.last_used = Instant::now();
-                // As in a network, a datagram is lost if there are too many.
+                // As in a network, the datagram is dropped if the queue is full.
                 drop(client.datagrams.try_send(data(&buffer[..count])));
             }
             Some(ended) = tasks.join_next() => {
@@ -90,6 +89,7 @@ async fn transfer(
     let (requests, mut responses) = target.connect().await?;
     let sending = async {
         while let Some(datagram) = datagrams.recv().await {
+            // Sending fails only after the call has ended, which `receiving` reports.
             drop(requests.send(datagram).await);
         }
     };

@@ -116,25 +116,26 @@ enum ModeFlag {
 
 impl Create {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let wait = self.wait;
-        let plan = self.plan.clone();
+        let wait_flags = self.wait;
+        let plan_flags = self.plan.clone();
         let secrets = self.secret.clone();
         let configs = self.config.clone();
-        let image = self.image;
+        let image_flags = self.image;
         env::warn_unset(&self.lists.env);
         let mut spec = self.into_spec(|name| std::env::var(name).ok())?;
         let connection = host.connect().await?;
+        // Looks up the secrets and configs by name, and adds references to them to the spec.
         Changes::find(&connection, &secrets, &configs).await?.apply(&mut spec);
         super::settings::check_managers(&connection, std::slice::from_ref(&spec)).await?;
         let request = CreateServiceRequest {
             spec: Some((&spec).into()),
-            image: Some(image.options(&connection, &spec).await?),
+            image: Some(image_flags.options(&connection, &spec).await?),
         };
         let control = connection.control();
-        if plan.plan {
+        if plan_flags.plan {
             let change = Some(Change::Create(request));
             let planned = control.plan_service(PlanServiceRequest { change }).await?;
-            return plan.print(&planned.into_plan()?);
+            return plan_flags.print(&planned.into_plan()?);
         }
         let created = control.create_service(request).await?;
         created.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
@@ -142,7 +143,7 @@ impl Create {
         local_ports::warn(&connection, &service).await;
         crate::commands::route::report(&connection, std::slice::from_ref(&service.spec)).await;
         output::line(service.id)?;
-        wait.wait(&connection, &service, Operation::Update).await
+        wait_flags.wait(&connection, &service, Operation::Update).await
     }
 
     fn into_spec(self, getenv: impl Fn(&str) -> Option<String>) -> Result<ServiceSpec, Error> {
@@ -162,7 +163,8 @@ impl Create {
             },
             ..ServiceSpec::default()
         };
-        super::settings::change_routes(&mut spec, &[], &self.route)?;
+        let removed_routes = &[];
+        super::settings::change_routes(&mut spec, removed_routes, &self.route)?;
         spec.endpoint.ports = self.publish.into_iter().flatten().collect();
         let task = Arc::make_mut(&mut spec.task);
         task.placement.constraints = self.constraint;

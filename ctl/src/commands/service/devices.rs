@@ -40,6 +40,7 @@ pub(super) struct DeviceUpdateFlags {
 impl DeviceUpdateFlags {
     pub(super) fn apply(&self, task: &mut TaskSpec) {
         let container = &mut task.container;
+        // Removals come before additions. An added device replaces one with the same path.
         replace(&mut container.devices, &self.device_rm, &self.device_add, |device| {
             &device.path_on_host
         });

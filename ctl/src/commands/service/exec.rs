@@ -46,12 +46,12 @@ impl Exec {
             return self.options.run(host, tasks[0].id.as_str()).await;
         }
         let width = tasks.iter().map(|task| task.name().len()).max();
-        let command = &self;
+        let exec = &self;
         let connection = &connection;
-        let results = tasks.iter().map(|task| async move {
+        let runs = tasks.iter().map(|task| async move {
             let name = task.name();
             let prefix = format!("{name:<width$} | ", width = width.unwrap_or_default());
-            let result = command.run_in(connection, task, &prefix).await;
+            let result = exec.run_in(connection, task, &prefix).await;
             result.map_err(|error| match error {
                 // A plain exit code has no message that could be prefixed with the task.
                 Error::Program { code, reason } if reason.is_empty() => {
@@ -64,10 +64,11 @@ impl Exec {
             })
         });
         let results: Vec<Result<(), Error>> =
-            futures::stream::iter(results).buffered(CONCURRENT_TASKS_MAX).collect().await;
+            futures::stream::iter(runs).buffered(CONCURRENT_TASKS_MAX).collect().await;
         Error::join(results.into_iter().filter_map(Result::err).collect())
     }
 
+    /// Runs the command in one task, without input, and prints each output line after `prefix`.
     async fn run_in(
         &self,
         connection: &Connection,
@@ -77,15 +78,15 @@ impl Exec {
         let containers = connection.container(task.id.as_str())?;
         let start = message(Request::Start(self.options.start()?));
         let mut responses = containers.exec(futures::stream::iter([start])).await?;
-        let mut output = Lines::new(Stream::Stdout, prefix);
-        let mut errors = Lines::new(Stream::Stderr, prefix);
+        let mut stdout = Lines::new(Stream::Stdout, prefix);
+        let mut stderr = Lines::new(Stream::Stderr, prefix);
         while let Some(response) = responses.message().await? {
             match response.response {
-                Some(Response::Output(bytes)) => output.write(&bytes)?,
-                Some(Response::Errors(bytes)) => errors.write(&bytes)?,
+                Some(Response::Output(bytes)) => stdout.write(&bytes)?,
+                Some(Response::Errors(bytes)) => stderr.write(&bytes)?,
                 Some(Response::Result(result)) => {
-                    output.flush()?;
-                    errors.flush()?;
+                    stdout.flush()?;
+                    stderr.flush()?;
                     return SessionEnd::Exited(result).into_exit();
                 }
                 Some(Response::InputWritten(_)) | None => {}

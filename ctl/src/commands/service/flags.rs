@@ -1,4 +1,5 @@
-//! Flags that `service create` and `service update` share.
+//! Flags that `service create` and `service update` share. `set` overwrites a field only if its
+//! flag is given. The values of enums have plain comments, which keeps them out of the help texts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -206,8 +207,10 @@ fn apply_counts(
             if let Some(replicas) = replicas {
                 *total = replicas;
             }
-            if let Some(number) = max_concurrent.or(replicas.filter(|_| is_parallel)) {
+            if let Some(number) = max_concurrent {
                 *at_once = number;
+            } else if is_parallel {
+                *at_once = *total;
             }
             return Ok(());
         }

@@ -74,25 +74,22 @@ mod tests {
         let name: Reference = format!("web:1@{digest}").parse().unwrap();
         let holder = |number: u128| {
             let mut node = testing::node(number);
-            node.description
-                .as_mut()
-                .unwrap()
-                .images
-                .push(NodeImage { digests: vec![digest.clone()], ..NodeImage::default() });
+            let image = NodeImage { digests: vec![digest.clone()], ..NodeImage::default() };
+            node.description.as_mut().unwrap().images.push(image);
             node
         };
-        let empty_node = testing::node(2);
+        let without_image = testing::node(2);
         let mut down = testing::node(3);
         let mut old_manager = testing::node(4);
         down.status.state = NodeState::Down;
         old_manager.spec.role = NodeRole::Manager;
         old_manager.description.as_mut().unwrap().feature_level = IMAGE_COPIES_LEVEL - 1;
         for (nodes, expected, why) in [
-            (vec![holder(1), empty_node.clone()], true, "one copy"),
-            (vec![holder(1), holder(5), empty_node.clone()], false, "two copies"),
-            (vec![empty_node.clone()], false, "no copy"),
+            (vec![holder(1), without_image.clone()], true, "one copy"),
+            (vec![holder(1), holder(5), without_image.clone()], false, "two copies"),
+            (vec![without_image.clone()], false, "no copy"),
             (vec![holder(1), down], false, "no other node runs"),
-            (vec![holder(1), empty_node, old_manager], false, "the leader can be old"),
+            (vec![holder(1), without_image, old_manager], false, "a manager cannot copy images"),
         ] {
             assert_eq!(awaits_second_copy(&name, &nodes), expected, "{why}");
         }

@@ -86,7 +86,7 @@ fn object(service: &Service) -> Value {
     value
 }
 
-/// Converts lists to the nested objects of Docker's API.
+/// Gives placement preferences and tmpfs options the nested form that they have in Docker's API.
 fn reshape_spec(spec: &mut Value) {
     let task = &mut spec["TaskTemplate"];
     if let Value::Array(preferences) = &mut task["Placement"]["Preferences"] {

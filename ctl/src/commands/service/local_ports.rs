@@ -1,4 +1,4 @@
-//! Published ports that containers of this node already use.
+//! Warns if a service publishes a port that a container of this node already uses.
 
 use proto::local::{Container, ListRequest};
 use types::Service;
@@ -10,14 +10,15 @@ use crate::output;
 /// Warns if a local container of this node occupies a published port of the service, so that
 /// clients reach the container instead. `swarmctl doctor` reports this for other nodes.
 pub(super) async fn warn(connection: &Connection, service: &Service) {
-    let ports = service.spec.endpoint.ports.iter();
+    // A published port of 0 is not fixed: the managers choose it.
     let is_fixed_ingress_port =
         |port: &&PublishedPort| port.mode == PublishMode::Ingress && port.published_port != 0;
-    let ports: Vec<&PublishedPort> = ports.filter(is_fixed_ingress_port).collect();
+    let ports: Vec<&PublishedPort> =
+        service.spec.endpoint.ports.iter().filter(is_fixed_ingress_port).collect();
     if ports.is_empty() || connection.is_remote() {
         return;
     }
-    // The service is already created, so errors are ignored: they would look like its failure.
+    // Errors are ignored, because they would suggest that the creation of the service has failed.
     let Ok(client) = connection.local_containers() else {
         return;
     };

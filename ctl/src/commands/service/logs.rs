@@ -165,8 +165,8 @@ impl Logs {
         } else {
             output::Stream::Stdout
         };
-        // A partial line stays open for its continuation, unless the next part gets an origin,
-        // which has to start a line.
+        // A part of a line gets no line break, so that the next part continues it. With an origin,
+        // each part is a line of its own, because the origin must start a line.
         let stays_open = line.is_partial && origin.is_empty();
         let end = if stays_open { "" } else { "\n" };
         Ok(output::container_text(stream, &prefix, &line.line, end, self.raw)?)
@@ -181,15 +181,15 @@ impl Logs {
         if !self.no_resolve {
             names.look_up(connection, line).await?;
         }
-        Ok(self.prefix(names, line) + " | ")
+        Ok(self.task_and_node(names, line) + " | ")
     }
 
     /// `service.slot.task@node`, padded to align the lines.
-    fn prefix(&self, names: &mut Names, line: &LogLine) -> String {
+    fn task_and_node(&self, names: &mut Names, line: &LogLine) -> String {
         let short = |id: &str| {
             if self.no_trunc { id.to_owned() } else { short_id(id).to_owned() }
         };
-        let task = names.tasks.get(&line.task_id).filter(|_| !self.no_resolve);
+        let task = if self.no_resolve { None } else { names.tasks.get(&line.task_id) };
         let mut name = match task {
             Some(name) => name.clone(),
             None => short(&line.service_id),
@@ -197,12 +197,10 @@ impl Logs {
         if !self.no_task_ids || task.is_none() {
             name = format!("{name}.{}", short(&line.task_id));
         }
-        let node = names
-            .nodes
-            .get(&line.node_id)
-            .filter(|_| !self.no_resolve)
-            .cloned()
-            .unwrap_or_else(|| short(&line.node_id));
+        let node = match names.nodes.get(&line.node_id) {
+            Some(hostname) if !self.no_resolve => hostname.clone(),
+            _ => short(&line.node_id),
+        };
         let prefix = format!("{name}@{node}");
         names.width = names.width.max(prefix.chars().count());
         format!("{prefix:<width$}", width = names.width)
@@ -227,7 +225,7 @@ pub(crate) fn fixed_width(at: Timestamp) -> String {
     format!("{secs}.{fraction:0<9}Z")
 }
 
-/// Names by ID. Unknown IDs are looked up on demand.
+/// The names of tasks and nodes by ID. Unknown IDs are looked up on demand.
 #[derive(Debug, Default)]
 struct Names {
     tasks: BTreeMap<String, String>,
@@ -299,10 +297,10 @@ mod tests {
             (vec!["--no-resolve"], "ssssssssssss.tttttttttttt@nnnnnnnnnnnn".to_owned()),
         ] {
             names.width = 0;
-            assert_eq!(parse(&flags).prefix(&mut names, &line), expected, "{flags:?}");
+            assert_eq!(parse(&flags).task_and_node(&mut names, &line), expected, "{flags:?}");
         }
         names.width = 15;
-        assert_eq!(parse(&["--no-task-ids"]).prefix(&mut names, &line), "web.1@alpha    ");
+        assert_eq!(parse(&["--no-task-ids"]).task_and_node(&mut names, &line), "web.1@alpha    ");
     }
 
     #[test]

@@ -56,10 +56,13 @@ fn rows(mut views: Vec<ServiceView>, list: &ListFlags) -> Vec<Row> {
     views.sort_by(|a, b| natural::order(&a.service.spec.name, &b.service.spec.name));
     let rows = views.into_iter().map(|view| {
         let ServiceView { service, running_tasks, desired_tasks, completed_tasks, .. } = view;
-        // Scripts parse this column as Docker formats it, so only the default table shows a trial.
-        let replicas = match service.trial_position().filter(|_| shows_trial) {
-            Some(position) => format!("{running_tasks}/{desired_tasks} (trial {position})"),
-            None => replicas(&service, running_tasks, desired_tasks, completed_tasks),
+        // Scripts parse this column as Docker formats it, so only the default table shows the step
+        // of a trial (a canary or blue-green deployment).
+        let replicas = match service.trial_position() {
+            Some(position) if shows_trial => {
+                format!("{running_tasks}/{desired_tasks} (trial {position})")
+            }
+            _ => replicas(&service, running_tasks, desired_tasks, completed_tasks),
         };
         let spec = &service.spec;
         let id = service.id.to_string();
@@ -124,7 +127,7 @@ mod tests {
         let task = Arc::make_mut(&mut spec.task);
         task.container.image = "registry:5000/web:1@sha256:00".into();
         task.placement.max_replicas = max_replicas;
-        let service = Service::new(ServiceId::from_number(number << 64), spec);
+        let service = Service::new(ServiceId::from_number(number), spec);
         ServiceView { service, running_tasks: 1, desired_tasks: 3, completed_tasks: 2, job: None }
     }
 

@@ -75,6 +75,7 @@ pub(super) fn pretty(service: &Service, networks: &NetworkNames, now: Timestamp)
     page.text
 }
 
+/// The text under construction. Each method except `line` appends one section.
 struct Page {
     text: String,
 }
@@ -105,11 +106,12 @@ impl Page {
         if let Some((settings, scaling)) = service.spec.autoscale().zip(service.scaling.as_ref()) {
             let targets =
                 [(settings.nano_cpus, "CPUs"), (settings.nano_rps, "requests per second")];
-            let targets = targets
+            // A target of 0 is not set.
+            let target_texts = targets
                 .iter()
                 .filter(|(nanos, _)| *nanos > 0)
                 .map(|(nanos, unit)| format!("{} {unit}", types::cpus::decimal(*nanos)));
-            let target = targets.collect::<Vec<_>>().join(" and ");
+            let target = target_texts.collect::<Vec<_>>().join(" and ");
             self.line(format_args!(
                 "Autoscale:\t{} to {}, {target} per task",
                 settings.min, settings.max
@@ -138,11 +140,8 @@ impl Page {
             self.line("Affinity:\tsource-ip");
         }
         for vip in &service.endpoint.virtual_ips {
-            self.line(format_args!(
-                " Virtual IP:\t{} on {}",
-                vip.address,
-                network_name(vip.network.to_string())
-            ));
+            let network = network_name(vip.network.to_string());
+            self.line(format_args!(" Virtual IP:\t{} on {network}", vip.address));
         }
         if !service.endpoint.ports.is_empty() {
             self.line("Ports:");
@@ -281,7 +280,8 @@ impl Page {
             ..Resources::default()
         };
         self.line("Resources:");
-        self.amounts("Reservations", &task.resources.reservations, 0);
+        let no_pids = 0;
+        self.amounts("Reservations", &task.resources.reservations, no_pids);
         self.amounts("Limits", &limit_amounts, limits.pids);
         let bandwidth = types::bandwidth::Bandwidth::of(&task.container.labels).unwrap_or_default();
         for (title, rate) in [("Receives", bandwidth.receive), ("Sends", bandwidth.send)] {
@@ -303,10 +303,8 @@ impl Page {
                 amounts.nano_cpus / 1_000_000_000,
                 amounts.nano_cpus % 1_000_000_000
             );
-            self.line(format_args!(
-                "  CPU:\t\t{}",
-                text.trim_end_matches('0').trim_end_matches('.')
-            ));
+            let cpus = text.trim_end_matches('0').trim_end_matches('.');
+            self.line(format_args!("  CPU:\t\t{cpus}"));
         }
         if amounts.memory_bytes != 0 {
             self.line(format_args!("  Memory:\t{}", human::memory(amounts.memory_bytes)));

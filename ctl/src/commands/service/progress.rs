@@ -1,4 +1,5 @@
-//! Computes the progress of a service from its tasks.
+//! Computes the progress of a service from its tasks. A *slot* is the position of one replica,
+//! which successive tasks fill. A *trial* is a canary or blue-green deployment.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +13,12 @@ use types::{Service, TaskState};
 
 use crate::error::Error;
 
-/// Progress of a service.
 #[derive(Debug)]
 pub(crate) struct Progress {
     pub(crate) service: Service,
-    /// Desired number of tasks.
+    /// Desired number of tasks; for a job, its total number.
     pub(crate) desired: usize,
-    /// Number of running tasks, without the candidates of a trial.
+    /// Number of running tasks, without the new ones that a trial tests.
     pub(crate) stable: usize,
     /// Slots in order. Slots without a task are missing.
     pub(crate) slots: Vec<Slot>,
@@ -26,7 +26,6 @@ pub(crate) struct Progress {
     pub(crate) failed: Vec<(String, String)>,
 }
 
-/// Progress of a slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Slot {
     pub(crate) stage: SlotState,
@@ -36,7 +35,7 @@ pub(crate) struct Slot {
     pub(crate) reason: String,
 }
 
-/// Stage of a slot.
+/// The stage of a slot, which summarizes the states of all its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SlotState {
     /// A task with the current spec is running, and none with an older spec.
@@ -65,13 +64,12 @@ pub(crate) enum Convergence {
 }
 
 impl Progress {
-    /// Parses a message of the watch. Returns `None` if the service was removed.
+    /// Parses a message of `WatchService`. Returns `None` if the service was removed.
     pub(crate) fn read(view: ServiceProgress) -> Result<Option<Self>, Error> {
         let Some(service) = view.service else {
             return Ok(None);
         };
         let ServiceView { service, desired_tasks, running_tasks, .. } = service.try_into()?;
-        let desired = usize::try_from(desired_tasks).unwrap_or(usize::MAX);
         let stable = usize::try_from(running_tasks).unwrap_or(usize::MAX);
         let has_failed = |task: &&TaskProgress| {
             let failed = [TaskState::Failed, TaskState::Rejected];
@@ -99,7 +97,9 @@ impl Progress {
                 usize::try_from(total_completions).unwrap_or(usize::MAX)
             }
             ServiceMode::GlobalJob {} => slots.len(),
-            ServiceMode::Replicated { .. } | ServiceMode::Global {} => desired,
+            ServiceMode::Replicated { .. } | ServiceMode::Global {} => {
+                usize::try_from(desired_tasks).unwrap_or(usize::MAX)
+            }
         };
         Ok(Some(Self { service, desired, stable, slots, failed }))
     }
@@ -109,23 +109,14 @@ impl Progress {
         self.slots.iter().filter(|slot| slot.stage == SlotState::Running).count()
     }
 
-    /// Number of slots that ended.
     pub(crate) fn ended(&self) -> usize {
         self.slots.iter().filter(|slot| slot.stage == SlotState::Ended).count()
     }
 
-    /// Determines the overall state.
     pub(crate) fn convergence(&self) -> Convergence {
         let state = self.service.update_status.as_ref().map(|status| status.state);
-        match state {
-            Some(UpdateState::Paused | UpdateState::RollbackPaused) => return Convergence::Paused,
-            Some(
-                UpdateState::Updating
-                | UpdateState::Completed
-                | UpdateState::RollbackStarted
-                | UpdateState::RollbackCompleted,
-            )
-            | None => {}
+        if matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused)) {
+            return Convergence::Paused;
         }
         let running = self.running();
         let ended = self.ended();
@@ -186,7 +177,6 @@ impl Progress {
         Some(format!("moving {}.{}", self.service.spec.name, last_move.slot))
     }
 
-    /// Status message of the update.
     pub(crate) fn update_message(&self) -> &str {
         self.service.update_status.as_ref().map_or("", |status| &status.message)
     }
@@ -217,6 +207,7 @@ impl Progress {
 /// The fields of a task that determine the progress.
 struct Task {
     state: TaskState,
+    /// Whether the orchestrator wants the task to run, now or later.
     runnable: bool,
     /// Whether the task has the current spec of the service.
     current: bool,
@@ -239,12 +230,12 @@ impl Task {
 
 /// Derives the progress of a slot from its tasks, which are ordered from oldest to newest.
 fn summarize_slot(tasks: &[Task]) -> Slot {
-    let live = || tasks.iter().filter(|task| task.runnable);
+    let runnable = || tasks.iter().filter(|task| task.runnable);
     // The newest task with the current spec represents the slot.
-    let representative = live().rfind(|task| task.current).or_else(|| live().next_back());
+    let representative = runnable().rfind(|task| task.current).or_else(|| runnable().next_back());
     let stage = match representative {
         None => SlotState::Ended,
-        Some(task) if task.state == TaskState::Running && live().all(|task| task.current) => {
+        Some(task) if task.state == TaskState::Running && runnable().all(|task| task.current) => {
             SlotState::Running
         }
         Some(_) => SlotState::Progressing,

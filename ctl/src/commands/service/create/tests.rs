@@ -173,6 +173,7 @@ fn boolean_flags_have_optional_value() {
         (vec!["--read-only", "web"], true),
         (vec!["--read-only=true", "web"], true),
         (vec!["--read-only=false", "web"], false),
+        // The image that follows `--detach` (`-d`) must not be taken as its value.
         (vec!["-d", "web"], false),
         (vec!["-d", "-q", "web"], false),
         (vec!["--detach", "web"], false),

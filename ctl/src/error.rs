@@ -39,7 +39,7 @@ pub(crate) enum Error {
     /// The operation failed.
     #[error("{0}")]
     Failed(String),
-    /// Some of several operations failed. The others succeeded.
+    /// Several errors, printed one per line. Without any, the command fails without a message.
     #[error("{}", lines(.0))]
     Several(Vec<Error>),
     /// A program in a container has exited with a code other than 0. `reason` says why it could not
@@ -55,7 +55,7 @@ pub(crate) enum Error {
 }
 
 impl Error {
-    /// 0 if the reader closed the pipe, 1 for daemon and cluster errors, 2 for usage errors, 130 if
+    /// 0 if the output pipe was closed, 1 for daemon and cluster errors, 2 for usage errors, 130 if
     /// interrupted, and the exit code of a program in a container.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
@@ -92,7 +92,7 @@ impl Error {
         }
     }
 
-    /// The reason that the daemon gave for refusing the request.
+    /// The reason why the daemon refused the request. Older daemons only state it in the message.
     pub(crate) fn reason(&self) -> Option<Reason> {
         match self {
             Self::Refused(status) => Reason::of(status).or_else(|| texts::reason(status)),
@@ -175,7 +175,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_stale_versions_are_retried() {
-        for (code, expected) in
+        for (code, expected_attempts) in
             [(tonic::Code::Aborted, STALE_RETRIES_MAX + 1), (tonic::Code::NotFound, 1)]
         {
             let attempts = std::cell::Cell::new(0);
@@ -184,7 +184,7 @@ mod tests {
                 Err(tonic::Status::new(code, "refused").into())
             };
             retry_if_stale(change).await.unwrap_err();
-            assert_eq!(attempts.get(), expected, "{code:?}");
+            assert_eq!(attempts.get(), expected_attempts, "{code:?}");
         }
     }
 

@@ -28,6 +28,7 @@ use crate::error::Error;
 /// Runs the command line, in the syntax of Docker if the program was invoked as `docker`.
 #[must_use]
 pub fn main() -> ExitCode {
+    // If a shell has called the program for tab completion, this responds and exits.
     completion::complete();
     let result = if docker::is_called() { block_on(docker::run()) } else { run() };
     match result {

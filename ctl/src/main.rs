@@ -1,5 +1,5 @@
-//! The program `swarmctl`. This file embeds the version with the commit, so every commit recompiles
-//! it. The commands are in the library, which is not recompiled for that.
+//! The program `swarmctl`. The version includes the Git commit, so this file is recompiled after
+//! every commit. The commands are in the library, so that they are not recompiled with it.
 
 fn main() -> std::process::ExitCode {
     this_process::use_builtin_name_services();

@@ -49,8 +49,8 @@ pub(crate) fn prompt(text: impl Display) {
     drop(write_all(&mut io::stderr().lock(), text.as_bytes()));
 }
 
-/// Performs a request for each key, and prints the keys for which it succeeds. A failure does not
-/// prevent the other requests.
+/// Performs a request for each key (a name or ID), and prints the keys for which it succeeds. A
+/// failure does not prevent the other requests.
 pub(crate) async fn each<T>(
     keys: Vec<String>,
     mut request: impl AsyncFnMut(String) -> Result<T, tonic::Status>,
@@ -169,12 +169,13 @@ mod tests {
     fn container_output_is_escaped_on_terminals_only() {
         // Green text, a sequence that clears the screen, and invalid UTF-8. Only the color passes.
         let line = b"\x1b[32mok\x1b[0m \x1b[2J\xff";
-        let shown = container_bytes("web.1@a\x1b[2J | ", line, "\n", true);
+        let is_escaped = true;
+        let shown = container_bytes("web.1@a\x1b[2J | ", line, "\n", is_escaped);
         assert_eq!(
             String::from_utf8(shown).unwrap(),
             "web.1@a\\u001b[2J | \x1b[32mok\x1b[0m \\u001b[2J\u{fffd}\x1b[0m\n"
         );
-        let exact = container_bytes("", line, "", false);
+        let exact = container_bytes("", line, "", !is_escaped);
         assert_eq!(exact, line);
     }
 }

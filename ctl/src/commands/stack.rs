@@ -63,8 +63,12 @@ impl Command {
     }
 }
 
+async fn all_services(connection: &Connection, stack: &str) -> Result<Vec<ServiceView>, Error> {
+    matching_services(connection, stack, vec![]).await
+}
+
 /// The services of a stack that also match `filters`.
-async fn services(
+async fn matching_services(
     connection: &Connection,
     stack: &str,
     mut filters: Vec<Filter>,
@@ -76,7 +80,7 @@ async fn services(
 
 /// The IDs of all services of a stack. Fails if it has none.
 async fn service_ids(connection: &Connection, stack: &str) -> Result<Vec<String>, Error> {
-    let views = services(connection, stack, vec![]).await?;
+    let views = all_services(connection, stack).await?;
     let ids: Vec<String> = views.iter().map(|view| view.service.id.to_string()).collect();
     if ids.is_empty() {
         Err(Error::Failed(format!("nothing found in stack: {stack}")))

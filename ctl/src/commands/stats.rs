@@ -51,12 +51,12 @@ pub(crate) struct Stats {
 
 impl Stats {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut sources = Sources::open(host, self.keys.clone(), self.no_stream).await?;
+        let mut sources = Sources::connect(host, self.keys.clone(), self.no_stream).await?;
         let mut table = Table::new(self.no_trunc);
         if self.all && self.keys.is_empty() {
             table.add_stopped(sources.stopped().await?);
         }
-        sources.search().await?;
+        sources.open_new_streams().await?;
         // The error of each node whose stream has failed. The other nodes continue.
         let mut problems = BTreeMap::new();
         let mut screen = Screen::default();
@@ -70,10 +70,12 @@ impl Stats {
                         table.update(node, containers);
                     }
                     Event::Ended(node, result) => {
-                        table.remove(&node, self.no_stream);
-                        problems.extend(result.err().map(|error| (node, error)));
+                        table.end_stream(&node, self.no_stream);
+                        if let Err(error) = result {
+                            problems.insert(node, error);
+                        }
                         // A live view that still has rows waits for the next search.
-                        if sources.is_over() && (self.no_stream || table.is_empty()) {
+                        if sources.have_all_ended() && (self.no_stream || table.is_empty()) {
                             if !table.is_empty() || problems.is_empty() {
                                 output::write(&self.text(&table)?)?;
                             }
@@ -84,7 +86,7 @@ impl Stats {
                 _ = updates.tick(), if !self.no_stream && !table.is_empty() => {
                     screen.show(&self.text(&table)?, problems.values())?;
                 }
-                _ = searches.tick(), if !self.no_stream => sources.search().await?,
+                _ = searches.tick(), if !self.no_stream => sources.open_new_streams().await?,
             }
         }
     }
@@ -109,7 +111,7 @@ impl Screen {
         problems: impl Iterator<Item = &'a Error>,
     ) -> Result<(), Error> {
         let stdout = std::io::stdout();
-        let size = terminal_size_of(&stdout).filter(|_| stdout.is_terminal());
+        let size = if stdout.is_terminal() { terminal_size_of(&stdout) } else { None };
         let Some((width, height)) = size else {
             return Ok(output::write(text)?);
         };

@@ -16,7 +16,7 @@ use crate::commands::swarm::{RoleFlag, join_instructions};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
-use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output::format::{Column, Format, Row, print_list, row, shown};
 use crate::output::human;
 
 /// The subcommands of `swarmctl token`.
@@ -140,7 +140,8 @@ impl Ls {
     }
 }
 
-fn token_row(view: &JoinTokenView, now: Timestamp) -> crate::output::format::Row {
+fn token_row(view: &JoinTokenView, now: Timestamp) -> Row {
+    // A token that is still valid has an empty `invalid_reason`.
     let expires = match (view.invalid_reason.as_str(), view.expires_at.map(Timestamp)) {
         ("", Some(at)) => format!("in {}", human::duration(at.since(now))),
         ("", None) => "never".to_owned(),
@@ -205,8 +206,8 @@ pub(crate) struct Rm {
 impl Rm {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let control = host.connect().await?.control();
-        output::each(self.names, async |key| {
-            control.remove_join_token(RemoveJoinTokenRequest { name: key }).await
+        output::each(self.names, async |name| {
+            control.remove_join_token(RemoveJoinTokenRequest { name }).await
         })
         .await
     }

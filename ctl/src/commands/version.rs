@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::output;
 use crate::output::format::{Format, print_objects};
 
-/// Release of this program, without the commit.
+/// Version of this program, without the commit.
 pub(crate) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// Display the versions of the client and the daemon
@@ -29,21 +29,21 @@ pub(crate) struct Version {
 
 impl Version {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let server = match host.connect().await {
+        let response = match host.connect().await {
             Ok(connection) => of_server(&connection).await,
             Err(error) => Err(error),
         };
         // Without a daemon, the version of the client is still useful.
         let client = self.displayed_version(this_process::version());
-        let daemon = server.as_deref().ok().map(|release| self.displayed_version(release));
+        let server = response.as_deref().ok().map(|version| self.displayed_version(version));
         match &self.format {
-            None => output::write(&page(&client, daemon.as_deref()))?,
+            None => output::write(&page(&client, server.as_deref()))?,
             Some(format) => {
-                let object = self.object(&client, daemon.as_deref());
+                let object = self.object(&client, server.as_deref());
                 print_objects(&[object], Some(format))?;
             }
         }
-        server.map(drop)
+        response.map(drop)
     }
 
     /// The version as it is, or with `--docker` in the form in which Docker reports its own.
@@ -67,7 +67,7 @@ impl Version {
         });
         for side in ["Client", "Server"] {
             if self.docker && object[side].is_object() {
-                // Docker's templates have the first name, and its JSON the second.
+                // Docker spells this field `APIVersion` in templates and `ApiVersion` in JSON.
                 object[side]["APIVersion"] = API_VERSION.into();
                 object[side]["ApiVersion"] = API_VERSION.into();
             }
@@ -81,7 +81,7 @@ pub(crate) fn docker_version() -> String {
     format!("Docker version {}, build swarmctl", engine_version(RELEASE))
 }
 
-/// Release of the daemon, or of a remote manager.
+/// Version of the daemon, or of a remote manager.
 pub(crate) async fn of_server(connection: &Connection) -> Result<String, Error> {
     if connection.is_remote() {
         return Ok(crate::commands::info::remote_status(connection).await?.version);

@@ -52,9 +52,9 @@ pub(crate) struct Host {
 
 #[derive(Clone)]
 enum Transport {
-    /// Socket of a daemon.
+    /// The address of a daemon, such as `unix:///path` or `ssh://host`.
     Socket(String),
-    /// Endpoint of a context.
+    /// A context: a saved daemon address, or saved addresses of managers with credentials.
     Context(Box<Document>),
 }
 
@@ -130,11 +130,11 @@ impl Host {
 
     pub(crate) async fn connect(&self) -> Result<Connection, Error> {
         let connection = match &self.transport {
-            Transport::Socket(host) => Connection::open(host).await,
+            Transport::Socket(host) => Connection::to_daemon(host).await,
             Transport::Context(document) => match &document.endpoint {
-                context::Endpoint::Socket { host } => Connection::open(host).await,
+                context::Endpoint::Socket { host } => Connection::to_daemon(host).await,
                 context::Endpoint::Remote { managers, .. } => {
-                    Connection::dial(document, managers).await
+                    Connection::to_managers(document, managers).await
                 }
             },
         };
@@ -170,8 +170,11 @@ pub(crate) struct Target(Option<(&'static str, MetadataValue<Ascii>)>);
 impl Target {
     fn new(header: &'static str, key: &str) -> Result<Self, Error> {
         let invalid = || Error::Usage(format!("{key:?} is not a name or an ID"));
-        let value = MetadataValue::try_from(key).ok().filter(|_| key.is_ascii());
-        Ok(Self(Some((header, value.ok_or_else(invalid)?))))
+        if !key.is_ascii() {
+            return Err(invalid());
+        }
+        let value = MetadataValue::try_from(key).map_err(|_| invalid())?;
+        Ok(Self(Some((header, value))))
     }
 }
 
@@ -197,7 +200,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Connects to the first manager that responds.
-    async fn dial(document: &Document, managers: &[String]) -> Result<Self, Error> {
+    async fn to_managers(document: &Document, managers: &[String]) -> Result<Self, Error> {
         let Some(credential) = document.endpoint.credential()? else {
             return Err(Error::Failed("the context has no certificate".to_owned()));
         };
@@ -222,8 +225,7 @@ impl Connection {
         )))
     }
 
-    /// Connects to a daemon.
-    async fn open(host: &str) -> Result<Self, Error> {
+    async fn to_daemon(host: &str) -> Result<Self, Error> {
         let connected = match DaemonAddress::parse(host)? {
             DaemonAddress::Socket(path) => {
                 let stream = open_socket(&path).await?;
@@ -340,7 +342,6 @@ impl Connection {
         client.max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
-    /// Client for events.
     pub(crate) fn events(&self) -> EventsClient {
         EventsClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
@@ -409,13 +410,12 @@ where
 {
     let initial_stream = Arc::new(Mutex::new(Some(initial_stream)));
     let connect = move |_: tonic::transport::Uri| {
-        let initial = initial_stream.lock().take();
-        let reconnected = initial.is_none().then(&reconnect);
+        // The first call gets the open stream. Later calls get a future that reconnects.
+        let stream = initial_stream.lock().take().ok_or_else(&reconnect);
         async move {
-            match (initial, reconnected) {
-                (Some(stream), _) => Ok(TokioIo::new(stream)),
-                (None, Some(reconnected)) => reconnected.await.map(TokioIo::new),
-                (None, None) => Err(ErrorKind::NotConnected.into()),
+            match stream {
+                Ok(stream) => Ok(TokioIo::new(stream)),
+                Err(reconnecting) => reconnecting.await.map(TokioIo::new),
             }
         }
     };

@@ -80,8 +80,7 @@ impl FromStr for SshHost {
                 |c: char| c.is_ascii_alphanumeric() || "._-".contains(c) || extra_chars.contains(c);
             !word.is_empty() && !word.starts_with('-') && word.chars().all(is_allowed)
         };
-        // Hosts can be IPv6 addresses with a zone, and users can have a domain, as in
-        // `DOMAIN\user`.
+        // A host can be an IPv6 address with a zone, and a user can be `DOMAIN\user`.
         let is_valid = is_word(host, ":%")
             && user.as_deref().is_none_or(|user| is_word(user, "+\\"))
             && socket.as_deref().is_none_or(|path| is_word(path, "/"));
@@ -112,7 +111,7 @@ mod tests {
         let ssh = DaemonAddress::parse("ssh://root@m1").unwrap();
         assert!(matches!(ssh, DaemonAddress::Ssh(_)));
         for host in ["", "tcp://1.2.3.4:2377", "unix://x.sock", "x.sock"] {
-            assert_eq!(DaemonAddress::parse(host).unwrap_err().exit_code(), 2, "{host}");
+            assert!(matches!(DaemonAddress::parse(host), Err(Error::Usage(_))), "{host}");
         }
     }
 
@@ -147,7 +146,7 @@ mod tests {
             "ssh://[fd00::1]x",
             "ssh://a b@m1",
         ] {
-            assert_eq!(text.parse::<SshHost>().unwrap_err().exit_code(), 2, "{text}");
+            assert!(matches!(text.parse::<SshHost>(), Err(Error::Usage(_))), "{text}");
         }
     }
 }

@@ -37,7 +37,7 @@ use crate::error::Error;
 use crate::output::{self, Stream};
 pub(crate) use syntax::detach_keys::DetachKeys;
 pub(crate) use terminal::size;
-use terminal::{Notice, Notices, RawTerminal};
+use terminal::{RawTerminal, SignalEvent, SignalListener};
 
 /// Bytes per read of standard input.
 const READ_BYTES: usize = 32 << 10;
@@ -82,15 +82,15 @@ pub(crate) struct Session {
     /// Requests that wait for room in `requests`. Blocking on that channel would delay the output.
     pending: VecDeque<Request>,
     responses: Streaming<ExecResponse>,
-    /// Output that the user does not see.
+    /// The streams whose output is discarded.
     hidden: Vec<Stream>,
-    /// Whether standard input is read.
-    has_input: bool,
+    /// Whether standard input is still read. This ends with the input, or with the detach keys.
+    is_input_open: bool,
     /// Size of the input that the program has not received yet.
     unconfirmed_bytes: usize,
     /// Whether the user has pressed the detach keys.
     is_detached: bool,
-    /// Number of [`Notice::Interrupt`]s so far.
+    /// Number of [`SignalEvent::Interrupt`]s so far.
     interrupts: u32,
 }
 
@@ -130,12 +130,13 @@ impl Session {
         Ok(Self::new(options, requests, responses))
     }
 
-    /// Connects to the shell of a failed build.
+    /// Connects to the shell for debugging a failed build. The node has sent `key` to identify it.
     pub(crate) async fn shell(
         builds: &BuildsClient,
         key: &str,
         options: SessionOptions,
     ) -> Result<Self, Error> {
+        // The shell already runs, so the first request only sets its size, or has no effect.
         let (requests, queue) = request_channel(if options.has_terminal {
             Request::Resize(size())
         } else {
@@ -154,7 +155,7 @@ impl Session {
         responses: Streaming<ExecResponse>,
     ) -> Self {
         Self {
-            has_input: options.has_input,
+            is_input_open: options.has_input,
             options,
             requests,
             pending: VecDeque::new(),
@@ -186,14 +187,15 @@ impl Session {
         let failed = |error| Error::Failed(format!("failed to use the terminal: {error}"));
         // In raw mode, SIGHUP is not forwarded, so that closing the terminal ends this process.
         let handles_other_signals = self.options.forwards_signals && !self.options.is_raw();
-        let mut notices = Notices::new(handles_other_signals).map_err(failed)?;
-        let terminal = self.options.is_raw().then(RawTerminal::enter).transpose();
-        let _terminal = terminal.map_err(failed)?;
+        let mut signals = SignalListener::new(handles_other_signals).map_err(failed)?;
+        // The terminal stays in raw mode until this guard is dropped.
+        let _raw_mode =
+            if self.options.is_raw() { Some(RawTerminal::enter().map_err(failed)?) } else { None };
         let mut stdin = tokio::io::stdin();
         let mut input = vec![0; READ_BYTES];
         let requests = self.requests.clone();
         loop {
-            let reads_input = self.has_input
+            let reads_input = self.is_input_open
                 && self.pending.is_empty()
                 && self.unconfirmed_bytes < EXEC_INPUT_BYTES_MAX;
             tokio::select! {
@@ -209,14 +211,14 @@ impl Session {
                 }
                 read = stdin.read(&mut input), if reads_input => {
                     match read {
-                        Ok(count @ 1..) => self.forward(&input[..count]),
+                        Ok(count @ 1..) => self.forward_input(&input[..count]),
                         Ok(0) | Err(_) => {
-                            self.has_input = false;
+                            self.is_input_open = false;
                             self.pending.push_back(Request::CloseInput(CloseInput {}));
                         }
                     }
                 }
-                notice = notices.next() => self.handle(notice)?,
+                event = signals.next() => self.forward_signal(event)?,
             }
         }
     }
@@ -246,7 +248,7 @@ impl Session {
     }
 
     /// Sends input, without the keys that detach from the program.
-    fn forward(&mut self, input: &[u8]) {
+    fn forward_input(&mut self, input: &[u8]) {
         let (input, is_detached) = if self.options.is_raw() {
             self.options.detach_keys.filter(input)
         } else {
@@ -258,17 +260,17 @@ impl Session {
         }
         if is_detached {
             self.is_detached = true;
-            self.has_input = false;
+            self.is_input_open = false;
             self.pending.push_back(Request::Detach(DetachExec {}));
         }
     }
 
     /// Forwards a signal or a new size, ahead of pending input, which the program may never read.
-    fn handle(&mut self, notice: Notice) -> Result<(), Error> {
-        let request = match notice {
-            Notice::Resized => Request::Resize(size()),
-            Notice::Signal(signal) => Request::Signal(signal),
-            Notice::Interrupt(signal) => {
+    fn forward_signal(&mut self, event: SignalEvent) -> Result<(), Error> {
+        let request = match event {
+            SignalEvent::Resized => Request::Resize(size()),
+            SignalEvent::Other(signal) => Request::Signal(signal),
+            SignalEvent::Interrupt(signal) => {
                 self.interrupts += 1;
                 if !self.options.forwards_signals || self.interrupts > INTERRUPTS_MAX {
                     let text = "disconnected from the program";
@@ -285,6 +287,7 @@ impl Session {
 /// Creates the channel for the requests of a session, with `first` already in it.
 fn request_channel(first: Request) -> (mpsc::Sender<ExecRequest>, ReceiverStream<ExecRequest>) {
     let (requests, queue) = mpsc::channel(1);
+    // This cannot fail, because the new channel has room for one request.
     drop(requests.try_send(message(first)));
     (requests, ReceiverStream::new(queue))
 }

@@ -47,10 +47,7 @@ impl SshHost {
 
     /// Runs `swarmctl` with these arguments on the other machine, with the terminal of this one.
     pub(crate) async fn run(&self, arguments: &[&str]) -> Result<(), Error> {
-        let status =
-            self.command(arguments).status().await.map_err(|error| {
-                Error::Connect(format!("cannot run ssh: {error}: install OpenSSH"))
-            })?;
+        let status = self.command(arguments).status().await.map_err(cannot_run_ssh)?;
         match status.code() {
             Some(0) => Ok(()),
             // These are the exit codes of the remote `swarmctl`, which has printed its error. An
@@ -63,13 +60,12 @@ impl SshHost {
     /// Connects to the daemon. `ssh` can ask for a password on the terminal, and prints its own
     /// errors.
     pub(crate) async fn connect(&self) -> Result<SshStream, Error> {
-        let failed = |error| Error::Connect(format!("cannot run ssh: {error}: install OpenSSH"));
         let mut ssh = self
             .command(&["system", "dial-stdio"])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .map_err(failed)?;
+            .map_err(cannot_run_ssh)?;
         let (Some(stdin), Some(mut stdout)) = (ssh.stdin.take(), ssh.stdout.take()) else {
             return Err(Error::Connect("ssh has no standard output".to_owned()));
         };
@@ -78,8 +74,9 @@ impl SshHost {
             match stdout.read_u8().await {
                 Ok(byte) if greeting.len() < GREETING_BYTES_MAX => greeting.push(byte),
                 Ok(_) | Err(_) => {
+                    // Closing its pipes makes `ssh` exit.
                     drop((stdin, stdout));
-                    let status = ssh.wait().await.map_err(failed)?;
+                    let status = ssh.wait().await.map_err(cannot_run_ssh)?;
                     return Err(self.exit_error(status.code()));
                 }
             }
@@ -99,6 +96,10 @@ impl SshHost {
             ),
         })
     }
+}
+
+fn cannot_run_ssh(error: impl std::fmt::Display) -> Error {
+    Error::Connect(format!("cannot run ssh: {error}: install OpenSSH"))
 }
 
 /// Connects standard input and output to the daemon's socket until one side closes.

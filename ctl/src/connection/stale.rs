@@ -1,5 +1,5 @@
 //! Stale reads, which a manager answers from its own copy of the state. The user can request them.
-//! A manager without a leader also answers so, and the user then gets one warning.
+//! A manager without a leader does so on its own, and the user then gets one warning per command.
 
 use std::sync::Once;
 use std::task::{Context, Poll};
@@ -40,8 +40,9 @@ impl Service<Request<Body>> for ControlChannel {
         let response = self.channel.call(request);
         async move {
             let response = response.await?;
-            let age = response.headers().get(proto::AGE_KEY);
-            if let Some(age) = age.and_then(|age| age.to_str().ok()?.parse().ok()) {
+            // Only responses that no quorum has confirmed have this header.
+            let header = response.headers().get(proto::AGE_KEY);
+            if let Some(age) = header.and_then(|millis| millis.to_str().ok()?.parse().ok()) {
                 static ONCE: Once = Once::new();
                 ONCE.call_once(|| {
                     output::note(format!("warning: {}", warning(Duration::from_millis(age))))

@@ -6,7 +6,7 @@
 use proto::Reason;
 use tonic::{Code, Status};
 
-/// The reason that an earlier daemon only states in its message.
+/// The reason that an older daemon only states in its message.
 pub(super) fn reason(status: &Status) -> Option<Reason> {
     let text = status.message();
     match status.code() {
@@ -21,8 +21,8 @@ pub(super) fn reason(status: &Status) -> Option<Reason> {
 
 /// The RPC that a daemon has denied because its version does not know it.
 pub(super) fn unknown_operation(status: &Status) -> Option<&str> {
-    // Local users may call every RPC that the daemon knows, and operators every RPC that swarmctl
-    // sends to nodes. These denials can therefore only mean that the RPC is unknown.
+    // Users of the socket may call every known RPC, and remote clients with the role operator all
+    // those of the packages below. These denials can therefore only mean that the RPC is unknown.
     const DENIALS: [&str; 4] = [
         "a local user may not call ",
         "a remote operator may not call /swarm.containers.",

@@ -77,7 +77,7 @@ pub(crate) fn local_security_option(text: &str) -> Result<SecurityOption, String
 }
 
 impl ContainerFlags {
-    /// Empty lists of masked and read-only paths for `systempaths=unconfined`, otherwise `None`.
+    /// With `systempaths=unconfined`, empty lists of masked and read-only paths; otherwise `None`.
     pub(crate) fn system_paths(&self) -> Option<SystemPaths> {
         let is_unconfined = self.security_opt.contains(&SecurityOption::UnconfinedPaths);
         is_unconfined.then(SystemPaths::default)

@@ -1,4 +1,4 @@
-//! `--filter KEY=VALUE`: the managers select the objects.
+//! `--filter KEY=VALUE`: validates filters, and converts them for requests to the managers.
 
 use proto::control as wire;
 pub(crate) use types::filter::{Filter, Filters, InvalidFilter};

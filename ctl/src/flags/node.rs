@@ -42,7 +42,7 @@ impl NodeFlag {
 #[derive(Args, Debug, Default)]
 pub(crate) struct NodesFlags {
     #[command(flatten)]
-    pub(crate) one: NodeFlag,
+    pub(crate) single: NodeFlag,
     /// List the objects of all nodes of the swarm
     #[arg(long, conflicts_with = "node")]
     all_nodes: bool,
@@ -72,7 +72,7 @@ impl NodesFlags {
         read: impl AsyncFn(&Connection) -> Result<Vec<Row>, Error>,
         print: impl FnOnce(&[Column], Vec<Row>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let connection = self.one.connect(host).await?;
+        let connection = self.single.connect(host).await?;
         if !self.all_nodes {
             let rows = Box::pin(read(&connection)).await?;
             return print(&columns, rows);
@@ -154,8 +154,9 @@ mod tests {
             .map(|(hostname, result)| (hostname.to_owned(), result));
         let (rows, errors) = combine(results.into());
         let columns = [shown("Node", "NODE"), shown("Name", "NAME")];
+        let quiet = false;
         assert_eq!(
-            list(&columns, rows, None, false).unwrap(),
+            list(&columns, rows, None, quiet).unwrap(),
             "NODE      NAME\nn2        web\nn10       db\n"
         );
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();

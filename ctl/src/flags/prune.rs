@@ -42,6 +42,7 @@ pub(crate) fn selects_all(
     key: &str,
     value_for_all: bool,
 ) -> Result<bool, Error> {
+    // `None` until the flag or a filter has decided.
     let mut selected = has_all_flag.then_some(true);
     for text in filters.values(key) {
         let invalid = |problem| Error::Usage(format!("invalid filter {key}={text}: {problem}"));

@@ -19,12 +19,12 @@ const LEN_MAX: u64 = 4096;
 /// Maximum size of a password in bytes. Some registries use key files as passwords.
 const PASSWORD_LEN_MAX: u64 = 64 << 10;
 /// Size limits for the passphrase or key file of a backup, in bytes.
-const KEY_LEN_MIN: usize = 8;
-const KEY_LEN_MAX: u64 = 64 << 10;
+const BACKUP_KEY_LEN_MIN: usize = 8;
+const BACKUP_KEY_LEN_MAX: u64 = 64 << 10;
 /// The character that Ctrl-C sends.
 const INTERRUPT: char = '\x03';
 
-/// Reads a token or key that is given as a value (`-` for standard input) or a file.
+/// Reads a token or key from the flag `--INPUT_NAME` or its `-file` variant; `-` is standard input.
 pub(crate) fn secret(
     input_name: &str,
     value: Option<String>,
@@ -78,12 +78,12 @@ pub(crate) fn backup_key(
     let mut key = Zeroizing::new(Vec::new());
     match file {
         Some(path) if path == Path::new("-") => {
-            let read = std::io::stdin().take(KEY_LEN_MAX).read_to_end(&mut key);
+            let read = std::io::stdin().take(BACKUP_KEY_LEN_MAX).read_to_end(&mut key);
             read.map_err(|error| unreadable("passphrase", &error))?;
         }
         Some(path) => {
             let file = std::fs::File::open(path);
-            let read = file.and_then(|file| file.take(KEY_LEN_MAX).read_to_end(&mut key));
+            let read = file.and_then(|file| file.take(BACKUP_KEY_LEN_MAX).read_to_end(&mut key));
             read.map_err(|source| Error::File { path: path.to_owned(), source })?;
         }
         None if !std::io::stdin().is_terminal() => {
@@ -100,9 +100,9 @@ pub(crate) fn backup_key(
     while key.last().is_some_and(|byte| matches!(byte, b'\r' | b'\n')) {
         key.pop();
     }
-    if key.is_empty() || (encrypts && key.len() < KEY_LEN_MIN) {
+    if key.is_empty() || (encrypts && key.len() < BACKUP_KEY_LEN_MIN) {
         return Err(Error::Usage(format!(
-            "the passphrase has {} characters: use at least {KEY_LEN_MIN}",
+            "the passphrase has {} characters: use at least {BACKUP_KEY_LEN_MIN}",
             key.len()
         )));
     }
@@ -141,6 +141,7 @@ pub(crate) fn prompt(input_name: &str) -> Result<String, Error> {
     let mut line = vec![0; usize::try_from(LEN_MAX).expect("it fits")];
     let read = input.read(&mut line);
     drop(no_echo);
+    // The user's line break was not echoed.
     output::note("");
     line.truncate(read.map_err(failed)?);
     let line = String::from_utf8_lossy(&line).into_owned();
@@ -184,9 +185,7 @@ fn standard_input(input_name: &str) -> Result<String, Error> {
     if input.is_terminal() {
         output::note(format!("Paste the {input_name} and press Enter, then Ctrl-D:"));
     }
-    let text = read_bounded(input).map_err(|error| {
-        Error::Failed(format!("failed to read the {input_name} from standard input: {error}"))
-    })?;
+    let text = read_bounded(input).map_err(|error| unreadable(input_name, &error))?;
     single_word(input_name, &text)
 }
 
@@ -235,7 +234,7 @@ mod tests {
         ] {
             std::fs::write(&path, text).unwrap();
             let key = backup_key(Some(&path), KeyUse::Encrypt).ok();
-            assert_eq!(key.as_ref().map(|key| &***key), expected.map(str::as_bytes));
+            assert_eq!(key.as_ref().map(|key| key.as_slice()), expected.map(str::as_bytes));
         }
         // The minimum length only applies to encryption.
         std::fs::write(&path, "short").unwrap();
@@ -250,7 +249,7 @@ mod tests {
         assert_eq!(secret("token", None, Some(&path)).unwrap(), "SWMTKN-1-x");
         let missing = secret("token", None, Some(&dir.path().join("nope"))).unwrap_err();
         assert!(missing.to_string().contains("nope"), "{missing}");
-        assert_eq!(secret("token", None, None).unwrap_err().exit_code(), 2);
+        assert!(matches!(secret("token", None, None), Err(Error::Usage(_))));
         assert_eq!(secret("token", Some("x".into()), None).unwrap(), "x");
     }
 }

@@ -42,6 +42,7 @@ pub(crate) fn describe(key: &TrustedKey) -> String {
     format!("{} for {scope}", id(key))
 }
 
+/// The ID of the public key, or `unknown` if it cannot be parsed.
 pub(crate) fn id(key: &TrustedKey) -> String {
     let key = key.public_key.parse::<PublicKey>();
     key.map_or_else(|_| "unknown".to_owned(), |key| key.id())
@@ -52,6 +53,7 @@ fn parse<T: FromStr<Err = KeyError>>(path: &Path) -> Result<T, Error> {
     let file = std::fs::File::open(path);
     let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     read.map_err(|source| Error::File { path: path.to_owned(), source })?;
+    // A file that is not UTF-8 is parsed as an empty text, which fails as an invalid key.
     let text = std::str::from_utf8(&bytes).unwrap_or_default();
     text.parse().map_err(|error| invalid(path, &error))
 }

@@ -7,7 +7,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 use crate::error::Error;
 
-/// The destination of an archive. The file is created when the first data arrives.
+/// The destination of an archive. `None` is standard output. A file is created only when needed.
 pub(crate) struct ArchiveOutput(Option<PathBuf>);
 
 impl ArchiveOutput {

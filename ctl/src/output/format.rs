@@ -4,12 +4,12 @@ use std::str::FromStr;
 
 use serde::Serialize;
 use serde_json::{Map, Value};
+use template::{Template, TemplateError};
 use types::{Labels, escape};
 
 use crate::error::Error;
 use crate::output;
 use crate::output::table::table;
-use template::{Template, TemplateError};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Format {
@@ -106,7 +106,8 @@ pub(crate) fn print_rows(
     rows: Vec<Row>,
     format: Option<&Format>,
 ) -> Result<(), Error> {
-    print_list(columns, rows, format, false)
+    let quiet = false;
+    print_list(columns, rows, format, quiet)
 }
 
 /// Whether a list is printed as the default table. Only that contains [`table_only`] columns.
@@ -134,26 +135,20 @@ pub(crate) fn list(
             }
         }
     }
-    let cell = |row: &Row, name: &str| match row.get(name) {
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Null) | None => String::new(),
-        Some(other) => other.to_string(),
-    };
-    let lines = |lines: Vec<String>| lines.into_iter().map(|line| line + "\n").collect();
     if quiet {
         let has_column = |name: &&str| columns.iter().any(|column| column.name == *name);
-        // `--quiet` prints the ID, or else the name, or else the first column, as for registries.
+        // `--quiet` prints the ID, or else the name, or else the first column.
         let first_column = columns.first().map_or("", |column| column.name);
         let key = ["ID", "Name"].into_iter().find(has_column).unwrap_or(first_column);
-        return Ok(lines(rows.iter().map(|row| cell(row, key)).collect()));
+        return Ok(join_lines(rows.iter().map(|row| cell(row, key)).collect()));
     }
     match format {
         None | Some(Format::Table(None)) => {
-            let shown =
+            let visible =
                 || columns.iter().filter(|column| column.visibility != Visibility::TemplatesOnly);
-            let mut cells = vec![shown().map(|column| column.header.to_owned()).collect()];
+            let mut cells = vec![visible().map(|column| column.header.to_owned()).collect()];
             for row in &rows {
-                cells.push(shown().map(|column| cell(row, column.name)).collect());
+                cells.push(visible().map(|column| cell(row, column.name)).collect());
             }
             Ok(table(&cells))
         }
@@ -170,13 +165,25 @@ pub(crate) fn list(
             Ok(table(&cells))
         }
         Some(Format::Json) => {
-            Ok(lines(rows.into_iter().map(|row| Value::Object(row).to_string()).collect()))
+            Ok(join_lines(rows.into_iter().map(|row| Value::Object(row).to_string()).collect()))
         }
         Some(Format::Template(template)) => {
             let executed = rows.into_iter().map(|row| template.execute(&Value::Object(row)));
-            Ok(lines(executed.collect::<Result<_, _>>()?))
+            Ok(join_lines(executed.collect::<Result<_, _>>()?))
         }
     }
+}
+
+fn cell(row: &Row, name: &str) -> String {
+    match row.get(name) {
+        Some(Value::String(text)) => text.clone(),
+        Some(Value::Null) | None => String::new(),
+        Some(other) => other.to_string(),
+    }
+}
+
+fn join_lines(lines: Vec<String>) -> String {
+    lines.into_iter().map(|line| line + "\n").collect()
 }
 
 /// Prints objects: a JSON array with an indent of four spaces, or each object with the given
@@ -245,11 +252,10 @@ mod tests {
         ]
     }
 
-    /// The list in this format, which is empty for the default. An error is shown as `! MESSAGE`.
+    /// The list in this format. An error is shown as `! MESSAGE`.
     fn show(format: &str) -> String {
-        let format = (!format.is_empty()).then(|| format.parse::<Format>());
-        match format.transpose() {
-            Ok(format) => list(&COLUMNS, rows(), format.as_ref(), false)
+        match format.parse::<Format>() {
+            Ok(format) => list(&COLUMNS, rows(), Some(&format), false)
                 .unwrap_or_else(|error| format!("! {error}")),
             Err(error) => format!("! {error}"),
         }
@@ -258,8 +264,8 @@ mod tests {
     #[test]
     fn lists_follow_format() {
         let plain = "ID        NAME\na1        web\nb2        api\n";
+        assert_eq!(list(&COLUMNS, rows(), None, false).unwrap(), plain);
         for (format, expected) in [
-            ("", plain),
             ("table", plain),
             (
                 "table {{.Name}}\\t{{.Leader}}",

@@ -89,8 +89,8 @@ impl TaskListOptions {
         for (name, task) in tasks {
             let continues_slot = previous_name.as_ref() == Some(&name);
             let mut row = self.row(&task, &name, continues_slot, nodes, now);
-            if let Some((remark, Value::String(state))) =
-                trial_remark(&task, trials).zip(row.get_mut("CurrentState"))
+            if let Some(remark) = trial_remark(&task, trials)
+                && let Some(Value::String(state)) = row.get_mut("CurrentState")
             {
                 *state += &remark;
             }
@@ -154,10 +154,11 @@ impl TaskListOptions {
     }
 }
 
-/// The services that have a trial.
+/// The services in a trial: an update in which candidate tasks run beside the stable ones.
 type Trials = BTreeMap<ServiceId, Service>;
 
 async fn trials(connection: &Connection) -> Result<Trials, Error> {
+    // Only services with update steps can have a trial.
     let filters = vec![Filter { key: "label".to_owned(), value: UPDATE_STEPS.to_owned() }];
     let list = connection.control().list_services(ListServicesRequest { filters }).await?;
     let services = list.into_views()?.into_iter().map(|view| view.service);
@@ -167,9 +168,12 @@ async fn trials(connection: &Connection) -> Result<Trials, Error> {
         .collect())
 }
 
-/// A remark with the side of an active task in a trial, and the share of that side.
+/// A remark that names an active task as stable or candidate, with their share of the connections.
 fn trial_remark(task: &Task, trials: &Trials) -> Option<String> {
-    let service = trials.get(&task.service_id).filter(|_| task.is_runnable())?;
+    if !task.is_runnable() {
+        return None;
+    }
+    let service = trials.get(&task.service_id)?;
     match service.side(task) {
         Side::Stable => {
             Some(format!(" (stable: {}%)", 100_u8.saturating_sub(service.open_trial()?.share)))
@@ -207,10 +211,12 @@ impl Nodes {
         node.map_or_else(|| id.to_string(), |(name, _)| name.clone())
     }
 
-    /// A remark if the state of a task may be outdated, because its node is no longer reporting.
+    /// A remark if the state of an unfinished task may be outdated, as its node does not report.
     fn stale_state_remark(&self, task: &Task) -> &'static str {
-        let node = task.node_id.and_then(|id| self.0.get(&id));
-        let Some((_, status)) = node.filter(|_| task.holds_resources()) else {
+        if !task.holds_resources() {
+            return "";
+        }
+        let Some((_, status)) = task.node_id.and_then(|id| self.0.get(&id)) else {
             return "";
         };
         match status.state {

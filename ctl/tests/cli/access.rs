@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use crate::daemon::Daemon;
-use crate::{err, fails, ok, out};
+use crate::{FAILURE, USAGE_ERROR, err, fails, ok, out};
 
 /// Runs a command line with this home directory.
 pub(crate) fn run_with_home(home: &Path, line: &str) -> Output {
@@ -45,13 +45,13 @@ fn tokens_are_created_listed_shown_and_revoked() {
     let shown = ok(&daemon, "token show -q rack7");
     assert!(created.contains(shown.trim()), "{shown}");
     assert_eq!(ok(&daemon, "token ls -q"), "rack7\n");
-    let twice = fails(&daemon, line, 1);
+    let twice = fails(&daemon, line, FAILURE);
     assert_eq!(twice, "error: join token rack7 already exists\n");
     assert_eq!(ok(&daemon, "token rm rack7"), "rack7\n");
-    fails(&daemon, "token show rack7", 1);
-    fails(&daemon, "token rm rack7", 1);
+    fails(&daemon, "token show rack7", FAILURE);
+    fails(&daemon, "token rm rack7", FAILURE);
     assert_eq!(
-        fails(&daemon, "token create x --uses 0", 1),
+        fails(&daemon, "token create x --uses 0", FAILURE),
         "error: Uses: 0 is not a valid limit: it must be 1 or more\n"
     );
 }
@@ -62,20 +62,20 @@ fn client_context_is_imported_on_another_host() {
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path();
     let file = dir.path().join("ci.context");
-    let output = file.display();
-    let line = format!("client create ci --role operator --output {output}");
+    let line = format!("client create ci --role operator --output {}", file.display());
     ok(&daemon, &line);
     let mode = std::fs::metadata(&file).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode, 0o600);
     let listed = ok(&daemon, "client ls --format {{.Name}},{{.Role}}");
     assert_eq!(listed, "ci,operator\n");
-    fails(&daemon, &line, 1);
+    // The same client cannot be created twice.
+    fails(&daemon, &line, FAILURE);
 
     assert_eq!(home_ok(home, "context import prod ci.context"), "prod\n");
     assert_eq!(home_ok(home, "context use prod"), "prod\n");
-    let format = "context ls --format {{.Name}}|{{.Current}}|{{.Role}}|{{.Endpoint}}";
+    let list_contexts = "context ls --format {{.Name}}|{{.Current}}|{{.Role}}|{{.Endpoint}}";
     assert_eq!(
-        home_ok(home, format),
+        home_ok(home, list_contexts),
         "default|false||unix:///run/swarm/swarmd.sock\nprod|true|operator|10.0.0.1:2377\n"
     );
     let table = home_ok(home, "context ls");
@@ -87,7 +87,7 @@ fn client_context_is_imported_on_another_host() {
     home_ok(home, "context export prod copy.context");
     assert_eq!(home_ok(home, "context import copy copy.context"), "copy\n");
     let in_use = run_with_home(home, "context rm prod");
-    assert_eq!(in_use.status.code(), Some(1));
+    assert_eq!(in_use.status.code(), Some(FAILURE));
     let removed = home_ok(home, "context rm --force prod copy");
     assert_eq!(removed, "prod\ncopy\n");
     assert_eq!(home_ok(home, "context show"), "default\n");
@@ -101,6 +101,7 @@ fn context_flag_overrides_environment_and_current_context() {
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path();
     let host = daemon.host();
+    // A copy of a context works without its original.
     home_ok(home, &format!("context create first --host {host}"));
     home_ok(home, "context create here --from first");
     home_ok(home, "context rm first");
@@ -109,8 +110,9 @@ fn context_flag_overrides_environment_and_current_context() {
     home_ok(home, "context use nowhere");
     let selected = err(&run_with_home(home, "node ls -q"));
     assert!(selected.contains("/nowhere.sock"), "{selected}");
-    assert!(home_ok(home, "-c here node ls -q").contains('\n'));
-    assert!(home_ok(home, &format!("-H {host} node ls -q")).contains('\n'));
+    let lists_nodes = |flags: &str| home_ok(home, &format!("{flags} node ls -q")).contains('\n');
+    assert!(lists_nodes("-c here"));
+    assert!(lists_nodes(&format!("-H {host}")));
     let from_environment = Command::new(env!("CARGO_BIN_EXE_swarmctl"))
         .env("HOME", home)
         .env_remove("SWARM_HOST")
@@ -121,9 +123,9 @@ fn context_flag_overrides_environment_and_current_context() {
         .unwrap();
     assert!(from_environment.status.success(), "{}", err(&from_environment));
     home_ok(home, &format!("context update nowhere --docker host={host}"));
-    assert!(home_ok(home, "node ls -q").contains('\n'));
+    assert!(lists_nodes(""), "the updated current context works");
     let both = run_with_home(home, "-c here -H unix:///x node ls");
-    assert_eq!(both.status.code(), Some(2));
+    assert_eq!(both.status.code(), Some(USAGE_ERROR));
     let missing = err(&run_with_home(home, "-c gone node ls"));
     assert!(missing.contains("\"gone\" does not exist"), "{missing}");
 }
@@ -133,15 +135,14 @@ fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path();
-    // A remote swarm whose managers are unreachable: nothing listens on port 1.
+    // A remote swarm whose manager is unreachable: port 1 replaces its address in the context.
     let file = home.join("ci.context");
-    let output = file.display();
-    ok(&daemon, &format!("client create ci --output {output}"));
+    ok(&daemon, &format!("client create ci --output {}", file.display()));
     let context = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, context.replace("10.0.0.1:2377", "127.0.0.1:1")).unwrap();
     home_ok(home, "context import prod ci.context");
     let remote = run_with_home(home, "-c prod doctor");
-    assert_eq!((remote.status.code(), out(&remote)), (Some(1), String::new()));
+    assert_eq!((remote.status.code(), out(&remote)), (Some(FAILURE), String::new()));
     assert!(err(&remote).contains("manager of context prod"), "{}", err(&remote));
 
     // A user without access to the socket of the daemon. Switching users needs root.
@@ -159,6 +160,6 @@ fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
     let unprivileged_uid = 65534;
     let denied =
         unprivileged.args(["-H", &daemon.host(), "doctor"]).uid(unprivileged_uid).output().unwrap();
-    assert_eq!((denied.status.code(), out(&denied)), (Some(1), String::new()));
+    assert_eq!((denied.status.code(), out(&denied)), (Some(FAILURE), String::new()));
     assert!(err(&denied).contains("run swarmctl as root"), "{}", err(&denied));
 }

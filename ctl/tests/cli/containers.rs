@@ -4,6 +4,9 @@
 
 use super::*;
 
+/// The exit code of `run` if it fails before the container starts, as in Docker.
+const RUN_FAILED: i32 = 125;
+
 #[test]
 fn containers_are_managed_by_name() {
     let daemon = Daemon::start();
@@ -31,7 +34,7 @@ fn containers_are_managed_by_name() {
         assert_eq!(daemon.requests().last().unwrap(), request, "{line}");
     }
     let stopped = run(&daemon, "stop nope web");
-    assert_eq!((out(&stopped).as_str(), stopped.status.code()), ("web\n", Some(1)));
+    assert_eq!((out(&stopped).as_str(), stopped.status.code()), ("web\n", Some(FAILURE)));
     assert_eq!(err(&stopped), "error: No such container: nope\n");
 }
 
@@ -60,30 +63,30 @@ fn run_has_the_exit_codes_of_docker() {
     assert_eq!((out(&created).as_str(), created.status.code()), ("web\n", Some(0)));
     assert_eq!(err(&created), "warning: no swap\n");
     for (line, code, words) in [
-        ("run -d --name nope busybox:1", 125, "No such container"),
+        ("run -d --name nope busybox:1", RUN_FAILED, "No such container"),
         ("run -d --name 126 busybox:1", 126, "cannot be executed"),
         ("run -d --name 127 busybox:1", 127, "cannot be executed"),
-        ("run -d -a stdin busybox:1", 125, "--attach cannot be"),
-        ("run -d missing", 125, "Unable to find image 'missing' locally"),
-        ("run -d --pull never missing", 125, "error: No such image: missing"),
-        ("run -d --nope busybox:1", 125, "unexpected argument '--nope'"),
-        ("run --rm --restart always busybox:1", 125, "--rm cannot be combined"),
-        ("run -it busybox:1", 125, "standard input is not a terminal"),
-        ("run", 125, "required"),
-        ("create --nope busybox:1", 2, "unexpected argument '--nope'"),
-        ("container update web", 2, "nothing to change"),
+        ("run -d -a stdin busybox:1", RUN_FAILED, "--attach cannot be"),
+        ("run -d missing", RUN_FAILED, "Unable to find image 'missing' locally"),
+        ("run -d --pull never missing", RUN_FAILED, "error: No such image: missing"),
+        ("run -d --nope busybox:1", RUN_FAILED, "unexpected argument '--nope'"),
+        ("run --rm --restart always busybox:1", RUN_FAILED, "--rm cannot be combined"),
+        ("run -it busybox:1", RUN_FAILED, "standard input is not a terminal"),
+        ("run", RUN_FAILED, "required"),
+        ("create --nope busybox:1", USAGE_ERROR, "unexpected argument '--nope'"),
+        ("container update web", USAGE_ERROR, "nothing to change"),
     ] {
         let error = fails(&daemon, line, code);
         assert!(error.contains(words), "{line}: {error}");
     }
-    // `--cidfile` is only written on success, and never overwritten.
+    // `--cidfile` is only written on success, and never overwritten. The fake uses names as IDs.
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("id");
-    let line = format!("run -d --cidfile {} --name", path.display());
-    fails(&daemon, &format!("{line} web missing"), 125);
+    let line = format!("run -d --cidfile {} --name web", path.display());
+    fails(&daemon, &format!("{line} missing"), RUN_FAILED);
     assert!(!path.exists());
-    ok(&daemon, &format!("{line} web busybox:1"));
+    ok(&daemon, &format!("{line} busybox:1"));
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "web");
-    let error = fails(&daemon, &format!("{line} web busybox:1"), 125);
+    let error = fails(&daemon, &format!("{line} busybox:1"), RUN_FAILED);
     assert!(error.contains("exists: remove it"), "{error}");
 }

@@ -4,7 +4,6 @@
 mod containers;
 mod images;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use api_grpc::ControlService;
@@ -36,10 +35,14 @@ use types::{
     TaskId, TaskState, TaskStatus, Timestamp,
 };
 
+/// The name is short, because the length of a socket path is limited.
+const SOCKET_NAME: &str = "s";
+
 /// Settings of the test daemon and the requests that it received.
 struct Shared {
-    /// The state and the error of new tasks.
+    /// The state and the error of new tasks. The error is empty if they have none.
     task_state: Mutex<(TaskState, String)>,
+    /// If set, each new update is paused with this message.
     pause_reason: Mutex<Option<String>>,
     requests: Mutex<Vec<String>>,
     archive: Mutex<Vec<u8>>,
@@ -60,7 +63,7 @@ impl Daemon {
         Self::with_hostnames("")
     }
 
-    /// Starts a daemon with the nodes n1 and n2. The suffix is added to their hostnames.
+    /// Starts a daemon with the manager n1 and the worker n2, and adds a suffix to both hostnames.
     pub(crate) fn with_hostnames(suffix: &str) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -80,11 +83,12 @@ impl Daemon {
         runtime.block_on(create_cluster_and_nodes(&proposer, suffix));
         let logs = Arc::new(FakeLogs { store: store.clone(), shared: shared.clone() });
         let api = ControlApi::new(store.clone(), proposer.clone(), Arc::new(SingleManager), logs);
-        let path = dir.path().join("s");
+        let path = dir.path().join(SOCKET_NAME);
         let recorder = Recorder(shared.clone());
         {
             let _runtime_context = runtime.enter();
             let listener = transport::unix::bind(&path, None).expect("the socket is free");
+            // Every RPC is open to callers on the socket. No caller has a certificate to check.
             let local_rpcs = proto::rpc_paths().map(|path| (path, &[Caller::Local][..]));
             let tls = Tls::new(None).expect("TLS without an identity is valid");
             let layer = Authorize::new(local_rpcs, tls, Arc::new(|_| CertificateStatus::Removed));
@@ -99,21 +103,13 @@ impl Daemon {
             let serve = router.serve_with_incoming(incoming);
             drop(runtime.handle().spawn(serve));
         }
-        drop(runtime.handle().spawn(orchestrate(
-            store.clone(),
-            store.watch(),
-            proposer,
-            shared.clone(),
-        )));
+        let orchestrator = orchestrate(store.clone(), store.watch(), proposer, shared.clone());
+        drop(runtime.handle().spawn(orchestrator));
         Self { dir, shared, _runtime: runtime }
     }
 
     pub(crate) fn host(&self) -> String {
-        format!("unix://{}", self.path().display())
-    }
-
-    fn path(&self) -> PathBuf {
-        self.dir.path().join("s")
+        format!("unix://{}", self.dir.path().join(SOCKET_NAME).display())
     }
 
     /// Sets the state and error of all new tasks.
@@ -145,7 +141,7 @@ impl Daemon {
 async fn create_cluster_and_nodes(proposer: &LocalProposer, suffix: &str) {
     let mut objects = vec![Object::from(cluster_with_root_ca())];
     for (number, role) in [(1, NodeRole::Manager), (2, NodeRole::Worker)] {
-        let manager = role == NodeRole::Manager;
+        let is_manager = role == NodeRole::Manager;
         objects.push(Object::from(Node {
             spec: NodeSpec { role, ..NodeSpec::default() },
             role,
@@ -154,7 +150,7 @@ async fn create_cluster_and_nodes(proposer: &LocalProposer, suffix: &str) {
                 ..NodeDescription::default()
             }),
             status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
-            manager_status: manager
+            manager_status: is_manager
                 .then(|| ManagerStatus { raft_id: 1, addr: "10.0.0.1:2377".to_owned() }),
             ..Node::new(NodeId::from_number(number))
         }));
@@ -194,8 +190,7 @@ async fn orchestrate(
         for service in state.services() {
             let actions = reconcile(&state, service, &shared);
             if !actions.is_empty() {
-                // This fails if the service has changed meanwhile. That change wakes the loop
-                // again.
+                // This fails if the service has changed meanwhile, which wakes the loop again.
                 drop(proposer.propose(actions).await);
             }
         }
@@ -207,7 +202,7 @@ fn reconcile(state: &State, service: &Service, shared: &Shared) -> Vec<Action> {
         return vec![];
     };
     let starts_update = service.previous_spec.is_some() && service.update_status.is_none();
-    if let (true, Some(reason)) = (starts_update, shared.pause_reason.lock().clone()) {
+    if starts_update && let Some(reason) = shared.pause_reason.lock().clone() {
         let status =
             UpdateStatus { state: UpdateState::Paused, message: reason, ..UpdateStatus::default() };
         let service = Service { update_status: Some(status), ..service.clone() };
@@ -255,6 +250,7 @@ fn task(service: &Service, slot: u64, shared: &Shared) -> Task {
     }
 }
 
+/// A Raft group whose only member and leader is n1, with the Raft ID 1.
 struct SingleManager;
 
 #[boxed::future]
@@ -323,7 +319,7 @@ impl LeaderRequests for FakeLogs {
     }
 }
 
-/// Fakes of the daemon and image services. Record all requests.
+/// Fakes of the gRPC services for the daemon, local containers and images. They record requests.
 #[derive(Clone)]
 struct Recorder(Arc<Shared>);
 

@@ -12,6 +12,7 @@ fn ok_with(daemon: &Daemon, line: &str, last_argument: &str) -> String {
 #[test]
 fn flags_are_read_as_by_docker() {
     let daemon = Daemon::start();
+    // Published ports need the ingress network.
     ok(&daemon, "network create --ingress ingress");
     let create = "service create -d --name web --label zone=a";
     for (flags, field, expected) in [
@@ -47,26 +48,27 @@ fn flags_are_read_as_by_docker() {
         ok_with(&daemon, "service inspect web --format", &format)
     };
     assert_eq!((label("zone"), label("x")), ("<a>\n".into(), "<>\n".into()));
-    // Only `--force=true` increments the counter.
+    // Only `--force=true` increments `ForceUpdate`, the counter of forced updates.
     ok(&daemon, "service update -d --force=true web");
     ok(&daemon, "service update -d --force=false web");
     let forced = "service inspect web --format {{.Spec.TaskTemplate.ForceUpdate}}";
     assert_eq!(ok(&daemon, forced), "1\n");
     let line = "service create -d --name other --hostname {{.Nope}} web:1";
-    let error = fails(&daemon, line, 1);
+    let error = fails(&daemon, line, FAILURE);
     assert!(error.contains("unknown placeholder {{.Nope}}"), "{error}");
 }
 
 #[test]
 fn missing_nodes_do_not_hide_others() {
     let daemon = Daemon::start();
+    // The test daemon is the node n1 (`self`), and places all tasks there instead of on n2.
     ok(&daemon, "service create --name web --update-monitor 0s web:1");
     let listed = run(&daemon, "node ps self nosuch --format {{.Name}}");
-    assert_eq!((out(&listed).as_str(), listed.status.code()), ("web.1\n", Some(1)));
+    assert_eq!((out(&listed).as_str(), listed.status.code()), ("web.1\n", Some(FAILURE)));
     assert_eq!(err(&listed), "error: node nosuch not found\n");
     let filter = |node: &str| format!("service ps web -q --filter node={node}");
     assert_eq!(ok(&daemon, &filter("n2")), "");
-    assert_eq!(fails(&daemon, &filter("nosuch"), 1), "error: node nosuch not found\n");
+    assert_eq!(fails(&daemon, &filter("nosuch"), FAILURE), "error: node nosuch not found\n");
 }
 
 #[test]

@@ -18,6 +18,11 @@ use std::process::{Command, Output, Stdio};
 use daemon::Daemon;
 use types::TaskState;
 
+/// The exit code of swarmctl if an operation fails.
+const FAILURE: i32 = 1;
+/// The exit code of swarmctl if the command line is invalid.
+const USAGE_ERROR: i32 = 2;
+
 /// Runs a command line. Arguments are separated by spaces and cannot be quoted.
 fn run(daemon: &Daemon, line: &str) -> Output {
     command(daemon, line).stdin(Stdio::null()).output().expect("swarmctl runs")
@@ -60,7 +65,7 @@ fn paused_updates_and_failed_tasks_are_errors() {
     let daemon = Daemon::start();
     ok(&daemon, "service create --name web --update-monitor 0s web:1");
     daemon.pause_updates("update paused due to failure or early termination of task x");
-    let error = fails(&daemon, "service update --image web:2 web", 1);
+    let error = fails(&daemon, "service update --image web:2 web", FAILURE);
     assert!(
         error.ends_with(
             "error: service update paused: update paused due to failure or early termination of \
@@ -72,7 +77,7 @@ fn paused_updates_and_failed_tasks_are_errors() {
     let daemon = Daemon::start();
     daemon.set_tasks(TaskState::Failed, "task: non-zero exit (1)");
     let line = "service create --name job --restart-condition none --update-monitor 100ms job:1";
-    let error = fails(&daemon, line, 1);
+    let error = fails(&daemon, line, FAILURE);
     assert!(
         error.ends_with(
             "error: 1 of 1 tasks of service job ended and will not be restarted: task: non-zero \
@@ -108,6 +113,7 @@ fn concurrent_updates_are_all_applied() {
 fn errors_have_message_and_exit_code() {
     let daemon = Daemon::start();
     ok(&daemon, "service create -d --name web web:1");
+    // The second column is the exit code: 1 for a failed operation, 2 for a usage error.
     for (line, code, words) in [
         ("service create -d --name web web:1", 1, "name conflicts with an existing object"),
         ("service create -d --name w!b web:1", 1, "Name: \"w!b\" must be valid as a DNS name"),
@@ -139,5 +145,5 @@ fn errors_have_message_and_exit_code() {
         assert!(!error.contains("panicked"), "{line}: {error}");
     }
     let scaled = ok(&daemon, "service ls --format {{.Replicas}}");
-    assert!(scaled.ends_with("/2\n"), "the other service is scaled: {scaled}");
+    assert!(scaled.ends_with("/2\n"), "`scale nope=1 web=2` has still scaled web: {scaled}");
 }

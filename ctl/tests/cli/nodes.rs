@@ -1,4 +1,4 @@
-//! Nodes and the swarm.
+//! Nodes and the swarm. The test daemon is the manager n1, which runs all tasks; n2 is a worker.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn nodes_are_listed_updated_and_inspected() {
     ok(&daemon, "node update --availability drain --label-add zone=a n2");
     let list = ok(&daemon, "node ls");
     let lines: Vec<&str> = list.lines().collect();
-    assert!(lines[1].contains(" *   n1"), "{list}");
+    assert!(lines[1].contains(" *   n1"), "a star marks the connected node: {list}");
     assert!(lines[1].contains("Leader") && lines[2].contains("Drain"), "{list}");
     assert_eq!(ok(&daemon, "node inspect n2 --format {{.Spec.Labels.zone}}"), "a\n");
     assert_eq!(ok(&daemon, "node inspect self --format {{.ManagerStatus.Leader}}"), "true\n");
@@ -33,7 +33,7 @@ fn swarm_is_initialized_joined_and_left() {
         "{output}"
     );
     assert!(output.contains("    swarmctl join --token SWMTKN-1-w 10.0.0.1:2377\n"), "{output}");
-    // The fake records the protobuf number of the availability, which is 1 for `pause`.
+    // The daemon records the protobuf number of the availability, which is 1 for `pause`.
     assert_eq!(daemon.requests(), ["init 10.0.0.1 availability 1 heartbeat 1s"]);
 
     // Joining reads the token from a file or from standard input.
@@ -54,7 +54,7 @@ fn swarm_is_initialized_joined_and_left() {
         daemon.requests()[1..],
         ["join 10.0.0.1:2377 SWMTKN-1-file", "join 10.0.0.1:99 SWMTKN-1-pipe", "leave force true"]
     );
-    // Rotation replaces the join token.
+    // The test daemon only records `leave`, so the swarm remains. Rotation replaces its token.
     let token = ok(&daemon, "join-token -q worker");
     assert!(token.starts_with("SWMTKN-1-") && token.len() > 80, "{token}");
     let rotated = ok(&daemon, "swarm join-token --rotate worker");

@@ -11,6 +11,7 @@ fn partial_archives_are_never_accepted() {
     let content: Vec<u8> = (0..3_500_000_u32).map(|n| n.to_le_bytes()[n as usize % 3]).collect();
     std::fs::write(&file, &content).unwrap();
     let file = file.display();
+    // The test daemon answers with fixed names, IDs and warnings, and keeps the archive.
     let loaded = run(&daemon, &format!("image load {file}"));
     assert_eq!(out(&loaded), "Loaded image: web:1\n");
     assert_eq!(err(&loaded), "warning: skipped db:1\n");
@@ -22,7 +23,7 @@ fn partial_archives_are_never_accepted() {
     assert_eq!(daemon.archive(), content);
     // A directory can be opened but not read, so the upload fails after it has started.
     let request_count = daemon.requests().len();
-    let error = fails(&daemon, &format!("image load {}", dir.path().display()), 1);
+    let error = fails(&daemon, &format!("image load {}", dir.path().display()), FAILURE);
     assert!(error.contains("Is a directory"), "{error}");
     assert_eq!(daemon.requests().len(), request_count, "no load was finished");
 }
@@ -43,8 +44,10 @@ fn logs_have_prefixes_and_report_missing_nodes() {
     assert!(err(&logs).contains("web.1@n1 | oops\n"), "{}", err(&logs));
     let raw = run(&daemon, "service logs --raw --tail 1 web.1");
     assert_eq!(out(&raw), "hello\n");
-    assert!(fails(&daemon, "service logs nope", 1).contains("service or task nope not found"));
-    assert!(fails(&daemon, "service logs --since nope web", 2).contains("invalid value \"nope\""));
+    let error = fails(&daemon, "service logs nope", FAILURE);
+    assert!(error.contains("service or task nope not found"), "{error}");
+    let error = fails(&daemon, "service logs --since nope web", USAGE_ERROR);
+    assert!(error.contains("invalid value \"nope\""), "{error}");
 }
 
 #[test]

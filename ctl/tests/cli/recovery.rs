@@ -1,7 +1,7 @@
 //! Backups and the recovery after a loss of quorum.
 
 use super::daemon::Daemon;
-use super::{fails, ok, run};
+use super::{FAILURE, USAGE_ERROR, fails, ok};
 
 fn program() -> std::process::Command {
     std::process::Command::new(env!("CARGO_BIN_EXE_swarmctl"))
@@ -10,7 +10,7 @@ fn program() -> std::process::Command {
 #[test]
 fn lost_managers_are_replaced_after_confirmation() {
     let daemon = Daemon::start();
-    let error = fails(&daemon, "init --force-new-cluster", 2);
+    let error = fails(&daemon, "init --force-new-cluster", USAGE_ERROR);
     for words in ["n2 10.0.0.2:2377 does not respond", "cannot prompt for confirmation: use --yes"]
     {
         assert!(error.contains(words), "{error}");
@@ -25,11 +25,11 @@ fn lost_managers_are_replaced_after_confirmation() {
     assert_eq!(requests.last().unwrap(), recovery_request);
     // `--yes` and `--force` require `--force-new-cluster`, and settings conflict with it.
     for line in ["init --yes", "init --force", "init --force-new-cluster --autolock"] {
-        fails(&daemon, line, 2);
+        fails(&daemon, line, USAGE_ERROR);
     }
 }
 
-/// A directory with a key file.
+/// A temporary directory with a passphrase in the file `key`.
 struct Files(tempfile::TempDir);
 
 impl Files {
@@ -52,26 +52,27 @@ fn backups_are_written_and_verified() {
     let wrong_key = files.path("wrong");
     let file = files.path("swarm.backup");
     std::fs::write(&wrong_key, "battery staple\n").unwrap();
-    let error = fails(&daemon, &format!("backup {file}"), 2);
+    let error = fails(&daemon, &format!("backup {file}"), USAGE_ERROR);
     assert!(error.contains("use --key-file FILE"), "{error}");
     let written = ok(&daemon, &format!("backup --key-file {key} {file}"));
     assert!(written.contains("swarm cluster-id with 3 services"), "{written}");
     let verify = format!("backup verify --key-file {key} {file}");
     let verified = ok(&daemon, &verify);
     assert!(verified.contains("valid, created"), "{verified}");
-    let error = fails(&daemon, &format!("backup verify --key-file {wrong_key} {file}"), 1);
+    let error = fails(&daemon, &format!("backup verify --key-file {wrong_key} {file}"), FAILURE);
     assert!(error.contains("wrong passphrase"), "{error}");
-    let error = fails(&daemon, &format!("restore --key-file {key} {file}"), 1);
+    // A restore is refused before any request, because the test daemon is already in a swarm.
+    let error = fails(&daemon, &format!("restore --key-file {key} {file}"), FAILURE);
     assert!(error.contains("this node is part of swarm"), "{error}");
     assert!(daemon.requests().is_empty(), "{:?}", daemon.requests());
 
     // A truncated backup is detected, and a backup does not overwrite another kind of file.
     let complete = std::fs::read(&file).unwrap();
     std::fs::write(&file, &complete[..complete.len() - 3]).unwrap();
-    let error = fails(&daemon, &verify, 1);
+    let error = fails(&daemon, &verify, FAILURE);
     assert!(error.contains("it is truncated"), "{error}");
     std::fs::write(&file, "notes").unwrap();
-    let error = fails(&daemon, &format!("backup --key-file {key} {file}"), 1);
+    let error = fails(&daemon, &format!("backup --key-file {key} {file}"), FAILURE);
     assert!(error.contains("not a complete backup"), "{error}");
     assert_eq!(std::fs::read(&file).unwrap(), b"notes");
 
@@ -90,15 +91,14 @@ fn repeated_backups_replace_the_oldest_ones() {
     let key = files.path("key");
     let series = files.path("series.backup");
     ok(&daemon, &format!("backup --key-file {key} --keep 1 {series}"));
-    let names = || {
+    let backup_names = || {
         let entries = std::fs::read_dir(files.0.path()).unwrap().flatten();
-        let names: Vec<_> = entries
+        entries
             .map(|entry| entry.file_name().into_string().unwrap())
             .filter(|name| name.starts_with("series-"))
-            .collect();
-        names
+            .collect::<Vec<_>>()
     };
-    let first_backups = names();
+    let first_backups = backup_names();
     assert_eq!(first_backups.len(), 1);
     let mut repeating = program()
         .args(["-H", &daemon.host(), "backup", "--key-file", &key])
@@ -107,13 +107,14 @@ fn repeated_backups_replace_the_oldest_ones() {
         .spawn()
         .unwrap();
     let output = std::io::BufReader::new(repeating.stdout.take().unwrap());
+    // Each backup prints one line with its file name.
     let written = std::io::BufRead::lines(output)
         .take(3)
         .filter(|line| line.as_ref().unwrap().contains("series-"));
     assert_eq!(written.count(), 3);
     repeating.kill().unwrap();
     repeating.wait().unwrap();
-    assert!(!names().contains(&first_backups[0]), "{:?}", names());
+    assert!(!backup_names().contains(&first_backups[0]), "{:?}", backup_names());
 }
 
 #[test]
@@ -122,6 +123,6 @@ fn machine_that_replaces_a_node_receives_its_own_token() {
     let shown = ok(&daemon, "token create --node n2");
     assert!(shown.contains("To replace node "), "{shown}");
     assert!(shown.contains("    swarmctl join --token SWMTKN-1-"), "{shown}");
-    let output = run(&daemon, "token create --node n2 --uses 3");
-    assert_eq!(output.status.code(), Some(2));
+    // Such a token is valid only once.
+    fails(&daemon, "token create --node n2 --uses 3", USAGE_ERROR);
 }

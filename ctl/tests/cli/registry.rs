@@ -6,18 +6,21 @@ use test_registry::{Registry, Settings, TestImage};
 use super::*;
 use crate::access::{home_ok, run_with_home};
 
+const NO_VARIANT: &str = "";
+
 #[test]
 fn manifests_of_all_platforms_are_shown() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let registry = runtime.block_on(Registry::start(Settings::default())).unwrap();
-    let image = |architecture| TestImage::new().platform("linux", architecture, "");
+    let image = |architecture| TestImage::new().platform("linux", architecture, NO_VARIANT);
+    // Tag 1 is a single image, and tag 2 an index for two platforms.
     registry.push("team/web", "1", &image("arm64"));
     registry.push_index("team/web", "2", &[image("amd64"), image("arm64")]);
     let daemon = Daemon::start();
     let inspect = |flags: &str, tag: &str| -> Value {
         let line = format!("manifest inspect {flags} {}/team/web:{tag}", registry.host());
         let text = ok(&daemon, &line);
-        assert!(text.contains("\n\t"), "{text}");
+        assert!(text.contains("\n\t"), "the JSON is indented with tabs: {text}");
         serde_json::from_str(&text).unwrap()
     };
     assert_eq!(inspect("", "1")["schemaVersion"], 2);
@@ -32,14 +35,14 @@ fn manifests_of_all_platforms_are_shown() {
     assert_eq!(platforms, ["unknown", "amd64", "arm64"]);
     assert_eq!(inspect("-v", "2").as_array().unwrap().len(), 3);
     let missing = format!("manifest inspect {}/team/nope", registry.host());
-    assert!(fails(&daemon, &missing, 1).contains("not found in registry"));
+    assert!(fails(&daemon, &missing, FAILURE).contains("not found in registry"));
 }
 
 #[test]
 fn manifest_list_combines_images_of_several_repositories() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let registry = runtime.block_on(Registry::start(Settings::default())).unwrap();
-    let image = |architecture| TestImage::new().platform("linux", architecture, "");
+    let image = |architecture| TestImage::new().platform("linux", architecture, NO_VARIANT);
     registry.push("team/web", "amd64", &image("amd64"));
     let arm_digest = registry.push("other/web", "arm", &image("arm"));
     registry.push_index("other/web", "index", &[image("s390x")]);
@@ -62,6 +65,7 @@ fn manifest_list_combines_images_of_several_repositories() {
     let entries = local["manifests"].as_array().unwrap();
     let architectures =
         entries.iter().filter_map(|entry| entry["platform"]["architecture"].as_str());
+    // `create -a` has added s390x, and has moved the repeated amd64 to the end.
     assert_eq!(architectures.collect::<Vec<_>>(), ["arm", "s390x", "amd64"]);
     assert_eq!(entries[0]["platform"]["variant"], "v7");
     assert_eq!(entries[0]["digest"], arm_digest.to_string());
@@ -70,5 +74,6 @@ fn manifest_list_combines_images_of_several_repositories() {
     let (_, pushed) = registry.manifest("team/web", "1").unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&pushed).unwrap(), local);
     assert!(printed.ends_with(&format!("\n{}\n", oci::Digest::of(&pushed))), "{printed}");
+    // `--purge` has removed the local list.
     fails_with("rm REGISTRY/team/web:1", "does not exist");
 }

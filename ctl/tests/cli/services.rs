@@ -21,10 +21,11 @@ fn create_waits_and_prints_only_id() {
     let names = ok(&daemon, "service ps web --format {{.Name}}@{{.Node}}");
     assert_eq!(names, "web.1@n1\nweb.2@n1\nweb.3@n1\n");
     let args = "{{json .Spec.TaskTemplate.ContainerSpec.Args}}";
-    let inspected = command(&daemon, "service inspect --format").arg(args).arg(&id[..8]).output();
+    let id_prefix = &id[..8];
+    let inspected = command(&daemon, "service inspect --format").arg(args).arg(id_prefix).output();
     assert_eq!(out(&inspected.unwrap()), "[\"serve\",\"--loud\"]\n");
     assert_eq!(ok(&daemon, "service rm web"), "web\n");
-    assert_eq!(fails(&daemon, "service inspect web", 1), "error: service web not found\n");
+    assert_eq!(fails(&daemon, "service inspect web", FAILURE), "error: service web not found\n");
 }
 
 #[test]
@@ -49,7 +50,7 @@ fn scale_update_and_rollback_wait_for_convergence() {
     ok(&daemon, "service update --rollback -q web");
     assert_eq!(ok(&daemon, "service ls --format {{.Image}}"), "web:2\n");
     let history = ok(&daemon, "service ps web");
-    assert!(history.contains(" \\_ web.1"), "{history}");
+    assert!(history.contains(" \\_ web.1"), "earlier tasks are listed below their slot: {history}");
 }
 
 #[test]
@@ -64,14 +65,14 @@ fn waiting_shows_reasons_and_can_be_interrupted() {
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
     let mut shown = String::new();
     while !shown.contains("no suitable node (scheduling constraints not satisfied)") {
-        assert!(stderr.read_line(&mut shown).unwrap() > 0, "it ended early: {shown}");
+        assert!(stderr.read_line(&mut shown).unwrap() > 0, "the reason is shown: {shown}");
     }
     assert!(shown.contains("0 out of 1 tasks"), "{shown}");
     let kill = format!("kill -INT {}", child.id());
     assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
     stderr.read_to_string(&mut shown).unwrap();
     assert!(shown.contains("Operation continuing in background."), "{shown}");
-    assert_eq!(child.wait().unwrap().code(), Some(130));
+    assert_eq!(child.wait().unwrap().code(), Some(130), "the exit code of SIGINT");
     assert_eq!(
         ok(&daemon, "service ls --format {{.Replicas}}"),
         "0/1\n",
@@ -83,7 +84,7 @@ fn waiting_shows_reasons_and_can_be_interrupted() {
 fn waiting_ends_at_its_timeout() {
     let daemon = Daemon::start();
     daemon.set_tasks(TaskState::Pending, "no suitable node");
-    let error = fails(&daemon, "service create --name web --wait-timeout 50ms web:1", 1);
+    let error = fails(&daemon, "service create --name web --wait-timeout 50ms web:1", FAILURE);
     assert!(error.contains("timed out after 50ms"), "{error}");
     assert_eq!(ok(&daemon, "service ls --format {{.Name}} --stale"), "web\n");
 }
@@ -91,12 +92,12 @@ fn waiting_ends_at_its_timeout() {
 #[test]
 fn missing_credential_helper_only_matters_if_credentials_are_sent() {
     let daemon = Daemon::start();
-    let docker = tempfile::tempdir().expect("a directory");
+    let docker_config = tempfile::tempdir().expect("a directory");
     let config = r#"{"auths":{},"credsStore":"gone"}"#;
-    std::fs::write(docker.path().join("config.json"), config).expect("written");
+    std::fs::write(docker_config.path().join("config.json"), config).expect("written");
     let create = |flags: &str| {
         command(&daemon, &format!("service create -d {flags} web:1"))
-            .env("DOCKER_CONFIG", docker.path())
+            .env("DOCKER_CONFIG", docker_config.path())
             .output()
             .expect("swarmctl runs")
     };

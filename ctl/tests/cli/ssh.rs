@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use crate::daemon::Daemon;
-use crate::{err, ok, out};
+use crate::{FAILURE, err, ok, out};
 
 const SERVER: &str = "/usr/sbin/sshd";
 
@@ -59,6 +59,7 @@ impl Ssh {
         Some(Self(dir))
     }
 
+    /// Runs swarmctl, which uses the `ssh` wrapper of this directory.
     fn run(&self, arguments: &[&str]) -> Output {
         let path = format!("{}:/usr/bin:/bin", self.0.path().display());
         let mut command = Command::new("timeout");
@@ -96,11 +97,12 @@ fn cluster_is_managed_over_ssh() {
 fn unreachable_daemons_are_explained() {
     let Some(ssh) = Ssh::new() else { return };
     let missing = ssh.run(&["-H", "ssh://root@manager/run/no.sock", "node", "ls"]);
-    assert_eq!(missing.status.code(), Some(1));
+    assert_eq!(missing.status.code(), Some(FAILURE));
     let text = err(&missing);
     assert!(text.contains("socket /run/no.sock does not exist"), "{text}");
     assert!(text.contains("cannot connect to the daemon on manager"), "{text}");
 
+    // Without the private key of the user, the login fails.
     std::fs::remove_file(ssh.0.path().join("user")).unwrap();
     let refused = ssh.run(&["-H", "ssh://root@manager", "node", "ls"]);
     assert!(err(&refused).contains("try `ssh manager`"), "{}", err(&refused));

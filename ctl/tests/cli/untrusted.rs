@@ -12,18 +12,19 @@ use crate::{err, ok, out, run};
 const HOSTILE: &str = "\x1b[2J\x1b]52;c;eA==\x07\u{202e}x\r\nforged\tReady\u{9b}2J";
 
 #[track_caller]
-fn assert_escaped(line: &str, text: &str) {
+fn assert_escaped(command: &str, text: &str) {
     for c in ['\x1b', '\x07', '\u{202e}', '\r', '\u{9b}'] {
-        assert!(!text.contains(c), "{line} printed {c:?}: {text:?}");
+        assert!(!text.contains(c), "{command} printed {c:?}: {text:?}");
     }
     let is_forged = text.lines().any(|line| line.starts_with("forged"));
-    assert!(!is_forged, "{line}: {text}");
+    assert!(!is_forged, "{command}: {text}");
 }
 
 #[test]
 fn untrusted_text_is_escaped_in_every_command() {
     let daemon = Daemon::with_hostnames(HOSTILE);
-    daemon.set_logs("hello", HOSTILE);
+    let unavailable_node = HOSTILE;
+    daemon.set_logs("hello", unavailable_node);
     ok(&daemon, "service create -d --name web web:1");
     daemon.set_tasks(TaskState::Failed, HOSTILE);
     for line in [
@@ -73,7 +74,9 @@ fn logs_on_a_terminal_have_colors_but_no_other_control_sequences() {
     ok(&daemon, "service create -d --name web web:1");
     // A color, a query of the cursor position, and a sequence that clears the screen.
     let line = "\x1b[31mred\x1b[6n\x1b[2Jend";
-    daemon.set_logs(line, "n2");
+    let unavailable_node = "n2";
+    daemon.set_logs(line, unavailable_node);
+    // `script` runs the command on a pseudo-terminal, which turns "\n" into "\r\n".
     let on_terminal = |flags: &str| {
         let program = env!("CARGO_BIN_EXE_swarmctl");
         let command = format!("timeout 30 {program} service logs {flags} web");

@@ -36,7 +36,7 @@ impl Promote {
     }
 }
 
-/// Promotes the trials of a service or stack, and prints and returns the promoted services.
+/// Advances the stepwise updates of a service or stack. Prints and returns the affected services.
 pub(crate) async fn promote(
     connection: &Connection,
     target: Of,

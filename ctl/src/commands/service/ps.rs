@@ -34,8 +34,9 @@ impl Ps {
                 Err(status) => errors.push(status.into()),
             }
         }
+        let node_filter = vec![];
         if !found.is_empty()
-            && let Err(error) = self.list.print(&connection, found, vec![]).await
+            && let Err(error) = self.list.print(&connection, found, node_filter).await
         {
             errors.push(error);
         }

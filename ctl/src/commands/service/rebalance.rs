@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use proto::control::{PlannedMove, RebalanceRequest};
 
-use super::update_spec::read;
+use super::update_spec;
 use super::wait::{Operation, WaitFlags};
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -54,7 +54,7 @@ impl Rebalance {
         }
         let mut errors = vec![];
         for name in plan.moves.iter().map(|planned| &planned.service).collect::<BTreeSet<_>>() {
-            let service = read(&connection, name).await?;
+            let service = update_spec::read(&connection, name).await?;
             match self.wait.wait(&connection, &service, Operation::Rebalance).await {
                 // Ctrl-C ends the command. After other errors, it waits for the next service.
                 Err(error @ Error::Interrupted(_)) => return Err(error),

@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::control::list_deployments_request::Of;
 
-use super::update_spec::{SpecUpdate, write};
+use super::update_spec::{self, SpecUpdate};
 use super::wait::{Operation, WaitFlags};
 use crate::commands::history::deployments;
 use crate::commands::registry::ImageFlags;
@@ -31,11 +31,12 @@ impl Rollback {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if self.to.is_some() {
-            // An older daemon would ignore `--to`. It has no history, so this request fails there.
+            // Only checks that the daemon has a history: an older one would ignore `--to`.
             deployments(&connection, Of::Service(self.service.clone())).await?;
         }
         let update = self.to.map_or(SpecUpdate::Previous, SpecUpdate::Deployment);
-        let service = write(&connection, &self.service, &update, ImageFlags::default()).await?;
+        let service =
+            update_spec::write(&connection, &self.service, &update, ImageFlags::default()).await?;
         output::line(&self.service)?;
         self.wait.wait(&connection, &service, Operation::Rollback).await
     }

@@ -4,12 +4,12 @@ use clap::Args;
 use types::service::ServiceMode;
 use types::{Service, ServiceSpec};
 
-use super::update_spec::{SpecUpdate, read, write};
+use super::update_spec::{self, SpecUpdate};
 use super::wait::{Operation, WaitFlags};
 use crate::commands::registry::ImageFlags;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::flags::parse::count;
+use crate::flags::parse;
 use crate::output;
 
 /// Scale one or more replicated services
@@ -19,16 +19,16 @@ use crate::output;
   swarmctl service scale --detach web=10 api=3")]
 pub(crate) struct Scale {
     /// Services and their number of replicas
-    #[arg(required = true, value_name = "SERVICE=REPLICAS", value_parser = target)]
+    #[arg(required = true, value_name = "SERVICE=REPLICAS", value_parser = parse_target)]
     targets: Vec<(String, u64)>,
     #[command(flatten)]
     wait: WaitFlags,
 }
 
-fn target(text: &str) -> Result<(String, u64), String> {
+fn parse_target(text: &str) -> Result<(String, u64), String> {
     match text.split_once('=') {
         Some((service, replicas)) if !service.is_empty() => {
-            Ok((service.to_owned(), count(replicas)?))
+            Ok((service.to_owned(), parse::count(replicas)?))
         }
         Some(_) | None => Err("it must be SERVICE=REPLICAS".to_owned()),
     }
@@ -59,15 +59,16 @@ impl Scale {
 
 async fn scale(connection: &Connection, key: &str, replicas: u64) -> Result<Service, Error> {
     let change = |spec: &mut ServiceSpec| set_replicas(spec, replicas);
-    let service = read(connection, key).await?;
+    let service = update_spec::read(connection, key).await?;
     // Writing an unchanged spec would resume a paused update, so the write is skipped.
     if service.is_paused() && service.spec.mode.replicas() == Some(replicas) {
         super::settings::check_scalable(&service.spec)?;
         return Ok(service);
     }
-    write(connection, key, &SpecUpdate::Change(&change), ImageFlags::default()).await
+    update_spec::write(connection, key, &SpecUpdate::Change(&change), ImageFlags::default()).await
 }
 
+/// Fails for a global service, and for one that the autoscaler scales.
 pub(crate) fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
     super::settings::check_scalable(spec)?;
     match &mut spec.mode {
@@ -75,7 +76,7 @@ pub(crate) fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Err
             *replicas = count;
             Ok(())
         }
-        // A job that runs all its tasks at once continues to do so, as with `--replicas`.
+        // A job that runs all its tasks at once continues to do so.
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             if max_concurrent == total_completions {
                 *max_concurrent = count;
@@ -96,9 +97,9 @@ mod tests {
 
     #[test]
     fn targets_have_service_and_replicas() {
-        assert_eq!(target("web=3"), Ok(("web".into(), 3)));
+        assert_eq!(parse_target("web=3"), Ok(("web".into(), 3)));
         for text in ["web", "=3", "web=", "web=-1", "web=x"] {
-            assert!(target(text).is_err(), "{text}");
+            assert!(parse_target(text).is_err(), "{text}");
         }
     }
 

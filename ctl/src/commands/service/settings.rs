@@ -1,5 +1,5 @@
-//! Flags for routes, trials, autoscaling and rebalancing. Each one sets the service label
-//! `swarm.NAME`.
+//! Flags for routes, trials (updates that run new tasks beside the old ones), autoscaling and
+//! rebalancing. Each setting is stored as a service label, such as `swarm.route`.
 
 use clap::Args;
 use types::ServiceSpec;
@@ -19,28 +19,28 @@ use crate::flags::node::nodes;
 pub(crate) struct SettingFlags {
     /// Try updates beside the old tasks (canary) with these shares of the connections, such as 5%:10m,50%; a step
     /// without a duration waits for `service promote`; shadow-20% copies requests of routes; empty removes the steps
-    #[arg(long, value_name = "STEPS", value_parser = label(UPDATE_STEPS))]
+    #[arg(long, value_name = "STEPS", value_parser = label_parser(UPDATE_STEPS))]
     update_steps: Option<String>,
     /// Send requests of routes to the new tasks of a trial if they have cookie:NAME=VALUE or header:NAME=VALUE
-    #[arg(long, value_name = "CONDITION", value_parser = label(UPDATE_MATCH))]
+    #[arg(long, value_name = "CONDITION", value_parser = label_parser(UPDATE_MATCH))]
     update_match: Vec<String>,
     /// Take the --update-failure-action if the new tasks of a trial fail this many more requests than the old, such as 2%
-    #[arg(long, value_name = "PERCENT", value_parser = label(UPDATE_MAX_ERROR_RATE))]
+    #[arg(long, value_name = "PERCENT", value_parser = label_parser(UPDATE_MAX_ERROR_RATE))]
     update_max_error_rate: Option<String>,
     /// Time in which the new tasks of an update must listen on the ports of their routes; 0 has no limit [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = label(UPDATE_LISTEN_TIMEOUT))]
+    #[arg(long, value_name = "DURATION", value_parser = label_parser(UPDATE_LISTEN_TIMEOUT))]
     update_listen_timeout: Option<String>,
     /// Scale to this many CPUs in use (cpu) or requests per second (rps) per task,
     /// such as min=2,max=20,cpu=0.5,cooldown=5m; empty ends it
-    #[arg(long, value_name = "OPTIONS", value_parser = label(AUTOSCALE))]
+    #[arg(long, value_name = "OPTIONS", value_parser = label_parser(AUTOSCALE))]
     autoscale: Option<String>,
     /// Move tasks to nodes with fewer tasks automatically; needs --update-order start-first
-    #[arg(long, value_name = "BOOL", value_parser = label(REBALANCE), num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", value_parser = label_parser(REBALANCE), num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rebalance: Option<String>,
 }
 
 /// A parser for a flag that accepts the valid values of the label `key`.
-fn label(key: &'static str) -> impl Fn(&str) -> Result<String, String> + Clone {
+fn label_parser(key: &'static str) -> impl Fn(&str) -> Result<String, String> + Clone {
     move |value| labels::check(key, value).map(|()| value.trim().to_owned())
 }
 
@@ -77,12 +77,13 @@ pub(super) fn change_routes(
     let mut routes = types::route::list(label)
         .map_err(|problem| Error::Failed(format!("label {ROUTE}: {problem}")))?;
     for text in removed {
-        let name = host_and_path(text.split(',').next().unwrap_or_default()).ok();
-        let found =
-            routes.iter().position(|route| Some((route.host.clone(), route.path.clone())) == name);
-        routes.remove(found.ok_or_else(|| {
-            Error::Failed(format!("service {} has no route {text:?}", spec.name))
-        })?);
+        // Options after a comma, such as `port=80`, do not identify a route.
+        let location = host_and_path(text.split(',').next().unwrap_or_default()).ok();
+        let index = routes
+            .iter()
+            .position(|route| Some((route.host.clone(), route.path.clone())) == location)
+            .ok_or_else(|| Error::Failed(format!("service {} has no route {text:?}", spec.name)))?;
+        routes.remove(index);
     }
     routes.retain(|route| added.iter().all(|new| new.name() != route.name()));
     routes.extend_from_slice(added);
@@ -109,6 +110,7 @@ pub(crate) async fn check_managers(
     specs: &[ServiceSpec],
 ) -> Result<(), Error> {
     let level = specs.iter().map(required_level).max().unwrap_or_default();
+    // `RELEASE_LEVEL` is the lowest feature level that one of these settings needs.
     if level < RELEASE_LEVEL {
         return Ok(());
     }

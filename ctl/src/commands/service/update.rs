@@ -15,8 +15,8 @@ use types::{Labels, ServiceSpec, TaskSpec, Text};
 
 use super::devices::DeviceUpdateFlags;
 use super::dns::DnsUpdateFlags;
-use super::flags::{SpecFlags, command};
-use super::update_spec::{SpecUpdate, plan, write};
+use super::flags::SpecFlags;
+use super::update_spec::{self, SpecUpdate};
 use super::wait::{Operation, WaitFlags};
 use crate::commands::content::reference::{Changes, Reference, reference};
 use crate::commands::registry::ImageFlags;
@@ -175,23 +175,24 @@ impl Update {
         let connection = host.connect().await?;
         self.resolve_networks(&connection).await?;
         env::warn_unset(&self.env_add);
-        let contents = Changes::find(&connection, &self.secret_add, &self.config_add)
+        let secrets_and_configs = Changes::find(&connection, &self.secret_add, &self.config_add)
             .await?
             .without(&self.secret_rm, &self.config_rm);
-        let change = |spec: &mut ServiceSpec| {
-            contents.apply(spec);
+        let apply_flags = |spec: &mut ServiceSpec| {
+            secrets_and_configs.apply(spec);
             self.apply(spec)
         };
         let (update, operation) = if self.rollback {
             (SpecUpdate::Previous, Operation::Rollback)
         } else {
-            (SpecUpdate::Change(&change), Operation::Update)
+            (SpecUpdate::Change(&apply_flags), Operation::Update)
         };
         if self.plan.plan {
-            let planned = plan(&connection, &self.service, &update, self.image_flags);
+            let planned = update_spec::plan(&connection, &self.service, &update, self.image_flags);
             return self.plan.print(&Box::pin(planned).await?);
         }
-        let service = write(&connection, &self.service, &update, self.image_flags).await?;
+        let service =
+            update_spec::write(&connection, &self.service, &update, self.image_flags).await?;
         output::line(&self.service)?;
         self.wait.wait(&connection, &service, operation).await
     }
@@ -217,9 +218,8 @@ impl Update {
         // Removes before it adds, so that -rm and -add of the same object replace it.
         change_labels(&mut spec.labels, &self.label_rm, &self.label_add);
         super::settings::change_routes(spec, &self.route_rm, &self.route_add)?;
-        let removed = self.publish_rm.iter();
-        let new = self.publish_add.iter();
-        change_ports(&mut spec.endpoint.ports, removed.flatten(), new.flatten());
+        let removed_ports = self.publish_rm.iter().flatten();
+        change_ports(&mut spec.endpoint.ports, removed_ports, self.publish_add.iter().flatten());
         let task = Arc::make_mut(&mut spec.task);
         self.apply_to_task(task)?;
         let old_mode = spec.mode;
@@ -243,16 +243,16 @@ impl Update {
             container.image.clone_from(image);
         }
         if let Some(args) = &self.args {
-            container.args = command("args", args)?;
+            container.args = super::flags::command("args", args)?;
         }
         change_labels(&mut container.labels, &self.container_label_rm, &self.container_label_add);
         container
             .env
             .retain(|variable| !self.env_rm.iter().any(|removed| env::name(variable) == removed));
-        let own_variable = |name: &str| std::env::var(name).ok();
+        let local_variable = |name: &str| std::env::var(name).ok();
         let mut variables = std::mem::take(&mut container.env);
         for flag in &self.env_add {
-            variables.push(env::variable(flag, own_variable).map_err(Error::Usage)?);
+            variables.push(env::variable(flag, local_variable).map_err(Error::Usage)?);
         }
         container.env = env::merge(variables);
         replace(
@@ -286,21 +286,21 @@ fn change_labels(labels: &mut Labels, removed: &[String], new: &[(String, String
 fn change_ports<'a>(
     ports: &mut Vec<PublishedPort>,
     removed: impl Iterator<Item = &'a PublishedPort>,
-    new: impl Iterator<Item = &'a PublishedPort>,
+    added: impl Iterator<Item = &'a PublishedPort>,
 ) {
-    for removed in removed {
+    for removal in removed {
         let matches = |port: &PublishedPort| {
             let same_published_port =
-                removed.published_port == 0 || removed.published_port == port.published_port;
+                removal.published_port == 0 || removal.published_port == port.published_port;
             same_published_port
-                && removed.target_port == port.target_port
-                && removed.protocol == port.protocol
+                && removal.target_port == port.target_port
+                && removal.protocol == port.protocol
         };
-        let same_mode = |port: &PublishedPort| port.mode == removed.mode;
+        let same_mode = |port: &PublishedPort| port.mode == removal.mode;
         let any_has_same_mode = ports.iter().any(|port| matches(port) && same_mode(port));
-        ports.retain(|port| !matches(port) || any_has_same_mode && !same_mode(port));
+        ports.retain(|port| !matches(port) || (any_has_same_mode && !same_mode(port)));
     }
-    for new in new {
+    for new in added {
         let is_replaced = |port: &&mut PublishedPort| {
             let same_published_port =
                 new.published_port != 0 && port.published_port == new.published_port;
@@ -314,24 +314,24 @@ fn change_ports<'a>(
 }
 
 /// Adds and drops capabilities as in Docker: adding a dropped capability only cancels the drop, and
-/// vice versa. `RESET` clears both lists.
+/// vice versa. `RESET` clears `added` and `dropped`, the lists of the spec.
 fn change_capabilities(
     added: &mut BTreeSet<Text<Capability>>,
     dropped: &mut BTreeSet<Text<Capability>>,
-    add: &[Text<Capability>],
-    drop: &[Text<Capability>],
+    add_flags: &[Text<Capability>],
+    drop_flags: &[Text<Capability>],
 ) {
     let is_reset = |name: &&Text<Capability>| name.eq_ignore_ascii_case("RESET");
-    if add.iter().chain(drop).any(|name| is_reset(&name)) {
+    if add_flags.iter().chain(drop_flags).any(|name| is_reset(&name)) {
         added.clear();
         dropped.clear();
     }
-    for name in add.iter().filter(|name| !is_reset(name)) {
+    for name in add_flags.iter().filter(|name| !is_reset(name)) {
         if !dropped.remove(name) {
             added.insert(name.clone());
         }
     }
-    for name in drop.iter().filter(|name| !is_reset(name)) {
+    for name in drop_flags.iter().filter(|name| !is_reset(name)) {
         if !added.remove(name) {
             dropped.insert(name.clone());
         }

@@ -21,22 +21,23 @@ pub(crate) enum SpecUpdate<'a> {
     Deployment(u64),
 }
 
-/// Updates a service and returns the stored object.
+/// Updates the service with the name or ID `key`, and returns the stored object. Warns if a local
+/// container occupies one of its new ports, and prints the state of changed routes.
 pub(crate) async fn write(
     connection: &Connection,
     key: &str,
     update: &SpecUpdate<'_>,
-    image: ImageFlags,
+    image_flags: ImageFlags,
 ) -> Result<Service, Error> {
     let response = retry_if_stale(async || {
-        let request = Box::pin(request(connection, key, update, image)).await?;
+        let request = Box::pin(request(connection, key, update, image_flags)).await?;
         Ok(Box::new(connection.control().update_service(request).await?))
     })
     .await?;
     for warning in &response.warnings {
         output::note(format!("warning: {warning}"));
     }
-    // The boxes keep the future of this function small.
+    // The response and the service are boxed to keep the future of this function small.
     let service = Box::new(response.into_service()?);
     let previous = service.previous_spec.as_ref();
     if previous.is_none_or(|previous| previous.endpoint.ports != service.spec.endpoint.ports) {
@@ -53,10 +54,11 @@ pub(crate) async fn plan(
     connection: &Connection,
     key: &str,
     update: &SpecUpdate<'_>,
-    image: ImageFlags,
+    image_flags: ImageFlags,
 ) -> Result<ChangePlan, Error> {
     retry_if_stale(async || {
-        let change = Some(Change::Update(Box::pin(request(connection, key, update, image)).await?));
+        let change =
+            Some(Change::Update(Box::pin(request(connection, key, update, image_flags)).await?));
         Ok(connection.control().plan_service(PlanServiceRequest { change }).await?.into_plan()?)
     })
     .await
@@ -67,7 +69,7 @@ async fn request(
     connection: &Connection,
     key: &str,
     update: &SpecUpdate<'_>,
-    image: ImageFlags,
+    image_flags: ImageFlags,
 ) -> Result<UpdateServiceRequest, Error> {
     let service = read(connection, key).await?;
     let mut spec = service.spec;
@@ -86,7 +88,7 @@ async fn request(
         spec: Some((&spec).into()),
         rollback,
         rollback_to,
-        image: Some(image.options(connection, &spec).await?),
+        image: Some(image_flags.options(connection, &spec).await?),
     })
 }
 

@@ -39,8 +39,8 @@ const REASONS_SHOWN_MAX: usize = 3;
 const WIDTH_DEFAULT: usize = 80;
 /// Time for which a command waits for the leader to store the result of its deployment.
 const RESULT_WAIT: Duration = Duration::from_secs(1);
-/// Timeout while no deadline applies.
-const NO_DEADLINE: Duration = Duration::from_secs(3600);
+/// Length of the sleep while no monitor period runs. Its end has no effect.
+const IDLE_SLEEP: Duration = Duration::from_secs(3600);
 
 /// Flags for waiting.
 #[derive(Args, Clone, Copy, Debug)]
@@ -73,7 +73,8 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    /// If an unchanged spec is still being deployed, its rollback is a failure of this command too.
+    /// Treats `Unchanged` as `Update` while an earlier update is still being deployed, so that a
+    /// rollback to the previous spec (the fallback) also fails this command.
     fn for_service(self, service: &Service) -> Self {
         let is_deploying = service.fallback().is_some()
             && matches!(service.update_state(), None | Some(UpdateState::Updating));
@@ -85,8 +86,8 @@ impl Operation {
 }
 
 impl WaitFlags {
-    /// Waits until all tasks run the current spec and stay stable for the monitor period, and until
-    /// an image without a registry has a second copy. Returns immediately if `--detach` is set.
+    /// Waits until all tasks run the current spec and stay stable for the monitor period. If no
+    /// registry has the image, also waits until a second node has it. `--detach` skips the wait.
     pub(crate) async fn wait(
         self,
         connection: &Connection,
@@ -105,7 +106,7 @@ impl WaitFlags {
             ));
         }
         let mut display = ProgressOutput::new(self.quiet);
-        let watch = async {
+        let completion = async {
             if !runs_later {
                 Box::pin(watch(connection, service, operation, &mut display)).await?;
             }
@@ -114,7 +115,7 @@ impl WaitFlags {
         };
         let progress_command = format!("service ps {}", service.spec.name);
         tokio::select! {
-            result = self.timeout.limit(watch, &progress_command) => result,
+            result = self.timeout.limit(completion, &progress_command) => result,
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
                 "\nOperation continuing in background.\nUse `swarmctl service ps {}` to check \
                  progress.",
@@ -125,12 +126,19 @@ impl WaitFlags {
 }
 
 /// Shows the progress of a service. An error ends the watch.
-pub(crate) trait Display {
+pub(crate) trait ProgressDisplay {
     fn show(&mut self, progress: &Progress) -> Result<(), Error>;
-    /// All tasks run, and must stay stable for this period.
-    fn verify(&mut self, monitor: Duration);
+    /// Announces that all tasks run, and must now stay stable for this period.
+    fn announce_monitoring(&mut self, monitor: Duration);
     /// Prints the result.
     fn print(&mut self, line: &str);
+}
+
+/// A period in which a service has stayed `Stable`, or has stayed `Ended`.
+struct Steady {
+    since: Instant,
+    convergence: Convergence,
+    latest: Progress,
 }
 
 /// Watches a service until all of its tasks run the current spec, or until this cannot be expected.
@@ -138,7 +146,7 @@ pub(crate) async fn watch(
     connection: &Connection,
     service: &Service,
     operation: Operation,
-    display: &mut impl Display,
+    display: &mut impl ProgressDisplay,
 ) -> Result<(), Error> {
     let name = &service.spec.name;
     let operation = operation.for_service(service);
@@ -148,19 +156,18 @@ pub(crate) async fn watch(
         Operation::Rollback => service.spec.rollback_config.monitor,
         _ => service.spec.update_config.monitor,
     };
-    // While the service is `Stable` or `Ended`: since when, which of both, and its last progress.
-    let mut steady: Option<(Instant, Convergence, Progress)> = None;
+    let mut steady: Option<Steady> = None;
     // A service that has been running all along needs no monitoring.
-    let mut is_settled = operation == Operation::Unchanged;
+    let mut was_always_stable = operation == Operation::Unchanged;
     loop {
-        let timeout = steady.as_ref().map_or(NO_DEADLINE, |(since, _, progress)| {
-            time_to_result(progress, monitor).saturating_sub(since.elapsed())
+        let timeout = steady.as_ref().map_or(IDLE_SLEEP, |Steady { since, latest, .. }| {
+            time_to_result(latest, monitor).saturating_sub(since.elapsed())
         });
         let message = tokio::select! {
             message = views.message() => message,
             () = tokio::time::sleep(timeout) => match steady.take() {
-                Some((_, convergence, progress)) => {
-                    return finish(convergence, &progress, operation, display);
+                Some(Steady { convergence, latest, .. }) => {
+                    return finish(convergence, &latest, operation, display);
                 }
                 None => continue,
             },
@@ -179,25 +186,25 @@ pub(crate) async fn watch(
         if let Some(result) = early_result(&progress, operation) {
             return result;
         }
-        // Only `early_result` ends a rebalancing, or scaling during a trial or a paused update.
+        // Only `early_result` ends a rebalancing, or scaling during a canary or paused update.
         let is_update_held = progress.service.trial.is_some() || progress.service.is_paused();
-        if operation == Operation::Rebalance || operation == Operation::Scale && is_update_held {
+        if operation == Operation::Rebalance || (operation == Operation::Scale && is_update_held) {
             continue;
         }
         let convergence = progress.convergence();
-        is_settled &= convergence == Convergence::Stable && progress.failed.is_empty();
-        if is_settled && progress.desired > 0 {
+        was_always_stable &= convergence == Convergence::Stable && progress.failed.is_empty();
+        if was_always_stable && progress.desired > 0 {
             return finish(convergence, &progress, operation, display);
         }
         match convergence {
             Convergence::Progressing => steady = None,
             Convergence::Stable | Convergence::Ended => match &mut steady {
-                Some((_, previous, shown)) if *previous == convergence => *shown = progress,
+                Some(steady) if steady.convergence == convergence => steady.latest = progress,
                 Some(_) | None => {
                     if convergence == Convergence::Stable {
-                        display.verify(monitor);
+                        display.announce_monitoring(monitor);
                     }
-                    steady = Some((Instant::now(), convergence, progress));
+                    steady = Some(Steady { since: Instant::now(), convergence, latest: progress });
                 }
             },
             Convergence::Converged | Convergence::Paused | Convergence::RolledBack => {
@@ -221,18 +228,19 @@ fn time_to_result(progress: &Progress, monitor: Duration) -> Duration {
 fn early_result(progress: &Progress, operation: Operation) -> Option<Result<(), Error>> {
     let service = &progress.service;
     match operation {
-        Operation::Rebalance => {
-            (!service.rebalancing.is_active()).then(|| match service.rebalancing.error.as_str() {
-                "" => Ok(()),
-                error => Err(Error::Failed(format!(
-                    "rebalancing of service {} stopped: {error}",
-                    service.spec.name
-                ))),
-            })
-        }
+        Operation::Rebalance if service.rebalancing.is_active() => None,
+        Operation::Rebalance => Some(match service.rebalancing.error.as_str() {
+            "" => Ok(()),
+            error => Err(Error::Failed(format!(
+                "rebalancing of service {} stopped: {error}",
+                service.spec.name
+            ))),
+        }),
         Operation::Scale => {
-            // An update can last long, so scaling only waits for the number of running tasks.
-            let is_deploying = service.is_changing() && service.trial == service.open_trial();
+            // An update can last long, so scaling only waits for the number of running tasks. That
+            // does not apply once a trial (a canary or blue-green update) has its result.
+            let has_decided_trial = service.trial != service.open_trial();
+            let is_deploying = service.is_changing() && !has_decided_trial;
             (is_deploying && progress.stable == progress.desired).then_some(Ok(()))
         }
         _ => progress.awaits_promotion().then_some(Ok(())),
@@ -251,7 +259,7 @@ fn finish(
     convergence: Convergence,
     progress: &Progress,
     operation: Operation,
-    display: &mut impl Display,
+    display: &mut impl ProgressDisplay,
 ) -> Result<(), Error> {
     let name = &progress.service.spec.name;
     match convergence {
@@ -308,7 +316,7 @@ pub(crate) struct ProgressOutput {
     kind: DisplayKind,
     /// Number of lines to overwrite.
     drawn: usize,
-    /// Lines that were printed already. Only changes are printed.
+    /// The lines that were printed already: the latest headline, followed by the other lines.
     printed: Vec<String>,
 }
 
@@ -340,14 +348,17 @@ impl ProgressOutput {
         }
     }
 
-    /// Prints the summary if it changed, and each reason once.
+    /// Prints the first line if it has changed, and each of the other lines only once.
     fn print_changes(&mut self, lines: Vec<String>) {
         let mut lines = lines.into_iter();
         if let Some(headline) = lines.next() {
             if self.printed.first() != Some(&headline) {
                 output::note(&headline);
             }
-            self.printed.splice(..self.printed.len().min(1), [headline]);
+            match self.printed.first_mut() {
+                Some(previous) => *previous = headline,
+                None => self.printed.push(headline),
+            }
         }
         for reason in lines {
             if !self.printed.contains(&reason) {
@@ -370,21 +381,22 @@ impl ProgressOutput {
     }
 }
 
-impl Display for ProgressOutput {
+impl ProgressDisplay for ProgressOutput {
     fn show(&mut self, progress: &Progress) -> Result<(), Error> {
         let mut lines = summary(progress);
         let has_few_slots =
             progress.slots.len() <= SLOTS_SHOWN_MAX && progress.desired <= SLOTS_SHOWN_MAX;
         if self.kind == DisplayKind::Terminal && has_few_slots && progress.trial_or_move().is_none()
         {
+            // A line for each slot replaces the reasons below the headline.
             lines.truncate(1);
-            lines.extend(slots(progress));
+            lines.extend(slot_lines(progress));
         }
         self.show_lines(lines);
         Ok(())
     }
 
-    fn verify(&mut self, monitor: Duration) {
+    fn announce_monitoring(&mut self, monitor: Duration) {
         if !monitor.is_zero() {
             let monitor = go_duration(monitor);
             self.print(&format!("verify: Waiting {monitor} to verify that tasks are stable..."));
@@ -426,8 +438,7 @@ fn labeled(stage: SlotState, reason: &str) -> String {
     }
 }
 
-/// One line per slot.
-fn slots(progress: &Progress) -> Vec<String> {
+fn slot_lines(progress: &Progress) -> Vec<String> {
     let count = progress.desired.max(progress.slots.len());
     let line = |index: usize| {
         let (state, reason) = match progress.slots.get(index) {

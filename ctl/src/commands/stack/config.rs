@@ -20,7 +20,8 @@ pub(crate) struct Config {
 
 impl Config {
     pub(crate) fn run(self) -> Result<(), Error> {
-        let project = self.files.load(None, self.skip_interpolation)?;
+        let stack_name = None;
+        let project = self.files.load(stack_name, self.skip_interpolation)?;
         Ok(output::write(&project.to_yaml())?)
     }
 }

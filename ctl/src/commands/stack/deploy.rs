@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::progress::WaitFlags;
 use super::report;
-use super::request::{DeployFlags, outcome};
+use super::request::{DeployFlags, plan_or_problems};
 use crate::commands::build::project::{BuiltServices, build, needs_build};
 use crate::commands::route;
 use crate::commands::service::Operation;
@@ -35,25 +35,27 @@ impl Deploy {
         let project = self.deploy.load()?;
         let connection = host.connect().await?;
         let mut spec = project.stack();
+        let extra_flags: &[&str] = &[];
         let mut built = BuiltServices::default();
         for (service, service_spec) in project.services.iter().zip(&mut spec.services) {
             if !self.no_build
                 && needs_build(&connection, service).await?
-                && let Some(digest) = build(&connection, &project, service, &[], &mut built).await?
+                && let Some(digest) =
+                    build(&connection, &project, service, extra_flags, &mut built).await?
             {
-                self.deploy.pin(service_spec, &digest);
+                self.deploy.pin_image(service_spec, &digest);
             }
         }
         let services = spec.services.clone();
         let request = self.deploy.request(&connection, spec).await?;
         let response = connection.control().deploy_stack(request).await?;
-        let plan = outcome(&project, response)?;
+        let plan = plan_or_problems(&project, response)?;
         let name = &project.name;
         report::changes(&connection, name, &plan).await?;
         route::report(&connection, &services).await;
-        let wait = self.wait.wait(&connection, name, &plan, Operation::Update);
-        Box::pin(wait).await?;
+        Box::pin(self.wait.wait(&connection, name, &plan, Operation::Update)).await?;
         // A route is only usable once it has a certificate, so the wait includes certificates.
-        self.wait.wait_for(route::wait(&connection, &services), "route ls").await
+        let progress_command = "route ls";
+        self.wait.wait_for(route::wait(&connection, &services), progress_command).await
     }
 }

@@ -36,7 +36,7 @@ impl History {
 }
 
 async fn warn_of_certificates(connection: &Connection, stack: &str) -> Result<(), Error> {
-    let views = super::services(connection, stack, vec![]).await?;
+    let views = super::all_services(connection, stack).await?;
     let specs: Vec<_> = views.into_iter().map(|view| view.service.spec).collect();
     route::warn_of_certificates(connection, &specs).await
 }

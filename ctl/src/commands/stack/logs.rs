@@ -24,7 +24,7 @@ impl Logs {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let mut services = vec![];
-        // The flags are those of `service logs`, whose arguments here name stacks.
+        // This command reuses `service logs`. Its `keys` are stack names, which become service IDs.
         for stack in self.logs.keys() {
             services.extend(service_ids(&connection, stack).await?);
         }

@@ -69,8 +69,9 @@ mod tests {
         };
         let views =
             vec![view(Some("shop10")), view(None), view(Some("shop2")), view(Some("shop2"))];
+        let quiet = false;
         assert_eq!(
-            list(&COLUMNS, rows(views), None, false).unwrap(),
+            list(&COLUMNS, rows(views), None, quiet).unwrap(),
             "NAME      SERVICES\nshop2     2\nshop10    1\n"
         );
     }

@@ -9,7 +9,7 @@ use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
 
 use super::is_service;
-use super::request::{DeployFlags, outcome};
+use super::request::{DeployFlags, plan_or_problems};
 use crate::commands::build::project::needs_build;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -60,13 +60,12 @@ impl Plan {
         };
         let lacks_images =
             !response.problems.is_empty() && response.problems.iter().all(is_unbuilt);
-        // Images that are not built yet cannot be resolved, so the plan is repeated without
-        // digests.
+        // Unbuilt images have no digest, so the plan is repeated without resolving tags.
         if lacks_images {
             request.set_resolve_images(ResolveImages::Never);
             response = control.deploy_stack(request).await?;
         }
-        let mut plan = outcome(&project, response)?;
+        let mut plan = plan_or_problems(&project, response)?;
         if lacks_images {
             let warning = "tags are not resolved to digests, because some images are not built yet";
             plan.warnings.push(warning.to_owned());
@@ -82,8 +81,8 @@ fn show_builds(plan: &mut ChangePlan, images_to_build: &BTreeMap<String, &str>) 
         let Some(image) = images_to_build.get(&object.name) else {
             continue;
         };
-        let mut fields = object.fields.iter();
-        let old = match fields.find(|change| change.field == IMAGE_FIELD) {
+        // If the plan has no change of the image, the old one has the same name as the new one.
+        let old = match object.fields.iter().find(|change| change.field == IMAGE_FIELD) {
             Some(change) => change.old.clone(),
             None => Some((*image).to_owned()),
         };

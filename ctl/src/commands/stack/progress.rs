@@ -12,9 +12,9 @@ use types::change_plan::ObjectEffect;
 use types::{ChangePlan, Service};
 
 use super::rm::DetachFlags;
-use super::{is_service, services};
+use super::{all_services, is_service};
 use crate::commands::service::progress::Progress;
-use crate::commands::service::wait::{Display, ProgressOutput, watch};
+use crate::commands::service::wait::{ProgressDisplay, ProgressOutput, watch};
 use crate::commands::service::{Operation, image_copies};
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -77,7 +77,7 @@ impl WaitFlags {
             services_of_plan.map(|object| (object.name.as_str(), object.effect)).collect();
         let mut pending = vec![];
         let mut images = vec![];
-        for view in services(connection, stack, vec![]).await? {
+        for view in all_services(connection, stack).await? {
             let service = view.service;
             images.extend(service.spec.task.image_without_registry().cloned());
             match effects.get(service.spec.name.as_str()) {
@@ -104,9 +104,10 @@ impl WaitFlags {
         // The first failure ends the wait, because dependent services would wait forever.
         let watches: FuturesUnordered<_> = watches.collect();
         let mut watches = std::pin::pin!(watches.try_collect::<()>());
+        // After each poll, the wait also ends if the remaining services need a `promote` command.
         let watched = std::future::poll_fn(|context| {
             let result = watches.as_mut().poll(context);
-            board.borrow_mut().show_once_complete();
+            board.borrow_mut().show_once_all_reported();
             match result {
                 Poll::Pending if board.borrow().only_awaits_promotion(&pending) => {
                     Poll::Ready(Ok(()))
@@ -115,10 +116,10 @@ impl WaitFlags {
             }
         });
         let Err(error) = watched.await else {
+            // Images that no registry has must also reach a second node.
             return Box::pin(image_copies::wait(connection, images, self.quiet)).await;
         };
-        let mut objects = plan.objects.iter();
-        let remedy = if objects.all(|object| object.effect == ObjectEffect::Create) {
+        let remedy = if plan.objects.iter().all(|object| object.effect == ObjectEffect::Create) {
             format!("remove them with `swarmctl stack rm {stack}`")
         } else {
             format!("return to the last one that worked with `swarmctl stack rollback {stack}`")
@@ -134,7 +135,7 @@ struct Board {
     /// The lines of the services that do not run yet, by the index of the service.
     lines: BTreeMap<usize, String>,
     service_count: usize,
-    /// The lines of the services that wait for a promotion, by the name of the service.
+    /// The lines of the services whose update waits for a `promote` command, by service name.
     awaiting_promotion: BTreeMap<String, String>,
     /// The indexes of the services that are in a rolling update.
     rolling: BTreeSet<usize>,
@@ -159,7 +160,7 @@ impl Board {
 
     /// Shows the board once all services have reported. Before that, its count of running services
     /// would be too low.
-    fn show_once_complete(&mut self) {
+    fn show_once_all_reported(&mut self) {
         if !self.is_shown && self.service_count > 0 && self.reported.len() == self.service_count {
             self.is_shown = true;
             self.show();
@@ -176,8 +177,8 @@ impl Board {
         self.show();
     }
 
-    /// Whether the remaining services cannot finish before a promotion: each is in a rolling update
-    /// and restarts with a dependency that awaits its promotion or is unfinished itself.
+    /// Whether no remaining service can finish before a `promote` command: each is in a rolling
+    /// update, and has a `depends_on` entry with `restart` for a service that is unfinished.
     fn only_awaits_promotion(&self, services: &[(Service, Operation)]) -> bool {
         let remaining = || self.lines.keys().map(|index| &services[*index].0.spec);
         let is_unfinished = |name: &String| {
@@ -216,7 +217,7 @@ struct ServiceLine<'b> {
     failures: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Display for ServiceLine<'_> {
+impl ProgressDisplay for ServiceLine<'_> {
     fn show(&mut self, progress: &Progress) -> Result<(), Error> {
         let reasons = progress.reasons();
         let reason = reasons.first().map_or("", |(_, reason)| reason);
@@ -251,7 +252,8 @@ impl Display for ServiceLine<'_> {
         Ok(())
     }
 
-    fn verify(&mut self, _: Duration) {}
+    // The board only shows the line of a service, so its other messages are dropped.
+    fn announce_monitoring(&mut self, _: Duration) {}
 
     fn print(&mut self, _: &str) {}
 }

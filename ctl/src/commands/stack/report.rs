@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::ChangePlan;
 use types::change_plan::ObjectEffect;
 
-use super::{is_service, services};
+use super::{all_services, is_service};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
@@ -20,10 +20,10 @@ pub(super) async fn changes(
         output::note(format!("warning: {warning}"));
     }
     // Only the line of an updated service has an ID, which the plan does not contain.
-    let mut objects = plan.objects.iter();
     let mut ids = BTreeMap::new();
-    if objects.any(|object| object.effect == ObjectEffect::Update && is_service(object)) {
-        for view in services(connection, stack, vec![]).await? {
+    if plan.objects.iter().any(|object| object.effect == ObjectEffect::Update && is_service(object))
+    {
+        for view in all_services(connection, stack).await? {
             ids.insert(view.service.spec.name, view.service.id);
         }
     }

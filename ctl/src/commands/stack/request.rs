@@ -54,20 +54,22 @@ impl DeployFlags {
         self.files.load(self.name.clone(), keeps_variables)
     }
 
-    /// The request for the objects of a stack, with sealed secrets.
+    /// The request for the objects of a stack, with secrets and registry credentials sealed:
+    /// encrypted with the public key of the connected manager.
     pub(super) async fn request(
         &self,
         connection: &Connection,
         mut spec: StackSpec,
     ) -> Result<DeployStackRequest, Error> {
-        let credentials = self.credentials(&spec)?;
+        let credentials = self.registry_credentials(&spec)?;
         let mut sealed_credentials = BTreeMap::new();
         if !spec.secrets.is_empty() || !credentials.is_empty() {
             let key = seal_key(connection).await?;
             for secret in &mut spec.secrets {
-                let data = secret.data.take().map(|data| data.bytes().to_vec());
-                let data = data.map(|data| seal_with(key, &secret.spec.name, data));
-                secret.data = data.transpose()?.map(types::SecretBytes::new);
+                if let Some(data) = secret.data.take() {
+                    let sealed = seal_with(key, &secret.spec.name, data.bytes().to_vec())?;
+                    secret.data = Some(types::SecretBytes::new(sealed));
+                }
             }
             for (registry, json) in credentials {
                 sealed_credentials.insert(registry, seal_with(key, CREDENTIALS_CONTEXT, json)?);
@@ -101,7 +103,7 @@ impl DeployFlags {
 
     /// Pins the image of a service to the digest that was just built, so that the managers do not
     /// resolve its tag to another image in a registry.
-    pub(super) fn pin(&self, service: &mut ServiceSpec, digest: &str) {
+    pub(super) fn pin_image(&self, service: &mut ServiceSpec, digest: &str) {
         let image = &mut Arc::make_mut(&mut service.task).container.image;
         let Ok(ImageName::Reference(name)) = image.value() else {
             return;
@@ -115,7 +117,7 @@ impl DeployFlags {
     }
 
     /// The user's credentials for the registries of the images, as JSON by registry.
-    fn credentials(&self, spec: &StackSpec) -> Result<BTreeMap<String, Vec<u8>>, Error> {
+    fn registry_credentials(&self, spec: &StackSpec) -> Result<BTreeMap<String, Vec<u8>>, Error> {
         let mut registries = BTreeSet::new();
         for service in &spec.services {
             if let Ok(ImageName::Reference(image)) = service.task.container.image.value() {
@@ -124,6 +126,7 @@ impl DeployFlags {
         }
         let mut found = BTreeMap::new();
         for registry in registries {
+            // Unreadable credentials are an error if the nodes need them, and otherwise a warning.
             let credentials = if self.with_registry_auth {
                 required_credentials(&registry)?
             } else {
@@ -136,7 +139,7 @@ impl DeployFlags {
 }
 
 /// The plan of a response, or its problems with their positions in the files.
-pub(super) fn outcome(
+pub(super) fn plan_or_problems(
     project: &Project,
     response: DeployStackResponse,
 ) -> Result<ChangePlan, Error> {

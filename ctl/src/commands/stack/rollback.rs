@@ -31,7 +31,7 @@ impl Rollback {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if self.to.is_some() {
-            // An older daemon would ignore `--to`. It has no history, so this request fails there.
+            // Only checks that the daemon has a history: an older one would ignore `--to`.
             deployments(&connection, Of::Stack(self.name.clone())).await?;
         }
         let request = RollbackStackRequest { name: self.name.clone(), dry_run: false, to: self.to };

@@ -3,7 +3,7 @@
 use clap::Args;
 use types::filter;
 
-use super::services;
+use super::matching_services;
 use crate::commands::service::ls;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -29,7 +29,7 @@ impl Services {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = checked(&self.list.filters, filter::SERVICE)?;
         let connection = host.connect().await?;
-        let views = services(&connection, &self.name, filters).await?;
+        let views = matching_services(&connection, &self.name, filters).await?;
         if views.is_empty() {
             output::note(format!("Nothing found in stack: {}", self.name));
             return Ok(());

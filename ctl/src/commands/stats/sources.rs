@@ -8,6 +8,7 @@ use proto::containers::containers_client::ContainersClient;
 use proto::containers::{ContainerStatistics, WatchStatisticsRequest};
 use proto::control::{GetTaskRequest, ListNodesRequest, ListTasksRequest};
 use proto::daemon::{GetStatusRequest, get_status_response::State};
+use proto::local::State::{Created, Dead, Exited};
 use proto::local::{self, ListRequest};
 use proto::objects::NodeRole;
 use tokio::sync::{Semaphore, mpsc};
@@ -33,12 +34,14 @@ pub(super) struct Sources {
     connection: Connection,
     /// Whether the daemon knows the other nodes.
     is_manager: bool,
+    /// The names or IDs of the services, tasks and containers to show; empty for all.
     keys: Vec<String>,
     /// Set by `--no-stream`: each node only sends two measurements, which yield one CPU usage.
     no_stream: bool,
     stream_permits: Arc<Semaphore>,
     streams: JoinSet<(Source, Result<(), Error>)>,
-    streaming_nodes: BTreeSet<String>,
+    /// The `id` of each source in `streams`.
+    streaming_nodes: BTreeSet<Option<String>>,
     sender: mpsc::Sender<Event>,
     events: mpsc::Receiver<Event>,
 }
@@ -53,15 +56,15 @@ pub(super) enum Event {
 /// A node with selected containers.
 #[derive(Clone, Default)]
 struct Source {
-    /// Empty for the node that receives the requests.
-    id: String,
+    /// `None` for the connected daemon if it is not a manager. The hostname is then empty.
+    id: Option<String>,
     hostname: String,
     /// The keys that select its containers; empty for all.
     keys: Vec<String>,
 }
 
 impl Sources {
-    pub(super) async fn open(
+    pub(super) async fn connect(
         host: &Host,
         keys: Vec<String>,
         no_stream: bool,
@@ -93,7 +96,6 @@ impl Sources {
         let request = ListRequest { all: true, ..ListRequest::default() };
         let client = self.connection.local_containers()?;
         let containers = client.list(request).await?.containers;
-        use local::State::{Created, Dead, Exited};
         let is_stopped =
             |container: &local::Container| matches!(container.state(), Created | Exited | Dead);
         let stopped =
@@ -105,8 +107,8 @@ impl Sources {
         Ok(stopped.collect())
     }
 
-    /// Opens streams to nodes that have none.
-    pub(super) async fn search(&mut self) -> Result<(), Error> {
+    /// Searches the nodes of the selected containers, and opens streams to those that have none.
+    pub(super) async fn open_new_streams(&mut self) -> Result<(), Error> {
         let found = self.find().await?;
         if found.is_empty() {
             let keys = self.keys.join(", ");
@@ -123,9 +125,9 @@ impl Sources {
             if !self.streaming_nodes.insert(source.id.clone()) {
                 continue;
             }
-            let client = match source.id.as_str() {
-                "" => self.connection.containers_here(),
-                id => self.connection.containers_of(id)?,
+            let client = match &source.id {
+                None => self.connection.containers_here(),
+                Some(id) => self.connection.containers_of(id)?,
             };
             let stream_permits = self.stream_permits.clone();
             let sender = self.sender.clone();
@@ -156,8 +158,7 @@ impl Sources {
         }
     }
 
-    /// Whether all streams have ended.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn have_all_ended(&self) -> bool {
         self.streams.is_empty()
     }
 
@@ -172,10 +173,10 @@ impl Sources {
         let mut sources = BTreeMap::new();
         for view in nodes.into_views()? {
             let node = view.node;
-            let source =
-                Source { id: node.id.to_string(), hostname: node.hostname(), keys: vec![] };
+            let id = node.id.to_string();
+            let source = Source { id: Some(id.clone()), hostname: node.hostname(), keys: vec![] };
             if node.status.state == NodeState::Ready {
-                sources.insert(source.id.clone(), source);
+                sources.insert(id, source);
             }
         }
         if self.keys.is_empty() {
@@ -193,7 +194,7 @@ impl Sources {
                 .filter_map(|task| Some(task.node_id?.to_string()))
                 .collect();
             if tasks.is_none() {
-                // The key is no service or task, but can name a local container of this node.
+                // The key names neither a service nor a task, so it may name a local container.
                 node_ids.insert(self_id.clone());
             }
             for id in node_ids {

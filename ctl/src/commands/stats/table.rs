@@ -27,7 +27,7 @@ const COLUMNS: [Column; 10] = [
 /// The position of the column `Node` in [`COLUMNS`].
 const NODE_COLUMN: usize = 8;
 
-/// The latest usage of containers by node.
+/// The latest usage of containers, by the hostname of their node.
 pub(super) struct Table {
     nodes: BTreeMap<String, Vec<Usage>>,
     /// Containers of this node that do not run.
@@ -38,7 +38,7 @@ pub(super) struct Table {
 struct Usage {
     latest: ContainerStatistics,
     /// Hundredths of a percent of one CPU. `None` before the second measurement.
-    cpu: Option<u64>,
+    cpu_share: Option<u64>,
 }
 
 impl Table {
@@ -46,9 +46,8 @@ impl Table {
         Self { nodes: BTreeMap::new(), stopped: vec![], is_truncated: !no_trunc }
     }
 
-    /// Adds containers of this node that do not run.
     pub(super) fn add_stopped(&mut self, containers: Vec<ContainerStatistics>) {
-        let usage = |latest| Usage { latest, cpu: Some(0) };
+        let usage = |latest| Usage { latest, cpu_share: Some(0) };
         self.stopped.extend(containers.into_iter().map(usage));
     }
 
@@ -59,19 +58,19 @@ impl Table {
             previous.iter().map(|usage| (usage.latest.id.as_str(), &usage.latest)).collect();
         let usage = |latest: ContainerStatistics| {
             let before = previous.get(latest.id.as_str());
-            let cpu = before.map(|before| {
+            let cpu_share = before.map(|before| {
                 let used = latest.cpu_nanos.saturating_sub(before.cpu_nanos);
                 share(used, latest.time.saturating_sub(before.time))
             });
-            Usage { latest, cpu }
+            Usage { latest, cpu_share }
         };
         let usages = containers.into_iter().map(usage).collect();
         self.nodes.insert(node, usages);
     }
 
-    /// Removes a node that no longer sends measurements, unless its last measurement is the result
-    /// of `--no-stream`.
-    pub(super) fn remove(&mut self, node: &str, no_stream: bool) {
+    /// Removes the rows of a node whose stream has ended. With `no_stream`, they are the result of
+    /// the command, so they stay.
+    pub(super) fn end_stream(&mut self, node: &str, no_stream: bool) {
         if !no_stream {
             self.nodes.remove(node);
         }
@@ -82,7 +81,7 @@ impl Table {
         let nodes = self.nodes.iter();
         let running = nodes
             .flat_map(|(node, usages)| usages.iter().map(|usage| (node.as_str(), usage)))
-            .filter(|(_, usage)| usage.cpu.is_some());
+            .filter(|(_, usage)| usage.cpu_share.is_some());
         running.chain(self.stopped.iter().map(|usage| ("", usage)))
     }
 
@@ -104,13 +103,12 @@ impl Table {
     /// The rows, beginning with the highest use.
     pub(super) fn rows(&self) -> Vec<Row> {
         let mut usages: Vec<_> = self.usages().collect();
-        let sort_key = |usage: &Usage| Reverse((usage.cpu, usage.latest.memory_bytes));
+        let sort_key = |usage: &Usage| Reverse((usage.cpu_share, usage.latest.memory_bytes));
         usages.sort_by(|(_, a), (_, b)| {
             let by_name = || natural::order(&a.latest.name, &b.latest.name);
             sort_key(a).cmp(&sort_key(b)).then_with(by_name)
         });
-        let rows = usages.into_iter();
-        rows.map(|(node, usage)| self.row(node, usage)).collect()
+        usages.into_iter().map(|(node, usage)| self.row(node, usage)).collect()
     }
 
     fn row(&self, node: &str, usage: &Usage) -> Row {
@@ -125,7 +123,7 @@ impl Table {
         let values = [
             id.into(),
             name.into(),
-            percent(usage.cpu.unwrap_or(0)).into(),
+            percent(usage.cpu_share.unwrap_or(0)).into(),
             pair(memory(latest.memory_bytes), memory(latest.memory_limit_bytes)).into(),
             percent(memory_share).into(),
             pair(size(latest.received_bytes), size(latest.sent_bytes)).into(),
@@ -179,7 +177,8 @@ mod tests {
 
     #[test]
     fn usage_is_that_between_two_measurements() {
-        let mut table = Table::new(false);
+        let no_trunc = false;
+        let mut table = Table::new(no_trunc);
         let first = vec![statistics("web.1", 10, 500), statistics("web.2", 10, 0)];
         table.update("n1".to_owned(), first);
         assert!(table.is_empty());
@@ -190,7 +189,8 @@ mod tests {
             statistics("web.3", 12, 0),
         ];
         table.update("n1".to_owned(), second);
-        let show = |table: &Table| list(&table.columns(), table.rows(), None, false).unwrap();
+        let quiet = false;
+        let show = |table: &Table| list(&table.columns(), table.rows(), None, quiet).unwrap();
         let expected = "\
 CONTAINER ID   NAME      CPU %     MEM USAGE / LIMIT   MEM %     NET I/O       BLOCK I/O   PIDS
 web.2-012345   web.2     150.00%   3MiB / 64MiB        4.68%     1.23kB / 0B   0B / 0B     2
@@ -201,15 +201,15 @@ web.1-012345   web.1     1.50%     3MiB / 64MiB        4.68%     1.23kB / 0B   0
         let stopped =
             ContainerStatistics { name: "old".to_owned(), ..ContainerStatistics::default() };
         table.add_stopped(vec![stopped]);
-        // With `--no-stream`, the rows of a node remain after the end of its stream.
-        table.remove("n1", true);
+        let no_stream = true;
+        table.end_stream("n1", no_stream);
         let shown = show(&table);
-        assert_eq!(shown.lines().count(), 4);
+        assert_eq!(shown.lines().count(), 4, "the header, web.1, web.2 and old");
         let last = shown.lines().last().unwrap();
         let words: Vec<&str> = last.split_ascii_whitespace().collect();
         assert_eq!(words.join(" "), "old 0.00% 0B / 0B 0.00% 0B / 0B 0B / 0B 0");
-        // In a live view they disappear, and only the stopped container remains.
-        table.remove("n1", false);
+        // In a live view, only the stopped container remains after the end of the stream.
+        table.end_stream("n1", !no_stream);
         assert_eq!(table.rows().len(), 1);
     }
 }

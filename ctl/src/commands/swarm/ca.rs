@@ -67,15 +67,17 @@ impl Ca {
             let cluster = cluster(&connection).await?;
             return Ok(output::write(&cluster.root_cert_pem)?);
         }
-        let expiry = self
+        // In the request, 0 means that the validity period is not set.
+        let expiry_nanos = self
             .cert_expiry
             .map_or(0, |expiry| u64::try_from(expiry.as_nanos()).unwrap_or(u64::MAX));
         let request = RotateRootRequest {
             ca_cert_pem: read_pem(self.ca_cert.as_deref())?,
             ca_key_pem: read_pem(self.ca_key.as_deref())?,
             external_cas: self.external_ca.iter().map(Into::into).collect(),
-            node_cert_expiry: expiry,
+            node_cert_expiry: expiry_nanos,
             skip_unreachable: self.skip_unreachable,
+            // Without `--rotate`, the request only changes the rotation that is in progress.
             only_skip: !self.rotate,
         };
         let response = connection.control().rotate_root(request).await?;
@@ -97,7 +99,7 @@ impl Ca {
 }
 
 /// Rotates from the generated root CA of a new swarm to the root of an external CA, and waits.
-pub(super) async fn change_to(
+pub(super) async fn rotate_to_external(
     connection: &Connection,
     external: &ExternalCa,
 ) -> Result<ClusterView, Error> {
@@ -130,16 +132,14 @@ async fn wait_for_rotation(
         let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
         let nodes: Vec<Node> = list.nodes.into_iter().filter_map(|view| view.node).collect();
         let rotation = cluster.root_rotation.as_ref();
-        if rotation.is_some_and(|rotation| rotation.trust_root_digest != target.digest)
-            || (rotation.is_none() && cluster.trust_root_digest != target.digest)
-        {
+        if TargetRoot::of(&cluster).digest != target.digest {
             return Err(Error::Failed(
                 "another user replaced or canceled this root rotation".to_owned(),
             ));
         }
         let count = target.count(&nodes);
-        display.bars(&count, nodes.len());
-        if rotation.is_none() && count.is_done() {
+        display.show_bars(&count, nodes.len());
+        if rotation.is_none() && count.pending == 0 {
             return Ok(cluster);
         }
         let only_down_nodes_remain = !count.down.is_empty() && count.pending == 0;
@@ -174,17 +174,12 @@ struct NodeCounts {
     trusting: usize,
     /// Connected nodes that are not yet both certified and trusting.
     pending: usize,
-    /// Nodes that are down and have no certificate of the new root CA.
+    /// The hostnames and IDs of nodes that are down and have no certificate of the new root CA.
     down: Vec<String>,
 }
 
-impl NodeCounts {
-    fn is_done(&self) -> bool {
-        self.pending == 0
-    }
-}
-
 impl TargetRoot {
+    /// The root of the rotation in progress, or else the current root.
     fn of(cluster: &ClusterView) -> Self {
         match &cluster.root_rotation {
             Some(next) => Self {
@@ -214,7 +209,7 @@ impl TargetRoot {
             let is_down = matches!(state, NodeState::Down | NodeState::Disconnected);
             if is_down && !is_certified {
                 count.down.push(format!("{} ({})", description.hostname, node.id));
-            } else if !(is_down || is_certified && is_trusting) {
+            } else if !(is_down || (is_certified && is_trusting)) {
                 count.pending += 1;
             }
         }
@@ -241,7 +236,7 @@ impl ProgressOutput {
         }
     }
 
-    fn bars(&mut self, count: &NodeCounts, nodes: usize) {
+    fn show_bars(&mut self, count: &NodeCounts, nodes: usize) {
         let lines = vec![
             format!("  rotated TLS certificates:  {}", bar(count.certified, nodes)),
             format!("  rotated CA certificates:   {}", bar(count.trusting, nodes)),
@@ -250,7 +245,8 @@ impl ProgressOutput {
             return;
         }
         if self.is_terminal {
-            output::redraw(output::Stream::Stderr, self.shown.len(), &lines, usize::MAX);
+            let unlimited_width = usize::MAX;
+            output::redraw(output::Stream::Stderr, self.shown.len(), &lines, unlimited_width);
         } else {
             lines.iter().for_each(output::note);
         }

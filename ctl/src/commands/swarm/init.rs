@@ -12,11 +12,11 @@ use types::duration;
 use super::{AvailabilityFlag, force_new_cluster, join_instructions, unlock_instructions};
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::flags::edit::set;
 use crate::flags::parse::network::subnet;
 use crate::output;
 
-/// Default listen address.
-const LISTEN_ADDR: &str = "0.0.0.0:2377";
+const LISTEN_ADDR_DEFAULT: &str = "0.0.0.0:2377";
 
 /// Initialize a swarm
 #[derive(Args, Debug)]
@@ -34,7 +34,7 @@ pub(crate) struct Init {
     #[arg(long, value_name = "IP|INTERFACE")]
     data_path_addr: Option<String>,
     /// Listen address for cluster traffic
-    #[arg(long, value_name = "IP|INTERFACE[:PORT]", default_value = LISTEN_ADDR)]
+    #[arg(long, value_name = "IP|INTERFACE[:PORT]", default_value = LISTEN_ADDR_DEFAULT)]
     listen_addr: String,
     /// Availability of the node
     #[arg(long, value_enum, ignore_case = true, default_value = "active")]
@@ -76,7 +76,7 @@ pub(crate) struct Init {
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     task_history_limit: Option<i64>,
     /// Make this manager the only one, with the state of the swarm, after the others were lost
-    #[arg(long, conflicts_with_all = SETTINGS)]
+    #[arg(long, conflicts_with_all = NEW_SWARM_FLAGS)]
     force_new_cluster: bool,
     /// Also replace managers that still have a quorum
     #[arg(long, requires = "force_new_cluster")]
@@ -88,7 +88,7 @@ pub(crate) struct Init {
 
 /// The flags that configure a new swarm. A swarm that `--force-new-cluster` recovers keeps its
 /// settings, so they conflict with that flag.
-const SETTINGS: [&str; 12] = [
+const NEW_SWARM_FLAGS: [&str; 12] = [
     "autolock",
     "cert_expiry",
     "external_ca",
@@ -116,16 +116,17 @@ fn external_ca_with_root(text: &str) -> Result<ExternalCa, String> {
 impl Init {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         if self.force_new_cluster {
-            let force = self.force;
             let is_confirmed = self.yes;
             let request = ForceNewClusterRequest {
                 dry_run: false,
-                force,
+                force: self.force,
                 // An empty address keeps the one that the node has. The default of the flag must
                 // not replace it, so it is not sent.
-                listen_addr: Some(self.listen_addr)
-                    .filter(|addr| addr != LISTEN_ADDR)
-                    .unwrap_or_default(),
+                listen_addr: if self.listen_addr == LISTEN_ADDR_DEFAULT {
+                    String::new()
+                } else {
+                    self.listen_addr
+                },
                 advertise_addr: self.advertise_addr.unwrap_or_default(),
                 data_path_addr: self.data_path_addr.unwrap_or_default(),
             };
@@ -136,7 +137,8 @@ impl Init {
         let spec = ClusterSpec::try_from(request.spec.clone().unwrap_or_default())?;
         let mut response = connection.daemon()?.init(request).await?;
         if let Some(external) = spec.external_cas.first() {
-            match super::ca::change_to(&connection, external).await {
+            match super::ca::rotate_to_external(&connection, external).await {
+                // A join token contains the digest of the root CA, so it has changed too.
                 Ok(cluster) => response.worker_token = cluster.worker_token,
                 Err(error) => {
                     // Leaving undoes the init. No other node has joined: no token was printed.
@@ -171,13 +173,12 @@ impl Init {
 
     fn request(self) -> InitRequest {
         let mut spec = ClusterSpec::default();
-        let set = |field: &mut Duration, value: Option<Duration>| *field = value.unwrap_or(*field);
         set(&mut spec.node_cert_expiry, self.cert_expiry);
         set(&mut spec.heartbeat_period, self.dispatcher_heartbeat);
         set(&mut spec.disconnect_grace, self.disconnect_grace);
         spec.replace_after = self.replace_after;
-        spec.snapshot_interval = self.snapshot_interval.unwrap_or(spec.snapshot_interval);
-        spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
+        set(&mut spec.snapshot_interval, self.snapshot_interval);
+        set(&mut spec.task_history_limit, self.task_history_limit);
         spec.autolock_managers = self.autolock;
         spec.external_cas = self.external_ca;
         let size = self.default_addr_pool_mask_length;
@@ -189,13 +190,14 @@ impl Init {
             })
             .collect();
         // Without an explicit pool, the mask length applies to the default pool.
-        if let (Some(size), true) = (size, spec.network.pools.is_empty()) {
+        if let Some(size) = size
+            && spec.network.pools.is_empty()
+        {
             let base = Ipv4Net::new_assert([10, 0, 0, 0].into(), 8).into();
             spec.network.pools.push(SubnetPool { base, size });
         }
-        let port = &mut spec.network.data_path_port;
         // Port 0 selects the default.
-        *port = self.data_path_port.filter(|port| *port != 0).unwrap_or(*port);
+        set(&mut spec.network.data_path_port, self.data_path_port.filter(|port| *port != 0));
         spec.network.encrypt_all = self.encrypt_all;
         InitRequest {
             listen_addr: self.listen_addr,

@@ -12,8 +12,7 @@ use crate::error::Error;
 use crate::flags::secret_input;
 use crate::output;
 
-/// Default port of managers.
-const PORT: &str = "2377";
+const DEFAULT_PORT: &str = "2377";
 
 /// Join a swarm as a worker or manager
 #[derive(Args, Debug)]
@@ -73,10 +72,10 @@ impl Join {
 fn with_port(addr: &str) -> String {
     let bare_v6 = addr.parse::<std::net::Ipv6Addr>().is_ok();
     if bare_v6 {
-        return format!("[{addr}]:{PORT}");
+        return format!("[{addr}]:{DEFAULT_PORT}");
     }
     let after_brackets = addr.rsplit_once(']').map_or(addr, |(_, rest)| rest);
-    if after_brackets.contains(':') { addr.to_owned() } else { format!("{addr}:{PORT}") }
+    if after_brackets.contains(':') { addr.to_owned() } else { format!("{addr}:{DEFAULT_PORT}") }
 }
 
 #[cfg(test)]

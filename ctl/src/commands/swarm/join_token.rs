@@ -53,14 +53,14 @@ impl JoinToken {
         if self.quiet {
             return Ok(output::line(token)?);
         }
+        // The instructions prefer the address of the connected daemon to that of another manager.
         let own_addr = if connection.is_remote() {
             None
         } else {
             let daemon = connection.daemon()?;
             let status = daemon.get_status(GetStatusRequest {}).await?;
-            Some(status.advertise_addr)
+            Some(status.advertise_addr).filter(|addr| !addr.is_empty())
         };
-        let own_addr = own_addr.filter(|addr| !addr.is_empty());
         let addr = own_addr.or_else(|| cluster.managers.into_iter().next()).unwrap_or_default();
         Ok(output::text(join_instructions(&role.to_string(), &token, &addr))?)
     }

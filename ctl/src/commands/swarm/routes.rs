@@ -1,34 +1,36 @@
-//! Flags of `swarmctl update` for proxies and their certificates.
+//! Flags of `swarmctl update` for the proxies that serve routes, and for their certificates.
 
 use std::net::IpAddr;
 
-use crate::error::Error;
 use clap::Args;
 use ipnet::IpNet;
 use types::route::RouteSettings;
+
+use crate::error::Error;
 
 #[derive(Args, Debug, Default, PartialEq)]
 pub(super) struct RouteFlags {
     /// Get certificates for routes from this authority, and accept its terms: letsencrypt, letsencrypt-staging,
     /// the URL of an ACME directory, or off
-    #[arg(long, value_name = "AUTHORITY", value_parser = directory)]
+    #[arg(long, value_name = "AUTHORITY", value_parser = acme_directory)]
     acme: Option<String>,
     /// Trust this root certificate for the URL of --acme
-    #[arg(long, value_name = "FILE", requires = "acme", value_parser = root)]
+    #[arg(long, value_name = "FILE", requires = "acme", value_parser = read_root)]
     acme_root: Option<String>,
     /// Ports on which proxies accept HTTP and HTTPS (default 80,443)
-    #[arg(long, value_name = "HTTP,HTTPS", value_parser = ports)]
+    #[arg(long, value_name = "HTTP,HTTPS", value_parser = parse_ports)]
     route_ports: Option<(u16, u16)>,
     /// Select the nodes with a proxy, which get the keys of all routes (default node.role==manager)
     #[arg(long, value_name = "CONSTRAINT")]
     route_constraint: Vec<String>,
     /// Replace the addresses whose X-Forwarded headers are kept; empty removes them
-    #[arg(long, value_name = "CIDR", value_parser = subnets)]
+    #[arg(long, value_name = "CIDR", value_parser = parse_subnets)]
     route_trusted_proxy: Vec<Vec<IpNet>>,
 }
 
 impl RouteFlags {
     pub(super) fn apply(&self, settings: &mut Option<RouteSettings>) {
+        // Without any of these flags, absent settings must stay absent.
         if *self == Self::default() {
             return;
         }
@@ -52,7 +54,7 @@ impl RouteFlags {
 }
 
 /// Parses `--acme` into the URL of an ACME directory, which is empty if ACME is off.
-fn directory(text: &str) -> Result<String, &'static str> {
+fn acme_directory(text: &str) -> Result<String, &'static str> {
     Ok(match text {
         "letsencrypt" => "https://acme-v02.api.letsencrypt.org/directory",
         "letsencrypt-staging" => "https://acme-staging-v02.api.letsencrypt.org/directory",
@@ -65,19 +67,19 @@ fn directory(text: &str) -> Result<String, &'static str> {
 
 /// Reads at most 128 KiB of a root certificate. Managers accept less, so they reject a file that
 /// was truncated here.
-fn root(path: &str) -> std::io::Result<String> {
+fn read_root(path: &str) -> std::io::Result<String> {
     let text = std::io::read_to_string(std::io::Read::take(std::fs::File::open(path)?, 128 << 10))?;
     if text.is_empty() { Err(std::io::Error::other("the file is empty")) } else { Ok(text) }
 }
 
-fn ports(text: &str) -> Result<(u16, u16), &'static str> {
+fn parse_ports(text: &str) -> Result<(u16, u16), &'static str> {
     let ports = text
         .split_once(',')
         .and_then(|(http, https)| Some((http.trim().parse().ok()?, https.trim().parse().ok()?)));
     ports.ok_or("it must be two ports, such as 80,443")
 }
 
-fn subnets(text: &str) -> Result<Vec<IpNet>, &'static str> {
+fn parse_subnets(text: &str) -> Result<Vec<IpNet>, &'static str> {
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let subnets =
         parts.map(|part| part.parse().or_else(|_| part.parse::<IpAddr>().map(IpNet::from)));
@@ -88,7 +90,7 @@ fn subnets(text: &str) -> Result<Vec<IpNet>, &'static str> {
 
 /// Checks the settings `new` that the manager returned after the update. Fails if they are missing,
 /// because the manager is too old for routes. Prints the terms of service if they have changed.
-pub(super) fn confirm(
+pub(super) fn check_update(
     old: Option<&RouteSettings>,
     new: Option<proto::objects::RouteSettings>,
 ) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! The flags of `swarmctl update` that change the trusted keys.
+//! The flags of `swarmctl update` that change the public keys with which images must be signed.
 
 use std::path::Path;
 
@@ -12,26 +12,27 @@ use crate::flags::signing_keys;
 pub(super) struct TrustedKeyFlags {
     /// Trust a public key: tasks only run signed images of this registry or repository [default: all images]
     #[arg(long, value_name = "[SCOPE=]FILE", value_parser = scoped)]
-    trusted_key: Vec<Scoped>,
+    trusted_key: Vec<ScopedKey>,
     /// Remove a trusted key, for one scope or for all
     #[arg(long, value_name = "[SCOPE=]ID", value_parser = scoped)]
-    trusted_key_rm: Vec<Scoped>,
+    trusted_key_rm: Vec<ScopedKey>,
 }
 
 #[derive(Clone, Debug)]
-struct Scoped {
+struct ScopedKey {
+    /// The registry or repository to which the key applies; `None` for all.
     scope: Option<String>,
     /// The path of the key file for `--trusted-key`, and the ID of the key for `--trusted-key-rm`.
     key: String,
 }
 
-fn scoped(text: &str) -> Result<Scoped, InvalidScope> {
+fn scoped(text: &str) -> Result<ScopedKey, InvalidScope> {
     let (scope, key) = match text.split_once('=') {
         Some((scope, key)) => (Some(scope.parse::<Scope>().map(|_| scope.to_owned())?), key),
         None => (None, text),
     };
     let key = key.to_owned();
-    Ok(Scoped { scope, key })
+    Ok(ScopedKey { scope, key })
 }
 
 impl TrustedKeyFlags {
@@ -40,7 +41,7 @@ impl TrustedKeyFlags {
     }
 
     pub(super) fn apply(&self, keys: &mut Vec<TrustedKey>) -> Result<(), Error> {
-        for Scoped { scope, key: id } in &self.trusted_key_rm {
+        for ScopedKey { scope, key: id } in &self.trusted_key_rm {
             let old_count = keys.len();
             keys.retain(|key| {
                 signing_keys::id(key) != *id
@@ -53,7 +54,7 @@ impl TrustedKeyFlags {
                 return Err(Error::Failed(problem));
             }
         }
-        for Scoped { scope, key: file } in &self.trusted_key {
+        for ScopedKey { scope, key: file } in &self.trusted_key {
             let scope = scope.as_deref().unwrap_or_default();
             let public_key = signing_keys::public(Path::new(file))?.pem();
             if !keys.iter().any(|key| key.public_key == public_key && has_scope(key, scope)) {

@@ -14,6 +14,7 @@ use super::unlock_instructions;
 use crate::commands::route;
 use crate::connection::connect::{Connection, Host};
 use crate::error::{Error, retry_if_stale};
+use crate::flags::edit::set;
 use crate::flags::signing_keys;
 use crate::output;
 use crate::output::human::go_duration;
@@ -76,8 +77,8 @@ pub(crate) struct Update {
 impl Update {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        // The version can be stale, because the leader also writes the cluster object, for example
-        // when it raises the feature level.
+        // The cluster object can change between the read and the write, because the leader also
+        // writes it, for example after an upgrade of all managers.
         retry_if_stale(async || self.update(&connection).await).await
     }
 
@@ -107,12 +108,14 @@ impl Update {
                 .and_then(|cluster| cluster.spec)
                 .unwrap_or_default();
             if spec.routes.is_some() {
-                super::routes::confirm(stored.routes.as_ref(), updated.routes.clone())?;
+                super::routes::check_update(stored.routes.as_ref(), updated.routes.clone())?;
             }
-            self.check_stored(&spec, &updated)?;
+            self.check_nothing_dropped(&spec, &updated)?;
         }
-        if self.replace_after.or(self.disconnect_grace).is_some() {
-            replace_after_warning(&spec).into_iter().for_each(output::note);
+        if (self.replace_after.is_some() || self.disconnect_grace.is_some())
+            && let Some(warning) = replace_after_warning(&spec)
+        {
+            output::note(warning);
         }
         if spec.verifies_local_images() && spec.trusted_keys.is_empty() {
             output::note("warning: --verify-local-images has no effect without a --trusted-key");
@@ -135,8 +138,8 @@ impl Update {
         Ok(())
     }
 
-    /// Fails if an older manager has dropped a setting.
-    fn check_stored(
+    /// Fails if `updated`, the response of the manager, lacks a setting that it is too old to know.
+    fn check_nothing_dropped(
         &self,
         spec: &ClusterSpec,
         updated: &proto::objects::ClusterSpec,
@@ -158,16 +161,15 @@ impl Update {
     }
 
     fn applied_to(&self, mut spec: ClusterSpec) -> ClusterSpec {
-        let set = |field: &mut Duration, value: Option<Duration>| *field = value.unwrap_or(*field);
         set(&mut spec.node_cert_expiry, self.cert_expiry);
         set(&mut spec.heartbeat_period, self.dispatcher_heartbeat);
         set(&mut spec.disconnect_grace, self.disconnect_grace);
         spec.replace_after = self.replace_after.or(spec.replace_after);
-        spec.snapshot_interval = self.snapshot_interval.unwrap_or(spec.snapshot_interval);
-        spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
+        set(&mut spec.snapshot_interval, self.snapshot_interval);
+        set(&mut spec.task_history_limit, self.task_history_limit);
         self.routes.apply(&mut spec.routes);
         spec.verify_local_images = self.verify_local_images.or(spec.verify_local_images);
-        spec.autolock_managers = self.autolock.unwrap_or(spec.autolock_managers);
+        set(&mut spec.autolock_managers, self.autolock);
         spec
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct Df {
 impl Df {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         if self.verbose {
-            let connection = self.nodes.one.connect(host).await?;
+            let connection = self.nodes.single.connect(host).await?;
             let objects = Box::pin(Objects::read(&connection)).await?;
             output::write(&details(&objects.images.images, &objects.containers, &objects.volumes))?;
             let size = human::size(objects.cache.bytes);
@@ -90,11 +90,11 @@ impl Objects {
         let active_images = images.images.iter().filter(|image| image.in_use).count();
         let (used, unused): (Vec<_>, Vec<_>) =
             volumes.iter().partition(|volume| !volume.tasks.is_empty());
-        let bytes = |volumes: &[&Volume]| -> u64 {
+        let volume_bytes = |volumes: &[&Volume]| -> u64 {
             volumes.iter().filter_map(|volume| volume.size_bytes).sum()
         };
-        let reclaimable = bytes(&unused);
         let entries = usize::try_from(cache.entries).unwrap_or(usize::MAX);
+        // Each row has `[all objects, active ones]` and `[bytes of all, bytes of the unused ones]`.
         vec![
             usage(
                 "Images",
@@ -109,7 +109,7 @@ impl Objects {
             usage(
                 "Local Volumes",
                 [volumes.len(), used.len()],
-                [bytes(&used) + reclaimable, reclaimable],
+                [volume_bytes(&used) + volume_bytes(&unused), volume_bytes(&unused)],
             ),
             usage("Build Cache", [entries, 0], [cache.bytes, cache.bytes]),
         ]

@@ -70,12 +70,10 @@ impl Prune {
         }
         // Containers are removed first, because they use images and volumes.
         let containers = connection.local_containers()?;
-        let filters = self.flags.texts();
-        let pruned = containers.prune(PruneRequest { filters }).await?;
+        let pruned = containers.prune(PruneRequest { filters: self.flags.texts() }).await?;
         print_deleted("Containers", &pruned.ids)?;
         let mut reclaimed_bytes = pruned.reclaimed_bytes;
-        let filters = self.flags.texts();
-        let request = PruneNetworksRequest { filters };
+        let request = PruneNetworksRequest { filters: self.flags.texts() };
         let pruned = connection.local_networks()?.prune(request).await?;
         print_deleted("Networks", &pruned.names)?;
         if self.volumes {
@@ -128,8 +126,8 @@ struct Unused {
     networks: Vec<String>,
     images: Vec<String>,
     volumes: Vec<String>,
-    /// The size of the build cache as the only entry. Empty if no cache will be removed.
-    cache: Vec<String>,
+    /// The size of the build cache, if it will be removed.
+    cache_size: Option<String>,
 }
 
 /// All objects of the node.
@@ -170,8 +168,7 @@ impl Unused {
                 && matches!(container.state(), State::Created | State::Exited | State::Dead)
                 && selection.matches(&container.labels, Timestamp(container.created))
         };
-        let containers = objects.containers.iter();
-        let (stopped, kept): (Vec<_>, Vec<_>) = containers.partition(is_stopped);
+        let (stopped, kept): (Vec<_>, Vec<_>) = objects.containers.iter().partition(is_stopped);
         let stopped_names: BTreeSet<&str> =
             stopped.iter().map(|container| container.name.as_str()).collect();
         // An object that only stopped containers use is unused after their removal.
@@ -183,26 +180,22 @@ impl Unused {
                 && selection.matches(&image.labels, Timestamp(image.created))
         };
         let is_unused_volume = |volume: &&Volume| {
-            let mut users = volume.tasks.iter();
-            let is_free = users.all(|user| stopped_names.contains(user.as_str()));
+            // `tasks` names all containers that use the volume, also those without a service.
+            let is_free = volume.tasks.iter().all(|name| stopped_names.contains(name.as_str()));
             prune.volumes
                 && is_free
                 && volume::candidate(volume).is_prunable(prune.includes_named_volumes())
-        };
-        let network = |listed: &LocalNetwork| {
-            let network = listed.network.as_ref()?;
-            let spec = network.spec.as_ref()?;
-            let is_unused = !listed.predefined && listed.endpoints.is_empty();
-            let created = network.meta.as_ref().map_or(0, |meta| meta.created_at);
-            let is_selected = is_unused && selection.matches(&spec.labels, Timestamp(created));
-            is_selected.then(|| spec.name.clone())
         };
         let images = objects.images.iter().filter(is_unused_image);
         let volumes = objects.volumes.iter().filter(is_unused_volume);
         let has_cache = objects.cache.entries > 0 && prune.flags.filters.is_empty();
         Self {
-            cache: Vec::from_iter(has_cache.then(|| human::size(objects.cache.bytes))),
-            networks: objects.networks.iter().filter_map(network).collect(),
+            cache_size: has_cache.then(|| human::size(objects.cache.bytes)),
+            networks: objects
+                .networks
+                .iter()
+                .filter_map(|network| unused_network_name(network, selection))
+                .collect(),
             images: images.map(image_name).collect(),
             volumes: volumes.map(|volume| volume.name.clone()).collect(),
             containers: stopped.iter().map(|container| container.name.clone()).collect(),
@@ -212,11 +205,11 @@ impl Unused {
     /// The list for the user; `None` if it is empty.
     fn describe(&self, node: Option<&str>) -> Option<String> {
         let lines: String = [
-            ("stopped containers", &self.containers),
-            ("unused networks", &self.networks),
-            ("unused images", &self.images),
-            ("unused volumes, with their data", &self.volumes),
-            ("build cache", &self.cache),
+            ("stopped containers", self.containers.as_slice()),
+            ("unused networks", self.networks.as_slice()),
+            ("unused images", self.images.as_slice()),
+            ("unused volumes, with their data", self.volumes.as_slice()),
+            ("build cache", self.cache_size.as_slice()),
         ]
         .into_iter()
         .filter(|(_, names)| !names.is_empty())
@@ -232,6 +225,16 @@ impl Unused {
         let node = node.map_or_else(|| "this node".to_owned(), |node| format!("node {node}"));
         (!lines.is_empty()).then(|| format!("This will remove from {node}:{lines}"))
     }
+}
+
+/// The name of a network if it is unused and selected.
+fn unused_network_name(listed: &LocalNetwork, selection: &Selection<'_>) -> Option<String> {
+    let network = listed.network.as_ref()?;
+    let spec = network.spec.as_ref()?;
+    let is_unused = !listed.predefined && listed.endpoints.is_empty();
+    let created = network.meta.as_ref().map_or(0, |meta| meta.created_at);
+    let is_selected = is_unused && selection.matches(&spec.labels, Timestamp(created));
+    is_selected.then(|| spec.name.clone())
 }
 
 fn image_name(image: &ImageSummary) -> String {
@@ -298,7 +301,8 @@ mod tests {
                 .collect(),
             ..Volume::default()
         };
-        // "1a" is only used by the stopped container, "2b" also by the running one.
+        // "1a" is only used by the stopped container, "2b" also by the running one. Volumes of
+        // plugins, such as "shared", are never pruned.
         let volumes = vec![
             volume("data", "", false),
             volume("1a", "job", true),
@@ -316,8 +320,7 @@ mod tests {
             ),
         ] {
             let prune = Prune { all, volumes: with_volumes, ..Prune::default() };
-            let selection = unfiltered();
-            let found = Unused::new(&prune, &selection, &objects);
+            let found = Unused::new(&prune, &unfiltered(), &objects);
             let expected =
                 format!("This will remove from this node:\n  stopped containers: {expected}");
             assert_eq!(found.describe(None), Some(expected));

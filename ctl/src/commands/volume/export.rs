@@ -31,6 +31,7 @@ pub(crate) struct Export {
 
 impl Export {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // `None` stands for standard output.
         let output = self.output.clone().filter(|path| path.as_os_str() != "-");
         // A failed export must not destroy an earlier archive, so a regular file is written under a
         // temporary name and renamed at the end.
@@ -38,10 +39,10 @@ impl Export {
             return self.write(host, output.clone()).await;
         };
         let failed = |source| Error::File { path: path.to_owned(), source };
-        let mut partial = path.as_os_str().to_owned();
-        partial.push(format!(".{}.partial", std::process::id()));
-        let partial = files::RemoveOnDrop::new(partial.into());
-        // The archive contains the data of the volume, so only its owner may read it.
+        let mut partial_path = path.as_os_str().to_owned();
+        partial_path.push(format!(".{}.partial", std::process::id()));
+        let partial = files::RemoveOnDrop::new(partial_path.into());
+        // Creates the empty file with permissions for its owner only, to protect the data.
         files::create(partial.path(), b"").map_err(failed)?;
         tokio::select! {
             written = self.write(host, Some(partial.path().to_owned())) => written?,

@@ -59,6 +59,7 @@ impl Import {
             }
         };
         upload.run(message, async |messages| volumes.import(messages).await).await?;
+        // Erases the progress line before other output follows.
         drop(progress);
         // An import also works on a worker, without a swarm and without a leader. The nodes cannot
         // be listed then, so a failure only skips the warning.
@@ -105,19 +106,19 @@ mod tests {
 
     #[test]
     fn copy_on_another_node_is_named_unless_that_is_down() {
-        for (name, state, expected) in [
-            ("db", NodeState::Ready, Some(true)),
-            ("db", NodeState::Unknown, Some(true)),
-            ("db", NodeState::Down, None),
-            ("other", NodeState::Ready, None),
+        for (name, state, warns) in [
+            ("db", NodeState::Ready, true),
+            ("db", NodeState::Unknown, true),
+            ("db", NodeState::Down, false),
+            ("other", NodeState::Ready, false),
         ] {
             let mut node = types::testing::node(4);
             node.status.state = state;
             node.description.as_mut().unwrap().volumes =
                 vec![NodeVolume { name: name.to_owned(), ..NodeVolume::default() }];
             let warning = other_copy_warning("db", &[node]);
-            let names_node = warning.map(|text| text.contains("--node n4 --replace"));
-            assert_eq!(names_node, expected, "{name} {state}");
+            assert_eq!(warning.is_some(), warns, "{name} {state}");
+            assert!(warning.is_none_or(|text| text.contains("--node n4 --replace")));
         }
     }
 }

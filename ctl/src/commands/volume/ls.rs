@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::flags::filter::Filters;
 use crate::flags::list::{ListFlags, help};
 use crate::flags::node::{NodesFlags, Sizes};
-use crate::output::format::{Column, Format, Row, hidden, labels, row, shown};
+use crate::output::format::{Column, Row, hidden, is_default_table, labels, row, shown};
 use crate::output::{human, natural};
 
 const COLUMNS: [Column; 7] = [
@@ -41,9 +41,8 @@ pub(crate) struct Ls {
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = Filters::new(&self.list.filters, selection::volume::KEYS)?;
-        let is_default_table = matches!(self.list.format, None | Some(Format::Table(None)));
-        // Sizes take long to compute, and only other formats than the default table can show them.
-        let with_sizes = !self.list.quiet && !is_default_table;
+        // Sizes take long to compute, and the default table does not show them.
+        let with_sizes = !self.list.quiet && !is_default_table(self.list.format.as_ref());
         let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
             let request = ListVolumesRequest { with_sizes };
             let list = connection.volumes()?.list(request).await?;
@@ -104,7 +103,8 @@ mod tests {
         let keys = ["dangling", "driver", "label", "label!", "name"];
         let filters = Filters::new(&parsed, &keys).unwrap();
         let rows = select(volumes, &filters).iter().map(volume_row).collect();
-        list(&COLUMNS, rows, Some(&format.parse().unwrap()), false).unwrap()
+        let quiet = false;
+        list(&COLUMNS, rows, Some(&format.parse().unwrap()), quiet).unwrap()
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `swarmctl volume move`, and the moves before a drain.
+//! `swarmctl volume move`, and the moves of all needed volumes before a node is drained.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -131,7 +131,7 @@ async fn move_volume(
             "volume {name} is on node {to}; node {from} keeps the old copy as {old}"
         ));
     }
-    // The move has ended, but the target has not confirmed its last phase.
+    // The move has ended, but the target node has not confirmed that yet.
     if moved.pending.contains(&moved.to) {
         output::note(format!("warning: node {to} is not connected, and the tasks wait for it"));
     }
@@ -159,6 +159,7 @@ async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
                     "the move continues, but its progress is unknown: {error}"
                 )));
             }
+            // A short outage does not affect the move, so the request is repeated.
             Err(_) => {}
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -176,9 +177,7 @@ fn describe(view: MoveView) -> String {
             "copying changes".to_owned()
         }
         MovePhase::Copying => {
-            let copied = report.copied_bytes;
-            let total = report.total_bytes;
-            format!("{} of {}", human::size(copied), human::size(total))
+            format!("{} of {}", human::size(report.copied_bytes), human::size(report.total_bytes))
         }
         MovePhase::Stopping => "stopping tasks and copying the last changes".to_owned(),
         MovePhase::Switched => "switching".to_owned(),

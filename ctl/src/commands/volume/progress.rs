@@ -10,6 +10,7 @@ use crate::output::{self, Stream, human};
 
 /// Minimum time between two lines that count bytes.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
+const WIDTH_UNLIMITED: usize = usize::MAX;
 
 /// A progress line, shown only if standard error is a terminal. Dropping it erases the line.
 pub(super) struct Progress {
@@ -41,8 +42,8 @@ impl Progress {
     /// Replaces the line.
     pub(super) fn show(&self, line: String) {
         if self.is_terminal {
-            let width = terminal_size::terminal_size_of(std::io::stderr());
-            let width = width.map_or(usize::MAX, |(width, _)| width.0.into());
+            let size = terminal_size::terminal_size_of(std::io::stderr());
+            let width = size.map_or(WIDTH_UNLIMITED, |(width, _)| width.0.into());
             let drawn = usize::from(self.is_drawn.replace(true));
             output::redraw(Stream::Stderr, drawn, &[line], width);
         }
@@ -52,7 +53,8 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.is_drawn.get() {
-            output::redraw(Stream::Stderr, 1, &[], usize::MAX);
+            let drawn_lines = 1;
+            output::redraw(Stream::Stderr, drawn_lines, &[], WIDTH_UNLIMITED);
         }
     }
 }

@@ -29,7 +29,8 @@ impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = self.flags.filters(&["all", "label", "label!"])?;
         // As in Docker, the filter `all=true` has the same effect as `--all`.
-        let all = selects_all(self.all, &filters, "all", true)?;
+        let value_for_all = true;
+        let all = selects_all(self.all, &filters, "all", value_for_all)?;
         let warning = if all {
             "This will remove all local volumes that no task on the node uses, with their data."
         } else {

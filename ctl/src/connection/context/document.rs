@@ -1,5 +1,5 @@
 //! Context document: the endpoint and credentials of a cluster. Stored contexts, exported contexts
-//! and new clients use the same format.
+//! and the output of `swarmctl client create` use the same format.
 
 use serde::{Deserialize, Serialize};
 use types::FormatVersion;
@@ -16,7 +16,6 @@ const VERSION: u32 = 1;
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Document {
-    /// Version of the file.
     #[serde(default)]
     pub(crate) version: FormatVersion<VERSION>,
     /// Name of the context. For stored contexts, the file name takes precedence.
@@ -37,6 +36,7 @@ pub(crate) enum Endpoint {
         /// `unix:///path` or `ssh://user@host`.
         host: String,
     },
+    /// Managers that are reached over TLS.
     #[serde(rename_all = "PascalCase")]
     Remote {
         /// `host:port` of each manager.
@@ -134,16 +134,15 @@ mod tests {
 
     #[test]
     fn contexts_of_earlier_versions_are_read() {
-        for (version, dir) in stored::copies(&["config/.swarm/contexts"]) {
+        // Each directory has the files that one earlier release wrote.
+        for (release, dir) in stored::copies(&["config/.swarm/contexts"]) {
             for entry in std::fs::read_dir(dir.path().join("contexts")).unwrap() {
                 let text = std::fs::read_to_string(entry.unwrap().path()).unwrap();
                 let document = Document::parse(&text).unwrap();
-                let lost = stored::lost_fields(
-                    &serde_json::from_str(&text).unwrap(),
-                    &serde_json::to_value(document).unwrap(),
-                    &[],
-                );
-                assert!(lost.is_empty(), "{version}: {lost:?}");
+                let original = serde_json::from_str(&text).unwrap();
+                let rewritten = serde_json::to_value(document).unwrap();
+                let lost = stored::lost_fields(&original, &rewritten, &[]);
+                assert!(lost.is_empty(), "{release}: {lost:?}");
             }
         }
     }

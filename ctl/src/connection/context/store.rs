@@ -253,7 +253,7 @@ mod tests {
         let force = true;
         assert!(store.remove("a", !force).is_err());
         store.remove("a", force).unwrap();
-        store.read("a2").unwrap();
+        store.read("a2").expect("a context with a similar name remains");
         assert_eq!(store.current().unwrap(), None);
         assert!(store.remove("default", force).is_err());
         assert!(store.create(&socket_context("default")).is_err());
@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn context_names_cannot_contain_paths() {
         for name in ["", ".", "..", "../x", "a/b", "-a", ".a", "a b", "é"] {
-            assert_eq!(check_name(name).unwrap_err().exit_code(), 2, "{name:?}");
+            assert!(matches!(check_name(name), Err(Error::Usage(_))), "{name:?}");
         }
         for name in ["a", "prod-1", "a.b_c"] {
             check_name(name).unwrap();

@@ -38,35 +38,38 @@ pub(crate) fn size() -> TerminalSize {
     })
 }
 
-/// An event for the program.
-pub(super) enum Notice {
+/// A signal that this process has received, with its number where the program needs it.
+pub(super) enum SignalEvent {
     Resized,
     /// A signal with which users end programs.
     Interrupt(i32),
     /// Another signal, such as one that reloads the configuration.
-    Signal(i32),
+    Other(i32),
 }
 
 /// Signals that this process receives for the program.
-pub(super) struct Notices(Vec<(SignalKind, Signal)>);
+pub(super) struct SignalListener(Vec<(SignalKind, Signal)>);
 
 const INTERRUPTS: [SignalKind; 3] =
     [SignalKind::interrupt(), SignalKind::quit(), SignalKind::terminate()];
 const OTHER_SIGNALS: [SignalKind; 3] =
     [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()];
 
-impl Notices {
+impl SignalListener {
     /// Installs the signal handlers. Without `handles_other_signals`, SIGHUP, SIGUSR1 and SIGUSR2
-    /// keep their default effect on this process, and there is no [`Notice::Signal`].
+    /// keep their default effect on this process, and there is no [`SignalEvent::Other`].
     pub(super) fn new(handles_other_signals: bool) -> io::Result<Self> {
-        let others = OTHER_SIGNALS.into_iter().filter(|_| handles_other_signals);
-        let kinds = [SignalKind::window_change()].into_iter().chain(INTERRUPTS);
-        let signals = kinds.chain(others).map(|kind| Ok((kind, signal(kind)?)));
+        let mut kinds = vec![SignalKind::window_change()];
+        kinds.extend(INTERRUPTS);
+        if handles_other_signals {
+            kinds.extend(OTHER_SIGNALS);
+        }
+        let signals = kinds.into_iter().map(|kind| Ok((kind, signal(kind)?)));
         signals.collect::<Result<_, _>>().map(Self)
     }
 
     /// Waits for the next signal. Cancel safe.
-    pub(super) async fn next(&mut self) -> Notice {
+    pub(super) async fn next(&mut self) -> SignalEvent {
         let received = std::future::poll_fn(|context| {
             let mut signals = self.0.iter_mut();
             let kind = signals
@@ -74,9 +77,9 @@ impl Notices {
             kind.map_or(Poll::Pending, Poll::Ready)
         });
         match received.await {
-            kind if INTERRUPTS.contains(&kind) => Notice::Interrupt(kind.as_raw_value()),
-            kind if OTHER_SIGNALS.contains(&kind) => Notice::Signal(kind.as_raw_value()),
-            _ => Notice::Resized,
+            kind if INTERRUPTS.contains(&kind) => SignalEvent::Interrupt(kind.as_raw_value()),
+            kind if OTHER_SIGNALS.contains(&kind) => SignalEvent::Other(kind.as_raw_value()),
+            _ => SignalEvent::Resized,
         }
     }
 }

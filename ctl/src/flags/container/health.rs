@@ -54,8 +54,8 @@ impl HealthFlags {
                 "" => vec![],
                 _ => vec!["CMD-SHELL".to_owned(), command],
             };
-        } else if check.test == ["NONE"] && check != Healthcheck::default() {
-            // Any other health flag enables the image's health check again.
+        } else if check.test == ["NONE"] {
+            // `NONE` disables the image's health check. Any other health flag enables it again.
             let has_other_flag = self.health_interval.is_some()
                 || self.health_timeout.is_some()
                 || self.health_retries.is_some()

@@ -60,7 +60,7 @@ pub(crate) struct RateFlags {
 
 impl RateFlags {
     pub(crate) fn apply(self, resources: &mut ResourceRequirements) {
-        // -1 does not fit into a `u8`, and so becomes `None`, the value of the node.
+        // -1 does not fit into a `u8`, and so becomes `None`, which selects the node's setting.
         let swappiness = self.memory_swappiness.map(|percent| u8::try_from(percent).ok());
         set(&mut resources.memory_swappiness, swappiness);
         for (kind, limits) in [

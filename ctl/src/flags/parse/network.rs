@@ -126,16 +126,16 @@ mod tests {
             gateways: vec![ip("fd00::9"), ip("10.1.0.9")],
             aux: vec![("router".into(), ip("10.1.0.200"))],
         };
-        let pools = pools(flags.clone()).unwrap();
-        assert_eq!(pools[0].gateway, Some(ip("10.1.0.9")));
-        assert_eq!(pools[1].gateway, Some(ip("fd00::9")));
-        assert_eq!(pools[0].range, Some(net("10.1.0.128/25")));
-        assert_eq!(pools[0].aux["router"], ip("10.1.0.200"));
+        let assigned = pools(flags.clone()).unwrap();
+        assert_eq!(assigned[0].gateway, Some(ip("10.1.0.9")));
+        assert_eq!(assigned[1].gateway, Some(ip("fd00::9")));
+        assert_eq!(assigned[0].range, Some(net("10.1.0.128/25")));
+        assert_eq!(assigned[0].aux["router"], ip("10.1.0.200"));
         let twice = PoolFlags { gateways: vec![ip("10.1.0.1"), ip("10.1.0.2")], ..flags.clone() };
-        assert!(super::pools(twice).unwrap_err().contains("more than one --gateway"));
+        assert!(pools(twice).unwrap_err().contains("more than one --gateway"));
         let outside = PoolFlags { gateways: vec![ip("10.9.0.1")], ..flags };
         assert_eq!(
-            super::pools(outside).unwrap_err(),
+            pools(outside).unwrap_err(),
             "no matching subnet for gateway 10.9.0.1: add a --subnet that contains it"
         );
         assert!(aux("x").is_err() && aux("x=y").is_err());

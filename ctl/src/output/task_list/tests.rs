@@ -9,8 +9,10 @@ use types::{
 use super::*;
 use crate::output::format::list;
 
+/// Moves the number of a task into the first 12 digits of its ID, so that short IDs differ.
+const ID_SHIFT: u32 = 70;
+
 /// A task of `web`, created at second `created`. Even numbers run on node 1, odd ones on node 2.
-/// The shift moves `number` into the first 12 digits of the ID, so that short IDs differ.
 fn task(number: u128, slot: u64, created: u64, state: TaskState, desired: TaskState) -> Task {
     let at = Timestamp::from_secs(created);
     let container = ContainerSpec { image: "web:1@sha256:00".into(), ..ContainerSpec::default() };
@@ -21,7 +23,7 @@ fn task(number: u128, slot: u64, created: u64, state: TaskState, desired: TaskSt
         spec: Arc::new(TaskSpec { container, ..TaskSpec::default() }),
         status: TaskStatus { state, timestamp: at, ..TaskStatus::default() },
         desired_state: desired,
-        ..types::testing::task(number << 70)
+        ..types::testing::task(number << ID_SHIFT)
     }
 }
 
@@ -54,6 +56,7 @@ fn nodes() -> Nodes {
     Nodes(BTreeMap::from([(NodeId::from_number(1), ("alpha".to_owned(), NodeStatus::default()))]))
 }
 
+/// The list at second 160.
 fn show(options: &TaskListOptions) -> String {
     let rows = options.rows(tasks(), &nodes(), &Trials::new(), Timestamp::from_secs(160));
     list(&COLUMNS, rows, options.list.format.as_ref(), false).unwrap()
@@ -62,7 +65,8 @@ fn show(options: &TaskListOptions) -> String {
 #[test]
 fn slots_show_their_newest_task_first() {
     let shown = show(&options(None));
-    let id = |number: u128| truncate(TaskId::from_number(number << 70).as_str(), 12);
+    let id =
+        |number: u128| truncate(TaskId::from_number(number << ID_SHIFT).as_str(), SHORT_ID_LEN);
     let expected = [
         "ID             NAME        IMAGE     NODE                        DESIRED STATE   \
          CURRENT STATE               ERROR                              PORTS"
@@ -96,7 +100,7 @@ fn no_trunc_shows_full_text() {
     let shown = show(&TaskListOptions { no_trunc: true, ..options(None) });
     assert!(shown.contains("web:1@sha256:00"), "{shown}");
     assert!(shown.contains("the kernel ran out of memory"), "{shown}");
-    assert!(shown.contains(TaskId::from_number(1 << 70).as_str()), "{shown}");
+    assert!(shown.contains(TaskId::from_number(1 << ID_SHIFT).as_str()), "{shown}");
 }
 
 #[test]

@@ -22,6 +22,7 @@ impl Recorder {
 fn container(name: &str, state: wire::State) -> wire::Container {
     let now = Timestamp::now().0;
     wire::Container {
+        // An ID has 64 characters.
         id: name.repeat(64)[..64].to_owned(),
         name: name.to_owned(),
         image: "busybox:1".to_owned(),

@@ -6,7 +6,7 @@ use types::{ServiceId, ServiceSpec};
 
 use super::*;
 
-/// A task with the current spec of its service.
+/// A task with the current spec of its service. `err` is empty if it has no error.
 fn task(slot: u64, state: TaskState, desired: TaskState, err: &str) -> TaskProgress {
     TaskProgress {
         slot,
@@ -26,9 +26,9 @@ fn with_old_spec(task: TaskProgress) -> TaskProgress {
     TaskProgress { current: false, ..task }
 }
 
-fn progress(replicas: u64, status: Option<UpdateState>, tasks: Vec<TaskProgress>) -> Progress {
+fn progress(replicas: u64, update: Option<UpdateState>, tasks: Vec<TaskProgress>) -> Progress {
     let service = Service {
-        update_status: status.map(|state| UpdateStatus { state, ..UpdateStatus::default() }),
+        update_status: update.map(|state| UpdateStatus { state, ..UpdateStatus::default() }),
         ..Service::new(
             ServiceId::from_number(1),
             ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..ServiceSpec::default() },
@@ -45,15 +45,16 @@ fn progress(replicas: u64, status: Option<UpdateState>, tasks: Vec<TaskProgress>
 #[test]
 fn convergence_depends_on_tasks_and_update() {
     use TaskState::{Complete, Failed, Pending, Preparing, Ready, Running, Shutdown};
-    let stale = |slot| with_old_spec(running(slot));
-    for (name, replicas, status, tasks, expected) in [
+    let old = |slot| with_old_spec(running(slot));
+    // `Stable` must still last for the monitor period, whereas `Converged` is final.
+    for (name, replicas, update, tasks, expected) in [
         ("nothing yet", 2, None, vec![], Convergence::Progressing),
         ("one of two", 2, None, vec![running(1)], Convergence::Progressing),
         ("both", 2, None, vec![running(1), running(2)], Convergence::Stable),
         ("scaled to nothing", 0, None, vec![], Convergence::Converged),
         ("one above the limit", 1, None, vec![running(1), running(2)], Convergence::Progressing),
-        ("old spec", 1, None, vec![stale(1)], Convergence::Progressing),
-        ("old beside new", 1, None, vec![stale(1), running(1)], Convergence::Progressing),
+        ("old spec", 1, None, vec![old(1)], Convergence::Progressing),
+        ("old beside new", 1, None, vec![old(1), running(1)], Convergence::Progressing),
         ("preparing", 1, None, vec![task(1, Preparing, Running, "")], Convergence::Progressing),
         (
             "replacement waits",
@@ -97,15 +98,16 @@ fn convergence_depends_on_tasks_and_update() {
             Convergence::Progressing,
         ),
     ] {
-        assert_eq!(progress(replicas, status, tasks).convergence(), expected, "{name}");
+        assert_eq!(progress(replicas, update, tasks).convergence(), expected, "{name}");
     }
 }
 
 #[test]
 fn slots_report_why_they_do_not_run_or_restarted() {
     use TaskState::{Failed, Pending, Ready, Running, Shutdown};
-    let view = progress(
-        6,
+    let replicas = 6;
+    let progress = progress(
+        replicas,
         None,
         vec![
             task(1, Pending, Running, "no suitable node"),
@@ -119,15 +121,16 @@ fn slots_report_why_they_do_not_run_or_restarted() {
             task(6, Running, Running, ""),
         ],
     );
+    // The most frequent reason comes first. Slots 4 and 6 have none: no current task has failed.
     let expected = [
         (SlotState::Progressing, "no suitable node"),
         (SlotState::Running, "exit 2"),
         (SlotState::Progressing, "exit 1"),
     ];
-    assert_eq!(view.reasons(), expected);
-    assert_eq!(view.running(), 3);
+    assert_eq!(progress.reasons(), expected);
+    assert_eq!(progress.running(), 3);
     // In slot 3, the replacement represents the slot instead of the failed task.
-    assert_eq!(view.slots[2].state, TaskState::Ready);
+    assert_eq!(progress.slots[2].state, TaskState::Ready);
 }
 
 #[test]
@@ -145,6 +148,7 @@ fn removed_service_has_no_progress() {
 
 #[test]
 fn service_without_tasks_is_not_complete_immediately() {
+    // Without desired tasks, even a monitor period of zero is raised to the default.
     let period = |replicas| progress(replicas, None, vec![]).stable_period(Duration::ZERO);
     assert_eq!(period(1), Duration::ZERO);
     assert_eq!(period(0), UpdateConfig::default().monitor);

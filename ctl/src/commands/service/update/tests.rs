@@ -27,6 +27,10 @@ fn stored_spec() -> ServiceSpec {
     spec
 }
 
+fn split(flags: &str) -> Vec<&str> {
+    flags.split_whitespace().collect()
+}
+
 /// The result of applying `flags` to [`stored_spec`].
 fn update(flags: &[&str]) -> ServiceSpec {
     let mut spec = stored_spec();
@@ -74,35 +78,18 @@ fn single_values_are_replaced() {
 
 #[test]
 fn runtime_options_are_changed_item_by_item() {
-    let mut spec = update(&[
-        "--device-add",
-        "/dev/fuse",
-        "--sysctl-add",
-        "net.core.somaxconn=5",
-        "--generic-resource-add",
-        "gpu=1",
-        "--device-read-bps",
-        "/dev/sda:1m",
-        "--memory-swap",
-        "-1",
-        "--memory-swappiness",
-        "5",
-    ]);
+    let mut spec = update(&split(
+        "--device-add /dev/fuse --sysctl-add net.core.somaxconn=5 \
+         --generic-resource-add gpu=1 --device-read-bps /dev/sda:1m --memory-swap -1 \
+         --memory-swappiness 5",
+    ));
     assert_eq!(spec.task.container.devices.len(), 1);
     assert_eq!(spec.task.resources.swap_bytes, Some(-1));
     // A rate of 0 and a swappiness of -1 remove these settings.
-    let remove = [
-        "--device-rm",
-        "/dev/fuse",
-        "--sysctl-rm",
-        "net.core.somaxconn",
-        "--generic-resource-rm",
-        "gpu",
-        "--device-read-bps",
-        "/dev/sda:0",
-        "--memory-swappiness",
-        "-1",
-    ];
+    let remove = split(
+        "--device-rm /dev/fuse --sysctl-rm net.core.somaxconn --generic-resource-rm gpu \
+         --device-read-bps /dev/sda:0 --memory-swappiness -1",
+    );
     try_update(&mut spec, &remove).unwrap();
     let container = &spec.task.container;
     assert!(container.devices.is_empty() && container.sysctls.is_empty());
@@ -113,40 +100,14 @@ fn runtime_options_are_changed_item_by_item() {
 
 #[test]
 fn lists_are_changed_item_by_item() {
-    let spec = update(&[
-        "--env-rm",
-        "A",
-        "--env-add",
-        "B=3",
-        "--env-add",
-        "C=4",
-        "--label-rm",
-        "owner",
-        "--label-add",
-        "zone=a",
-        "--label-rm",
-        "nope",
-        "--container-label-add",
-        "x=y",
-        "--constraint-rm",
-        "node.role==worker",
-        "--constraint-add",
-        "node.role==manager",
-        "--placement-pref-add",
-        "spread=node.labels.zone",
-        "--mount-rm",
-        "/b",
-        "--mount-add",
-        "type=tmpfs,dst=/t",
-        "--ulimit-add",
-        "nofile=9",
-        "--ulimit-add",
-        "nproc=7",
-        "--group-add",
-        "audio",
-        "--network-add",
-        "host",
-    ]);
+    let spec = update(&split(
+        "--env-rm A --env-add B=3 --env-add C=4 --label-rm owner --label-add zone=a \
+         --label-rm nope --container-label-add x=y --constraint-rm node.role==worker \
+         --constraint-add node.role==manager --placement-pref-add spread=node.labels.zone \
+         --mount-rm /b --mount-add type=tmpfs,dst=/t --ulimit-add nofile=9 \
+         --ulimit-add nproc=7 --group-add audio --network-add host",
+    ));
+    // The removal of the missing label `nope` is not an error.
     let task = &spec.task;
     assert_eq!(task.container.env, ["B=3", "C=4"]);
     assert_eq!(spec.labels.len(), 1);
@@ -165,35 +126,18 @@ fn lists_are_changed_item_by_item() {
 
 #[test]
 fn dns_settings_are_added_and_removed() {
-    let mut spec = update(&[
-        "--dns-add",
-        "10.0.0.53",
-        "--dns-search-add",
-        "a.example",
-        "--dns-option-add",
-        "ndots:2",
-        "--host-add",
-        "db:10.0.0.5",
-        "--host-add",
-        "db:fd00::5",
-    ]);
-    let container = |spec: &ServiceSpec| spec.task.container.clone();
-    assert_eq!(container(&spec).dns.nameservers.len(), 1);
-    assert_eq!(container(&spec).dns.search, ["a.example"]);
-    let changes = [
-        "--dns-rm",
-        "10.0.0.53",
-        "--dns-add",
-        "10.0.0.54",
-        "--dns-search-rm",
-        "a.example",
-        "--dns-option-rm",
-        "ndots:2",
-        "--host-rm",
-        "db:10.0.0.5",
-    ];
+    let mut spec = update(&split(
+        "--dns-add 10.0.0.53 --dns-search-add a.example --dns-option-add ndots:2 \
+         --host-add db:10.0.0.5 --host-add db:fd00::5",
+    ));
+    assert_eq!(spec.task.container.dns.nameservers.len(), 1);
+    assert_eq!(spec.task.container.dns.search, ["a.example"]);
+    let changes = split(
+        "--dns-rm 10.0.0.53 --dns-add 10.0.0.54 --dns-search-rm a.example \
+         --dns-option-rm ndots:2 --host-rm db:10.0.0.5",
+    );
     try_update(&mut spec, &changes).unwrap();
-    let container = container(&spec);
+    let container = &spec.task.container;
     assert_eq!(container.dns.nameservers[0].to_string(), "10.0.0.54");
     assert!(container.dns.search.is_empty() && container.dns.options.is_empty());
     assert_eq!(container.hosts.len(), 1);
@@ -209,7 +153,7 @@ fn mount_with_same_target_is_replaced() {
 
 #[test]
 fn cap_add_and_cap_drop_cancel_each_other() {
-    let change = |flags: &[&str]| {
+    let added_and_dropped = |flags: &[&str]| {
         let container = update(flags).task.container.clone();
         (container.capability_add, container.capability_drop)
     };
@@ -224,12 +168,17 @@ fn cap_add_and_cap_drop_cancel_each_other() {
         (vec!["--cap-drop", "RESET"], vec![], vec![]),
         (vec!["--cap-add", "RESET", "--cap-add", "ALL"], vec!["ALL"], vec![]),
     ] {
-        assert_eq!(change(&flags), (capabilities(&added), capabilities(&dropped)), "{flags:?}");
+        assert_eq!(
+            added_and_dropped(&flags),
+            (capabilities(&added), capabilities(&dropped)),
+            "{flags:?}"
+        );
     }
 }
 
 #[test]
 fn invalid_flags_are_rejected() {
+    // The service is global, so that `--replicas` is invalid.
     let mut global = ServiceSpec { mode: ServiceMode::Global {}, ..stored_spec() };
     for (flags, words) in [
         (vec!["--replicas", "2"], "can only be used with replicated or"),

@@ -18,17 +18,15 @@ use types::NodeId;
 use crate::loop_context::LoopContext;
 
 /// Interval for selecting nodes. After an election, it gives nodes time to find the leader on their
-/// own. It is short, because a node that has long been without a leader only retries rarely.
+/// own. It is short, because a node that has long had no leader rarely retries by itself.
 const PERIOD: Duration = Duration::from_millis(500);
 /// Bounds of the delay before a node is contacted again, which doubles with each attempt.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(16);
-/// Time limit for contacting a node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of nodes that are contacted at the same time.
 const CALLS_MAX: usize = 128;
 
-/// Runs until this manager loses leadership.
 pub(crate) async fn run(context: LoopContext) {
     let shutdown = context.shutdown.clone();
     shutdown.run_until_cancelled(announce(&context)).await;
@@ -43,7 +41,7 @@ async fn announce(context: &LoopContext) {
         let lacks_session = |node: NodeId| !leader.dispatcher.has_session(node);
         let due = schedule.select(&state, lacks_session, Instant::now());
         context.monitor.record_run(leader.system.now(), state.version(), due.len());
-        let request = request(&state);
+        let request = announcement(&state);
         let calls = due.into_iter().map(|(node, addr)| {
             let dialer = leader.nodes.clone();
             let request = request.clone();
@@ -68,14 +66,14 @@ async fn announce(context: &LoopContext) {
     }
 }
 
-/// The managers according to the store.
-fn request(state: &State) -> AnnounceManagersRequest {
+fn announcement(state: &State) -> AnnounceManagersRequest {
     let members = state.managers().filter_map(|node| node.manager_status.as_ref());
     let cluster = state.cluster();
     AnnounceManagersRequest {
         managers: members
             .map(|member| AnnouncedManager { raft_id: member.raft_id, addr: member.addr.clone() })
             .collect(),
+        // The time of the last recovery, or 0 if there was none.
         recovered_at: cluster.map_or(0, |cluster| cluster.access.recovered_at.0),
     }
 }
@@ -87,7 +85,6 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// Returns the nodes to contact now.
     fn select(
         &mut self,
         state: &State,
@@ -145,7 +142,7 @@ mod tests {
         }
         let expected = [0, 1, 3, 7, 15, 31, 47].map(|second| (second, lost_node));
         assert_eq!(contacted, expected);
-        // After a session, the node is contacted immediately.
+        // A session resets the delay: after it has ended, the node is contacted immediately.
         let now = start + Duration::from_secs(60);
         assert!(schedule.select(&state, |_| false, now).is_empty());
         assert_eq!(schedule.select(&state, |node| node == lost_node, now).len(), 1);

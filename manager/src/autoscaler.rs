@@ -1,4 +1,5 @@
-//! Runs the planners that need the load and the requests that nodes report to the dispatcher.
+//! Runs the two planners that use the reports of nodes about load and routed HTTP requests. One
+//! scales services, and the other judges canary updates by their error rates.
 
 use dispatcher::Dispatcher;
 use orchestrator::{Autoscaler, ErrorRates};
@@ -9,7 +10,6 @@ use crate::loop_context::LoopContext;
 
 pub(crate) const NAME: &str = "autoscaler";
 
-/// Runs until this manager loses leadership.
 pub(crate) async fn run(context: LoopContext) {
     let planner = ReportPlanners {
         autoscaler: Autoscaler::default(),
@@ -44,9 +44,9 @@ impl Planner for ReportPlanners {
             self.error_rates.record(&report);
         }
         let mut plan = self.autoscaler.plan(context);
-        let verdicts = self.error_rates.plan(context);
-        plan.transactions.extend(verdicts.transactions);
-        plan.wake_at = plan.wake_at.into_iter().chain(verdicts.wake_at).min();
+        let error_rate_plan = self.error_rates.plan(context);
+        plan.transactions.extend(error_rate_plan.transactions);
+        plan.wake_at = plan.wake_at.into_iter().chain(error_rate_plan.wake_at).min();
         plan
     }
 }

@@ -8,8 +8,7 @@ use identity::{
 };
 use raft::Raft;
 use store::{Action, Propose};
-use types::cluster::REPLACE_AFTER_DEFAULT;
-use types::cluster::{ClusterLock, RootCaState};
+use types::cluster::{ClusterLock, REPLACE_AFTER_DEFAULT, RootCaState};
 use types::feature_level::{INITIAL_LEVEL, cluster_level};
 use types::network::{PROXY_ADDRESS_DEFAULT, PROXY_ADDRESS_OPTION};
 use types::node::{Availability, ManagerStatus, NodeCertificate, NodeStatus};
@@ -25,7 +24,8 @@ use crate::{Error, Parts, RestoredState};
 pub enum Bootstrap {
     /// With a new cluster and these initial objects.
     Create(Box<(Cluster, Node)>),
-    /// By joining the Raft group of the managers at these addresses, or with its existing log.
+    /// By joining the Raft group of the managers at these addresses. A manager that has a Raft log
+    /// already knows its group, so the list can be empty.
     Join(Vec<String>),
     /// As the only manager of a cluster that is restored from a backup.
     Restore(Box<RestoredState>),
@@ -48,11 +48,9 @@ impl Bootstrap {
     }
 }
 
-/// Initial state of a new cluster.
 pub struct InitialState {
     /// Identity of the first manager.
     pub identity: Identity,
-    /// The cluster with its root CA.
     pub cluster: Cluster,
     pub node: Node,
 }
@@ -70,7 +68,7 @@ impl InitialState {
         let root = RootCa::generate(now)?;
         let bundle = root.bundle().clone();
         let cert_pem = String::from_utf8(bundle.pem().to_vec()).expect("PEM is ASCII");
-        let lock = initial_lock(spec.autolock_managers)?;
+        let lock = if spec.autolock_managers { initial_lock()? } else { ClusterLock::default() };
         let cluster = Cluster {
             id: ClusterId::generate(&mut system.random()),
             meta: Meta::default(),
@@ -88,6 +86,7 @@ impl InitialState {
             gossip_keys: vec![],
             content_key: types::SecretBytes::default(),
             gossip_keys_at: Timestamp::default(),
+            // 0 means that the Raft timeouts were never extended for a slow network.
             timeout_factor: 0,
             lost_volumes: vec![],
             lost_images: vec![],
@@ -116,11 +115,8 @@ impl InitialState {
     }
 }
 
-/// With autolock, creates the unlock key that protects the keys on the managers' disks.
-fn initial_lock(is_locked: bool) -> Result<ClusterLock, identity::Error> {
-    if !is_locked {
-        return Ok(ClusterLock::default());
-    }
+/// Creates the unlock key with which autolock protects the keys on the managers' disks.
+fn initial_lock() -> Result<ClusterLock, identity::Error> {
     Ok(ClusterLock {
         unlock_key: UnlockKey::generate()?.reveal().to_string(),
         key_version: 1,
@@ -138,14 +134,14 @@ pub(crate) async fn create_cluster(
 ) -> Result<(), Error> {
     raft.bootstrap(addr).await?;
     node.manager_status = Some(ManagerStatus { raft_id: raft.member_id(), addr: addr.to_owned() });
-    let ingress = ingress(cluster.spec.network.encrypt_all, system);
+    let ingress = ingress_network(cluster.spec.network.encrypt_all, system);
     let objects = [cluster.into(), node.into(), ingress.into()];
     proposer.propose(objects.map(Action::Create).to_vec()).await?;
     Ok(())
 }
 
 /// The ingress network for published ports. Users can replace it.
-fn ingress(encrypted: bool, system: &System) -> Network {
+fn ingress_network(encrypted: bool, system: &System) -> Network {
     Network {
         id: NetworkId::generate(&mut system.random()),
         meta: Meta::default(),

@@ -1,6 +1,5 @@
 //! Errors of a manager.
 
-/// Reasons why a manager cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The log is unusable, or the first election failed.

@@ -15,12 +15,10 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    /// Creates a feed whose planner has seen nothing.
     pub(crate) fn new(store: Store) -> Self {
         Self { watch: store.watch(), store, seen: Version::default() }
     }
 
-    /// The last version that the planner has seen.
     pub(crate) fn seen(&self) -> Version {
         self.seen
     }
@@ -33,7 +31,6 @@ impl Feed {
         self.seen = state.version();
     }
 
-    /// Feeds all commits so far.
     pub(crate) fn catch_up(&mut self, planner: &mut dyn Planner) {
         while let Some(event) = self.watch.try_next() {
             self.feed(planner, event);
@@ -53,6 +50,7 @@ impl Feed {
                 commit.changes.iter().for_each(|change| planner.observe(change));
                 self.seen = commit.version;
             }
+            // The state of the last resync contained this commit.
             Event::Commit(_) => {}
             Event::Resync => self.resync(planner),
         }
@@ -75,7 +73,9 @@ mod tests {
 
     impl Planner for Counter {
         fn observe(&mut self, change: &Change) {
-            self.nodes += usize::from(change.old.is_none());
+            if change.old.is_none() {
+                self.nodes += 1;
+            }
         }
 
         fn resync(&mut self, state: &State) {
@@ -106,7 +106,7 @@ mod tests {
         proposer.propose(vec![create_node(2)]).await.unwrap();
         feed.wait(&mut counter).await;
         assert_eq!(counter.nodes, 2);
-        // A rejected transaction increments the version and changes nothing.
+        // A rejected transaction increments the version, which must not hide the next commit.
         proposer.propose(vec![create_node(2)]).await.unwrap_err();
         feed.resync(&mut counter);
         proposer.propose(vec![create_node(3)]).await.unwrap();

@@ -13,10 +13,9 @@ use crate::members::declaration::Declarations;
 /// Bounds of the delay between attempts, which doubles each time.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Time after which a member that the leader has not added repeats its request.
-const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time after which a member repeats its request if the leader has not made it a voter.
+const VOTER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A manager that joins its Raft group.
 pub(crate) struct Joining {
     pub(crate) node_id: NodeId,
     pub(crate) addr: String,
@@ -41,10 +40,10 @@ impl Joining {
 
     async fn join(&self) -> Result<(), String> {
         if !self.is_voter(&self.raft.current_status()) {
-            self.request().await?;
+            self.request_membership().await?;
             let mut status = self.raft.status();
             let added = status.wait_for(|status| self.is_voter(status));
-            let added = tokio::time::timeout(VOTE_TIMEOUT, added).await;
+            let added = tokio::time::timeout(VOTER_TIMEOUT, added).await;
             added
                 .map_err(|_| "the leader has not added this member yet")?
                 .map_err(|_| "the Raft member has stopped")?;
@@ -58,8 +57,8 @@ impl Joining {
         own_member(status).is_some_and(|member| member.voter && member.addr == self.addr)
     }
 
-    /// Requests membership from any manager.
-    async fn request(&self) -> Result<(), String> {
+    /// Tries all known managers, until one accepts the request.
+    async fn request_membership(&self) -> Result<(), String> {
         let status = self.raft.current_status();
         let others = status.members.iter().filter(|member| member.id != status.member_id);
         let mut managers: Vec<String> = others.map(|member| member.addr.clone()).collect();

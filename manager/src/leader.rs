@@ -48,19 +48,20 @@ pub(crate) async fn run(leader: &Leader, shutdown: CancellationToken) {
             drop(status.wait_for(|status| !status.is_leader || status.term != term).await);
             leading.cancel();
         };
-        let lead = lead(leader, &leading);
+        let loops = lead(leader, &leading);
         let has_failed = {
-            tokio::pin!(lead);
+            tokio::pin!(loops);
             tokio::select! {
-                () = &mut lead => !shutdown.is_cancelled(),
+                () = &mut loops => !shutdown.is_cancelled(),
                 () = leadership_lost => {
-                    lead.await;
+                    loops.await;
                     false
                 }
             }
         };
         if has_failed {
-            // A loop has failed. If no other manager takes over, the loops start again here.
+            // A loop has failed. `None` lets any other manager take over. If none does, the loops
+            // start again here.
             drop(raft.transfer_leadership(None).await);
         }
     }
@@ -117,6 +118,7 @@ async fn keep_running<F: Future<Output = ()>>(
         if definition.on_panic == OnPanic::StepDown {
             return;
         }
+        // A loop that has run for long starts again with the shortest pause.
         if started_at.elapsed() > RESTART_PAUSE_MAX {
             pause = RESTART_PAUSE_MIN;
         }
@@ -162,7 +164,7 @@ mod tests {
         assert_eq!(
             panicking(OnPanic::StepDown).await,
             (1, 1, panicked.clone()),
-            "`lead` ends with the first loop that does"
+            "the loop does not start again, so that the leader steps down"
         );
         // The pauses are 1, 2, 4, 8, 16 and 32 s, then a minute, which allows 15 starts in 600 s.
         assert_eq!(panicking(OnPanic::Restart).await, (15, 15, panicked));

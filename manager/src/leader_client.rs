@@ -20,9 +20,9 @@ use types::logs::{LogBatch, LogOptions, LogSelector};
 use types::network_check::NodeCheck;
 use types::{ContainerRequest, NodeId};
 
-/// How long a request for a container waits for a leader, and for its node to connect to it.
+/// Access to a container on another node, as for `exec`, needs a permission of the leader. A
+/// request waits this long for a leader to be elected, and for that node to connect to it.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay between two attempts.
 const PERMIT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// This manager's own services, which answer while it leads, and the means to reach another leader.
@@ -44,7 +44,7 @@ impl LeaderClient {
             let status = self.raft.status();
             let status = status.borrow();
             // A new leader gets here until its services have started, and must not call itself.
-            status.leader_addr().filter(|_| !status.is_leader).map(str::to_owned)
+            if status.is_leader { None } else { status.leader_addr().map(str::to_owned) }
         };
         let no_leader = || Status::unavailable("the swarm has no leader at the moment, try again");
         let channel = self
@@ -55,6 +55,7 @@ impl LeaderClient {
         send(channel).await
     }
 
+    /// Returns the ID of the permission. The own dispatcher answers `None` unless it leads.
     async fn permit(&self, node: NodeId, request: &ContainerRequest) -> Result<String, Status> {
         if let Some(permitted) = self.dispatcher.permit(self.node_id, node, request) {
             return permitted;

@@ -1,4 +1,4 @@
-//! The context of the leader loops: the parts of this manager, and the term in which they run.
+//! The inputs of the control loops that run while this manager is the Raft leader.
 
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ pub(crate) struct Leader {
     pub(crate) dispatcher: Dispatcher,
     pub(crate) log_broker: LogBroker,
     pub(crate) system: System,
+    /// Connects to other nodes.
     pub(crate) nodes: Arc<dyn NodeDialer>,
     /// Reaches ACME authorities, and resolves the hosts of routes.
     pub(crate) internet: Arc<dyn acme::Internet>,

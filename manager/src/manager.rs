@@ -34,7 +34,7 @@ use crate::{
 const CA_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Time limit for transferring leadership and closing the log.
 const MEMBER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for running requests when the services stop. Streams of other nodes would otherwise
+/// Time limit for open requests when the gRPC services stop. Streams of other nodes would otherwise
 /// keep them running.
 const SERVICES_STOP_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -46,10 +46,13 @@ pub struct Manager {
     signer: Signer,
     dispatcher: Dispatcher,
     log_broker: LogBroker,
+    /// The progress of each leader loop, in the order of [`LOOPS`].
     monitors: Arc<[LoopMonitor]>,
+    /// Counts the tasks of services that have ended.
     task_ends: TaskEnds,
     joined: watch::Receiver<bool>,
     events: EventLog,
+    /// The background tasks of this process.
     tasks: TaskGroup,
     system: System,
 }
@@ -82,7 +85,7 @@ impl Manager {
         });
         let log_broker =
             LogBroker::new(log_broker::Options { store: store.clone(), system: system.clone() });
-        let leader = Arc::new(LeaderClient {
+        let leader_client = Arc::new(LeaderClient {
             node_id: parts.node_id,
             raft: raft.clone(),
             dialer: parts.dialer,
@@ -90,7 +93,7 @@ impl Manager {
             dispatcher: dispatcher.clone(),
         });
         let group = Arc::new(membership.clone());
-        let api = ControlApi::new(store.clone(), proposer.clone(), group, leader)
+        let api = ControlApi::new(store.clone(), proposer.clone(), group, leader_client)
             .with_registry(parts.registry)
             .with_internet(parts.internet.clone())
             .with_own_images(parts.own_images)
@@ -195,7 +198,6 @@ impl Manager {
         }
     }
 
-    /// The cluster state as known to this manager.
     pub fn store(&self) -> &Store {
         &self.store
     }
@@ -204,12 +206,10 @@ impl Manager {
         &self.raft
     }
 
-    /// Status of the Raft member and of all leader loops.
     pub fn status(&self) -> ManagerStatus {
         self.monitor().status()
     }
 
-    /// Reads the status while the manager runs.
     pub fn monitor(&self) -> ManagerMonitor {
         ManagerMonitor {
             store: self.store.clone(),
@@ -220,22 +220,18 @@ impl Manager {
         }
     }
 
-    /// The Raft group as known to this manager.
     pub fn membership(&self) -> &LocalMembership {
         &self.membership
     }
 
-    /// Proposer for requests of users and nodes.
     pub fn proposer(&self) -> RaftProposer {
         RaftProposer::new(self.raft.clone(), self.system.clone())
     }
 
-    /// The events of the cluster.
     pub fn events(&self) -> &EventLog {
         &self.events
     }
 
-    /// Implements the requests of users.
     pub fn api(&self) -> &ControlApi {
         &self.api
     }
@@ -255,7 +251,7 @@ impl Manager {
             .add_service(self.log_broker.clone().into_service())
     }
 
-    /// True after this manager has joined the Raft group and the store contains its member ID.
+    /// True after this manager has joined the Raft group and its node object has its Raft ID.
     pub fn joined(&self) -> watch::Receiver<bool> {
         self.joined.clone()
     }
@@ -312,7 +308,6 @@ async fn stop_tasks_on_error(
     raft
 }
 
-/// The address of the present leader.
 fn leader_addr(raft: &Raft) -> LeaderAddr {
     let status = raft.status();
     Arc::new(move || status.borrow().leader_addr().map(str::to_owned))

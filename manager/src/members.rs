@@ -9,6 +9,8 @@
 //! demotion    a user sets the role of the node to worker      plan: Remove(7)
 //!             member 7 has left the group                     plan: Release(node)
 //! ```
+//!
+//! `Release` clears the declaration, and so completes the demotion.
 
 pub(crate) mod declaration;
 mod plan;
@@ -24,16 +26,14 @@ use types::{Cluster, Node, NodeId, NodeRole};
 use self::plan::{Step, Undeclared, plan};
 use crate::loop_context::{Leader, LoopContext};
 
-/// Delay before each plan. Changes often come together, and Raft publishes its changes a little
-/// later.
+/// Delay before each plan. Changes often come together, and the Raft status shows a change of the
+/// members only shortly after it has happened.
 const PLAN_PAUSE: Duration = Duration::from_millis(10);
-/// Delay before failed steps are repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Time limit for adding a member, so that an unresponsive one does not delay removals. It remains
 /// a learner, and the next attempt continues.
 const ADD_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs until this manager loses leadership.
 pub(crate) async fn run(context: LoopContext) {
     let shutdown = context.shutdown.clone();
     let loops = futures::future::join(reconcile(&context), timeouts::store_factor(&context));
@@ -56,6 +56,7 @@ async fn reconcile(context: &LoopContext) {
             Instant::now(),
         );
         monitor.record_run(system.now(), state.version(), steps.len());
+        // The first step that succeeds changes the group, so the others must be planned again.
         let mut has_changed = false;
         for step in &steps {
             match execute(context, step).await {
@@ -93,7 +94,7 @@ async fn alarm(at: Option<Instant>) {
     }
 }
 
-/// Waits until members are added, removed, reachable or unreachable.
+/// Waits until the members or their reachability differ from those of the last plan.
 async fn group_changed(raft: &Raft, planned: &raft::Status) {
     let mut status = raft.status();
     let changed = status.wait_for(|status| {

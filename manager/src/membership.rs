@@ -6,7 +6,7 @@ use control_api::{MembershipStatus, RaftMember};
 use raft::{Member, Raft, Status};
 use types::NodeId;
 
-/// Returns the local Raft status without sending requests.
+/// The Raft group as this manager knows it. Reading it sends no requests.
 #[derive(Clone)]
 pub struct LocalMembership {
     self_id: NodeId,
@@ -75,6 +75,7 @@ mod tests {
     fn own_address_is_last_unless_this_manager_leads() {
         let members =
             (1..=3).map(|id| Member { id, addr: format!("m{id}"), voter: true, reachable: true });
+        // This manager is member 1, and has moved from the address "m1" to "new".
         let mut status = Status { member_id: 1, members: members.collect(), ..Status::default() };
         for (leader, expected) in [
             (None, ["m2", "m3", "new"]),

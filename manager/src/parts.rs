@@ -21,12 +21,14 @@ pub struct Parts {
     pub dialer: Arc<dyn raft::Dialer>,
     /// Connects to other nodes.
     pub nodes: Arc<dyn NodeDialer>,
-    /// Returns whether the machine of a node answers gossip, which continues without its daemon.
+    /// Returns whether the machine of a node still answers the gossip between nodes. Another
+    /// process runs the gossip, so this distinguishes a stopped daemon from a lost machine.
     pub answers: Answers,
-    /// Identity of this node, which external CAs require.
+    /// The certificate of this node, with which it authenticates to external CAs.
     pub tls: Tls,
     /// Minimum validity of node certificates: [`identity::NODE_VALIDITY_MIN`] except in tests.
     pub cert_expiry_min: Duration,
+    /// The programs that fetch secrets from external stores, by name.
     pub secret_drivers: Arc<SecretDrivers>,
     /// Where events are stored. `None` keeps them in memory only.
     pub events: Option<event_log::DiskOptions>,

@@ -22,7 +22,6 @@ enum ProposeScope {
     OwnLeadership,
 }
 
-/// Proposes through a Raft member.
 #[derive(Clone)]
 pub struct RaftProposer {
     raft: Raft,
@@ -77,6 +76,7 @@ impl Propose for RaftProposer {
     }
 
     async fn read_barrier(&self) -> Result<(), ProposeError> {
+        // On a slow network, Raft extends all timeouts by this factor.
         let timeout = READ_TIMEOUT * self.raft.status().borrow().timeout_factor;
         let confirmed = tokio::time::timeout(timeout, self.raft.read_barrier())
             .await
@@ -96,7 +96,8 @@ fn to_propose_error(error: Error) -> ProposeError {
         Error::TooLarge { size_bytes, max_bytes } => {
             ProposeError::TooLarge { bytes: size_bytes, max: max_bytes }
         }
-        // The leader runs an older swarmd that rejects the entry, so nothing was written.
+        // The leader runs an older swarmd that rejects the entry, so nothing was written. No
+        // single action is at fault, so the refusal names the first one.
         Error::Refused { reason } => ProposeError::Refused(Refusal {
             action: 0,
             reason: RefusalReason::Conflict,

@@ -14,16 +14,14 @@ use crate::state_machine::DecodedSnapshot;
 /// the jump makes the restored state newer still, so they accept it even if it lacks their tasks.
 const ENTRIES_SKIPPED: u64 = 1_000_000_000;
 
-/// Reasons why a backup cannot be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The state is invalid, or of a newer version.
+    /// The state cannot be decoded or used.
     #[error("the backup contains an invalid state: {0}")]
     State(String),
-    /// This version cannot manage the cluster.
+    /// The cluster uses features of a newer daemon.
     #[error("{0}")]
     Newer(String),
-    /// The manager's certificate could not be issued.
     #[error("failed to issue a certificate with the root CA in the backup: {0}")]
     Certificate(String),
 }
@@ -36,11 +34,12 @@ impl From<identity::Error> for RestoreError {
 
 /// A decoded backup, and the identity of the machine that restores it.
 pub struct RestoredState {
-    /// Identity of the manager.
     pub identity: Identity,
     pub cluster_id: ClusterId,
+    /// The state of the backup, as bytes and decoded.
     encoded: Vec<u8>,
     state: State,
+    /// The log index at which the new Raft group starts.
     index: u64,
     /// The Raft members in the backup, which must never join the new group.
     removed: Vec<u64>,
@@ -102,10 +101,10 @@ impl RestoredState {
         };
         // Applies the first transaction to a copy, so that an unusable backup fails before anything
         // is written.
-        let mut trial_state = state;
+        let mut state_copy = state;
         let version = Version { index: this.index + 1 };
         let first_transaction = this.transaction(ManagerStatus::default());
-        let applied = trial_state.apply(version, &first_transaction);
+        let applied = state_copy.apply(version, &first_transaction);
         applied.map_err(|error| invalid(&error))?;
         Ok(this)
     }
@@ -185,6 +184,7 @@ mod tests {
         };
         let mut state = State::default();
         state.apply(Version { index: 1 }, &transaction).unwrap();
+        // The test node 1 has the hostname "n1".
         assert!(predecessor(&state, "n1", &volumes).is_some());
         assert!(predecessor(&state, "n1", &[]).is_none());
     }

@@ -12,7 +12,7 @@ pub struct StoreStateMachine {
     store: Store,
     decoded: Mutex<Option<DecodedSnapshot>>,
     events: EventLog,
-    /// A watch of `store`, from which `record` takes the changes of the transaction just applied.
+    /// A watch of `store`, which provides the changes of the transaction just applied.
     commits: Mutex<Watch>,
 }
 
@@ -41,8 +41,8 @@ impl StoreStateMachine {
         Self { commits: Mutex::new(store.watch()), store, decoded: Mutex::new(decoded), events }
     }
 
-    /// Records the events of the transaction that was just applied.
-    fn record(&self, version: Version, now: Timestamp, record: EventRecord) {
+    /// Records the events of the transaction just applied. `record` came with it in the log entry.
+    fn record_events(&self, version: Version, now: Timestamp, record: EventRecord) {
         let mut commits = self.commits.lock();
         let commit = match commits.try_next() {
             Some(Event::Commit(commit)) => Some(commit),
@@ -64,7 +64,7 @@ impl StateMachine for StoreStateMachine {
         let version = Version { index };
         let (transaction, record) = decode_supported(data)?;
         let outcome = self.store.apply(version, &transaction);
-        self.record(version, transaction.now, record);
+        self.record_events(version, transaction.now, record);
         Ok(codec::encode_outcome(version, &outcome))
     }
 
@@ -84,13 +84,16 @@ impl StateMachine for StoreStateMachine {
 
     fn timeout_factor(&self) -> Option<u32> {
         let state = self.store.state();
-        // The factor only applies if all managers support it. One without a description is skipped:
-        // it reports its level only after joining, for which it may need the longer timeouts.
+        // The factor extends Raft's timeouts on a slow network, but only if the daemons of all
+        // managers support it. A manager without a description is skipped: it reports its feature
+        // level only after joining, for which it may need the longer timeouts.
         let mut descriptions = state.managers().filter_map(|manager| manager.description.as_ref());
         let all_support_factor =
             descriptions.all(|description| description.feature_level >= TIMEOUT_LEVEL);
-        let cluster = state.cluster().filter(|_| all_support_factor);
-        cluster.map(|cluster| cluster.timeout_factor.max(1))
+        if !all_support_factor {
+            return None;
+        }
+        state.cluster().map(|cluster| cluster.timeout_factor.max(1))
     }
 
     fn restore(&self, index: u64, data: &[u8]) -> Result<(), BoxError> {
@@ -105,13 +108,13 @@ impl StateMachine for StoreStateMachine {
             self.events.skip();
         }
         self.store.replace(state);
-        // Discards the `Resync` of the replacement, so that `record` finds the next commit.
+        // Discards the `Resync` of the replacement, so that the next event is a commit.
         drop(self.commits.lock().try_next());
         Ok(())
     }
 }
 
-/// Decodes a transaction unless a newer version has written it. Skipping such a transaction would
+/// Decodes a transaction unless a newer daemon has written it. Skipping such a transaction would
 /// make the state differ from that of the other managers, so it is an error.
 fn decode_supported(data: &[u8]) -> Result<(Transaction, EventRecord), BoxError> {
     let (transaction, record) = codec::decode_entry(data).map_err(|error| {
@@ -190,7 +193,7 @@ mod tests {
 
     #[test]
     fn decoded_state_replaces_only_its_own_snapshot() {
-        let snapshot = |version: u64| {
+        let state_at = |version: u64| {
             let mut state = State::default();
             let transaction = Transaction { now: Timestamp::from_secs(1), actions: vec![] };
             state.apply(Version { index: version }, &transaction).unwrap();
@@ -198,15 +201,15 @@ mod tests {
         };
         // The decoded state (version 3) is for index 7. Other indexes use the bytes (version 4).
         for (index, expected) in [(7, 3), (8, 4)] {
-            let decoded = DecodedSnapshot { index: 7, state: snapshot(3) };
+            let decoded = DecodedSnapshot { index: 7, state: state_at(3) };
             let store = Store::new();
             let machine =
                 StoreStateMachine::with_snapshot(store.clone(), Some(decoded), EventLog::default());
-            let encoded = codec::encode_snapshot(&snapshot(4));
+            let encoded = codec::encode_snapshot(&state_at(4));
             machine.restore(index, &encoded).unwrap();
             assert_eq!(store.state().version().index, expected);
             machine.restore(9, &encoded).unwrap();
-            assert_eq!(store.state().version().index, 4, "it is used once");
+            assert_eq!(store.state().version().index, 4, "the decoded state is used only once");
         }
     }
 }

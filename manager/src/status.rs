@@ -11,12 +11,9 @@ use crate::EndedTasks;
 use crate::loops::{LOOPS, Loop, OnPanic};
 use crate::task_ends::TaskEnds;
 
-/// Status of a manager.
 #[derive(Clone, Debug)]
 pub struct ManagerStatus {
-    /// The Raft member and its group.
     pub raft: raft::Status,
-    /// The log of the Raft member.
     pub log: raft::LogProgress,
     /// The cluster state as known to this manager.
     pub state: Arc<State>,
@@ -28,16 +25,13 @@ pub struct ManagerStatus {
     pub ended_tasks: EndedTasks,
 }
 
-/// Status of a leader loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoopStatus {
     pub name: &'static str,
     pub purpose: &'static str,
-    /// Time of the last run.
     pub last_run: Option<Timestamp>,
-    /// Time and text of the last error.
     pub last_error: Option<(Timestamp, String)>,
-    /// Number of errors, including failures.
+    /// Number of errors, including those that `failures` counts.
     pub errors: u64,
     /// Number of times that the loop panicked or ended unexpectedly, after which it started again.
     pub failures: u64,
@@ -65,26 +59,25 @@ impl ManagerMonitor {
             raft: self.raft_status(),
             log: self.raft.log_progress(),
             state: self.store.state(),
-            loops: self.loops(),
+            loops: self.loop_statuses(),
             sessions: self.dispatcher.sessions(),
             ended_tasks: self.task_ends.counted(),
         }
     }
 
-    /// Status of the Raft member and its group.
     pub fn raft_status(&self) -> raft::Status {
         self.raft.status().borrow().clone()
     }
 
-    /// The name and progress indicator of each loop that services depend on, for the watchdog.
+    /// The name and progress of each loop without which services would not run, so that a watchdog
+    /// can detect if one hangs.
     pub fn activities(&self) -> impl Iterator<Item = (&'static str, Activity)> {
         let loops = LOOPS.iter().zip(&*self.loops);
         let essential = loops.filter(|(definition, _)| definition.on_panic == OnPanic::StepDown);
         essential.map(|(definition, monitor)| (definition.name, monitor.activity().clone()))
     }
 
-    /// Combines the progress of all loops.
-    fn loops(&self) -> Vec<LoopStatus> {
+    fn loop_statuses(&self) -> Vec<LoopStatus> {
         let last_change = self.store.last_change();
         let status = |(definition, monitor): (&Loop, &LoopMonitor)| {
             let progress = monitor.progress();

@@ -31,6 +31,7 @@ impl TaskEnds {
                     let mut ended = self.counts.lock();
                     commit.changes.iter().for_each(|change| record(&mut ended, change));
                 }
+                // Commits were missed. Their ends stay uncounted, but removed services are dropped.
                 Event::Resync => {
                     let state = store.state();
                     self.counts.lock().retain(|(service, _), _| state.service(*service).is_some());
@@ -77,6 +78,7 @@ mod tests {
         report(TaskState::Running, TaskState::Failed);
         report(TaskState::Running, TaskState::Failed);
         report(TaskState::Running, TaskState::Complete);
+        // These do not count: two ends were requested, and the last task still runs.
         report(TaskState::Shutdown, TaskState::Shutdown);
         report(TaskState::Shutdown, TaskState::Failed);
         report(TaskState::Running, TaskState::Running);

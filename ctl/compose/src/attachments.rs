@@ -12,16 +12,16 @@ use crate::source::Dialect;
 /// The network of services that name none.
 pub(crate) const DEFAULT_NETWORK: &str = "default";
 
-/// A network of a service.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Attachment {
     /// Key in the top-level `networks`.
     pub(crate) network: String,
     pub(crate) aliases: Vec<String>,
-    /// The `container_name` of the service, which is another alias in a stack. Can be empty.
+    /// The `container_name` of the service, which is another alias in a stack; empty if not set.
     pub(crate) container_name: String,
     pub(crate) ips: Vec<IpAddr>,
     pub(crate) link_local_ips: Vec<IpAddr>,
+    /// Empty if the files set none.
     pub(crate) mac_address: String,
     pub(crate) driver_options: Labels,
     /// The network with the highest priority has the default route of a local container.
@@ -37,24 +37,19 @@ pub(crate) fn networks(fields: &mut Fields, has_networks: bool) -> Vec<Attachmen
         }
         return vec![];
     }
-    let default = || Attachment { network: DEFAULT_NETWORK.to_owned(), ..Attachment::default() };
+    let named = |name: &str| Attachment { network: name.to_owned(), ..Attachment::default() };
     let attachments: Vec<Attachment> = match item {
         None => vec![],
         Some(item) if item.node.map().is_some() => {
             let entries = item.entries().into_iter();
             entries.map(|(name, item)| attachment(name, &item)).collect()
         }
-        Some(item) => {
-            let items = item.items();
-            let names = items.iter().filter_map(Item::text);
-            let named =
-                names.map(|name| Attachment { network: name.to_owned(), ..Attachment::default() });
-            named.collect()
-        }
+        Some(item) => item.items().iter().filter_map(Item::text).map(named).collect(),
     };
-    if attachments.is_empty() { vec![default()] } else { attachments }
+    if attachments.is_empty() { vec![named(DEFAULT_NETWORK)] } else { attachments }
 }
 
+/// Reads an entry of the long syntax, in which `networks` is a map from names to settings.
 fn attachment(name: &str, item: &Item) -> Attachment {
     let mut attachment = Attachment { network: name.to_owned(), ..Attachment::default() };
     let Some(mut fields) = item.fields() else {
@@ -76,7 +71,6 @@ fn attachment(name: &str, item: &Item) -> Attachment {
     attachment
 }
 
-/// A secret or config of a service.
 #[derive(Clone, Debug)]
 pub(crate) struct ContentUse {
     /// Key in the top-level `secrets` or `configs`.
@@ -86,7 +80,6 @@ pub(crate) struct ContentUse {
     pub(crate) has_owner_or_mode: bool,
 }
 
-/// The entries of `secrets` or `configs`.
 pub(crate) fn contents(fields: &mut Fields, key: &'static str) -> Vec<ContentUse> {
     let items = fields.get(key).map_or_else(Vec::new, |item| item.items());
     items.iter().filter_map(content).collect()
@@ -104,18 +97,12 @@ fn content(item: &Item) -> Option<ContentUse> {
     let source = fields.required("source")?.text()?.to_owned();
     let target = fields.text("target");
     let mut file = default_file(if target.is_empty() { source.clone() } else { target });
-    let owner = ["uid", "gid"].map(|key| fields.number::<u32>(key));
+    let [uid, gid] = ["uid", "gid"].map(|key| fields.number::<u32>(key));
     let mode = fields.get("mode").and_then(|item| mode(&item));
     fields.finish();
-    for (field, id) in [&mut file.uid, &mut file.gid].into_iter().zip(owner) {
-        if let Some(id) = id {
-            *field = id.to_string();
-        }
-    }
+    file.uid = uid.map_or(file.uid, |uid| uid.to_string());
+    file.gid = gid.map_or(file.gid, |gid| gid.to_string());
     file.mode = mode.unwrap_or(file.mode);
-    Some(ContentUse {
-        source,
-        file,
-        has_owner_or_mode: mode.is_some() || owner.iter().any(Option::is_some),
-    })
+    let has_owner_or_mode = uid.is_some() || gid.is_some() || mode.is_some();
+    Some(ContentUse { source, file, has_owner_or_mode })
 }

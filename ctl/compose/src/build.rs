@@ -17,7 +17,6 @@ const LISTS: [(&str, &str); 6] = [
 /// Keys with a single value, each with the flag that receives it.
 const TEXTS: [(&str, &str); 3] =
     [("target", "target"), ("network", "network"), ("shm_size", "shm-size")];
-/// Keys that add a flag if they are true.
 const SWITCHES: [(&str, &str); 3] =
     [("no_cache", "--no-cache"), ("pull", "--pull"), ("privileged", "--allow=security.insecure")];
 
@@ -38,21 +37,23 @@ pub struct Build {
 /// Reads the section `build`. Its short syntax is a single text, the build context.
 pub(crate) fn build(item: &Item) -> Option<Build> {
     if let Some(context) = item.node.text() {
-        return Some(Build { context: locate(item, context), ..Build::default() });
+        return Some(Build { context: absolute(item, context), ..Build::default() });
     }
     let mut fields = item.fields()?;
-    let context = match fields.get("context") {
-        Some(context) => locate(&context, context.text()?),
-        None => locate(item, "."),
+    let build_context = match fields.get("context") {
+        Some(field) => absolute(&field, field.text()?),
+        None => absolute(item, "."),
     };
     let mut services = Vec::new();
     let mut flags = flags(&mut fields, &mut services);
-    let dockerfile = fields.get("dockerfile_inline").and_then(|field| field.text());
+    let inline_text = fields.get("dockerfile_inline").and_then(|field| field.text());
+    let dockerfile = inline_text.map(str::to_owned);
     if let Some(file) = fields.get("dockerfile") {
         if dockerfile.is_some() {
             file.error("it cannot be combined with \"dockerfile_inline\"");
         }
-        let directory = if is_url(&context) { "" } else { &context };
+        // In a remote build context, the path of the Dockerfile stays relative.
+        let directory = if is_url(&build_context) { "" } else { &build_context };
         flags.push(format!("--file={}", Path::new(directory).join(file.text()?).display()));
     }
     for key in ["provenance", "sbom"] {
@@ -60,7 +61,7 @@ pub(crate) fn build(item: &Item) -> Option<Build> {
     }
     let secrets = attachments::contents(&mut fields, "secrets");
     fields.finish();
-    Some(Build { context, flags, dockerfile: dockerfile.map(str::to_owned), services, secrets })
+    Some(Build { context: build_context, flags, dockerfile, services, secrets })
 }
 
 /// Converts keys to flags. Additional contexts of the form `service:NAME` go to `services` instead.
@@ -93,11 +94,11 @@ fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<Strin
                 ("extra_hosts", Some(address)) => add("add-host", format!("{name}={address}")),
                 ("extra_hosts", None) => add("add-host", name),
                 ("ssh", None) => add("ssh", name),
-                ("ssh", Some(path)) => add("ssh", format!("{name}={}", locate(&item, &path))),
+                ("ssh", Some(path)) => add("ssh", format!("{name}={}", absolute(&item, &path))),
                 // The remaining key is `additional_contexts`.
                 (_, Some(path)) => match path.strip_prefix("service:") {
                     Some(service) => services.push((name, service.to_owned())),
-                    None => add("build-context", format!("{name}={}", locate(&item, &path))),
+                    None => add("build-context", format!("{name}={}", absolute(&item, &path))),
                 },
                 _ => item.error(format_args!(
                     "{name} needs a directory, a URL, docker-image://IMAGE or service:SERVICE"
@@ -106,6 +107,7 @@ fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<Strin
         }
     }
     for (name, item) in fields.get("ulimits").map_or_else(Vec::new, |field| field.entries()) {
+        // A single number is both the soft and the hard limit.
         let limit =
             |key| item.node.text().or_else(|| item.node.get(key)?.text()).unwrap_or_default();
         add("ulimit", format!("{name}={}:{}", limit("soft"), limit("hard")));
@@ -119,8 +121,8 @@ fn is_url(text: &str) -> bool {
     text.contains("://") || text.starts_with("git@")
 }
 
-/// Returns a URL unchanged, and makes a path absolute.
-fn locate(item: &Item, text: &str) -> String {
+/// Makes a path absolute, from the directory of the file that contains `item`. A URL is unchanged.
+fn absolute(item: &Item, text: &str) -> String {
     if is_url(text) {
         text.to_owned()
     } else {

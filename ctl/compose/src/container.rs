@@ -45,7 +45,7 @@ pub(crate) fn container(fields: &mut Fields) -> ContainerSpec {
         capability_drop: valid_items(fields, "cap_drop").collect(),
         sysctls: sysctls(fields),
         privileges: privileges(fields),
-        // The module `stack` adds these for a cluster, and `containers` turns them into files.
+        // These refer to top-level objects, so they are added once the whole project is known.
         secrets: vec![],
         configs: vec![],
         // Compose files have no key for it.
@@ -56,6 +56,7 @@ pub(crate) fn container(fields: &mut Fields) -> ContainerSpec {
     spec
 }
 
+/// The items of a list that are a valid `T`. The others are reported as errors.
 fn valid_items<T: Value<Err: Display>>(
     fields: &mut Fields,
     key: &'static str,
@@ -110,7 +111,7 @@ fn healthcheck(fields: &mut Fields) -> Option<Healthcheck> {
     (check != Healthcheck::default()).then_some(check)
 }
 
-/// Devices and GPUs.
+/// Reads the keys `devices` and `gpus`; a GPU is a device too.
 fn devices(fields: &mut Fields) -> Vec<Device> {
     let mut devices = vec![];
     for item in fields.items("devices") {
@@ -244,16 +245,17 @@ fn sysctls(fields: &mut Fields) -> BTreeMap<Text<Sysctl>, String> {
 fn privileges(fields: &mut Fields) -> Privileges {
     let mut privileges = Privileges::default();
     for item in fields.items("security_opt") {
-        let read = |path: &str| {
+        let read_profile = |path: &str| {
             let path = item.context.resolve(&item.node.position.file, path);
             let text = item.context.read_text(&path);
             text.map_err(|error| format!("{}: {error}", path.display()))
         };
         let option = item.parse(|text| match text {
+            // Only a local container can expose the masked paths of `/proc` and `/sys`.
             UNCONFINED_PATHS if item.context.input.dialect == Dialect::Compose => {
                 Ok(SecurityOption::UnconfinedPaths)
             }
-            text => security_option(text, read),
+            text => security_option(text, read_profile),
         });
         if let Some(option) = option {
             option.apply(&mut privileges);

@@ -17,6 +17,7 @@ use crate::service::Service;
 /// Labels of Docker Compose, by which other programs recognize the containers of a project.
 pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 pub const SERVICE_LABEL: &str = "com.docker.compose.service";
+/// The number of a container among those of its service, from 1.
 pub const NUMBER_LABEL: &str = "com.docker.compose.container-number";
 /// `True` for containers of `compose run`.
 pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
@@ -29,7 +30,6 @@ const DEPENDENCIES_LABEL: &str = "com.docker.compose.depends_on";
 const NETWORK_LABEL: &str = "com.docker.compose.network";
 const VOLUME_LABEL: &str = "com.docker.compose.volume";
 
-/// A container of a service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Container {
     pub name: String,
@@ -43,12 +43,13 @@ pub struct Container {
 pub struct ContainerFile {
     /// Absolute path in the container.
     pub path: String,
+    /// Owner and mode of the file, and its name as written in the compose files.
     pub target: FileTarget,
     pub data: SecretBytes,
 }
 
 impl Project {
-    /// Networks that services use, and whether each one must exist already.
+    /// Networks that services use, each with `true` if it is external, so that it must exist.
     pub fn local_networks(&self) -> Vec<(NetworkSpec, bool)> {
         let attachments = || self.services.iter().flat_map(|service| &service.networks);
         let is_used = |key: &str| attachments().any(|attachment| attachment.network == key);
@@ -83,13 +84,13 @@ impl Project {
         default.into_iter().chain(used).collect()
     }
 
-    /// Names of the volumes that services use, and whether each one must exist already.
+    /// Names of the volumes that services use, each with `true` if it is external and must exist.
     pub fn local_volumes(&self) -> Vec<(String, bool)> {
         let services = || self.services.iter();
         let mounts = || services().flat_map(|service| &service.spec.task.container.mounts);
         let is_used = |key: &str| mounts().any(|mount| mount.source == key);
         let name = |volume: &Object<Volume>| self.name_in(&self.volumes, &volume.key);
-        // Two keys can name the same volume. It must exist if either of them is external.
+        // An external volume has no spec. If two keys name the same volume, one external suffices.
         let external: Vec<String> =
             self.volumes.iter().filter(|volume| volume.spec.is_none()).map(name).collect();
         let used = self.volumes.iter().filter(|volume| is_used(&volume.key));
@@ -108,13 +109,13 @@ impl Project {
         let (binds, files) = self.contents(service);
         let container = &mut task.container;
         container.mounts.extend(binds);
-        self.resolve_volumes(container, |own| self.project_labels(own));
+        self.resolve_volumes(container, |own| self.with_project_label(own));
         for mount in &mut container.mounts {
             if mount.kind == MountKind::Volume && mount.source.is_empty() {
                 mount.volume.driver_config.name.clone_from(&local.volume_driver);
             }
         }
-        container.labels = self.project_labels(&container.labels);
+        container.labels = self.with_project_label(&container.labels);
         let labels = [
             (SERVICE_LABEL, service.name.clone()),
             (NUMBER_LABEL, number.to_string()),
@@ -124,6 +125,7 @@ impl Project {
         container.labels.extend(labels);
         spec.task = Arc::new(task);
         spec.networks.extend(self.endpoints(service));
+        // To share a namespace of another service means to join that of its first container.
         let owner = |name: &Option<String>| name.as_ref().map(|name| self.first_container(name));
         spec.network_mode =
             owner(&local.network_of).map_or(spec.network_mode, NetworkMode::Container);
@@ -132,12 +134,12 @@ impl Project {
         for volumes in &mut spec.volumes_from {
             *volumes = match volumes.strip_prefix("container:") {
                 Some(container) => container.to_owned(),
-                None => self.service_to_container(volumes, ""),
+                None => self.service_to_container(volumes, None),
             };
         }
         for link in &mut spec.links {
             let default_alias = link.clone();
-            *link = self.service_to_container(link, &default_alias);
+            *link = self.service_to_container(link, Some(&default_alias));
         }
         spec.links.extend_from_slice(&local.external_links);
         Container { name, spec, files }
@@ -180,18 +182,18 @@ impl Project {
         let is_defined = self.volumes.iter().any(|volume| volume.key == mount.source);
         let mut added = ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() };
         if is_defined {
-            self.resolve_volumes(&mut added, |own| self.project_labels(own));
+            self.resolve_volumes(&mut added, |own| self.with_project_label(own));
         }
         spec.mounts.extend(added.mounts);
     }
 
     fn network_labels(&self, key: &str, own: &Labels) -> Labels {
-        let mut labels = self.project_labels(own);
+        let mut labels = self.with_project_label(own);
         labels.insert(NETWORK_LABEL.to_owned(), key.to_owned());
         labels
     }
 
-    fn project_labels(&self, own: &Labels) -> Labels {
+    fn with_project_label(&self, own: &Labels) -> Labels {
         let mut labels = own.clone();
         labels.insert(PROJECT_LABEL.to_owned(), self.name.clone());
         labels
@@ -201,7 +203,6 @@ impl Project {
         format!("{}-{service}-{number}", self.name)
     }
 
-    /// The name of the first container of a service.
     fn first_container(&self, name: &str) -> String {
         let service = self.services.iter().find(|service| service.name == name);
         let explicit_name = service.map_or("", |service| &service.container_name);
@@ -212,8 +213,9 @@ impl Project {
     }
 
     /// Turns `SERVICE[:SUFFIX]` into `CONTAINER[:SUFFIX]`, with the first container of the service.
-    fn service_to_container(&self, text: &str, default_suffix: &str) -> String {
-        let (service, suffix) = text.split_once(':').unwrap_or((text, default_suffix));
+    fn service_to_container(&self, text: &str, default_suffix: Option<&str>) -> String {
+        let (service, suffix) =
+            text.split_once(':').unwrap_or((text, default_suffix.unwrap_or_default()));
         let separator = if suffix.is_empty() { "" } else { ":" };
         format!("{}{separator}{suffix}", self.first_container(service))
     }
@@ -243,6 +245,7 @@ impl Project {
     fn contents(&self, service: &Service) -> (Vec<Mount>, Vec<ContainerFile>) {
         let mut mounts = vec![];
         let mut files = vec![];
+        // A relative target starts at the directory: for configs, that is the root.
         let directories =
             [(&service.secrets, &self.secrets, SECRETS_DIR), (&service.configs, &self.configs, "")];
         for (uses, objects, directory) in directories {

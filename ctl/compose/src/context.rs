@@ -23,9 +23,11 @@ const FILES_MAX: usize = 1000;
 /// Name of the variable with the name of the project, which files can use.
 pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 
+/// The state that all steps share while they read the compose files of one application.
 pub(crate) struct Context<'a> {
     pub(crate) input: &'a Input,
     pub(crate) problems: Problems,
+    /// Limits the number of YAML values in all files together.
     pub(crate) budget: Budget,
     /// Variables of `.env`, and the name of the project.
     pub(crate) variables: Variables,
@@ -63,11 +65,11 @@ impl<'a> Context<'a> {
     /// Looks in the environment, then in `variables`. The project name only comes from `variables`,
     /// because a flag can override the name in the environment.
     pub(crate) fn variable_or(&self, name: &str, variables: &Variables) -> Option<String> {
-        let from_environment = || self.source.variable(name).filter(|_| name != PROJECT_NAME);
-        from_environment().or_else(|| variables.get(name).cloned())
+        let from_environment = if name == PROJECT_NAME { None } else { self.source.variable(name) };
+        from_environment.or_else(|| variables.get(name).cloned())
     }
 
-    /// The name of the project in the environment.
+    /// The name of the project in the environment, or else in `.env`.
     pub(crate) fn given_project_name(&self) -> Option<String> {
         let name = self
             .source
@@ -76,8 +78,7 @@ impl<'a> Context<'a> {
         name.filter(|name| !name.is_empty())
     }
 
-    /// An absolute path. A relative one starts at the directory of its file, and `~` is the home directory of
-    /// the user.
+    /// Makes `path` absolute: it starts at the directory of `file`, or with `~` at the user's home.
     pub(crate) fn resolve(&self, file: &File, path: &str) -> PathBuf {
         let home = path
             .strip_prefix('~')
@@ -86,7 +87,6 @@ impl<'a> Context<'a> {
         normalize(&file.directory.join(home.as_deref().unwrap_or(path)))
     }
 
-    /// Whether a file exists.
     pub(crate) fn has_file(&self, path: &Path) -> bool {
         self.source.read(path, 1).is_ok()
     }
@@ -114,7 +114,8 @@ impl<'a> Context<'a> {
         self.read(path, TEXT_BYTES_MAX)
     }
 
-    /// Reads a file with variables. It can have the line ends of any system, and comments in any encoding.
+    /// Reads a file with variables. It can have a byte order mark, the line ends of any system, and
+    /// comments in any encoding.
     pub(crate) fn read_variables(
         &self,
         path: &Path,
@@ -124,6 +125,7 @@ impl<'a> Context<'a> {
         let decoded = decode(&bytes);
         let lossy = String::from_utf8_lossy(&bytes);
         let text = types::text_file::without_mark(decoded.as_deref().unwrap_or(&lossy));
+        // Windows ends lines with CR LF, and old macOS with CR alone. Both become LF.
         let line_end = if text.contains('\n') { "\r\n" } else { "\r" };
         let values = parse(&text.replace(line_end, "\n")).map_err(io::Error::other)?;
         // Invalid bytes are only an error in a name or value, not in a comment.
@@ -142,7 +144,7 @@ impl<'a> Context<'a> {
         variables: &mut Variables,
         paths: &[PathBuf],
     ) -> Vec<(String, io::Error)> {
-        // Until the project has its name, the name in the environment applies as well.
+        // `variable_or` skips the project name in the environment, which is the last resort here.
         let from_environment = |name: &str| self.source.variable(name);
         let lookup =
             |name: &str| self.variable_or(name, variables).or_else(|| from_environment(name));
@@ -179,16 +181,15 @@ impl<'a> Context<'a> {
 
     /// Splits a variable such as `COMPOSE_FILE`. Empty for a stack, which ignores these variables.
     pub(crate) fn compose_list(&self, name: &str, separator: &str) -> Vec<String> {
-        let list = self.variable(name).filter(|_| self.input.dialect == Dialect::Compose);
-        let items = list
-            .iter()
-            .flat_map(|list| list.split(separator))
-            .map(str::trim)
-            .filter(|item| !item.is_empty());
+        if self.input.dialect == Dialect::Stack {
+            return vec![];
+        }
+        let list = self.variable(name).unwrap_or_default();
+        let items = list.split(separator).map(str::trim).filter(|item| !item.is_empty());
         items.map(str::to_owned).collect()
     }
 
-    /// Reports an error about a whole file.
+    /// Reports an error about a whole file, which line 0 and an empty path of keys stand for.
     pub(crate) fn file_error(&self, name: &str, message: impl Display) {
         let file = File { name: name.to_owned(), directory: PathBuf::new() };
         let position = Position { file: Arc::new(file), line: 0, column: 0 };

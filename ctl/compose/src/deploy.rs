@@ -1,4 +1,5 @@
-//! `deploy`: number of tasks, updates, restarts and placement.
+//! The section `deploy`: number of tasks, updates, restarts and placement. It applies to a service
+//! in a swarm ([`Dialect::Stack`]), and in part to a local container ([`Dialect::Compose`]).
 
 use types::network::EndpointMode;
 use types::platform::same_architecture;
@@ -47,7 +48,9 @@ pub(crate) fn deploy(
         // A policy without a condition only sets delays, so local containers prefer `restart`.
         let section = deploy.item.node.get("restart_policy");
         let has_condition = section.is_some_and(|node| node.get("condition").is_some());
-        local_restart = local_restart.filter(|_| has_condition || restart.is_none());
+        if !has_condition && restart.is_some() {
+            local_restart = None;
+        }
         let placement = deploy.get("placement");
         task.placement = placement.and_then(|item| placement_of(&item)).unwrap_or_default();
         deploy.finish();
@@ -61,7 +64,7 @@ pub(crate) fn deploy(
         select_platform(&item, &mut task.placement);
     }
     task.restart_policy =
-        service_restart.or_else(|| restart.as_ref().map(cluster_policy)).unwrap_or_default();
+        service_restart.or_else(|| restart.as_ref().map(service_policy)).unwrap_or_default();
     local_restart.or(restart).unwrap_or_default()
 }
 
@@ -153,7 +156,6 @@ fn restart_policy(item: &Item) -> Option<(RestartPolicy, local::RestartPolicy)> 
     Some((policy, local))
 }
 
-/// The policy of a local container with the same effect.
 fn local_policy(policy: &RestartPolicy) -> local::RestartPolicy {
     local::RestartPolicy {
         condition: match policy.condition {
@@ -168,8 +170,7 @@ fn local_policy(policy: &RestartPolicy) -> local::RestartPolicy {
     }
 }
 
-/// The policy of a service with the same effect.
-fn cluster_policy(policy: &local::RestartPolicy) -> RestartPolicy {
+fn service_policy(policy: &local::RestartPolicy) -> RestartPolicy {
     RestartPolicy {
         condition: match policy.condition {
             local::RestartCondition::No => RestartCondition::None,
@@ -210,7 +211,7 @@ fn placement_of(item: &Item) -> Option<Placement> {
 /// Applies the key `platform`. A stack gets constraints, because managers overwrite the platforms
 /// of a placement with those of the image. A local container must match this machine.
 fn select_platform(item: &Item, placement: &mut Placement) {
-    let Some(Platform { os, architecture, .. }) = item.parse(platform) else {
+    let Some(Platform { os, architecture, .. }) = item.parse(parse_platform) else {
         return;
     };
     let host = Platform::current();
@@ -227,8 +228,8 @@ fn select_platform(item: &Item, placement: &mut Placement) {
     }
 }
 
-/// Parses `linux/arm64`. A variant has no effect on the selection of a node.
-fn platform(text: &str) -> Result<Platform, &'static str> {
+/// Parses `linux/arm64`. A third part, as in `linux/arm64/v8`, is ignored.
+fn parse_platform(text: &str) -> Result<Platform, &'static str> {
     let mut parts = text.split('/');
     match (parts.next(), parts.next()) {
         (Some(os), Some(architecture)) if !os.is_empty() && !architecture.is_empty() => {

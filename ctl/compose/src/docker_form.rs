@@ -16,7 +16,8 @@ use crate::node::{self, Node};
 use crate::project::Project;
 use crate::service::Service;
 
-/// The conversion of a value of the files, whose numbers and booleans are texts.
+/// How a value of the compose files, whose numbers and booleans are texts, becomes Docker's JSON.
+/// A conversion returns `None` if the JSON is not known, and `Null` to omit the key.
 enum Form {
     Scalar(fn(&str) -> Option<Value>),
     Custom(fn(&Value) -> Option<Value>),
@@ -205,6 +206,7 @@ impl Project {
         tree["environment"] = json!(container.env);
         tree["volumes_from"] = json!(spec.volumes_from);
         let local = &service.local;
+        // If it shares a namespace of another service, the JSON names that service's container.
         for (key, owner, mode) in [
             ("network_mode", &local.network_of, spec.network_mode.to_string()),
             ("pid", &local.pid_of, spec.pid_mode.to_string()),
@@ -222,7 +224,7 @@ impl Project {
             if let Some(text) = volume.as_str() {
                 *volume = long_volume(text, mount)?;
             }
-            // A path of the host is absolute now.
+            // The JSON needs absolute paths of the host, which only the parsed mount has.
             volume["source"] = json!(mount.source);
         }
         let mut text = SERVICE.convert(&tree)?.to_string();
@@ -310,6 +312,7 @@ fn to_json(node: &Node) -> Value {
     }
 }
 
+/// Rounds to the 32 bits of Docker's field, and writes the shortest number with that value.
 fn fraction(text: &str) -> Option<Value> {
     let shortest = text.parse::<f32>().ok()?.to_string();
     shortest.parse().ok().map(Value::Number)

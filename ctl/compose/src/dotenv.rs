@@ -36,6 +36,7 @@ pub(crate) fn parse(
             return Err(with_line_number(format!("{content:?} must be NAME=value")));
         }
         let Some(value) = value else {
+            // A name alone takes the value from `lookup`, or else keeps that of an earlier line.
             let entry = variables.entry(name.to_owned()).or_default();
             *entry = lookup(name).or(entry.take());
             rest = next_lines;
@@ -43,7 +44,7 @@ pub(crate) fn parse(
         };
         let quote = value.chars().next().filter(|c| matches!(c, '"' | '\''));
         let value = if let Some(quote) = quote {
-            // The value can have several lines.
+            // A quoted value can span several lines, so it is read from `rest`, after the quote.
             let start = current_line.len() - value.len() + 1;
             let (value, after) = quoted(&rest[start..], quote).map_err(with_line_number)?;
             rest = after;
@@ -60,7 +61,8 @@ pub(crate) fn parse(
                 let value_in = |values: &Values| values.get(name).cloned().flatten();
                 lookup(name).or_else(|| value_in(&variables)).or_else(|| value_in(earlier_files))
             };
-            interpolate(&value, &resolve, &mut |_| {}).map_err(with_line_number)?
+            let ignore_missing = &mut |_: &str| {};
+            interpolate(&value, &resolve, ignore_missing).map_err(with_line_number)?
         };
         variables.insert(name.to_owned(), Some(value));
     }
@@ -75,7 +77,7 @@ fn without_export(text: &str) -> &str {
     }
 }
 
-/// The value up to the closing quote, and the text after its line.
+/// Reads `text`, which follows an opening quote. Returns the value and the lines after its end.
 fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
     let mut value = String::new();
     let mut chars = text.char_indices();

@@ -1,14 +1,12 @@
 //! Variables and labels of a container, from files and from the keys of its service.
 
-use std::collections::BTreeMap;
-
 use crate::dotenv;
 use crate::fields::{Fields, Item};
 use crate::source::Dialect;
 
-/// The variables of a container in the format of a spec, sorted by name.
+/// The variables of a container as sorted `NAME=value`. `environment` overrides `env_file`.
 pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {
-    let mut variables: BTreeMap<String, Option<String>> = BTreeMap::new();
+    let mut variables = dotenv::Values::new();
     for item in fields.items("env_file") {
         variables.extend(read_env_file(&item, &variables));
     }
@@ -32,32 +30,31 @@ pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {
     variables.collect()
 }
 
-/// The variables of an entry of `env_file`.
-fn read_env_file(
-    item: &Item,
-    earlier: &BTreeMap<String, Option<String>>,
-) -> BTreeMap<String, Option<String>> {
+/// The variables of an entry of `env_file`. Its values can refer to those of `earlier` files.
+fn read_env_file(item: &Item, earlier: &dotenv::Values) -> dotenv::Values {
     let context = item.context;
-    let (path, is_required, format) = match item.node.map() {
-        None => (item.text().map(str::to_owned), true, None),
+    let (path, is_required, is_raw) = match item.node.map() {
+        None => (item.text().map(str::to_owned), true, false),
         Some(_) => {
             let Some(mut fields) = item.fields() else {
-                return BTreeMap::new();
+                return dotenv::Values::new();
             };
             let path = fields.required("path").and_then(|path| path.text()).map(str::to_owned);
             let is_required = fields.flag("required").unwrap_or(true);
-            let format = fields.choice("format", &["raw"]);
+            let is_raw = fields.choice("format", &["raw"]).is_some();
             fields.finish();
-            (path, is_required, format)
+            (path, is_required, is_raw)
         }
     };
-    let Some(path) = path.filter(|_| !context.input.skips_contents) else {
-        return BTreeMap::new();
+    let path = match path {
+        // Commands that create no containers skip the contents of such files.
+        Some(path) if !context.input.skips_contents => path,
+        _ => return dotenv::Values::new(),
     };
     let file = context.resolve(&item.node.position.file, &path);
     let parsed = context
         .read_variables(&file, |text| {
-            if format.is_some() || context.input.dialect == Dialect::Stack {
+            if is_raw || context.input.dialect == Dialect::Stack {
                 parse_raw(text, &|name| context.variable(name))
             } else {
                 dotenv::parse(text, &|name| context.variable(name), earlier)
@@ -67,7 +64,7 @@ fn read_env_file(
             if is_required || error.kind() != std::io::ErrorKind::NotFound {
                 item.error(format_args!("{}: {error}", file.display()));
             }
-            BTreeMap::new()
+            dotenv::Values::new()
         });
     let values = parsed.into_iter().filter_map(|(name, value)| {
         // A name without a value takes its value from the user's variables, or is dropped.
@@ -81,7 +78,7 @@ fn read_env_file(
 fn parse_raw(
     text: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
-) -> Result<BTreeMap<String, Option<String>>, String> {
+) -> Result<dotenv::Values, String> {
     let lines = syntax::env::lines(text, lookup)
         .map_err(|(line, problem)| format!("line {line}: {problem}"))?;
     let pairs = lines.into_iter().filter_map(|line| {
@@ -91,13 +88,14 @@ fn parse_raw(
     Ok(pairs.collect())
 }
 
-/// The labels of a container.
+/// The labels of a container: those of `label_file`, overridden by `labels`.
 pub(crate) fn labels(fields: &mut Fields) -> types::Labels {
     let mut labels = types::Labels::new();
     let context = fields.item.context;
     for item in fields.items("label_file") {
-        let Some(path) = item.text().filter(|_| !context.input.skips_contents) else {
-            continue;
+        let path = match item.text() {
+            Some(path) if !context.input.skips_contents => path,
+            _ => continue,
         };
         let file = context.resolve(&item.node.position.file, path);
         // A label without a value is empty, and does not come from the environment.

@@ -15,10 +15,11 @@ use crate::source::Dialect;
 /// Services can extend each other in a chain of this length.
 const CHAIN_MAX: usize = 32;
 
+/// Replaces each service that has `extends` by the merge of its base and its own keys.
 pub(crate) struct Extends<'a> {
     context: &'a Context<'a>,
     variables: &'a Variables,
-    /// Services of other files, which are read once.
+    /// Caches the services of other files: for each file, one map for each of its YAML documents.
     services_by_file: RefCell<HashMap<PathBuf, Rc<Vec<Map>>>>,
 }
 
@@ -31,7 +32,7 @@ impl<'a> Extends<'a> {
     }
 
     /// Resolves `extends` in all services of a document. A base can also be in the `earlier`
-    /// documents. `None` after an error.
+    /// documents. Returns `None` after it has reported an error.
     pub(crate) fn apply(&self, document: &mut Node, earlier: Option<&Node>) -> Option<()> {
         let Value::Map(map) = &mut document.value else {
             return Some(());
@@ -97,7 +98,7 @@ impl<'a> Extends<'a> {
                 (base, file)
             }
         };
-        let file_services = file.map(|file| self.services(&item, file));
+        let file_services = file.map(|file| self.services_of_file(&item, file));
         let base_service = match &file_services {
             None => self.find(&base, scope, trail),
             Some(maps) => self.find(&base, &maps.as_deref()?.iter().rev().collect(), trail),
@@ -106,12 +107,14 @@ impl<'a> Extends<'a> {
             item.error(format_args!("service {base:?} does not exist or is invalid"));
             return None;
         };
+        // The copy of the base counts towards the limit on the number of YAML values.
         if let Err(problem) = self.context.budget.spend(base_service.count()) {
             item.error(problem);
             return None;
         }
         let mut path = vec!["services".to_owned(), name.to_owned()];
         let position = service.position.clone();
+        // `extends` follows the merge rules of `docker compose`, also in a stack.
         let merged = merge(base_service, own, &mut path, Dialect::Compose);
         Some(Node { position, ..merged })
     }
@@ -121,8 +124,7 @@ impl<'a> Extends<'a> {
         self.resolve_service(name, service, scope, trail)
     }
 
-    /// The services of another file, one map for each document.
-    fn services(&self, item: &Item, file: &str) -> Option<Rc<Vec<Map>>> {
+    fn services_of_file(&self, item: &Item, file: &str) -> Option<Rc<Vec<Map>>> {
         let path = self.context.resolve(&item.node.position.file, file);
         if let Some(cached) = self.services_by_file.borrow().get(&path) {
             return Some(cached.clone());

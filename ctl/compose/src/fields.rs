@@ -11,13 +11,12 @@ use types::text::Value as Parsed;
 use crate::context::Context;
 use crate::node::{Map, Node, Value};
 
-/// Maximum length of a value in a message.
 const QUOTED_BYTES_MAX: usize = 100;
 
 /// Least similarity at which a known key is proposed for an unknown one.
 const SIMILARITY_MIN: f64 = 0.8;
 
-/// A value with the keys that lead to it.
+/// A YAML value. `path` has the keys that lead to it, such as `services.web.ports.0`, for messages.
 #[derive(Clone)]
 pub(crate) struct Item<'a> {
     pub(crate) node: &'a Node,
@@ -72,7 +71,7 @@ impl<'a> Item<'a> {
         self.check(text, parse(text))
     }
 
-    /// Reports the error of a parser.
+    /// Returns the value that was parsed from `text`, or else reports the error of the parser.
     pub(crate) fn check<T, E: Display>(&self, text: &str, result: Result<T, E>) -> Option<T> {
         let report = |error| self.error(format_args!("invalid value {}: {error}", quoted(text)));
         result.map_err(report).ok()
@@ -94,7 +93,6 @@ impl<'a> Item<'a> {
         self.parse(flag)
     }
 
-    /// The items of a list.
     pub(crate) fn items(&self) -> Vec<Item<'a>> {
         match &self.node.value {
             Value::List(items) => {
@@ -112,7 +110,6 @@ impl<'a> Item<'a> {
         if self.node.text().is_some() { vec![self.clone()] } else { self.items() }
     }
 
-    /// The values of a map with their keys.
     pub(crate) fn entries(&self) -> Vec<(&'a str, Item<'a>)> {
         let Some(map) = self.node.map() else {
             self.error("it must be a map with keys and values");
@@ -141,12 +138,11 @@ impl<'a> Item<'a> {
             let texts = items.iter().filter_map(Item::text);
             return texts.map(split).collect();
         }
-        let value = |item: &Item| match item.node.value {
-            Value::Null => Some(None),
-            _ => item.text().map(|text| Some(text.to_owned())),
-        };
-        let entries = self.entries().into_iter();
-        entries.filter_map(|(key, item)| Some((key.to_owned(), value(&item)?))).collect()
+        let pairs = self.entries().into_iter().filter_map(|(key, item)| match item.node.value {
+            Value::Null => Some((key.to_owned(), None)),
+            _ => Some((key.to_owned(), Some(item.text()?.to_owned()))),
+        });
+        pairs.collect()
     }
 }
 
@@ -203,13 +199,13 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// Like [`Self::requested`], but also `None` for `usual` values, which select the default.
+    /// Like [`Self::requested`], but also `None` for `usual` values, which mean the default anyway.
     fn unusual(&mut self, key: &'static str, usual: &[&str]) -> Option<Item<'a>> {
         let item = self.requested(key);
         item.filter(|item| item.node.text().is_none_or(|text| !usual.contains(&text)))
     }
 
-    /// Reports a key without effect as an error, if its value would change something.
+    /// Reports an error with the advice `instead` if the key has a value that is not `usual`.
     pub(crate) fn unsupported(&mut self, key: &'static str, usual: &[&str], instead: &str) {
         if let Some(item) = self.unusual(key, usual) {
             item.unsupported(instead);
@@ -231,6 +227,7 @@ impl<'a> Fields<'a> {
         item
     }
 
+    /// The text of a key; empty if it is absent or invalid.
     pub(crate) fn text(&mut self, key: &'static str) -> String {
         let item = self.get(key);
         item.and_then(|item| item.text()).unwrap_or_default().to_owned()
@@ -264,7 +261,7 @@ impl<'a> Fields<'a> {
         self.get(key)?.flag()
     }
 
-    /// One of `choices`, in any case. An exact match wins, because `z` and `Z` are both choices.
+    /// One of `choices`, in any case. An exact match wins, because SELinux has both `z` and `Z`.
     pub(crate) fn choice(
         &mut self,
         key: &'static str,
@@ -278,7 +275,6 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// The items of a list, or a single text.
     pub(crate) fn items(&mut self, key: &'static str) -> Vec<Item<'a>> {
         self.get(key).map_or_else(Vec::new, |item| item.items_or_text())
     }
@@ -295,7 +291,7 @@ impl<'a> Fields<'a> {
         pairs.map(|(key, value)| (key, value.unwrap_or_default())).collect()
     }
 
-    /// Reports all keys that were not accessed.
+    /// Reports all keys that were not accessed, except for extensions, which start with `x-`.
     pub(crate) fn finish(self) {
         let unknown = self.map.iter().filter(|(key, _)| !self.known.contains(&key.as_str()));
         for (key, node) in unknown.filter(|(key, _)| !key.starts_with("x-")) {
@@ -303,8 +299,8 @@ impl<'a> Fields<'a> {
             let by_similarity = |a: &&&str, b: &&&str| {
                 strsim::jaro_winkler(a, key).total_cmp(&strsim::jaro_winkler(b, key))
             };
-            let known = self.known.iter().filter(similar).max_by(by_similarity);
-            let hint = match (label_for(key), known) {
+            let closest = self.known.iter().filter(similar).max_by(by_similarity);
+            let hint = match (label_for(key), closest) {
                 (Some(label), _) => format!(": use the label {label} in deploy.labels"),
                 (None, Some(known)) => format!(": did you mean {known:?}?"),
                 (None, None) => String::new(),

@@ -27,10 +27,12 @@ const OVERRIDE_NAMES: [&str; 4] = [
 
 const FILES_VARIABLE: &str = "COMPOSE_FILE";
 
-/// Files that include each other can be this deep.
+const STDIN: &str = "-";
+
+/// Maximum depth of files that include other files.
 const INCLUDES_MAX: usize = 16;
 
-/// Documents of files that are merged in this order.
+/// The YAML documents of some files, in the order in which they are merged.
 pub(crate) struct Documents {
     /// Directory at which relative paths start.
     pub(crate) directory: PathBuf,
@@ -57,16 +59,16 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
         input.files.clone()
     };
     let path = |name: &String| match name.as_str() {
-        "-" => PathBuf::from("-"),
+        STDIN => PathBuf::from(STDIN),
         name => input.directory.join(name),
     };
     let paths =
         if names.is_empty() { search(context, &start)? } else { names.iter().map(path).collect() };
-    let first_file = paths.first().filter(|path| path.as_os_str() != "-");
-    let directory = first_file
-        .and_then(|first_file| first_file.parent())
-        .filter(|_| input.project_directory.is_none())
-        .unwrap_or(&start);
+    let first_file = paths.first().filter(|path| path.as_os_str() != STDIN);
+    let directory = match first_file.and_then(|first_file| first_file.parent()) {
+        Some(parent) if input.project_directory.is_none() => parent,
+        _ => start.as_path(),
+    };
     let has_read_dotenv = dotenv_lists_files && directory == start;
     if env_files.is_empty() && !has_read_dotenv {
         let paths = context.env_files_in(directory);
@@ -81,7 +83,6 @@ pub(crate) fn project_directory(input: &Input) -> Option<PathBuf> {
     Some(normalize(&input.directory.join(directory)))
 }
 
-/// The files that the user selects instead of `.env`.
 fn given_env_files(context: &Context) -> Vec<PathBuf> {
     let input = context.input;
     let names = if input.env_files.is_empty() {
@@ -109,10 +110,10 @@ fn lists_files(context: &Context, directory: &Path) -> bool {
     found.is_ok_and(|found| !found.is_empty())
 }
 
-/// The files with the usual names.
+/// Finds the main file and its override file by their usual names, in `start` or above it.
 fn search(context: &Context, start: &Path) -> Option<Vec<PathBuf>> {
     let input = context.input;
-    // A deployment must not change the stack of a parent directory by accident.
+    // A stack only searches `start`, so that it never deploys a parent's files by accident.
     let (levels, flag) = match input.dialect {
         Dialect::Stack => (1, "-c"),
         Dialect::Compose => (usize::MAX, "-f"),
@@ -134,7 +135,7 @@ fn search(context: &Context, start: &Path) -> Option<Vec<PathBuf>> {
     None
 }
 
-/// Parses files. Relative paths in all of them start at the directory, by default that of the first one.
+/// Parses files. Their relative paths start at `directory`, by default that of the first file.
 pub(crate) fn parse(
     context: &Context,
     paths: &[PathBuf],
@@ -143,14 +144,14 @@ pub(crate) fn parse(
     let first = paths.first()?;
     let working_directory = &context.input.directory;
     let directory = directory.unwrap_or_else(|| {
-        if first.as_os_str() == "-" {
+        if first.as_os_str() == STDIN {
             working_directory.clone()
         } else {
             first.parent().unwrap_or(working_directory).to_owned()
         }
     });
     let mut nodes = vec![];
-    let mut is_complete = true;
+    let mut are_all_valid = true;
     for path in paths {
         // Messages name the file relative to the working directory, as the user would write it.
         let name = path.strip_prefix(working_directory).unwrap_or(path).display().to_string();
@@ -158,35 +159,35 @@ pub(crate) fn parse(
             Ok(text) => text,
             Err(error) => {
                 context.file_error(&name, error);
-                is_complete = false;
+                are_all_valid = false;
                 continue;
             }
         };
         let directory = directory.clone();
         let file = Arc::new(File { name, directory });
         let documents = yaml::documents(&text, &file, &context.budget, &context.problems);
-        is_complete &= documents.is_some();
+        are_all_valid &= documents.is_some();
         let documents: Vec<Node> = documents
             .unwrap_or_default()
             .into_iter()
             .filter(|document| !matches!(document.value, Value::Null))
             .collect();
-        if documents.is_empty() && is_complete {
+        if documents.is_empty() && are_all_valid {
             context.file_error(&file.name, "the file is empty: it must contain services");
-            is_complete = false;
+            are_all_valid = false;
         }
         nodes.extend(documents);
     }
-    is_complete.then_some(Documents { directory, nodes })
+    are_all_valid.then_some(Documents { directory, nodes })
 }
 
 impl Documents {
     /// The name of the project in the last file that has one.
     pub(crate) fn name(&self, context: &Context) -> Option<String> {
         let mut names = self.nodes.iter().rev().filter_map(|node| node.get("name")?.text());
-        let value = |name: &str| context.variable(name);
+        let lookup = |name: &str| context.variable(name);
         // An error is dropped here, because `merge` interpolates the name again and reports it.
-        names.next().and_then(|name| interpolate(name, &value, &mut |_| {}).ok())
+        names.next().and_then(|name| interpolate(name, &lookup, &mut |_| {}).ok())
     }
 
     /// The services of each document, with their variables replaced.
@@ -231,35 +232,35 @@ impl Documents {
     }
 }
 
-/// Replaces the variables in all values that can have an effect.
+/// Replaces the variables in all values, except below the extension keys (`x-…`) of the top level.
 fn replace_variables(context: &Context, variables: &Variables, document: &mut Node) {
     if context.input.keeps_variables {
         return;
     }
-    let value = |name: &str| context.variable_or(name, variables);
+    let lookup = |name: &str| context.variable_or(name, variables);
     let Value::Map(map) = &mut document.value else {
         return;
     };
     for (key, node) in map.iter_mut().filter(|(key, _)| !key.starts_with("x-")) {
-        replace(context, &value, node, &mut vec![key.clone()]);
+        replace_in_node(context, &lookup, node, &mut vec![key.clone()]);
     }
 }
 
-fn replace(
+fn replace_in_node(
     context: &Context,
-    value: &dyn Fn(&str) -> Option<String>,
+    lookup: &dyn Fn(&str) -> Option<String>,
     node: &mut Node,
     path: &mut Vec<String>,
 ) {
-    let Node { position, value: content, .. } = node;
-    match content {
+    let Node { position, value, .. } = node;
+    match value {
         Value::Text(text) if text.contains('$') => {
             let mut missing = |name: &str| {
                 let message =
                     format!("variable {name} is not set: it is replaced by an empty text");
                 context.problems.warning(position, &path.join("."), message);
             };
-            let replaced = interpolate(text, value, &mut missing).and_then(|replaced| {
+            let replaced = interpolate(text, lookup, &mut missing).and_then(|replaced| {
                 let values = replaced.len() / yaml::TEXT_BYTES_PER_VALUE;
                 context.budget.spend(values).map(|()| replaced)
             });
@@ -272,14 +273,14 @@ fn replace(
         Value::List(items) => {
             for (index, item) in items.iter_mut().enumerate() {
                 path.push(index.to_string());
-                replace(context, value, item, path);
+                replace_in_node(context, lookup, item, path);
                 path.pop();
             }
         }
         Value::Map(map) => {
             for (key, node) in map {
                 path.push(key.clone());
-                replace(context, value, node, path);
+                replace_in_node(context, lookup, node, path);
                 path.pop();
             }
         }

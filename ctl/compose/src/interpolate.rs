@@ -3,17 +3,17 @@
 /// Maximum depth of defaults within defaults.
 const DEPTH_MAX: usize = 16;
 
-/// Maximum length of the result, in bytes. It exceeds the size limit of a config.
+/// Maximum length of the result, in bytes. The largest config that a file can define inline fits.
 const BYTES_MAX: usize = 1 << 20;
 
 /// Replaces the variables of a text. `missing` receives the names of those without value and default.
 pub(crate) fn interpolate(
     text: &str,
-    value: &dyn Fn(&str) -> Option<String>,
+    lookup: &dyn Fn(&str) -> Option<String>,
     missing: &mut dyn FnMut(&str),
 ) -> Result<String, String> {
     let mut template =
-        Template { rest: text, value, missing, output: String::with_capacity(text.len()) };
+        Template { rest: text, lookup, missing, output: String::with_capacity(text.len()) };
     let is_used = true;
     template.expand(is_used, 0)?;
     Ok(template.output)
@@ -21,7 +21,7 @@ pub(crate) fn interpolate(
 
 struct Template<'t> {
     rest: &'t str,
-    value: &'t dyn Fn(&str) -> Option<String>,
+    lookup: &'t dyn Fn(&str) -> Option<String>,
     missing: &'t mut dyn FnMut(&str),
     output: String,
 }
@@ -86,7 +86,7 @@ impl<'t> Template<'t> {
         // With a colon before the operator, an empty variable counts as unset.
         let after_colon = self.rest.strip_prefix(':');
         let operator = after_colon.unwrap_or(self.rest);
-        let value = if is_used { (self.value)(name) } else { None };
+        let value = if is_used { (self.lookup)(name) } else { None };
         let value = value.filter(|value| after_colon.is_none() || !value.is_empty());
         self.rest = operator.get(1..).unwrap_or_default();
         match operator.as_bytes().first() {
@@ -125,7 +125,7 @@ impl<'t> Template<'t> {
         if !is_used {
             return Ok(());
         }
-        let value = (self.value)(name);
+        let value = (self.lookup)(name);
         if value.is_none() {
             (self.missing)(name);
         }
@@ -151,13 +151,13 @@ mod tests {
 
     /// The interpolated text, followed by the names of the variables that were reported as missing.
     fn outcome(text: &str) -> Result<String, String> {
-        let value = |name: &str| match name {
+        let lookup = |name: &str| match name {
             "V" => Some("1.2".to_owned()),
             "EMPTY" => Some(String::new()),
             _ => None,
         };
         let mut unset = String::new();
-        let result = interpolate(text, &value, &mut |name| unset.push_str(name))?;
+        let result = interpolate(text, &lookup, &mut |name| unset.push_str(name))?;
         Ok(result + &unset)
     }
 
@@ -176,6 +176,7 @@ mod tests {
             ("${V:?must}", "1.2"),
             ("${NO:-{{.Node.Hostname}}}!", "{{.Node.Hostname}}!"),
             ("${V:-{{.Node.Hostname}}}!", "1.2!"),
+            // The text becomes empty, and `outcome` appends the missing name.
             ("$UNSET", "UNSET"),
             ("^/old/(.*)$", "^/old/(.*)$"),
             ("$1 $(date) $ $2y$05$V", "$1 $(date) $ $2y$051.2"),

@@ -1,11 +1,11 @@
 //! Reads compose files into a typed, checked [`Project`], or returns all errors with positions.
 //!
-//! The crate has no I/O of its own: a [`Source`] gives it files and variables. A file passes these steps:
+//! The crate has no I/O: a [`Source`] gives it files and variables. A file passes these steps:
 //!
 //! 1. `yaml` parses it to nodes with positions, within limits.
 //! 2. `files` replaces variables, adds included and extended files, and merges all of them.
 //! 3. `project` reads the typed values. `fields` reports those that do not fit, and unknown keys.
-//! 4. `stack` converts the project to the objects of a cluster, `containers` to those of a single node.
+//! 4. `stack` converts the project to objects of a cluster, `containers` to those of one machine.
 
 mod attachments;
 mod build;

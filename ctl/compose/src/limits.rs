@@ -21,7 +21,7 @@ pub(crate) fn of_deploy(fields: &mut Fields) -> (ResourceRequirements, Vec<Devic
         let amounts = &mut resources.limits;
         amounts.nano_cpus = limits.parse("cpus", nano_cpus).unwrap_or_default();
         amounts.memory_bytes = limits.bytes("memory").unwrap_or_default();
-        amounts.pids = limits.parse("pids", limit).unwrap_or_default();
+        amounts.pids = limits.parse("pids", count_or_unlimited).unwrap_or_default();
         limits.finish();
     }
     if let Some(mut reserved) = section.get("reservations").and_then(|item| item.fields()) {
@@ -50,33 +50,34 @@ fn generic_resource(item: &Item) -> Option<(String, u64)> {
 }
 
 /// Parses a count. Compose files write -1 for unlimited, which is 0 in a spec.
-fn limit(text: &str) -> Result<u64, String> {
+fn count_or_unlimited(text: &str) -> Result<u64, String> {
     match text {
         "-1" => Ok(0),
         text => syntax::count(text),
     }
 }
 
-/// Applies the keys that single containers have, such as `mem_limit`.
+/// Applies the keys outside of `deploy`, such as `mem_limit`, after those of `deploy.resources`.
 pub(crate) fn of_container(fields: &mut Fields, resources: &mut ResourceRequirements) {
     let cpus = fields.parse("cpus", nano_cpus);
     let period = fields.number("cpu_period").filter(|period| *period > 0);
-    let quota = fields.parse("cpu_quota", limit).filter(|quota| *quota > 0);
-    let quota = quota.map(|quota| {
+    let quota = fields.parse("cpu_quota", count_or_unlimited).filter(|quota| *quota > 0);
+    // The quota is the CPU time in each period, so their ratio is a number of CPUs.
+    let quota_cpus = quota.map(|quota| {
         let nanos = u128::from(quota) * 1_000_000_000;
         let period = period.unwrap_or(CPU_PERIOD_DEFAULT);
         u64::try_from(nanos / u128::from(period)).unwrap_or(u64::MAX)
     });
-    if cpus.zip(quota).is_some_and(|(cpus, quota)| cpus != quota) {
+    if cpus.zip(quota_cpus).is_some_and(|(cpus, quota_cpus)| cpus != quota_cpus) {
         let message = "\"cpus\" and \"cpu_quota\" set different limits: remove one of them";
         fields.item.error(message);
     }
     let memory = fields.bytes("mem_limit");
     let reservation = fields.bytes("mem_reservation");
-    let pids = fields.parse("pids_limit", limit);
+    let pids = fields.parse("pids_limit", count_or_unlimited);
     let limits = &mut resources.limits;
     let reserved = &mut resources.reservations.memory_bytes;
-    set_and_compare(fields, "cpus", "limits.cpus", &mut limits.nano_cpus, cpus.or(quota));
+    set_and_compare(fields, "cpus", "limits.cpus", &mut limits.nano_cpus, cpus.or(quota_cpus));
     set_and_compare(fields, "mem_limit", "limits.memory", &mut limits.memory_bytes, memory);
     set_and_compare(fields, "pids_limit", "limits.pids", &mut limits.pids, pids);
     set_and_compare(fields, "mem_reservation", "reservations.memory", reserved, reservation);
@@ -117,7 +118,8 @@ fn read_block_io(mut block_io: Fields, resources: &mut ResourceRequirements) {
     block_io.finish();
 }
 
-/// Stores the value of `key`. Reports an error if `deploy_key` has already set a different value.
+/// Stores the `new_value` of `key` in `value`, which is zero unless `deploy_key` has set it. It is
+/// an error if both keys are set and differ.
 fn set_and_compare<T: Copy + Default + PartialEq + Display>(
     fields: &Fields,
     key: &str,
@@ -134,7 +136,8 @@ fn set_and_compare<T: Copy + Default + PartialEq + Display>(
     *value = new_value;
 }
 
-/// Converts `memswap_limit`, the sum of memory and swap, to swap alone. -1 is unlimited, 0 unset.
+/// Converts `memswap_limit`, the sum of memory and swap, to swap alone. -1 stays, and means
+/// unlimited; 0 means that the key is not set.
 fn swap(item: &Item, memory_bytes: u64) -> Option<i64> {
     if item.node.text() == Some("-1") {
         return Some(-1);

@@ -1,4 +1,4 @@
-//! The keys of a service that only containers of a single node have.
+//! The keys of a service that only apply to local containers, which run without a swarm.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -24,7 +24,6 @@ pub(crate) struct Local {
     pub(crate) network_of: Option<String>,
     pub(crate) pid_of: Option<String>,
     pub(crate) ipc_of: Option<String>,
-    /// Links to containers outside of the project.
     pub(crate) external_links: Vec<String>,
     /// Driver of anonymous volumes; empty for the default.
     pub(crate) volume_driver: String,
@@ -34,6 +33,7 @@ impl Local {
     /// Whether the container is on the networks of the project.
     pub(crate) fn has_networks(&self) -> bool {
         let mode = &self.spec.network_mode;
+        // `Listed` is the mode without the key `network_mode`: the key `networks` applies.
         let is_default = matches!(mode, NetworkMode::Named(name) if name == "default");
         self.network_of.is_none() && (*mode == NetworkMode::Listed || is_default)
     }
@@ -87,6 +87,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         cgroup_parent: fields.text("cgroup_parent"),
         storage_bytes: storage_bytes(fields),
         annotations: fields.labels("annotations"),
+        // The default has empty lists, so that no paths are masked or read-only.
         system_paths: fields
             .texts("security_opt")
             .iter()
@@ -111,8 +112,8 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
     }
 }
 
-/// Of these settings, a stack only supports three network modes. With any other mode, the service
-/// is on its networks. The module `unsupported` reports all settings without effect.
+/// A stack supports none of the local settings, except for three network modes. With any other
+/// mode, the service is on its `networks`. The module `unsupported` reports the other keys.
 fn of_stack(network_mode: NetworkMode) -> Local {
     let mut local = Local::default();
     if matches!(network_mode, NetworkMode::Host | NetworkMode::Bridge | NetworkMode::None) {
@@ -146,6 +147,7 @@ fn userns_mode(fields: &mut Fields) -> HostMode {
     })
 }
 
+/// The size limit of the writable layer; 0 for none.
 fn storage_bytes(fields: &mut Fields) -> u64 {
     let options = fields.requested("storage_opt");
     let Some(mut options) = options.as_ref().and_then(Item::fields) else {

@@ -17,29 +17,30 @@ use crate::mounts;
 use crate::node::{Map, Node, Tag, Value};
 use crate::source::Dialect;
 
-/// Merges `over` into `base`, the earlier value at the keys of `path`.
-pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dialect) -> Node {
+/// Merges the `later` value into the `earlier` one. `path` has the keys that lead to both.
+pub(crate) fn merge(earlier: Node, later: Node, path: &mut Vec<String>, dialect: Dialect) -> Node {
     let keys: Vec<&str> = path.iter().map(String::as_str).collect();
     let rule = rule(&keys, dialect);
-    if over.tag == Tag::Override || rule == Rule::Replace {
-        return without_tags(over);
+    if later.tag == Tag::Override || rule == Rule::Replace {
+        return without_tags(later);
     }
-    let (base, over) = match rule {
-        Rule::Pairs => (list_to_map(base, pair), list_to_map(over, pair)),
-        Rule::Names => (list_to_map(base, name), list_to_map(over, name)),
-        Rule::Build => (with_context(base), with_context(over)),
-        Rule::Texts => (text_to_list(base), text_to_list(over)),
-        Rule::Hosts if base.map().is_some() && over.map().is_some() => (base, over),
-        Rule::Hosts => (host_list(base), host_list(over)),
+    // Both values can have several notations, so they are converted to the same one first.
+    let (earlier, later) = match rule {
+        Rule::Pairs => (list_to_map(earlier, pair_entry), list_to_map(later, pair_entry)),
+        Rule::Names => (list_to_map(earlier, name_entry), list_to_map(later, name_entry)),
+        Rule::Build => (with_context(earlier), with_context(later)),
+        Rule::Texts => (text_to_list(earlier), text_to_list(later)),
+        Rule::Hosts if earlier.map().is_some() && later.map().is_some() => (earlier, later),
+        Rule::Hosts => (host_list(earlier), host_list(later)),
         Rule::Replace
         | Rule::Append
         | Rule::Ports
         | Rule::Volumes
         | Rule::Devices
-        | Rule::Sources => (base, over),
+        | Rule::Contents => (earlier, later),
     };
-    let Node { position, value, .. } = over;
-    let value = match (base.value, value) {
+    let Node { position, value, .. } = later;
+    let value = match (earlier.value, value) {
         // A key without a value changes nothing.
         (earlier, Value::Null) => earlier,
         (Value::Map(earlier), Value::Map(later)) if !is_other_driver(&keys, &earlier, &later) => {
@@ -69,7 +70,7 @@ fn with_context(node: Node) -> Node {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     Replace,
-    /// Lists grow.
+    /// Later items are appended, unless they repeat an earlier text.
     Append,
     /// A text is a list with one item.
     Texts,
@@ -81,14 +82,14 @@ enum Rule {
     Hosts,
     /// A text is the value of the key `context`.
     Build,
-    /// Items with the same [`crate::ports::merge_key`] replace each other.
+    /// Items that publish the same port replace each other.
     Ports,
     /// Items with the same path in the container replace each other.
     Volumes,
     /// Merged like [`Rule::Volumes`].
     Devices,
     /// Secrets and configs with the same [`content_key`] replace each other.
-    Sources,
+    Contents,
 }
 
 fn rule(path: &[&str], dialect: Dialect) -> Rule {
@@ -112,7 +113,7 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
             ["ports"] => Rule::Ports,
             ["volumes"] => Rule::Volumes,
             ["devices"] => Rule::Devices,
-            ["secrets" | "configs"] => Rule::Sources,
+            ["secrets" | "configs"] => Rule::Contents,
             _ => Rule::Append,
         },
         // In a stack, a later network, volume, secret or config replaces the earlier one whole.
@@ -154,6 +155,7 @@ fn merge_maps(mut earlier: Map, later: Map, path: &mut Vec<String>, dialect: Dia
 }
 
 fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, dialect: Dialect) -> Vec<Node> {
+    // A range of ports is split into single ports, so that a later file can replace one of them.
     let split = |items: Vec<Node>| -> Vec<Node> {
         match rule {
             Rule::Ports => {
@@ -169,7 +171,7 @@ fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, dialect: Dialec
             Rule::Ports => crate::ports::merge_key(&item, dialect),
             Rule::Volumes => mounts::target(&item),
             Rule::Devices => device_path(&item),
-            Rule::Sources => content_key(&item, dialect),
+            Rule::Contents => content_key(&item, dialect),
             _ => item.text().map(str::to_owned),
         };
         // An item without a key gets its unique index instead, so it never replaces another.
@@ -178,7 +180,7 @@ fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, dialect: Dialec
     merged.into_values().collect()
 }
 
-/// The path of a device in the container, which is that of the host by default.
+/// The path in the container of a device `HOST[:CONTAINER][:PERMISSIONS]`; by default the host's.
 fn device_path(item: &Node) -> Option<String> {
     let path = match item.text() {
         Some(text) => {
@@ -193,17 +195,17 @@ fn device_path(item: &Node) -> Option<String> {
 /// Identifies a secret or config: by its target in `docker compose`, if set; else by its source.
 fn content_key(item: &Node, dialect: Dialect) -> Option<String> {
     let text = |key| item.get(key).and_then(Node::text);
-    let target = text("target").filter(|_| dialect == Dialect::Compose);
+    let target = if dialect == Dialect::Compose { text("target") } else { None };
     let name = item.text().or(target).or_else(|| text("source"));
     name.map(str::to_owned)
 }
 
-fn list_to_map(node: Node, entry: fn(&str, &Node) -> (String, Value)) -> Node {
+fn list_to_map(node: Node, entry: fn(&str) -> (String, Value)) -> Node {
     let Node { position, tag, value } = node;
     let value = match value {
         Value::List(items) if items.iter().all(|item| item.text().is_some()) => {
             let entries = items.iter().map(|item| {
-                let (key, value) = entry(item.text().unwrap_or_default(), item);
+                let (key, value) = entry(item.text().unwrap_or_default());
                 (key, Node::new(&item.position, value))
             });
             Value::Map(entries.collect())
@@ -213,14 +215,14 @@ fn list_to_map(node: Node, entry: fn(&str, &Node) -> (String, Value)) -> Node {
     Node { position, tag, value }
 }
 
-fn pair(text: &str, _: &Node) -> (String, Value) {
+fn pair_entry(text: &str) -> (String, Value) {
     match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), Value::Text(value.to_owned())),
         None => (text.to_owned(), Value::Null),
     }
 }
 
-fn name(text: &str, _: &Node) -> (String, Value) {
+fn name_entry(text: &str) -> (String, Value) {
     (text.to_owned(), Value::Null)
 }
 

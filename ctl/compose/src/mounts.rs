@@ -69,6 +69,7 @@ fn without_unknown_options(item: &Item, text: &str) -> String {
     let [source, target, options] = text.split(':').collect::<Vec<_>>()[..] else {
         return text.to_owned();
     };
+    // An option is known if the parser accepts it for a sample volume or a sample bind mount.
     let is_known = |option: &&str| {
         let texts = ["name", "/path"].map(|source| format!("{source}:/path:{option}"));
         texts.iter().any(|text| syntax::volume::volume(text).is_ok())
@@ -121,13 +122,13 @@ fn long_syntax(item: &Item) -> Option<Mount> {
     };
     // This key is accepted and ignored, because it only has an effect on macOS.
     fields.text("consistency");
-    options(&mut fields, &mut mount);
+    read_options(&mut fields, &mut mount);
     fields.finish();
     Some(mount)
 }
 
 /// Reads the section with the options of the mount's type, and rejects those of other types.
-fn options(fields: &mut Fields, mount: &mut Mount) {
+fn read_options(fields: &mut Fields, mount: &mut Mount) {
     for (key, kind) in [
         ("bind", MountKind::Bind),
         ("volume", MountKind::Volume),
@@ -145,7 +146,7 @@ fn options(fields: &mut Fields, mount: &mut Mount) {
             continue;
         };
         match kind {
-            MountKind::Bind => bind(&mut options, mount),
+            MountKind::Bind => read_bind_options(&mut options, mount),
             MountKind::Volume => {
                 mount.volume.no_copy = options.flag("nocopy").unwrap_or_default();
                 mount.volume.subpath = options.text("subpath");
@@ -162,7 +163,7 @@ fn options(fields: &mut Fields, mount: &mut Mount) {
     }
 }
 
-fn bind(options: &mut Fields, mount: &mut Mount) {
+fn read_bind_options(options: &mut Fields, mount: &mut Mount) {
     let propagations = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
     let propagation = options.choice("propagation", &propagations);
     mount.bind.propagation = match propagation {
@@ -231,11 +232,9 @@ mod tests {
         for (text, expected) in [("0440", 0o440), ("0o440", 0o440), ("0", 0), ("288", 0o440)] {
             assert_eq!(parse_mode(text), Ok(expected), "{text}");
         }
-        for (text, words) in
-            [("0888", "such as 0440"), ("rw", "such as 0440"), ("", "such as 0440")]
-        {
+        for text in ["0888", "rw", ""] {
             let problem = parse_mode(text).unwrap_err();
-            assert!(problem.contains(words), "{text}: {problem}");
+            assert!(problem.contains("such as 0440"), "{text}: {problem}");
         }
     }
 }

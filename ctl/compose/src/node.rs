@@ -1,10 +1,10 @@
-//! Values of a file with their positions.
+//! The tree of a YAML file: each [`Node`] is a value with its position in the file.
 
 use indexmap::IndexMap;
 
 use crate::problem::Position;
 
-/// A value, and the position of its key or, in a list, of itself.
+/// A YAML value. In a map, its position is that of its key.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) position: Position,
@@ -12,13 +12,12 @@ pub(crate) struct Node {
     pub(crate) value: Value,
 }
 
-/// Keys with their values, in the order of the file.
 pub(crate) type Map = IndexMap<String, Node>;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Null,
-    /// A text, a number or a boolean, as written. The key decides which one it is.
+    /// A text, a number or a boolean, as written. The code that reads its key decides the type.
     Text(String),
     List(Vec<Node>),
     Map(Map),
@@ -54,12 +53,11 @@ impl Node {
         }
     }
 
-    /// The value of a key, if this is a map that has it.
     pub(crate) fn get(&self, key: &str) -> Option<&Node> {
         self.map()?.get(key)
     }
 
-    /// The cost of this tree in a `yaml::Budget`: one for each value, and more for long texts.
+    /// The size of this tree for the limit on input: one for each value, and more for long texts.
     pub(crate) fn count(&self) -> usize {
         1 + match &self.value {
             Value::Null => 0,

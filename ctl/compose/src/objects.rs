@@ -13,9 +13,8 @@ use crate::source::Dialect;
 pub(crate) struct Object<T> {
     /// Its key in the files.
     pub(crate) key: String,
-    /// Its name, if the files set one.
     pub(crate) name: Option<String>,
-    /// `None` if it exists outside of the application.
+    /// `None` if it is external: it exists already, and the application only uses it.
     pub(crate) spec: Option<T>,
 }
 
@@ -29,13 +28,13 @@ pub(crate) struct Volume {
 #[derive(Clone, Debug)]
 pub(crate) struct Content {
     pub(crate) spec: ContentSpec,
-    /// `None` if a driver provides it, if `path` is a directory, or if the input skips contents.
+    /// `None` if a driver provides it, if `path` is a directory, or if the command needs no data.
     pub(crate) data: Option<SecretBytes>,
     /// The file that contains it.
     pub(crate) path: Option<String>,
 }
 
-/// A network spec whose driver depends on where it is created, if the files do not set it.
+/// A network. If the files set no `driver`, it is an overlay in a swarm, and a bridge locally.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Network {
     pub(crate) spec: NetworkSpec,
@@ -72,7 +71,7 @@ pub(crate) fn objects<'a, T>(
     objects.collect()
 }
 
-/// Whether an object is external, and its name, which can also be in `external`.
+/// Returns whether an object is external, and its name: `name`, or else `external.name`, or empty.
 fn external(fields: &mut Fields, name: String) -> (bool, String) {
     let Some(item) = fields.get("external") else {
         return (false, name);
@@ -110,15 +109,7 @@ pub(crate) fn network(fields: &mut Fields) -> Network {
         let message = format!("driver option encrypted: {other:?} must be true or false");
         fields.item.error(message);
     }
-    // `default` is valid, and means the same as no driver.
-    let driver = fields.parse("driver", |text| {
-        let mut drivers = NetworkDriver::ALL.into_iter();
-        let found = drivers.find(|driver| driver.to_string() == text);
-        found
-            .map(Some)
-            .or((text == "default").then_some(None))
-            .ok_or("use overlay, bridge, macvlan or ipvlan")
-    });
+    let driver = fields.parse("driver", network_driver).flatten();
     let spec = NetworkSpec {
         labels: fields.labels("labels"),
         options,
@@ -130,8 +121,15 @@ pub(crate) fn network(fields: &mut Fields) -> Network {
         pools: fields.get("ipam").map_or_else(Vec::new, |item| pools(&item)),
         ..NetworkSpec::default()
     };
-    let driver = driver.flatten();
     Network { spec, driver }
+}
+
+/// Parses the name of a driver. `default` is valid, and means the same as no driver.
+fn network_driver(text: &str) -> Result<Option<NetworkDriver>, &'static str> {
+    match NetworkDriver::ALL.into_iter().find(|driver| driver.to_string() == text) {
+        None if text != "default" => Err("use overlay, bridge, macvlan or ipvlan"),
+        driver => Ok(driver),
+    }
 }
 
 fn pools(item: &Item) -> Vec<AddressPool> {
@@ -196,8 +194,8 @@ pub(crate) fn config(fields: &mut Fields) -> Content {
 /// `driver`, it has none of them.
 fn content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -> Content {
     let sources = ["file", "environment", "content"].map(|key| fields.get(key));
-    let needs_source = driver.is_none();
-    if sources.iter().flatten().count() != usize::from(needs_source) {
+    let expected_sources = if driver.is_some() { 0 } else { 1 };
+    if sources.iter().flatten().count() != expected_sources {
         let message =
             "exactly one of \"file\", \"environment\", \"content\" and \"external\" is required";
         fields.item.error(message);

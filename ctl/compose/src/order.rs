@@ -58,7 +58,7 @@ impl Project {
         levels
     }
 
-    /// Services and all that they depend on, in the order in which they start. Without names, all services.
+    /// The named services and all that they depend on, in start order. Without names, all services.
     pub fn with_dependencies(&self, names: &[String]) -> Vec<&Service> {
         let mut order = self.start_order();
         if names.is_empty() {
@@ -67,7 +67,7 @@ impl Project {
         let mut needed: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         for service in order.iter().rev() {
             if needed.contains(service.name.as_str()) {
-                needed.extend(service.local_dependencies());
+                needed.extend(service.all_dependencies());
             }
         }
         order.retain(|service| needed.contains(service.name.as_str()));
@@ -79,24 +79,20 @@ impl Project {
 /// services that can never start, because they are in a cycle or depend on one.
 fn levels(services: &[Service]) -> (Vec<Vec<&Service>>, BTreeMap<&str, &Service>) {
     let names: BTreeSet<&str> = services.iter().map(|service| service.name.as_str()).collect();
-    // Services with the names of those that they wait for.
-    let mut waiting: Vec<(&Service, BTreeSet<&str>)> = vec![];
+    // For each service, by its index, the names of the services that it still waits for.
+    let mut waiting: Vec<BTreeSet<&str>> = vec![];
     let mut dependents: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, service) in services.iter().enumerate() {
         let dependencies: BTreeSet<&str> =
-            service.local_dependencies().filter(|name| names.contains(name)).collect();
+            service.all_dependencies().filter(|name| names.contains(name)).collect();
         for name in &dependencies {
             dependents.entry(name).or_default().push(index);
         }
-        waiting.push((service, dependencies));
+        waiting.push(dependencies);
     }
     let mut levels = vec![];
-    let mut ready: BTreeSet<usize> = waiting
-        .iter()
-        .enumerate()
-        .filter(|(_, (_, names))| names.is_empty())
-        .map(|(index, _)| index)
-        .collect();
+    let mut ready: BTreeSet<usize> =
+        (0..services.len()).filter(|index| waiting[*index].is_empty()).collect();
     let mut started: BTreeSet<usize> = BTreeSet::new();
     while !ready.is_empty() {
         let level: Vec<&Service> = ready.iter().map(|index| &services[*index]).collect();
@@ -104,9 +100,8 @@ fn levels(services: &[Service]) -> (Vec<Vec<&Service>>, BTreeMap<&str, &Service>
         ready.clear();
         for service in &level {
             for index in dependents.get(service.name.as_str()).into_iter().flatten() {
-                let (_, names) = &mut waiting[*index];
-                names.remove(service.name.as_str());
-                if names.is_empty() {
+                waiting[*index].remove(service.name.as_str());
+                if waiting[*index].is_empty() {
                     ready.insert(*index);
                 }
             }
@@ -124,7 +119,8 @@ impl Service {
         [&local.network_of, &local.pid_of, &local.ipc_of].into_iter().filter_map(Option::as_deref)
     }
 
-    /// Names of the services whose containers it refers to. It is replaced whenever they are.
+    /// Names of the services whose namespaces, links or volumes it uses. Its containers are
+    /// replaced whenever theirs are.
     pub fn references(&self) -> impl Iterator<Item = &str> {
         let named = self
             .local
@@ -149,7 +145,7 @@ impl Service {
     }
 
     /// Names of all services that must start before it, also for another reason than `depends_on`.
-    fn local_dependencies(&self) -> impl Iterator<Item = &str> {
+    fn all_dependencies(&self) -> impl Iterator<Item = &str> {
         let explicit = self.dependencies().iter().map(|dependency| dependency.service.as_str());
         explicit.chain(self.references())
     }
@@ -209,7 +205,8 @@ pub(crate) fn check(context: &Context, project: &mut Project) {
             let names: Vec<&str> = circular.keys().copied().collect();
             message += &format!(", so none waits for {}", names.join(", "));
         }
-        reject_unless_stack(service, trail[1], message);
+        let first_dependency = trail[1];
+        reject_unless_stack(service, first_dependency, message);
     }
     let circular: BTreeSet<String> = circular.into_keys().map(str::to_owned).collect();
     for service in &mut project.services {
@@ -226,7 +223,7 @@ fn cycle<'s>(circular: &BTreeMap<&'s str, &'s Service>) -> Option<(&'s Service, 
     let mut trail: Vec<&str> = vec![];
     while !trail.contains(&service.name.as_str()) {
         trail.push(&service.name);
-        let mut waits_for = service.local_dependencies();
+        let mut waits_for = service.all_dependencies();
         service = waits_for.find_map(|name| circular.get(name).copied())?;
     }
     let start = trail.iter().position(|name| *name == service.name)?;

@@ -1,9 +1,9 @@
-//! Positions of objects and their fields, for errors that are found later.
+//! Finds the position in the compose files to which an error refers, such as one from the managers.
 
 use std::fmt;
 
 use crate::node::{Node, Value};
-use crate::objects::Object as Defined;
+use crate::objects;
 use crate::problem::Position;
 use crate::project::Project;
 
@@ -17,7 +17,7 @@ pub enum Object {
 }
 
 impl Object {
-    /// The kind with this name in the plans and problems of managers.
+    /// Parses the name by which the answers of managers refer to a kind.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         match name {
@@ -85,9 +85,8 @@ const FIELDS: &[(&str, &str)] = &[
 ];
 
 impl Project {
-    /// The position of an object of the stack that [`Project::stack`] returns. `field` is the one in
-    /// Docker's JSON that is invalid, and `value` a text in it, such as a port or the name of a secret. Both
-    /// can be empty.
+    /// The position of an object of the stack that [`Project::stack`] returns. `field` is the
+    /// invalid field in Docker's JSON, and `value` a text in it, such as a port. Both can be empty.
     pub fn origin(&self, kind: Object, name: &str, field: &str, value: &str) -> Option<Origin> {
         let (section, key) = match kind {
             Object::Network => ("networks", self.key_of(&self.networks, name)),
@@ -103,13 +102,15 @@ impl Project {
         let mut path = vec![section, key];
         let field = field.strip_prefix("TaskTemplate.").unwrap_or(field);
         let known = FIELDS.iter().find(|(prefix, _)| field.starts_with(prefix));
-        if let Some((_, keys)) = known.filter(|_| kind == Object::Service) {
+        if kind == Object::Service
+            && let Some((_, keys)) = known
+        {
             path.extend(keys.split('.'));
         }
         Some(locate(&self.tree, &path, Some(value).filter(|value| !value.is_empty())))
     }
 
-    fn key_of<'o, T>(&self, objects: &'o [Defined<T>], name: &str) -> Option<&'o str> {
+    fn key_of<'o, T>(&self, objects: &'o [objects::Object<T>], name: &str) -> Option<&'o str> {
         let mut keys = objects.iter().map(|object| object.key.as_str());
         keys.find(|key| self.name_in(objects, key) == name)
     }

@@ -7,7 +7,6 @@ use crate::fields::{Fields, Item};
 use crate::node::{Node, Value};
 use crate::source::Dialect;
 
-/// The ports that a service publishes in a cluster.
 pub(crate) fn of_cluster(fields: &mut Fields) -> Vec<PublishedPort> {
     entries(fields, PublishMode::Ingress).concat()
 }
@@ -25,16 +24,17 @@ pub(crate) fn of_node(fields: &mut Fields) -> (Vec<PublishedPort>, Vec<PortRange
     (ports, ranges)
 }
 
-fn entries(fields: &mut Fields, mode: PublishMode) -> Vec<Vec<PublishedPort>> {
+/// The ports of each entry of the key `ports`. An entry with a range has several.
+fn entries(fields: &mut Fields, default_mode: PublishMode) -> Vec<Vec<PublishedPort>> {
     let items = fields.get("ports").map_or_else(Vec::new, |item| item.items());
-    items.iter().map(|item| ports(item, mode)).collect()
+    items.iter().map(|item| ports(item, default_mode)).collect()
 }
 
-/// The ports of an entry: `8080:80`, or a map with `target` and `published`. `mode` is the default.
-fn ports(item: &Item, mode: PublishMode) -> Vec<PublishedPort> {
+/// The ports of an entry: `8080:80`, or a map with `target` and `published`.
+fn ports(item: &Item, default_mode: PublishMode) -> Vec<PublishedPort> {
     if item.node.map().is_none() {
         let ports = item.parse(syntax::port::ports).unwrap_or_default();
-        let with_mode = |port| PublishedPort { mode, ..port };
+        let with_mode = |port| PublishedPort { mode: default_mode, ..port };
         return ports.into_iter().map(with_mode).collect();
     }
     let Some(mut fields) = item.fields() else {
@@ -45,7 +45,7 @@ fn ports(item: &Item, mode: PublishMode) -> Vec<PublishedPort> {
     let mode = match fields.choice("mode", &["ingress", "host"]) {
         Some("host") => PublishMode::Host,
         Some(_) => PublishMode::Ingress,
-        None => mode,
+        None => default_mode,
     };
     // This key is accepted and ignored, because it is only a hint for other programs.
     fields.text("app_protocol");
@@ -56,10 +56,9 @@ fn ports(item: &Item, mode: PublishMode) -> Vec<PublishedPort> {
         fields.text(key);
     }
     fields.finish();
-    let ports = text.map(|text| item.check(&text, syntax::port::ports(&text)));
+    let ports = text.and_then(|text| item.check(&text, syntax::port::ports(&text)));
     let with_settings = |port| PublishedPort { host_ip: address, name: name.clone(), mode, ..port };
-    let ports = ports.flatten().unwrap_or_default();
-    ports.into_iter().map(with_settings).collect()
+    ports.unwrap_or_default().into_iter().map(with_settings).collect()
 }
 
 /// Writes an entry in long syntax as `PUBLISHED:TARGET/PROTOCOL`, so that one parser serves both.
@@ -73,10 +72,9 @@ fn to_short_syntax(node: &Node) -> Option<String> {
 
 /// Replaces a range by its ports, so that a later file can change one of them.
 pub(crate) fn separate(node: Node, dialect: Dialect) -> Vec<Node> {
-    let ports = node.text().map(syntax::port::ports);
-    let Some(Ok(ports)) = ports.filter(|ports| ports.as_ref().is_ok_and(|all| all.len() > 1))
-    else {
-        return vec![node];
+    let ports = match node.text().map(syntax::port::ports) {
+        Some(Ok(ports)) if ports.len() > 1 => ports,
+        _ => return vec![node],
     };
     // For `8000-8010:80`, a local container takes one free host port, so the range stays whole.
     if dialect == Dialect::Compose && PortRange::of(&ports).is_some() {
@@ -104,6 +102,7 @@ pub(crate) fn merge_key(node: &Node, dialect: Dialect) -> Option<String> {
     let published = port.published_port;
     let protocol = port.protocol;
     match dialect {
+        // Without a published port, which is 0 then, the target identifies the entry.
         Dialect::Stack if published == 0 => Some(format!(":{}/{protocol}", port.target_port)),
         Dialect::Stack => Some(format!("{published}/{protocol}")),
         Dialect::Compose => {

@@ -18,13 +18,12 @@ enum Meaning {
 }
 
 impl Project {
-    /// The merged files in YAML, which can be read again. Variables are replaced, unless the input keeps
-    /// them.
+    /// The merged files as one YAML file, which describes the same project when it is loaded.
     pub fn to_yaml(&self) -> String {
         let mut text = String::new();
         write(&mut text, &self.tree, 0, Meaning::AsItLooks);
         let text = text.trim_start_matches('\n').to_owned() + "\n";
-        // After interpolation, each `$` is literal, and must be escaped to be read again.
+        // If the variables were replaced, each `$` is literal, and must be escaped.
         if self.has_variables { text } else { text.replace('$', "$$") }
     }
 }
@@ -69,7 +68,7 @@ fn start_line(text: &mut String, indent: usize) {
     text.extend(std::iter::repeat_n("  ", indent));
 }
 
-/// A value that every YAML parser reads as the same text, number or boolean.
+/// Quotes a value, unless every YAML parser reads it with the intended meaning without quotes.
 fn scalar(value: &str, meaning: Meaning) -> String {
     let is_number = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit());
     let is_flag = matches!(value, "true" | "false");

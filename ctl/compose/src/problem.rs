@@ -8,7 +8,6 @@ use std::sync::Arc;
 /// Maximum number of problems in a report. More would only hide the first ones.
 const PROBLEMS_MAX: usize = 1000;
 
-/// A file of an application.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct File {
     /// Name as given by the user.
@@ -17,7 +16,6 @@ pub(crate) struct File {
     pub(crate) directory: PathBuf,
 }
 
-/// A position in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
     pub(crate) file: Arc<File>,
@@ -28,12 +26,10 @@ pub struct Position {
 }
 
 impl Position {
-    /// Name of the file as given by the user.
     pub fn file(&self) -> &str {
         &self.file.name
     }
 
-    /// Line number from 1; 0 for the whole file.
     pub fn line(&self) -> u32 {
         self.line
     }
@@ -48,7 +44,6 @@ impl fmt::Display for Position {
     }
 }
 
-/// An error or a warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     pub position: Position,
@@ -84,7 +79,6 @@ impl fmt::Display for Errors {
     }
 }
 
-/// The problems that were found so far.
 #[derive(Debug, Default)]
 pub(crate) struct Problems {
     errors: RefCell<Vec<Problem>>,
@@ -92,7 +86,7 @@ pub(crate) struct Problems {
     /// Keys or whole paths that the user has passed to `--ignore`.
     ignored: Vec<String>,
     /// Position and path of values whose interpolation failed. Their other errors are suppressed.
-    uninterpolated: RefCell<Vec<(Position, String)>>,
+    unresolved: RefCell<Vec<(Position, String)>>,
 }
 
 impl Problems {
@@ -102,17 +96,17 @@ impl Problems {
 
     pub(crate) fn error(&self, position: &Position, path: &str, message: impl fmt::Display) {
         let is_here = |(at, keys): &(Position, String)| at == position && keys == path;
-        if !self.uninterpolated.borrow().iter().any(is_here) {
+        if !self.unresolved.borrow().iter().any(is_here) {
             add(&self.errors, position, path, message);
         }
     }
 
-    /// Reports a value whose variables cannot be replaced.
+    /// Reports a value whose interpolation has failed, and suppresses its later errors.
     pub(crate) fn unresolved(&self, position: &Position, path: &str, message: impl fmt::Display) {
         self.error(position, path, message);
-        let mut uninterpolated = self.uninterpolated.borrow_mut();
-        if uninterpolated.len() < PROBLEMS_MAX {
-            uninterpolated.push((position.clone(), path.to_owned()));
+        let mut unresolved = self.unresolved.borrow_mut();
+        if unresolved.len() < PROBLEMS_MAX {
+            unresolved.push((position.clone(), path.to_owned()));
         }
     }
 
@@ -120,13 +114,13 @@ impl Problems {
         add(&self.warnings, position, path, message);
     }
 
-    /// Whether the user ignores the key at a path.
+    /// Whether the user has passed this path, or its last key, to `--ignore`.
     pub(crate) fn is_ignored(&self, path: &str) -> bool {
         let key = path.rsplit('.').next().unwrap_or(path);
         self.ignored.iter().any(|name| name == key || name == path)
     }
 
-    /// Reports a key without effect, unless the user ignores it.
+    /// Reports a key without effect as an error, unless the user has passed it to `--ignore`.
     pub(crate) fn unsupported(&self, position: &Position, path: &str, message: impl fmt::Display) {
         let key = path.rsplit('.').next().unwrap_or(path);
         if !self.is_ignored(path) {
@@ -135,7 +129,6 @@ impl Problems {
         }
     }
 
-    /// Returns the value with the warnings, or all errors.
     pub(crate) fn finish<T>(self, value: T) -> Result<(T, Vec<Problem>), Errors> {
         let mut errors = self.errors.into_inner();
         errors.sort_by(|a, b| {

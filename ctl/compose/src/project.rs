@@ -1,4 +1,4 @@
-//! An application: all of its files, merged and checked.
+//! A project, also called an application: all of its compose files, merged and checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,6 @@ use crate::service::{self, Service};
 use crate::source::{Dialect, Input, Source};
 use crate::{order, origin};
 
-/// An application whose files are valid.
 #[derive(Clone, Debug)]
 pub struct Project {
     /// Set by the user or in the files; otherwise derived from the name of the directory.
@@ -36,7 +35,7 @@ pub struct Project {
     pub(crate) configs: Vec<Object<Content>>,
     /// The merged files.
     pub(crate) tree: Node,
-    /// Whether variables in the merged files are not replaced.
+    /// Whether `tree` still has its `$VARIABLE` references, because the caller has requested that.
     pub(crate) has_variables: bool,
 }
 
@@ -91,10 +90,10 @@ pub fn project_name(input: &Input, source: &dyn Source) -> Option<String> {
     let mut context = Context::new(input, source);
     let paths = files::locate(&mut context)?;
     let documents = files::parse(&context, &paths, files::project_directory(input))?;
-    Some(name(&context, &documents))
+    Some(choose_name(&context, &documents))
 }
 
-fn name(context: &Context, documents: &files::Documents) -> String {
+fn choose_name(context: &Context, documents: &files::Documents) -> String {
     let name = context
         .input
         .name
@@ -108,13 +107,14 @@ fn read(context: &mut Context) -> Option<Project> {
     let paths = files::locate(context)?;
     let documents = files::parse(context, &paths, files::project_directory(context.input))?;
     let directory = documents.directory.clone();
-    let name = name(context, &documents);
+    let name = choose_name(context, &documents);
     if !is_valid_name(&name) {
         let message = "use letters, digits, \"-\" and \"_\", with a letter or digit at the start";
         context.file_error(&format!("project name {name:?}"), message);
     }
     context.set_project_name(&name);
-    let tree = documents.merge(context, &context.variables, &mut paths.clone())?;
+    let mut include_trail = paths.clone();
+    let tree = documents.merge(context, &context.variables, &mut include_trail)?;
     let root = Item { node: &tree, path: String::new(), context };
     let mut root = root.fields()?;
     check_version(&mut root);
@@ -153,12 +153,11 @@ fn read(context: &mut Context) -> Option<Project> {
     Some(project)
 }
 
-/// The services whose profiles are enabled.
 fn services(root: &mut Fields) -> Vec<Service> {
     let entries = root.get("services").map_or_else(Vec::new, |item| item.entries());
     let context = root.item.context;
     let input = context.input;
-    let selected = if input.profiles.is_empty() {
+    let enabled_profiles = if input.profiles.is_empty() {
         context.compose_list("COMPOSE_PROFILES", ",")
     } else {
         input.profiles.clone()
@@ -166,8 +165,10 @@ fn services(root: &mut Fields) -> Vec<Service> {
     let enabled = entries.into_iter().filter(|(name, item)| {
         let fields = item.fields();
         let profiles = fields.map_or_else(Vec::new, |mut fields| fields.texts("profiles"));
-        let is_enabled = |profile| selected.iter().any(|name| name == "*" || name == profile);
-        let is_named = input.services.iter().any(|selected| selected == name);
+        let is_enabled =
+            |profile| enabled_profiles.iter().any(|name| name == "*" || name == profile);
+        // A service that the command names is enabled regardless of its profiles.
+        let is_named = input.services.iter().any(|named| named == name);
         profiles.is_empty() || is_named || profiles.iter().any(is_enabled)
     });
     enabled.filter_map(|(name, item)| service::service(name, &item)).collect()
@@ -184,7 +185,7 @@ fn check_version(root: &mut Fields) {
     });
 }
 
-/// Explains files of version 1, whose services have no section.
+/// Reports services at the top level, where version 1 of the file format had them.
 fn report_misplaced_services(root: &mut Fields) {
     let known = ["version", "name", "services", "networks", "volumes", "secrets", "configs"];
     let entries = root.item.entries().into_iter();

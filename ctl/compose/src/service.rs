@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use types::dependency::{Dependency, DependencyCondition};
+use types::service::ServiceMode;
 use types::{ServiceSpec, TaskSpec};
 
 use crate::attachments::{self, Attachment, ContentUse};
@@ -13,12 +14,10 @@ use crate::local::{self, Local};
 use crate::source::Dialect;
 use crate::{container, deploy, ports, unsupported};
 
-/// A service as its files describe it.
 #[derive(Clone, Debug)]
 pub struct Service {
     /// Its key in the files.
     pub name: String,
-    /// When its image is downloaded before it starts.
     pub pull: Pull,
     /// `None` if the files do not describe how to build its image.
     pub build: Option<Build>,
@@ -26,8 +25,9 @@ pub struct Service {
     pub names_image: bool,
     /// Whether `compose up` shows its output.
     pub is_attached: bool,
-    /// Settings in a cluster, without those that refer to other objects.
+    /// Its spec as a service of a swarm, still without networks, secrets and configs.
     pub(crate) spec: ServiceSpec,
+    /// The settings that only apply to local containers, which run without a swarm.
     pub(crate) local: Local,
     /// The key `container_name`; empty if the name is generated.
     pub(crate) container_name: String,
@@ -36,9 +36,9 @@ pub struct Service {
     pub(crate) configs: Vec<ContentUse>,
 }
 
-/// When an image is downloaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pull {
+    /// Only if the machine lacks it.
     #[default]
     Missing,
     Always,
@@ -46,7 +46,6 @@ pub enum Pull {
 }
 
 impl Service {
-    /// The name of its image.
     pub fn image(&self) -> &str {
         &self.spec.task.container.image
     }
@@ -59,18 +58,16 @@ impl Service {
     /// Number of containers outside of a cluster.
     pub fn scale(&self) -> u64 {
         match self.spec.mode {
-            types::service::ServiceMode::Replicated { replicas } => replicas,
-            types::service::ServiceMode::ReplicatedJob { total_completions, .. } => {
-                total_completions
-            }
-            types::service::ServiceMode::Global {} | types::service::ServiceMode::GlobalJob {} => 1,
+            ServiceMode::Replicated { replicas } => replicas,
+            ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
+            ServiceMode::Global {} | ServiceMode::GlobalJob {} => 1,
         }
     }
 
     /// Replaces the number of containers in the files.
     pub fn set_scale(&mut self, replicas: u64) -> Result<(), &'static str> {
         self.check_scale(replicas)?;
-        self.spec.mode = types::service::ServiceMode::Replicated { replicas };
+        self.spec.mode = ServiceMode::Replicated { replicas };
         Ok(())
     }
 
@@ -82,7 +79,7 @@ impl Service {
     }
 }
 
-/// Reads a service.
+/// Reads a service, either for a stack in a swarm or for local containers.
 pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     let mut fields = item.fields()?;
     let is_stack = item.context.input.dialect == Dialect::Stack;
@@ -91,12 +88,12 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     let mut task = TaskSpec { container: container::container(&mut fields), ..TaskSpec::default() };
     let build = read_build(name, &mut fields, &mut task);
     task.log_driver = logging(&mut fields);
-    let restart = deploy::deploy(&mut fields, &mut spec, &mut task);
+    let local_restart = deploy::deploy(&mut fields, &mut spec, &mut task);
     if is_stack {
         spec.endpoint.ports = ports::of_cluster(&mut fields);
     }
     spec.depends_on = depends_on(&mut fields);
-    let mut local = local::local(&mut fields, restart);
+    let mut local = local::local(&mut fields, local_restart);
     let mut networks = attachments::networks(&mut fields, local.has_networks());
     let mac_address = fields.text("mac_address");
     // The address applies to the first network, or locally to the one that `network_mode` names.
@@ -132,7 +129,7 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     Some(service)
 }
 
-/// Keeps a service of a stack reachable under `container_name`, unless the user ignores the key.
+/// Keeps a service of a stack reachable under `container_name`, unless `--ignore` has that key.
 fn add_container_name_alias(fields: &mut Fields, networks: &mut [Attachment]) {
     let item = fields.requested("container_name");
     let Some(item) = item.filter(|item| !item.context.problems.is_ignored(&item.path)) else {

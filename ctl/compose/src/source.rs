@@ -8,7 +8,6 @@ pub trait Source {
     /// Returns the beginning of a file, at most `bytes_max` bytes. `-` is standard input.
     fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>>;
 
-    /// The value of an environment variable.
     fn variable(&self, name: &str) -> Option<String>;
 }
 
@@ -35,10 +34,10 @@ pub struct Input {
     pub services: Vec<String>,
     /// Unsupported or unknown keys that are accepted silently, from the flag `--ignore`.
     pub ignored: Vec<String>,
-    /// Whether `$VARIABLE` stays as it is.
+    /// Whether `$VARIABLE` stays as it is, instead of being replaced by its value.
     pub keeps_variables: bool,
-    /// Whether environment files, secrets and configs of services are left out, because the caller creates
-    /// no containers.
+    /// Whether the files with variables, labels, secrets and configs of services are not read,
+    /// because the caller creates no containers.
     pub skips_contents: bool,
 }
 
@@ -49,6 +48,6 @@ pub enum Dialect {
     /// published port, and values in an `env_file` keep their quotes.
     #[default]
     Stack,
-    /// `docker compose`, as in the Compose Specification.
+    /// `docker compose`, for containers on one machine, as in the Compose Specification.
     Compose,
 }

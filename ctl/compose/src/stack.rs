@@ -14,8 +14,8 @@ use crate::project::Project;
 use crate::service::Service;
 
 impl Project {
-    /// The objects that the project consists of in a cluster, without external ones and volumes, which nodes
-    /// create. Their names start with that of the project.
+    /// The objects that the managers create for the project. It omits external objects, which exist
+    /// already and have no spec here, and volumes, which the nodes create.
     pub fn stack(&self) -> StackSpec {
         let mut secrets = self.secrets.clone();
         secrets.retain(|secret| !self.is_build_secret(&secret.key));
@@ -37,9 +37,11 @@ impl Project {
     /// else the key with the project as prefix.
     pub(crate) fn name_in<T>(&self, objects: &[Object<T>], key: &str) -> String {
         let object = objects.iter().find(|object| object.key == key);
-        let external = || object.filter(|object| object.spec.is_none()).map(|_| key.to_owned());
-        let name = object.and_then(|object| object.name.clone());
-        name.or_else(external).unwrap_or_else(|| self.full_name(key))
+        match object {
+            Some(Object { name: Some(name), .. }) => name.clone(),
+            Some(Object { spec: None, .. }) => key.to_owned(),
+            Some(_) | None => self.full_name(key),
+        }
     }
 
     fn with_stack_label(&self, own: &Labels) -> Labels {
@@ -48,7 +50,7 @@ impl Project {
         labels
     }
 
-    /// Networks that a service uses, with the default network.
+    /// The networks that services use, including the default network, which needs no definition.
     fn cluster_networks(&self) -> Vec<NetworkSpec> {
         let attachments = || self.services.iter().flat_map(|service| &service.networks);
         let is_used = |key: &str| attachments().any(|attachment| attachment.network == key);
@@ -125,7 +127,7 @@ impl Project {
     pub(crate) fn resolve_volumes(
         &self,
         container: &mut types::ContainerSpec,
-        labels: impl Fn(&Labels) -> Labels,
+        with_project_label: impl Fn(&Labels) -> Labels,
     ) {
         for mount in &mut container.mounts {
             if mount.kind != MountKind::Volume || mount.source.is_empty() {
@@ -135,7 +137,7 @@ impl Project {
             mount.source = self.name_in(&self.volumes, &mount.source);
             if let Some(defined) = volume.and_then(|volume| volume.spec.as_ref()) {
                 mount.volume.labels.extend(defined.labels.clone());
-                mount.volume.labels = labels(&mount.volume.labels);
+                mount.volume.labels = with_project_label(&mount.volume.labels);
                 mount.volume.driver_config = defined.driver.clone();
             }
         }
@@ -143,6 +145,7 @@ impl Project {
 
     fn cluster_attachments(&self, service: &Service) -> Vec<NetworkAttachmentSpec> {
         let mode = &service.local.spec.network_mode;
+        // With `network_mode`, the only attachment is the predefined network of that name.
         if !service.local.has_networks() {
             return vec![NetworkAttachmentSpec {
                 target: mode.to_string().into(),

@@ -30,6 +30,7 @@ impl Machine {
         Self::default().file("compose.yaml", text)
     }
 
+    /// Adds a file, whose name is relative to the working directory `/app`.
     fn file(mut self, name: &str, text: impl AsRef<[u8]>) -> Self {
         self.files.insert(Path::new("/app").join(name), text.as_ref().to_vec());
         self
@@ -54,7 +55,7 @@ impl Machine {
         load(&input, self)
     }
 
-    /// All errors as lines.
+    /// Loads the files, which must fail, and returns the errors, one in each line.
     fn errors(&self, dialect: Dialect) -> String {
         self.load(dialect).expect_err("the file is invalid").to_string()
     }
@@ -71,7 +72,7 @@ impl Source for Machine {
     }
 }
 
-/// The service of a file with a single one.
+/// Loads a file as a stack, and returns the spec of its first service.
 fn service(text: &str) -> types::ServiceSpec {
     let project =
         Machine::new(text).load(Dialect::Stack).unwrap_or_else(|errors| panic!("{text}\n{errors}"));

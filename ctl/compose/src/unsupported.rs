@@ -2,7 +2,8 @@
 
 use crate::fields::{Fields, Item};
 
-/// A key, its accepted values (which describe what happens anyway), and the advice for others.
+/// An unsupported key, the values that are accepted because they mean the default, and the advice
+/// that the user gets for any other value.
 type Key = (&'static str, &'static [&'static str], &'static str);
 
 const UNSUPPORTED_EVERYWHERE: &[Key] = &[
@@ -46,7 +47,7 @@ const UNSUPPORTED_IN_STACKS: &[Key] = &[
 ];
 
 /// The unsupported keys that `docker stack deploy` ignores. In a stack, they only cause warnings.
-const IGNORED_BY_DOCKER: [&str; 11] = [
+const IGNORED_BY_STACK_DEPLOY: [&str; 11] = [
     "cgroup_parent",
     "cgroupns_mode",
     "credential_spec",
@@ -62,7 +63,7 @@ const IGNORED_BY_DOCKER: [&str; 11] = [
 
 /// The keys that Docker's engine discards on Linux with cgroup version 2, also for
 /// `docker compose`.
-const DISCARDED: [&str; 3] = ["cpu_count", "cpu_percent", "oom_kill_disable"];
+const DISCARDED_BY_ENGINE: [&str; 3] = ["cpu_count", "cpu_percent", "oom_kill_disable"];
 
 /// Keys that `docker stack deploy` ignores too, but that stacks apply here.
 const APPLIED_HERE: [&str; 4] = ["devices", "domainname", "security_opt", "shm_size"];
@@ -88,13 +89,14 @@ fn warn_of_applied(fields: &mut Fields) {
     }
 }
 
-/// Reports the keys of a service that have no effect.
+/// Reports the keys of a service without effect: `ignored` warns, and `unsupported` is an error.
 pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
-    let stack_keys = UNSUPPORTED_IN_STACKS.iter().filter(|_| is_stack);
+    let stack_keys: &[Key] = if is_stack { UNSUPPORTED_IN_STACKS } else { &[] };
     // Commands such as `ps` and `down` only warn, so that they work on any Docker Compose project.
     let creates_nothing = fields.item.context.input.skips_contents;
     for (key, usual, instead) in UNSUPPORTED_EVERYWHERE.iter().chain(stack_keys) {
-        let docker_ignores = DISCARDED.contains(key) || is_stack && IGNORED_BY_DOCKER.contains(key);
+        let docker_ignores =
+            DISCARDED_BY_ENGINE.contains(key) || is_stack && IGNORED_BY_STACK_DEPLOY.contains(key);
         if creates_nothing || docker_ignores {
             fields.ignored(key, usual, instead);
         } else {
@@ -117,6 +119,7 @@ pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
     }
     let networks = fields.get("networks").filter(|item| item.node.map().is_some());
     for (_, network) in networks.iter().flat_map(|item| item.entries()) {
+        // This reports a network that is not a map, also if it is not in a stack.
         let Some(mut fields) = network.fields() else {
             continue;
         };

@@ -15,8 +15,8 @@ const DEPTH_MAX: usize = 64;
 /// The anchor ID that the parser reports for a value without an anchor.
 const NO_ANCHOR: usize = 0;
 
-/// A text counts as one more value for each of these bytes, so that the limit on values also limits
-/// the memory of texts that aliases repeat.
+/// Each time that a text has this many bytes, it counts as one more value. So the limit on values
+/// also limits the memory of texts that aliases repeat.
 pub(crate) const TEXT_BYTES_PER_VALUE: usize = 64;
 
 /// The number of values that the files of an application can still have.
@@ -29,7 +29,6 @@ impl Budget {
         Self(Cell::new(Self::VALUES_MAX))
     }
 
-    /// Subtracts the values. Fails if too few are left.
     pub(crate) fn spend(&self, values: usize) -> Result<(), String> {
         let left = self.0.get().checked_sub(values);
         self.0.set(left.unwrap_or(0));
@@ -109,13 +108,13 @@ fn too_deep() -> String {
     format!("values are nested deeper than {DEPTH_MAX} levels")
 }
 
-/// Builds trees of nodes from the events of the parser.
 struct Builder<'a> {
     file: &'a Arc<File>,
     budget: &'a Budget,
     problems: &'a Problems,
     /// Maps and lists that are not complete yet.
     frames: Vec<Frame>,
+    /// The values that aliases can repeat, by the ID of their anchor.
     anchors: HashMap<usize, Subtree>,
     documents: Vec<Node>,
 }
@@ -181,7 +180,7 @@ impl Builder<'_> {
                 } else {
                     Value::Text(value.into_owned())
                 };
-                let tag = self::tag(tag.as_deref())?;
+                let tag = merge_tag(tag.as_deref())?;
                 let position = position.clone();
                 let node = Node { position, tag, value };
                 let count = node.count();
@@ -221,7 +220,7 @@ impl Builder<'_> {
         self.budget.spend(1)?;
         self.frames.push(Frame {
             position: position.clone(),
-            tag: self::tag(tag)?,
+            tag: merge_tag(tag)?,
             anchor,
             content,
             count: 1,
@@ -230,7 +229,7 @@ impl Builder<'_> {
         self.check_depth(0)
     }
 
-    /// Aliases can nest values deeper than they are written.
+    /// Fails if a value with `height` levels of its own would be too deep inside the open frames.
     fn check_depth(&self, height: usize) -> Result<(), String> {
         if self.frames.len() + height > DEPTH_MAX { Err(too_deep()) } else { Ok(()) }
     }
@@ -324,7 +323,8 @@ impl Builder<'_> {
     }
 }
 
-fn tag(tag: Option<&granit_parser::Tag>) -> Result<Tag, String> {
+/// The way of merging that a YAML tag selects. Standard tags, such as `!!str`, keep the default.
+fn merge_tag(tag: Option<&granit_parser::Tag>) -> Result<Tag, String> {
     match tag.map(granit_parser::Tag::original).as_deref() {
         Some("!reset") => Ok(Tag::Reset),
         Some("!override") => Ok(Tag::Override),

@@ -78,11 +78,10 @@ impl Access {
             .split(';')
             .filter_map(|cookie| cookie.trim().strip_prefix(COOKIE_PREFIX))
             .any(is_token);
-        let path = uri.path().strip_prefix(&self.base).filter(|_| has_token);
-        path.map_or(
-            Verdict::Refused("Open the address that `swarmctl dashboard` has printed."),
-            Verdict::Permitted,
-        )
+        match uri.path().strip_prefix(&self.base) {
+            Some(path) if has_token => Verdict::Permitted(path),
+            _ => Verdict::Refused("Open the address that `swarmctl dashboard` has printed."),
+        }
     }
 }
 
@@ -104,6 +103,7 @@ mod tests {
             (Method::GET, "/b/nodes", ("origin", "null"), "Refused"),
             (Method::POST, "/b/apply", ("origin", "http://localhost:1"), "Permitted"),
             (Method::POST, "/b/apply", ("origin", "http://localhost:2"), "Refused"),
+            // The header is irrelevant: this POST lacks an origin.
             (Method::POST, "/b/apply", ("accept", "*/*"), "Refused"),
         ] {
             let mut headers = HeaderMap::new();

@@ -66,6 +66,7 @@ impl Verb {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Action {
     pub verb: Verb,
+    /// The name of the service, stack, secret or config, or the ID of the node.
     pub name: String,
     /// The replica count for scaling, or the number of the deployment to which a rollback returns.
     pub number: Option<u64>,
@@ -109,9 +110,9 @@ impl Action {
         }
     }
 
-    /// A fingerprint of the deployments and trial steps on which the action is based. The server
-    /// refuses the action if this differs from when the plan was shown: for example, a second
-    /// rollback would restore the bad version.
+    /// A fingerprint of the state on which the action is based: the number of each service's
+    /// deployment, and for a promotion the canary steps that it has passed. The server refuses the
+    /// action if this has changed since the plan: a second rollback would undo the first one.
     pub(crate) fn basis(&self, swarm: &Snapshot) -> String {
         let services = swarm.services.iter().filter(|service| match self.verb {
             Verb::RollBack | Verb::Promote => service.name() == self.name,
@@ -119,18 +120,16 @@ impl Action {
             _ => false,
         });
         let positions = services.map(|service| {
-            let step = service
-                .service
-                .trial
-                .filter(|_| self.verb == Verb::Promote)
-                .map_or(0, |trial| trial.passed_steps);
+            let step = match service.service.trial {
+                Some(trial) if self.verb == Verb::Promote => trial.passed_steps,
+                _ => 0,
+            };
             format!("{}.{step}", service.service.present_deployment().number)
         });
         positions.collect::<Vec<_>>().join("-")
     }
 }
 
-/// Quotes a word for a shell, if it needs that.
 #[must_use]
 pub fn quote(word: &str) -> String {
     if !word.is_empty()

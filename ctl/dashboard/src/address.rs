@@ -84,6 +84,7 @@ mod tests {
 
     #[test]
     fn any_label_names_a_stack() {
+        // The name of a stack is the value of a label on its services, so it can be any text.
         for name in ["shop", "logs", "a/b?c#d", "a b+&=%ü"] {
             assert_eq!(Page::parse(&of("stacks", name)), Page::Stack(name.to_owned(), Tab::Tasks));
         }

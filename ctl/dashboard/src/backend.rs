@@ -13,6 +13,7 @@ use crate::action::Action;
 use crate::snapshot::{Deployment, Findings, Machine, Snapshot};
 
 pub type Call<'a, T> = LocalBoxFuture<'a, Result<T, String>>;
+/// A stream of updates from the daemon.
 pub type Feed<T> = LocalBoxStream<'static, Result<T, String>>;
 
 /// A connection to the daemon, with the permissions of the user. Where a call takes a `node`,
@@ -26,14 +27,16 @@ pub trait Backend {
     fn machine(&self, node: Option<NodeId>) -> Call<'_, Machine>;
     /// The deployments of a service or stack, oldest first.
     fn history(&self, of: Of) -> Call<'_, Vec<Deployment>>;
+    /// The counters of the containers and routes of a machine, measured once in each `period`.
     fn statistics(
         &self,
         node: Option<NodeId>,
         period: Duration,
     ) -> Call<'_, Feed<WatchStatisticsResponse>>;
     fn logs(&self, source: LogSource, options: LogOptions) -> Call<'_, Feed<Vec<LogLine>>>;
-    /// The events of the last day, and all that follow.
+    /// The events of the last day and all that follow; with `is_audit`, those of the audit log.
     fn events(&self, is_audit: bool) -> Call<'_, Feed<Vec<Event>>>;
+    /// Shows what the action would change, without executing it.
     fn plan(&self, action: Action) -> Call<'_, ChangePlan>;
     /// Executes the action. `content` is the new data if it concerns a secret or config.
     fn apply(&self, action: Action, content: Vec<u8>) -> Call<'_, ()>;
@@ -41,7 +44,7 @@ pub trait Backend {
 
 #[derive(Default)]
 pub struct Pulse {
-    /// Differs after each change of the swarm; 0 if the daemon has none.
+    /// Differs after each change of the swarm. It is 0 if the daemon does not manage a swarm.
     pub version: u64,
     /// The reason why the data may be outdated, such as a lost quorum.
     pub warning: Option<String>,

@@ -21,7 +21,9 @@ pub(crate) fn form(
 ) -> Markup {
     let name = parameter(query, "name");
     let number = parameter(query, "number");
+    // An action on a node has its ID as `name`, and the heading shows the hostname instead.
     let node = name.parse().ok().and_then(|id| swarm.nodes.get(&id));
+    // `basis` is a fingerprint of the swarm, by which the server detects an outdated plan.
     let confirmation_query = planned
         .as_ref()
         .ok()
@@ -51,7 +53,7 @@ pub(crate) fn form(
             div {
                 @match planned {
                     Ok((changes, action)) => {
-                        h3 { "Plan" } (plan(changes))
+                        h3 { "Plan" } (render_plan(changes))
                         h3 { "Command" } (command(swarm, &action.command()))
                     }
                     Err(problem) => { @if !name.is_empty() { p.error { (prose(problem)) } } }
@@ -66,7 +68,7 @@ pub(crate) fn form(
     }
 }
 
-fn plan(plan: &ChangePlan) -> Markup {
+fn render_plan(plan: &ChangePlan) -> Markup {
     let count = |effect| plan.tasks.iter().filter(|task| task.effect == effect).count();
     let shown_tasks = plan.tasks.iter().take(TASKS_MAX);
     let tasks = table(&["Task", "Effect", "Node"], shown_tasks, |task| {

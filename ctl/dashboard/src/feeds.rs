@@ -1,4 +1,5 @@
-//! The data that a page needs beyond the snapshot. All of it is bounded.
+//! The feeds of a page: data that it needs in addition to the snapshot of the swarm, such as logs
+//! and statistics. Each feed is read while the page is open, and its size is bounded.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,6 +16,7 @@ use crate::meter::{self, Meter};
 use crate::snapshot::{Deployment, Machine};
 use crate::source::{RETRY_PAUSE, Source, with_timeout};
 
+/// Maximum number of log lines, and of events, that a page keeps.
 pub(crate) const LINES_MAX: usize = 300;
 const LINE_BYTES_MAX: usize = 2000;
 
@@ -22,6 +24,7 @@ const LINE_BYTES_MAX: usize = 2000;
 /// new connection.
 const OTHER_MACHINE_PERIOD: Duration = Duration::from_secs(15);
 const OWN_MACHINE_PERIOD: Duration = Duration::from_millis(700);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// A feed that a page needs. Without a node, it concerns the machine of the daemon.
 #[derive(Clone, PartialEq, Eq)]
@@ -96,7 +99,10 @@ impl Feeds {
 
     /// Removes the error of a stopped feed and, for a machine, its containers and volumes.
     pub(crate) fn forget(&mut self, need: &Need) {
-        self.mark_changed(need).machines.retain(|node, _| *need != Need::Machine(*node));
+        self.mark_changed(need);
+        if let Need::Machine(node) = need {
+            self.machines.remove(node);
+        }
     }
 
     /// Records that the feed of `need` has new data, which clears its last error.
@@ -117,7 +123,7 @@ impl Need {
                 Err(problem) => {
                     feeds.borrow_mut().mark_changed(&self).problems.push((self.clone(), problem));
                     sleep(retry_pause).await;
-                    retry_pause = OTHER_MACHINE_PERIOD.min(2 * retry_pause);
+                    retry_pause = RETRY_PAUSE_MAX.min(2 * retry_pause);
                 }
             }
         }
@@ -154,9 +160,10 @@ impl Need {
                 let options = LogOptions { follow: true, tail, since, ..LogOptions::default() };
                 let mut feed = with_timeout(backend.logs(log_source.clone(), options)).await?;
                 // The stream is open, so an earlier error no longer applies.
-                changed_feeds();
+                feeds.borrow_mut().mark_changed(self);
                 while let Some(lines) = feed.try_next().await? {
                     changed_feeds().add_lines(lines);
+                    // All pages share one task, so a flood of lines must not keep it busy.
                     tokio::task::yield_now().await;
                 }
             }
@@ -190,7 +197,7 @@ mod tests {
             ..LogLine::default()
         };
         feeds.add_lines((0..2000).rev().map(line).collect());
-        // The even timestamps match the filter, and `LINES_MAX` of them remain.
+        // The lines with even timestamps match, and the newest `LINES_MAX` remain, truncated.
         assert!(feeds.lines.iter().map(|(_, line)| line.timestamp).eq((1400..2000).step_by(2)));
         assert!(feeds.lines.iter().all(|(_, line)| line.line.ends_with("…".as_bytes())));
     }

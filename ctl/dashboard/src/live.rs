@@ -32,12 +32,12 @@ use crate::{meter, pages};
 /// Shortest time between two updates that feeds cause.
 const FRAME: Duration = Duration::from_millis(250);
 
-/// The numbers of earlier log lines that a page reads from all running tasks together, without and
-/// with a filter.
+/// The number of earlier log lines that a page reads from all running tasks together. With a
+/// filter it reads more, because few of them match.
 const UNFILTERED_LINES: usize = 10 * LINES_MAX;
-const SEARCHED_LINES: usize = 20_000;
+const FILTERED_LINES: usize = 20_000;
 
-/// Calls `read` with the current input of a page.
+/// Calls `read` with the [`View`] of a page, which has all data that its rendering needs.
 pub(crate) fn with_view<T>(
     source: &Source,
     state: &State,
@@ -64,7 +64,7 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
         source,
         page,
         feeds: &feeds,
-        earlier_lines: if filter.is_empty() { UNFILTERED_LINES } else { SEARCHED_LINES },
+        earlier_lines: if filter.is_empty() { UNFILTERED_LINES } else { FILTERED_LINES },
         feed_futures: FuturesUnordered::new(),
         running: Vec::new(),
     };
@@ -91,15 +91,17 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
             next_sample = Instant::now() + meter::PERIOD / 2;
         }
         if is_new_snapshot || (is_frame_due && feeds.borrow().has_changed) {
-            let new = open_page.read(&state, pages::live).into_string();
-            html.send_if_modified(|old| std::mem::replace(old, new) != *old);
+            let rendered = open_page.with_view(&state, pages::live).into_string();
+            html.send_if_modified(|stored| {
+                let previous = std::mem::replace(stored, rendered);
+                previous != *stored
+            });
             shown_snapshot = state.swarm;
             feeds.borrow_mut().has_changed = false;
         }
     }
 }
 
-/// A page with its running feeds.
 struct OpenPage<'a> {
     source: &'a Source,
     page: Page,
@@ -113,13 +115,13 @@ struct OpenPage<'a> {
 }
 
 impl OpenPage<'_> {
-    fn read<T>(&self, state: &State, read: impl FnOnce(&View<'_>) -> T) -> T {
+    fn with_view<T>(&self, state: &State, read: impl FnOnce(&View<'_>) -> T) -> T {
         with_view(self.source, state, &self.page, &self.feeds.borrow(), read)
     }
 
     /// Gives each running task of the page an equal share of the earlier log lines.
     fn divide_earlier_lines(&self, state: &State) {
-        let tasks = self.read(state, |view| match view.page {
+        let tasks = self.with_view(state, |view| match view.page {
             Page::Container(_) => 1,
             _ => view.tasks().iter().filter(|task| view.swarm.runs(task)).count(),
         });
@@ -128,7 +130,7 @@ impl OpenPage<'_> {
 
     /// Makes the running feeds match those that the page needs for this snapshot.
     fn start_and_stop_feeds(&mut self, state: &State) {
-        let needs = self.read(state, |view| view.needs());
+        let needs = self.with_view(state, |view| view.needs());
         for (need, handle) in self.running.extract_if(.., |(need, _)| !needs.contains(need)) {
             handle.abort();
             self.feeds.borrow_mut().forget(&need);
@@ -146,7 +148,8 @@ impl OpenPage<'_> {
     /// Adds a point to the charts. It always causes an update, which also refreshes relative times
     /// such as "5 seconds ago" and the banner.
     fn sample_load(&self, state: &State) {
-        let meter_keys = self.read(state, |view| view.meter_keys());
+        // The containers and services whose load the page shows; `None` for all.
+        let meter_keys = self.with_view(state, |view| view.meter_keys());
         let is_measured = |key: &str| meter_keys.as_ref().is_none_or(|keys| keys.contains(key));
         let mut feeds = self.feeds.borrow_mut();
         feeds.meter.sample(is_measured, Timestamp::now());

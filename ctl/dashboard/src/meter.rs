@@ -38,12 +38,14 @@ impl Load {
 
 #[derive(Default)]
 pub(crate) struct Meter {
+    /// The last measurement of each node. The key `None` is the machine of the daemon.
     nodes: HashMap<Option<NodeId>, Reading>,
     /// The points of the charts. A point that covers several samples has their maximum.
     pub(crate) history: Vec<(Timestamp, Load)>,
     /// How often the history was halved. Each point covers two to the power of this many samples.
-    merges: u32,
+    halvings: u32,
     samples: u64,
+    /// The last sample; `None` if no node has a recent measurement.
     pub(crate) latest: Option<Load>,
 }
 
@@ -79,10 +81,10 @@ impl Meter {
         self.latest =
             rates.peek().is_some().then(|| sum(rates.flatten().filter(|(key, _)| selects(key))));
         let Some(load) = self.latest else { return };
-        let starts_point = self.samples.is_multiple_of(1 << self.merges);
-        match self.history.last_mut().filter(|_| !starts_point) {
-            Some((_, peak)) => *peak = peak.combine_with(load, f64::max),
-            None => self.history.push((now, load)),
+        let starts_point = self.samples.is_multiple_of(1 << self.halvings);
+        match self.history.last_mut() {
+            Some((_, peak)) if !starts_point => *peak = peak.combine_with(load, f64::max),
+            _ => self.history.push((now, load)),
         }
         self.samples += 1;
         if self.history.len() == POINTS_MAX {
@@ -95,7 +97,7 @@ impl Meter {
                     (start, first.combine_with(second, f64::max))
                 })
                 .collect();
-            self.merges += 1;
+            self.halvings += 1;
         }
     }
 }
@@ -152,7 +154,7 @@ mod tests {
                 name: name.into(),
                 time: now.0,
                 cpu_nanos: now.0 / 2,
-                memory_bytes: u64::from(second == 5000),
+                memory_bytes: if second == 5000 { 1 } else { 0 },
                 ..ContainerStatistics::default()
             };
             let requests =
@@ -167,6 +169,7 @@ mod tests {
             );
             meter.sample(|name| name != "db", now);
         }
+        // The first rate needs two measurements, so the history starts at the second one.
         assert_eq!(
             meter.history[0],
             (Timestamp::from_secs(2), Load { cpus: 0.5, bytes: 0.0, requests: 10.0, errors: 1.0 })

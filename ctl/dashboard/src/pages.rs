@@ -15,7 +15,7 @@ use crate::address::Page;
 use crate::parts::{button, command, prose, section};
 use crate::view::View;
 
-/// Address and title of each entry of the menu, and whether it needs a swarm.
+/// Address and title of each entry of the menu, and `true` if only a swarm has that page.
 const MENU: [(&str, &str, bool); 11] = [
     (".", "Overview", false),
     ("stacks", "Stacks", true),
@@ -30,6 +30,7 @@ const MENU: [(&str, &str, bool); 11] = [
     ("audit", "Audit", false),
 ];
 
+/// The complete HTML of a page. `base` is the path at which its relative links start.
 pub(crate) fn document(view: &View<'_>, base: &str) -> Markup {
     let search_text = (*view.page == Page::Search).then_some(&view.feeds.filter);
     html! {
@@ -76,7 +77,7 @@ pub(crate) fn live(view: &View<'_>) -> Markup {
         main #main tabindex="-1" {
             p.banner role="alert" { @if let Some(banner) = &view.banner { (prose(banner)) } }
             div {
-                @if let Some((_, problem)) = view.feeds.problems.first().filter(|_| view.banner.is_none()) {
+                @if let (None, Some((_, problem))) = (&view.banner, view.feeds.problems.first()) {
                     p.note { "This page is incomplete: " (prose(problem)) }
                 }
             }
@@ -85,7 +86,6 @@ pub(crate) fn live(view: &View<'_>) -> Markup {
     }
 }
 
-/// The title of the menu entry to which a page belongs.
 fn menu_title(page: &Page) -> &'static str {
     match page {
         Page::Overview => "Overview",
@@ -188,6 +188,7 @@ fn list_page(view: &View<'_>, table: Option<Markup>, hint: &str, example: &str) 
             h1 { (menu_title(view.page)) }
             @if *view.page != Page::Search { (streams::filter(view)) }
             @if *view.page == Page::Contents {
+                // The new object has no name yet.
                 @for verb in [Verb::CreateSecret, Verb::CreateConfig] { (button(view.swarm, verb, "", None)) }
             }
         }
@@ -214,6 +215,7 @@ fn containers(view: &View<'_>) -> Option<Markup> {
     ])
 }
 
+/// The tables below their titles; `None` if all of them are empty.
 fn sections<const N: usize>(tables: [(&str, Option<Markup>); N]) -> Option<Markup> {
     tables
         .iter()

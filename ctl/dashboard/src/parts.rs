@@ -23,7 +23,13 @@ pub(crate) enum Tone {
 
 impl Render for Tone {
     fn render_to(&self, class: &mut String) {
-        class.push_str(["good", "busy", "warning", "bad", "quiet"][*self as usize]);
+        class.push_str(match self {
+            Self::Good => "good",
+            Self::Busy => "busy",
+            Self::Warning => "warning",
+            Self::Bad => "bad",
+            Self::Quiet => "quiet",
+        });
     }
 }
 
@@ -31,6 +37,7 @@ pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
     html! { span.badge.(tone) { (text) } }
 }
 
+/// A link to the page of an object. `kind` is the first segment of its path, such as `services`.
 pub(crate) fn link(kind: &str, name: &str) -> Markup {
     html! { a href=(address::of(kind, name)) { (name) } }
 }
@@ -67,7 +74,7 @@ pub(crate) fn prose_with(text: &str, rewrite_command: impl Fn(&str) -> String) -
     }
 }
 
-/// A button that opens the plan of an action. Users with the role reader see no buttons.
+/// A button that opens the dialog of an [`Action`]. Users who may only read see no buttons.
 pub(crate) fn button(swarm: &Snapshot, verb: Verb, name: &str, number: Option<u64>) -> Markup {
     let action = Action { verb, name: name.to_owned(), number };
     html! {
@@ -77,6 +84,7 @@ pub(crate) fn button(swarm: &Snapshot, verb: Verb, name: &str, number: Option<u6
     }
 }
 
+/// A command of `swarmctl` with these arguments, and a button that copies it.
 pub(crate) fn command(swarm: &Snapshot, arguments: &str) -> Markup {
     let line = format!("{} {arguments}", swarm.program);
     html! {

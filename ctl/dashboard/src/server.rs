@@ -28,11 +28,11 @@ use crate::action::{Action, Verb};
 use crate::address::{Page, parameter};
 use crate::backend::Backend;
 use crate::feeds::Feeds;
-use crate::source::{RETRY_PAUSE, Source, with_timeout};
+use crate::source::{Source, with_timeout};
 use crate::{dialog, live, pages};
 
 const CONNECTIONS_MAX: usize = 256;
-/// Time limit for the headers of a request.
+const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum size of a secret or config in a request. It exceeds the limits of the cluster, so that
@@ -79,7 +79,7 @@ impl Server {
         self.access.url()
     }
 
-    /// Never returns.
+    /// Serves requests and keeps the snapshot of the swarm up to date. Never returns.
     pub fn run(&self) -> futures::future::LocalBoxFuture<'_, ()> {
         Box::pin(async { tokio::join!(self.source.run(), self.accept()).0 })
     }
@@ -99,7 +99,7 @@ impl Server {
                     service_fn(|request| self.respond(request)),
                 )),
                 // The pause avoids a busy loop, for example while file descriptors are exhausted.
-                Err(_) => tokio::time::sleep(RETRY_PAUSE / 20).await,
+                Err(_) => tokio::time::sleep(ACCEPT_RETRY_PAUSE).await,
             }
         }
     }
@@ -114,13 +114,12 @@ impl Server {
             Verdict::Login => {
                 // If the user came from another site, the browser would follow an HTTP redirect
                 // without the `SameSite=Strict` cookie. A refresh counts as same-site.
-                let head =
-                    if request.headers.get("sec-fetch-site").is_some_and(|header| header != "none")
-                    {
-                        head(200, "text/html").header("refresh", format!("0; url={base}"))
-                    } else {
-                        head(303, "text/html").header("location", base)
-                    };
+                let site = request.headers.get("sec-fetch-site");
+                let head = if site.is_some_and(|site| site != "none") {
+                    head(200, "text/html").header("refresh", format!("0; url={base}"))
+                } else {
+                    head(303, "text/html").header("location", base)
+                };
                 return with_body(
                     head.header("set-cookie", self.access.cookie()),
                     "<link rel=icon href=\"".to_owned() + base + "icon.svg\">",
@@ -178,6 +177,7 @@ impl Server {
             // The remaining path is `apply`.
             _ => {
                 let action = Action::parse(query)?;
+                // The basis is a fingerprint of the state for which the user has seen the plan.
                 if action.basis(&swarm) != parameter(query, "basis") {
                     return Err(format!(
                         "{} has changed since this plan: cancel, and look again",

@@ -39,11 +39,13 @@ pub struct Snapshot {
 pub struct NodeView {
     pub node: Node,
     pub is_leader: bool,
+    /// Whether the node runs the proxy that serves the routes of the swarm.
     pub has_proxy: bool,
 }
 
 pub struct ServiceView {
     pub service: Service,
+    /// Numbers of tasks.
     pub running: u64,
     pub desired: u64,
     /// Running tasks with the present spec, during an update.
@@ -51,7 +53,7 @@ pub struct ServiceView {
     pub job: Option<Job>,
 }
 
-/// The columns of `job ls`.
+/// A service that runs to its end, with the texts that `swarmctl job ls` shows.
 pub struct Job {
     pub schedule: String,
     pub status: String,
@@ -64,6 +66,7 @@ pub struct RouteView {
     pub certificate: String,
 }
 
+/// An entry in the history of a service or stack.
 pub struct Deployment {
     pub view: DeploymentView,
     pub summary: String,

@@ -11,13 +11,15 @@ use types::Timestamp;
 use crate::backend::{Backend, Call};
 use crate::snapshot::{Findings, Snapshot};
 
+/// Shortest interval of the pulse: a cheap call that shows whether the swarm has changed.
 const PULSE_PERIOD: Duration = Duration::from_millis(300);
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
-const EXAMINATION_PERIOD: Duration = Duration::from_mins(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for which pages reuse the result of the expensive checks.
+const EXAMINATION_PERIOD: Duration = Duration::from_mins(5);
 
-/// Age at which a snapshot is read again although its version is current. Some facts, such as a
-/// late certificate, do not change the version.
+/// Age at which a snapshot is read again although its version is current. Some facts, such as an
+/// overdue renewal of a certificate, do not change the version.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_mins(1);
 
 /// Time without a response after which data counts as old.
@@ -37,6 +39,7 @@ pub(crate) type Examination = (Timestamp, Result<Findings, String>);
 #[derive(Clone, Default)]
 pub(crate) struct State {
     pub(crate) swarm: Rc<Snapshot>,
+    /// When the daemon last confirmed that `swarm` is current.
     confirmed_at: Timestamp,
     problem: Option<String>,
 }
@@ -75,7 +78,7 @@ impl Source {
         Ok(source)
     }
 
-    /// Briefly waits for a fresh state. It stays up to date while the receiver exists.
+    /// Waits briefly for a fresh state. Polling continues as long as the receiver exists.
     pub(crate) async fn subscribe(&self) -> watch::Receiver<State> {
         let mut receiver = self.state.subscribe();
         self.wants_refresh.notify_one();
@@ -85,7 +88,7 @@ impl Source {
 
     /// Never returns.
     pub(crate) async fn run(&self) {
-        tokio::join!(self.follow(), self.examine_on_request());
+        tokio::join!(self.poll_while_pages_are_open(), self.examine_on_request());
     }
 
     /// Runs the examinations that pages request, so that they continue if the user leaves the page.
@@ -104,7 +107,7 @@ impl Source {
         }
     }
 
-    async fn follow(&self) {
+    async fn poll_while_pages_are_open(&self) {
         let mut last_read = None;
         loop {
             while self.state.is_closed() {

@@ -15,10 +15,12 @@ use crate::source::Examination;
 /// limit of 128 concurrent requests on the connection to the daemon.
 pub(crate) const NODES_MAX: usize = 25;
 
+/// All data from which a page is rendered.
 pub(crate) struct View<'a> {
     pub(crate) page: &'a Page,
     pub(crate) swarm: &'a Snapshot,
     pub(crate) feeds: &'a Feeds,
+    /// The last run of the expensive checks of `swarmctl doctor`.
     pub(crate) examination: Option<&'a Examination>,
     pub(crate) banner: Option<String>,
     pub(crate) now: Timestamp,
@@ -92,12 +94,12 @@ impl<'a> View<'a> {
         let ready =
             swarm.nodes.values().filter(|node| node.is_ready()).map(|node| Some(node.node.id));
         // The daemon's own machine is requested as `None`, which needs no further connection.
-        let machine = |node: Option<NodeId>| Need::Machine(node.filter(|_| node != swarm.own_node));
+        let machine = |node| Need::Machine(if node == swarm.own_node { None } else { node });
         let history = |of| {
-            vec![Need::History(
-                of,
-                self.services().iter().map(|service| service.service.meta.version.index).sum(),
-            )]
+            // The sum changes with any of the services, so that the history is read again.
+            let version_sum =
+                self.services().iter().map(|service| service.service.meta.version.index).sum();
+            vec![Need::History(of, version_sum)]
         };
         let mut needs = match self.page {
             Page::Events | Page::Audit => {

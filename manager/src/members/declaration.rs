@@ -8,7 +8,7 @@ use transport::authorize::Origin;
 use types::node::ManagerStatus;
 use types::{Node, NodeId, NodeRole};
 
-/// Writes the declarations that the leader loop `members` follows.
+/// Writes declarations. The leader then adds each declared member to the Raft group.
 #[derive(Clone)]
 pub(crate) struct Declarations {
     pub(crate) store: Store,
@@ -17,8 +17,8 @@ pub(crate) struct Declarations {
 }
 
 impl Declarations {
-    /// Ensures that the node object declares this member. The desired role of the node must be
-    /// manager, according to a quorum.
+    /// Ensures that the node object declares this member. Fails unless the desired role of the
+    /// node is manager, in a state that a quorum has confirmed as current.
     pub(crate) async fn declare(
         &self,
         node_id: NodeId,

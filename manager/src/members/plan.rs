@@ -1,7 +1,7 @@
 //! Plans the steps that make the Raft group match the store, without any I/O.
 //!
-//! A node object declares the Raft member of its node: the member belongs to the group if the
-//! desired role of the node is manager.
+//! A node object *declares* a Raft member by storing its ID and address. That member belongs to the
+//! group if the desired role (`spec.role`) of the node is manager; `role` is the role it has now.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,21 +10,22 @@ use raft::{Member, Status};
 use tokio::time::Instant;
 use types::{Node, NodeId, NodeRole};
 
-/// Time after which a member that no node object has declared is removed. Managers of this version
-/// declare a member before it joins, but those of another version may add it first.
+/// Time after which a member that no node object has declared is removed. This daemon declares a
+/// member before it joins, but a manager with another release may add it first.
 pub(crate) const UNDECLARED_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A change of the group or of the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
     /// Complete a change of the voters that a previous leader began.
     Complete,
     /// Record that the node no longer has a Raft member, and make a demoted node a worker.
     Release(NodeId),
-    /// Remove a member from the group.
     Remove(u64),
     /// Add a member as a learner, and promote it after it has caught up.
-    Add { id: u64, addr: String },
+    Add {
+        id: u64,
+        addr: String,
+    },
 }
 
 /// Tracks the members that no node object declares, and when each is due for removal.
@@ -36,7 +37,6 @@ pub(crate) struct Undeclared {
 }
 
 impl Undeclared {
-    /// Time of the next removal.
     pub(crate) fn next_removal(&self) -> Option<Instant> {
         self.removals.values().min().copied()
     }
@@ -78,9 +78,9 @@ pub(crate) fn plan<'a>(
     let mut removals = BTreeSet::new();
     let mut declared_ids = BTreeSet::new();
     for node in nodes {
-        let is_worker = node.spec.role == NodeRole::Worker;
+        let should_be_worker = node.spec.role == NodeRole::Worker;
         let Some(declared) = &node.manager_status else {
-            if is_worker && node.role == NodeRole::Manager {
+            if should_be_worker && node.role == NodeRole::Manager {
                 releases.push(Step::Release(node.id));
             }
             continue;
@@ -89,12 +89,12 @@ pub(crate) fn plan<'a>(
         undeclared_ids.remove(&id);
         declared_ids.insert(id);
         match members.get(&id) {
-            Some(_) if is_worker => {
+            Some(_) if should_be_worker => {
                 removals.insert(id);
             }
             Some(member) if member.voter => {}
             // A removed ID can never join again, so its declaration is cleared even for a manager.
-            None if is_worker || is_removed(id) => releases.push(Step::Release(node.id)),
+            None if should_be_worker || is_removed(id) => releases.push(Step::Release(node.id)),
             Some(_) | None => additions.push(Step::Add { id, addr: declared.addr.clone() }),
         }
     }

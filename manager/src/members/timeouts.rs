@@ -25,8 +25,9 @@ pub(super) async fn store_factor(context: &LoopContext) {
         tokio::time::sleep(SETTLE_TIME).await;
         let cluster = store.state().cluster().cloned();
         let has_lasted = status.borrow().timeout_factor == timeout_factor;
-        let Some(cluster) = cluster.filter(|_| has_lasted) else {
-            continue;
+        let cluster = match cluster {
+            Some(cluster) if has_lasted => cluster,
+            _ => continue,
         };
         let cluster = Cluster { timeout_factor, ..Cluster::clone(&cluster) };
         let update = vec![Action::Update(cluster.into())];

@@ -71,6 +71,7 @@ fn files_that_docker_refuses_are_accepted() {
 
 #[test]
 fn keys_without_effect_say_what_to_use_instead() {
+    const NO_ERROR: &str = "ok";
     for (keys, expected) in [
         ("uts: host", "4:5: services.a.uts: use \"hostname\""),
         ("models: [m]", "run the model as a service"),
@@ -78,14 +79,13 @@ fn keys_without_effect_say_what_to_use_instead() {
             "enviroment: {A: 1}",
             "unknown key: did you mean \"environment\"? (--ignore enviroment skips it)",
         ),
-        // "ok" stands for a file that loads without an error.
-        ("build: ./web", "ok"),
-        ("privileged: false", "ok"),
-        ("x-note: anything", "ok"),
+        ("build: ./web", NO_ERROR),
+        ("privileged: false", NO_ERROR),
+        ("x-note: anything", NO_ERROR),
     ] {
         let machine = Machine::new(&file_with(keys));
         match machine.load(Dialect::Stack) {
-            Ok(_) => assert_eq!(expected, "ok", "{keys}"),
+            Ok(_) => assert_eq!(expected, NO_ERROR, "{keys}"),
             Err(errors) => assert!(errors.to_string().contains(expected), "{keys}: {errors}"),
         }
         let key = keys.split(':').next().unwrap();
@@ -125,8 +125,10 @@ fn no_value_is_dropped_silently() {
         let errors = Machine::new(&file_with(keys)).errors(dialect);
         assert!(errors.contains(expected), "{keys}: {errors}");
     }
+    // A platform is not dropped either: a stack turns it into constraints.
     let placement = &service(&file_with("platform: linux/arm64/v8")).task.placement;
     assert_eq!(placement.constraints, ["node.platform.os==linux", "node.platform.arch==arm64"]);
+    // An empty list of profiles does not disable the service.
     for keys in ["profiles: []", "profiles:"] {
         assert_eq!(service(&file_with(keys)), service(&file_with("")), "{keys}");
     }
@@ -187,6 +189,7 @@ fn dependencies_that_cannot_be_fulfilled_are_rejected() {
         let errors = Machine::new(&format!("services: {{{services}}}")).errors(Dialect::Compose);
         assert!(errors.contains(expected), "{errors}");
     }
+    // A missing service is accepted if the dependency is optional.
     let text =
         "services: {a: {image: x, depends_on: {b: {condition: service_started, required: false}}}}";
     assert!(Machine::new(text).load(Dialect::Stack).is_ok());
@@ -198,6 +201,7 @@ fn objects_of_a_stack_lead_back_to_the_files() {
     let text = "name: shop\nservices:\n  web:\n    image: x\n    ports:\n      - 80:80\n      - 8081:81\n    \
         secrets: [key]\nsecrets:\n  key: {external: true}\n";
     let project = Machine::new(text).load(Dialect::Stack).unwrap();
+    // `field` and `value` come from an error of the managers, and are empty if it names none.
     for (kind, name, field, value, expected) in [
         (
             Service,

@@ -47,6 +47,7 @@ proptest! {
             let mut used_keys = vec!["image"];
             for line in lines.iter().map(|line| LINES[*line]) {
                 let key = line.split(':').next().unwrap();
+                // A repeated key would be a YAML error, and hide all other results.
                 if !used_keys.contains(&key) {
                     used_keys.push(key);
                     text += &format!("    {line}\n");
@@ -58,6 +59,7 @@ proptest! {
         match machine.load(dialect) {
             Ok(project) => {
                 let stack = project.stack();
+                // The result is deterministic, and the start order omits no service.
                 prop_assert_eq!(&stack, &machine.load(dialect).unwrap().stack());
                 prop_assert_eq!(project.start_order().len(), services.len());
                 // A file merged with itself changes nothing.

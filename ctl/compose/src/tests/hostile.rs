@@ -15,7 +15,7 @@ fn files_beyond_the_limits_are_refused() {
         writeln!(billion_laughs, "a{number}: &a{number} [{items}]").unwrap();
         writeln!(alias_chain, "a{number}: &a{number} [*a{previous}]").unwrap();
     }
-    let extends = |base: &str| {
+    let many_services_extending = |base: &str| {
         let services = (0..5000).map(|number| format!("  s{number}: {{extends: base}}\n"));
         format!("services:\n  base: {{{base}}}\n{}", services.collect::<String>())
     };
@@ -35,7 +35,7 @@ fn files_beyond_the_limits_are_refused() {
         ("own anchor", "a: &a [*a]".to_owned(), "part of its own anchor"),
         (
             "extends",
-            extends(&format!("image: x, environment: {{{environment}}}")),
+            many_services_extending(&format!("image: x, environment: {{{environment}}}")),
             "more than 100000 values",
         ),
         (

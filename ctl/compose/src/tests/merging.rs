@@ -2,6 +2,9 @@
 
 use super::*;
 
+/// The containers of a service are numbered from 1.
+const FIRST_REPLICA: u64 = 1;
+
 #[test]
 fn later_files_change_earlier_ones() {
     let base = "services:\n  a:\n    image: x\n    command: [one, two]\n    environment: [A=1, B=1]\n    ports: [\"80:80\", \"81-82:81-82\"]\n    \
@@ -25,7 +28,7 @@ fn later_files_change_earlier_ones() {
     assert_eq!(ports.collect::<Vec<_>>(), [(80, 8080), (81, 81), (82, 9)]);
     // `docker compose` only merges ports that are equal in all parts, so all 3 + 2 ports remain.
     let project = machine.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]).unwrap();
-    let container = project.container(&project.services[0], 1);
+    let container = project.container(&project.services[0], FIRST_REPLICA);
     assert_eq!(container.spec.ports.len(), 5);
 }
 
@@ -76,7 +79,7 @@ fn anchors_and_profiles() {
     let machine = Machine::new(text);
     let project = machine.load(Dialect::Stack).unwrap();
     let services = project.stack().services;
-    assert_eq!(services.len(), 1);
+    assert_eq!(services.len(), 1, "the profile of b is not enabled");
     assert_eq!(services[0].task.container.env, ["A=1", "B=2"]);
     let input =
         Input { directory: "/app".into(), profiles: vec!["debug".to_owned()], ..Input::default() };
@@ -109,13 +112,13 @@ fn later_files_replace_health_checks_devices_and_subnets() {
         networks: {default: {ipam: {config: [{subnet: 10.2.0.0/24}]}}}";
     let machine = Machine::new(base).file("compose.override.yaml", later);
     let project = machine.load(Dialect::Compose).unwrap();
-    let spec = project.container(&project.services[0], 1).spec;
+    let spec = project.container(&project.services[0], FIRST_REPLICA).spec;
     let container = &spec.task.container;
     assert_eq!(container.healthcheck.as_ref().unwrap().test, ["NONE"]);
     let devices: Vec<&str> =
         container.devices.iter().map(|device| device.path_on_host.as_str()).collect();
     assert_eq!(devices, ["/dev/full", "/dev/zero"]);
-    let (network, _) = project.local_networks().remove(0);
+    let (network, _is_external) = project.local_networks().remove(0);
     let subnets = network.pools.iter().map(|pool| pool.subnet.to_string());
     assert_eq!(subnets.collect::<Vec<_>>(), ["10.2.0.0/24"]);
 }
@@ -128,6 +131,7 @@ fn including_file_changes_included_services() {
         Machine::new(text).file("db.yaml", db).file("1.env", "TAG=1").file("2.env", "TAG=${TAG}2");
     let project = machine.load(Dialect::Compose).unwrap();
     let container = &project.stack().services[0].task.container;
+    // `2.env` appends "2" to the value from `1.env`.
     assert_eq!(container.image, "db:12");
     assert_eq!(container.env, ["A=own", "B=1"]);
 }

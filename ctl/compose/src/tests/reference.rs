@@ -14,7 +14,6 @@ use outcome::Outcome;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/compose.md");
 
-/// The page up to its tables.
 const INTRODUCTION: &str = include_str!("reference/introduction.txt");
 
 /// A sample for each key. The file describes its format.
@@ -25,14 +24,14 @@ const PLACEHOLDER_NAMES: [&str; 3] = ["NAME", "other", "nofile"];
 
 thread_local! {
     /// The paths that [`record`] collects; `None` unless a test has turned the recording on.
-    static KNOWN: RefCell<Option<BTreeSet<String>>> = const { RefCell::new(None) };
+    static LOOKED_UP: RefCell<Option<BTreeSet<String>>> = const { RefCell::new(None) };
 }
 
 /// Records that the crate has looked up a key in the map at `path`. `Fields::get` calls this.
 pub(crate) fn record(path: &str, key: &str) {
-    KNOWN.with_borrow_mut(|known| {
-        if let Some(known) = known {
-            known.insert(format!("{path}.{key}").trim_start_matches('.').to_owned());
+    LOOKED_UP.with_borrow_mut(|paths| {
+        if let Some(paths) = paths {
+            paths.insert(format!("{path}.{key}").trim_start_matches('.').to_owned());
         }
     });
 }
@@ -52,18 +51,19 @@ fn reference_page_contains_all_keys() {
 
 #[test]
 fn every_key_of_the_reader_has_a_sample() {
-    KNOWN.set(Some(BTreeSet::new()));
+    LOOKED_UP.set(Some(BTreeSet::new()));
     let rows = all_rows();
-    let mut missing = KNOWN.take().unwrap();
-    assert!(missing.contains("services.NAME.deploy.replicas"));
-    // The samples need further services and networks, which have the same keys.
+    let mut missing = LOOKED_UP.take().unwrap();
+    assert!(missing.contains("services.NAME.deploy.replicas"), "the recording works");
+    // Only the service and network `NAME` have samples. The others would repeat their keys.
     missing.retain(|path| !path.starts_with("services.") || path.starts_with("services.NAME."));
     missing.retain(|path| !path.contains(".networks.default."));
     missing.retain(|path| rows.iter().all(|row| row.path != *path));
     assert!(missing.is_empty(), "add to ctl/compose/src/tests/reference/samples.txt: {missing:#?}");
 }
 
-/// A line of the samples.
+/// A line of the samples: `KEY VALUE [with CONTEXT] [# NOTE]`, indented below its parent key.
+/// `ARCH` stands for the architecture of this machine.
 struct Sample {
     indent: usize,
     key: &'static str,
@@ -96,7 +96,6 @@ impl Sample {
     }
 }
 
-/// A key with the results of its sample.
 struct Row {
     /// The path as in errors, such as `services.NAME.ports.0.target`.
     path: String,
@@ -119,7 +118,8 @@ fn all_rows() -> Vec<Row> {
         "secrets": {"NAME": {"file": "a.env"}},
         "configs": {"NAME": {"file": "a.env"}},
     });
-    rows(&mut samples, 0, &file, "")
+    let root_pointer = "";
+    rows(&mut samples, 0, &file, root_pointer)
 }
 
 /// Consumes the samples with this indentation and their children, and returns their rows. Their
@@ -200,11 +200,12 @@ fn page(rows: &[Row]) -> String {
     page.replace(&types::Platform::current().architecture, "ARCH")
 }
 
-fn line(row: &Row, key: &str, shows_value: bool) -> String {
+/// A line of a table. If a key has several samples, their values distinguish the lines.
+fn line(row: &Row, key: &str, is_repeated: bool) -> String {
     let mut key = PLACEHOLDER_NAMES
         .iter()
         .fold(key.replace(".0.", "[]."), |key, name| key.replace(&format!(".{name}."), ".NAME."));
-    if shows_value {
+    if is_repeated {
         key += &format!(": {}", row.value.as_str().expect("repeated keys have texts"));
     }
     let mut reasons: Vec<&str> = row

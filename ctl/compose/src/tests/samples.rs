@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use types::network::AddressPool;
-use types::{NetworkSpec, ServiceSpec, StackSpec};
+use types::{NetworkSpec, ServiceSpec};
 
 use super::*;
 
@@ -30,31 +30,30 @@ impl Source for Samples {
     }
 }
 
-fn stack(files: &[&str]) -> StackSpec {
-    let input = Input {
-        files: files.iter().map(|name| format!("{name}.yml")).collect(),
+/// The input for the stack `demo`. In `sample`, a `+` joins the names of files that are merged.
+fn sample_input(sample: &str) -> Input {
+    Input {
+        files: sample.split('+').map(|name| format!("{name}.yml")).collect(),
         directory: SAMPLES.into(),
         name: Some("demo".to_owned()),
         ..Input::default()
-    };
-    let project = load(&input, &Samples).unwrap_or_else(|errors| panic!("{errors}"));
-    project.stack()
+    }
 }
 
 #[test]
 fn samples_produce_the_objects_of_docker() {
-    // A `+` joins the names of files that are merged.
     for name in ["shop", "edge", "monitor", "batch", "base+production", "wide"] {
-        let files: Vec<&str> = name.split('+').collect();
-        let mut found = stack(&files);
+        let project = load(&sample_input(name), &Samples);
+        let mut found = project.unwrap_or_else(|errors| panic!("{errors}")).stack();
         let path = format!("{SAMPLES}/expected/{name}.json");
         let text = std::fs::read_to_string(path).unwrap();
+        // The recorded requests have `DIR/` in place of the directory of the samples.
         let expected: Value =
             serde_json::from_str(&text.replace("DIR/", &format!("{SAMPLES}/"))).unwrap();
         let list = |key: &str| expected[key].as_array().unwrap().iter();
 
         found.networks.sort_by(|a, b| a.name.cmp(&b.name));
-        assert_eq!(found.networks, list("networks").map(network).collect::<Vec<_>>(), "{name}");
+        assert_eq!(found.networks, list("networks").map(to_network).collect::<Vec<_>>(), "{name}");
         for (key, contents) in [("secrets", &mut found.secrets), ("configs", &mut found.configs)] {
             contents.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
             let found = contents.iter().map(|content| {
@@ -71,7 +70,7 @@ fn samples_produce_the_objects_of_docker() {
             assert_eq!(found.collect::<Vec<_>>(), list(key).cloned().collect::<Vec<_>>(), "{name}");
         }
         found.services.sort_by(|a, b| a.name.cmp(&b.name));
-        let expected: Vec<ServiceSpec> = list("services").map(service).collect();
+        let expected: Vec<ServiceSpec> = list("services").map(to_service).collect();
         assert_eq!(found.services.len(), expected.len(), "{name}");
         for (found, expected) in found.services.iter().zip(&expected) {
             let [found, expected] =
@@ -83,8 +82,7 @@ fn samples_produce_the_objects_of_docker() {
     }
 }
 
-/// The network in a request of Docker.
-fn network(json: &Value) -> NetworkSpec {
+fn to_network(json: &Value) -> NetworkSpec {
     let mut options: types::Labels =
         serde_json::from_value(json["Options"].clone()).unwrap_or_default();
     let pools = json["IPAM"]["Config"].as_array().into_iter().flatten().map(|pool| AddressPool {
@@ -106,8 +104,8 @@ fn network(json: &Value) -> NetworkSpec {
     }
 }
 
-/// The service in a request of Docker. Its fields have the names of our specs, with few exceptions.
-fn service(json: &Value) -> ServiceSpec {
+/// Converts the service in a request of Docker, whose fields mostly match those of our specs.
+fn to_service(json: &Value) -> ServiceSpec {
     let is_wide_sample = json["Name"] == "demo_all";
     let mut json = json.clone();
     if json["Mode"]["Replicated"] == json!({}) {
@@ -166,6 +164,7 @@ fn remove_empty(json: &mut Value) {
     }
 }
 
+/// Asserts that `found` has each value of `expected`. `path` leads to both, for the message.
 fn check_contains(found: &Value, expected: &Value, path: &str) {
     match expected {
         Value::Object(map) => {
@@ -203,6 +202,7 @@ fn dependencies_have_the_names_of_services() {
             .map(|dependency| (dependency.service.as_str(), dependency.condition))
             .collect::<Vec<_>>()
     });
+    // The services are db, migrate, app and idle.
     let expected = [
         vec![],
         vec![("ordered_db", Healthy)],
@@ -213,19 +213,13 @@ fn dependencies_have_the_names_of_services() {
     let order = project.start_order().into_iter().map(|service| service.name.as_str());
     assert_eq!(order.collect::<Vec<_>>(), ["db", "migrate", "app", "idle"]);
     let idle = &stack.services[3].task.container;
-    assert_eq!(*idle.mounts[0].target, *"/scratch", "tmpfs is not lost");
+    assert_eq!(*idle.mounts[0].target, *"/scratch", "the key tmpfs becomes a mount");
 }
 
 #[test]
 fn printed_files_describe_the_same_stack() {
     for name in ["shop", "edge", "batch", "base+production", "wide"] {
-        let files: Vec<&str> = name.split('+').collect();
-        let input = Input {
-            files: files.iter().map(|name| format!("{name}.yml")).collect(),
-            directory: SAMPLES.into(),
-            name: Some("demo".to_owned()),
-            ..Input::default()
-        };
+        let input = sample_input(name);
         let project = load(&input, &Samples).unwrap();
         let text = project.to_yaml();
         let printed = Printed(text.clone().into_bytes());

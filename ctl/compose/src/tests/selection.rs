@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The images of all services, which show the files that were read.
+/// The images of all services, which show the files that were read. `files` are the values of `-f`.
 fn images(machine: &Machine, dialect: Dialect, files: &[&str]) -> String {
     let project = machine.load_files(dialect, files).unwrap();
     let images: Vec<&str> = project.services.iter().map(crate::Service::image).collect();
@@ -26,6 +26,7 @@ fn env_file_selects_files_and_profiles() {
         (both_set, "production backup"),
         ("\u{feff}COMPOSE_FILE=production.yaml\r\n", "production"),
         (custom_separator, "production"),
+        // `V` comes from the `.env` that selects the file, and `W` from the one next to the file.
         ("COMPOSE_FILE=sub/x.yaml\nV=top", "top-sub"),
         ("COMPOSE_FILE=\n", "base"),
     ] {
@@ -59,7 +60,7 @@ fn override_file_has_any_of_four_names() {
 #[test]
 fn user_selects_env_files_and_the_project_directory() {
     let machine = application("V=top\nW=top").file("1.env", "V=1\nW=1").file("2.env", "W=2");
-    for (env_files, directory, image, name) in [
+    for (env_files, directory, image, project_name) in [
         (vec![], None, "sub-sub", "sub"),
         (vec!["1.env", "2.env"], None, "1-2", "sub"),
         (vec![], Some("sub/.."), "top-top", "app"),
@@ -73,7 +74,7 @@ fn user_selects_env_files_and_the_project_directory() {
             ..Input::default()
         };
         let project = load(&input, &machine).unwrap();
-        assert_eq!((project.services[0].image(), &*project.name), (image, name));
+        assert_eq!((project.services[0].image(), &*project.name), (image, project_name));
     }
 }
 

@@ -4,6 +4,10 @@ use types::network::PublishMode;
 
 use super::*;
 
+/// The containers of a service are numbered from 1.
+const FIRST_REPLICA: u64 = 1;
+
+/// A file in the usual spelling, from which the variants are derived.
 const CLEAN: &str = "services:\n  web:\n    image: nginx:1\n    ports:\n      - \"22:22\"\n    environment:\n      \
     A: \"1\"\n    tty: true\n    shm_size: 1g\n    stop_grace_period: 1m30s\n    secrets:\n      - {source: s, mode: 0440}\n\
     secrets:\n  s: {content: x}\n";
@@ -11,8 +15,9 @@ const CLEAN: &str = "services:\n  web:\n    image: nginx:1\n    ports:\n      - 
 #[test]
 fn files_as_people_save_them_have_the_same_result() {
     let expected = service(CLEAN);
+    let byte_order_mark = std::iter::once(0xfeff);
     let utf16: Vec<u8> =
-        std::iter::once(0xfeff).chain(CLEAN.encode_utf16()).flat_map(u16::to_le_bytes).collect();
+        byte_order_mark.chain(CLEAN.encode_utf16()).flat_map(u16::to_le_bytes).collect();
     let variants: [(&str, Vec<u8>); 13] = [
         ("byte order mark", format!("\u{feff}{CLEAN}").into()),
         ("CRLF", CLEAN.replace('\n', "\r\n").into()),
@@ -28,7 +33,7 @@ fn files_as_people_save_them_have_the_same_result() {
             CLEAN.replace("    tty", "    deploy: {mode: REPLICATED}\n    tty").into(),
         ),
         ("other duration", CLEAN.replace("1m30s", "90s").into()),
-        ("comment and end at the end", format!("{CLEAN}  # end\n...\n").into()),
+        ("comment and document end marker", format!("{CLEAN}  # end\n...\n").into()),
         ("empty document", format!("---\n{CLEAN}---\n").into()),
     ];
     for (name, text) in variants {
@@ -81,7 +86,7 @@ fn values_that_docker_compose_takes_are_read() {
     let spec = |keys: &str| {
         let text = format!("services: {{a: {{image: x, {keys}}}}}");
         let project = Machine::new(&text).load(Dialect::Compose).unwrap();
-        let mut spec = project.container(&project.services[0], 1).spec;
+        let mut spec = project.container(&project.services[0], FIRST_REPLICA).spec;
         // Local containers ignore the restart policy of the task, so it may differ.
         std::sync::Arc::make_mut(&mut spec.task).restart_policy = Default::default();
         spec
@@ -111,7 +116,7 @@ fn local_containers_mount_empty_files() {
     let text = "services: {a: {image: x, secrets: [s]}}\nsecrets: {s: {file: empty}}";
     let machine = Machine::new(text).file("empty", "");
     let project = machine.load(Dialect::Compose).unwrap();
-    let container = project.container(&project.services[0], 1);
+    let container = project.container(&project.services[0], FIRST_REPLICA);
     assert_eq!(container.spec.task.container.mounts[0].source, "/app/empty");
     assert!(machine.errors(Dialect::Stack).contains("the content is empty"));
 }
@@ -122,10 +127,10 @@ fn objects_have_the_labels_of_docker_compose() {
         volumes: {data: }";
     let project = Machine::new(text).load(Dialect::Compose).unwrap();
     let web = &project.services[1];
-    let mut container = project.container(web, 1);
+    let mut container = project.container(web, FIRST_REPLICA);
     project.add_origin(web, &mut container);
     let spec = &container.spec.task.container;
-    let (network, _) = project.local_networks().remove(0);
+    let (network, _is_external) = project.local_networks().remove(0);
     for (labels, name, expected) in [
         (&spec.labels, "project.config_files", "/app/compose.yaml"),
         (&spec.labels, "project.working_dir", "/app"),
@@ -170,7 +175,7 @@ fn local_containers_publish_ports_on_their_host() {
         volumes: {data: }\nsecrets:\n  a: {file: a.txt}\n  b: {content: hidden}\n";
     let project = Machine::new(text).file("a.txt", "x").load(Dialect::Compose).unwrap();
     let web = &project.services[1];
-    let container = project.container(web, 2);
+    let container = project.container(web, FIRST_REPLICA + 1);
     assert_eq!(container.name, "app-web-2");
     assert_eq!(container.spec.network_mode.to_string(), "container:main");
     assert_eq!(container.spec.links, ["main:database"]);
@@ -180,5 +185,6 @@ fn local_containers_publish_ports_on_their_host() {
     let expected = [("/app/src", true), ("app_data", false), ("/app/a.txt", false)];
     assert_eq!(sources.collect::<Vec<_>>(), expected);
     assert_eq!(container.files[0].path, "/run/secrets/b");
-    assert!(project.container(&project.services[0], 1).spec.networks[0].network == "app_default");
+    let db = project.container(&project.services[0], FIRST_REPLICA);
+    assert!(db.spec.networks[0].network == "app_default");
 }

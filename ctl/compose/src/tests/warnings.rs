@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Loads a stack whose service `a` has these keys. `ignored` has the values of `--ignore`.
+/// Loads a stack with the services `a`, which has these keys, and `b`. `ignored` is `--ignore`.
 fn stack(keys: &str, ignored: &[&str]) -> Project {
     let text = format!("services: {{a: {{image: x, {keys}}}, b: {{image: x}}}}");
     let input = Input {
@@ -54,6 +54,7 @@ fn keys_that_only_docker_ignores_are_named() {
     for keys in ["network_mode: host", "restart: 'no'", "tmpfs: /a"] {
         assert!(warnings(&stack(keys, &[])).contains("is applied"), "{keys}");
     }
+    // No warning is needed if Docker would restart the tasks in the same way.
     for keys in ["restart: always", "restart: 'no', deploy: {restart_policy: {condition: any}}"] {
         assert_eq!(warnings(&stack(keys, &[])), "", "{keys}");
     }
@@ -72,6 +73,7 @@ fn mode_without_a_leading_zero_is_decimal() {
 fn misplaced_labels_of_swarm_are_reported() {
     for (keys, expected) in [
         ("labels: [swarm.route=a.example]", "move it to deploy.labels"),
+        // The label is misspelled: "sent" instead of "send".
         ("labels: [swarm.network-sent-bps=1m]", "use swarm.network-"),
         ("deploy: {labels: [swarm.network-send-bps=1m]}", "outside of deploy"),
     ] {

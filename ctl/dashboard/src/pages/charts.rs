@@ -7,7 +7,11 @@ use crate::meter::Load;
 use crate::parts::clock;
 use crate::view::View;
 
-/// The charts of processor and memory.
+/// The lowest top of each scale, so that noise stays small.
+const CPUS_SCALE_MIN: f64 = 0.05;
+const BYTES_SCALE_MIN: f64 = 1e6;
+const RATE_SCALE_MIN: f64 = 1.0;
+
 pub(super) fn without_requests(view: &View<'_>) -> Markup {
     let has_requests = false;
     all(view, has_requests)
@@ -16,18 +20,17 @@ pub(super) fn without_requests(view: &View<'_>) -> Markup {
 pub(super) fn all(view: &View<'_>, has_requests: bool) -> Markup {
     html! {
         .charts {
-            (chart(view, "Processor", |load| load.cpus, 0.05, |cpus| format!("{cpus:.2} CPUs")))
-            (chart(view, "Memory", |load| load.bytes, 1e6, |bytes| human::memory(bytes as u64)))
+            (chart(view, "Processor", |load| load.cpus, CPUS_SCALE_MIN, |cpus| format!("{cpus:.2} CPUs")))
+            (chart(view, "Memory", |load| load.bytes, BYTES_SCALE_MIN, |bytes| human::memory(bytes as u64)))
             @if has_requests {
-                (chart(view, "Requests", |load| load.requests, 1.0, |rate| format!("{rate:.1}/s")))
-                (chart(view, "Errors (5xx)", |load| load.errors, 1.0, |rate| format!("{rate:.1}/s")))
+                (chart(view, "Requests", |load| load.requests, RATE_SCALE_MIN, |rate| format!("{rate:.1}/s")))
+                (chart(view, "Errors (5xx)", |load| load.errors, RATE_SCALE_MIN, |rate| format!("{rate:.1}/s")))
             }
         }
     }
 }
 
 /// An SVG chart of 300 by 60 units, with zero at y = 59 and the top of the scale 52 units higher.
-/// The scale reaches at least `scale_min`, so that noise stays small.
 fn chart(
     view: &View<'_>,
     title: &str,

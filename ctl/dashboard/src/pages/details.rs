@@ -19,7 +19,9 @@ pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Markup> {
     let services =
         html! { (section("Services", lists::services(view))) (section("Jobs", lists::jobs(view))) };
     // A stack without services does not exist.
-    view.services().first()?;
+    if view.services().is_empty() {
+        return None;
+    }
     Some(html! {
         header { h1 { (name) } (button(view.swarm, Verb::RollBackStack, name, None)) }
         (tabs(view, "stacks", name, Verb::RollBackStack, tab, &services))
@@ -29,9 +31,10 @@ pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Markup> {
 pub(super) fn service(view: &View<'_>, service_view: &ServiceView, tab: Tab) -> Markup {
     let service = &service_view.service;
     let spec = &service_view.service.spec;
+    // `number` is the initial replica count in the dialog for scaling.
     let button = |verb, number| button(view.swarm, verb, service_view.name(), number);
-    let finished =
-        service.update_status.as_ref().filter(|_| states::update(service_view).is_none());
+    let is_updating = states::update(service_view).is_some();
+    let finished = if is_updating { None } else { service.update_status.as_ref() };
     let details = facts(&[
         ("Image", image(&spec.task.container.image.to_string())),
         ("Mode", html! { (spec.mode.as_str()) }),
@@ -100,7 +103,8 @@ fn tabs(
     }
 }
 
-/// A card with the progress of a running update or trial; `None` if there is none.
+/// A card with the progress of a running update; `None` if there is none. In a trial, which is a
+/// canary or blue-green update, the new tasks (candidates) share the traffic with the stable ones.
 fn progress(view: &View<'_>, service_view: &ServiceView) -> Option<Markup> {
     let state = states::update(service_view)?;
     let service = &service_view.service;

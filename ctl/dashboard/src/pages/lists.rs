@@ -46,13 +46,13 @@ pub(super) fn stacks(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-/// The routes and published ports of a service.
-pub(super) fn endpoints(view: &ServiceView) -> String {
+pub(super) fn endpoints(service_view: &ServiceView) -> String {
     let ports =
-        view.service.endpoint.ports.iter().map(|port| {
+        service_view.service.endpoint.ports.iter().map(|port| {
             format!("{} → {}/{}", port.published_port, port.target_port, port.protocol)
         });
-    view.service
+    service_view
+        .service
         .spec
         .routes()
         .iter()
@@ -81,7 +81,8 @@ pub(super) fn services(view: &View<'_>) -> Option<Markup> {
 pub(super) fn jobs(view: &View<'_>) -> Option<Markup> {
     let jobs = selected_services(view).filter_map(|service| Some((service, service.job.as_ref()?)));
     table(&["Name", "Status", "Schedule", "Last run", "Next run", ""], jobs, |(service, job)| {
-        let last_run = service.service.job_status.filter(|_| !service.service.awaits_first_run());
+        let last_run =
+            if service.service.awaits_first_run() { None } else { service.service.job_status };
         let time_left = job.runs.next_run.map(|at| human::duration(Timestamp(at).since(view.now)));
         html! { tr #(service.service.id) {
             td { (link("services", service.name())) }
@@ -162,7 +163,8 @@ pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
     let table = table(&["Route", "Service", "Tasks", "Certificate"], routes, |route| {
         let status = &route.status;
         let is_valid = status.not_after > view.now;
-        let tone = match (is_valid, status.certificate_problem.is_empty()) {
+        let has_no_problem = status.certificate_problem.is_empty();
+        let tone = match (is_valid, has_no_problem) {
             _ if status.route.tls == Tls::Off => Tone::Quiet,
             (true, true) if status.late_at() > view.now => Tone::Good,
             // The certificate is still valid, but its renewal fails or is overdue.
@@ -206,6 +208,7 @@ pub(super) fn configs(view: &View<'_>) -> Option<Markup> {
     contents(view, &view.swarm.configs, Verb::UpdateConfig)
 }
 
+/// The table of secrets or of configs. `verb` is the action of the button that updates one.
 fn contents<Id: Copy + ToString + Into<ContentId>>(
     view: &View<'_>,
     all: &[Content<Id>],
@@ -218,6 +221,7 @@ fn contents<Id: Copy + ToString + Into<ContentId>>(
         let users = view.swarm.services.iter().filter(|service| {
             service.service.spec.task.container.contents().any(|used| used.id == content.id.into())
         });
+        // A route uses a secret if that has its TLS certificate.
         let tls = Tls::Secret(content.spec.name.to_lowercase());
         let routes = view
             .swarm

@@ -1,4 +1,5 @@
 //! The containers that belong to no service, and the volumes: tables, and the page of a container.
+//! In `view.feeds.machines`, the key `None` is the machine of the daemon.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,7 +12,7 @@ use super::{charts, states, streams};
 use crate::parts::{Tone, ago, badge, facts, image, labels, link, node_link, shell, table};
 use crate::view::View;
 
-fn state(container: &Container) -> Markup {
+fn state_badge(container: &Container) -> Markup {
     match (container.state(), container.health.as_str()) {
         (State::Running, "unhealthy") => badge(Tone::Bad, "unhealthy"),
         (State::Running, "starting") => badge(Tone::Busy, "starting"),
@@ -36,7 +37,7 @@ fn ports(container: &Container) -> String {
 
 pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
     let swarm = view.swarm;
-    // A swarm lists tasks separately. In `machines`, the key `None` is the daemon's own machine.
+    // The containers of tasks are left out in a swarm, which has its own table for them.
     let containers = view
         .feeds
         .machines
@@ -59,7 +60,7 @@ pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
     table(&columns, containers, |(node, container)| {
         html! { tr {
             td { @if node.is_none() { (link("containers", &container.name)) } @else { b { (container.name) } } }
-            td { (state(container)) }
+            td { (state_badge(container)) }
             td { (node_link(node.or(swarm.own_node).and_then(|id| swarm.nodes.get(&id)))) }
             td { (image(&container.image)) }
             td.wide { (ports(container)) }
@@ -84,7 +85,7 @@ pub(super) fn container(view: &View<'_>, name: &str) -> Option<Markup> {
         ("Labels", labels(&container.labels)),
     ]);
     Some(html! {
-        header { h1 { (name) (state(container)) } (shell(view.swarm, name)) }
+        header { h1 { (name) (state_badge(container)) } (shell(view.swarm, name)) }
         (details)
         (charts::without_requests(view))
         h2 { "Logs" }
@@ -129,6 +130,7 @@ pub(super) fn volumes(view: &View<'_>) -> Option<Markup> {
         volumes.filter(|(_, volume)| view.feeds.matches([&*volume.name])),
         |(node, volume)| {
             let mounts = mounts_by_node.get(&Some(node.node.id)).into_iter().flatten();
+            // The source of a mount can be a template, which `can_name` matches against the name.
             let users: BTreeSet<_> = mounts
                 .filter(|(source, _)| can_name(source, &volume.name))
                 .map(|(_, service)| *service)

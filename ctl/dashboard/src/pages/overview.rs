@@ -47,7 +47,9 @@ pub(super) fn page(view: &View<'_>) -> Markup {
     }
     let mut nodes = swarm.nodes_by_name();
     // A large swarm may not show all cards, so the nodes that are not ready come first.
-    nodes.sort_by_key(|node| view.is_large() && node.is_ready());
+    if view.is_large() {
+        nodes.sort_by_key(|node| node.is_ready());
+    }
     html! {
         header {
             h1 { "Overview" }
@@ -75,11 +77,10 @@ pub(super) fn page(view: &View<'_>) -> Markup {
     }
 }
 
+/// The problems that the snapshot shows, and those from the last run of the expensive checks.
 fn all_findings<'a>(view: &View<'a>) -> impl Iterator<Item = &'a (String, Finding)> {
-    view.swarm
-        .findings
-        .iter()
-        .chain(view.examination.into_iter().flat_map(|(_, findings)| findings).flatten())
+    let examined = view.examination.and_then(|(_, findings)| findings.as_ref().ok());
+    view.swarm.findings.iter().chain(examined.into_iter().flatten())
 }
 
 /// The problems of the objects with the selected names, errors first.
@@ -118,6 +119,7 @@ fn remedy(view: &View<'_>, finding: &Finding) -> Markup {
     })
 }
 
+/// The name of the object that has a problem, as a link if it is a node or service.
 fn subject(view: &View<'_>, name: &str) -> Markup {
     match view.swarm.nodes.values().find(|node| node.node.hostname() == name) {
         None if view.swarm.service(name).is_some() => link("services", name),
@@ -154,7 +156,7 @@ fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
         .map(|description| description.resources.clone())
         .unwrap_or_default();
     let reserved = || tasks.iter().map(|task| &task.spec.resources.reservations);
-    // A large swarm is not measured, so reservations are shown. A load is [nano CPUs, bytes].
+    // A large swarm is not measured, so reservations are shown. `load` is [nano CPUs, bytes].
     let (label_suffix, load) = if view.is_large() {
         (
             " reserved",
@@ -166,7 +168,7 @@ fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
     } else {
         ("", view.feeds.meter.of_node(node.node.id).map(|usage| [usage.cpus * 1e9, usage.bytes]))
     };
-    let load = load.filter(|_| node.is_ready());
+    let load = if node.is_ready() { load } else { None };
     let [nano_cpus, bytes] = load.unwrap_or_default();
     // An empty sum of floats is -0.0, which would be printed with its sign.
     let cpu = 100.0 * nano_cpus.abs() / total.nano_cpus.max(1) as f64;

@@ -30,6 +30,7 @@ pub(super) fn task_name(task: &Task) -> String {
     if task.slot == 0 { task.service_name.clone() } else { task.name() }
 }
 
+/// Whether the task runs the new version in a canary or blue-green update that is still open.
 pub(super) fn is_candidate(swarm: &Snapshot, task: &Task) -> bool {
     swarm.service(&task.service_name).is_some_and(|service| {
         service.service.open_trial().is_some() && service.service.side(task) == Side::Candidate

@@ -40,8 +40,7 @@ pub(super) fn logs(view: &View<'_>) -> Markup {
 }
 
 fn without_colors(line: &str) -> String {
-    // This escapes all sequences except colors, so each remaining ESC starts a color that ends at
-    // `m`.
+    // This escapes all terminal sequences except colors, which are `ESC [ … m`.
     let line = types::escape::colored_line(line);
     let mut parts = line.split('\x1b');
     let before_first_color = parts.next();
@@ -50,6 +49,7 @@ fn without_colors(line: &str) -> String {
 }
 
 pub(super) fn events(view: &View<'_>) -> Option<Markup> {
+    // A page has either only entries of the audit log, or none.
     let is_audit = view.feeds.events.front()?.kind == EventKind::Audit;
     let columns = ["Time", if is_audit { "User" } else { "Type" }, "Action", "Object", "Details"];
     table(&columns, view.feeds.events.iter().take(EVENTS_MAX), |event| {

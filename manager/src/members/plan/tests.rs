@@ -6,7 +6,7 @@ use types::node::ManagerStatus;
 
 use super::*;
 
-fn id(number: u64) -> NodeId {
+fn node_id(number: u64) -> NodeId {
     NodeId::from_number(number.into())
 }
 
@@ -18,7 +18,7 @@ fn node(number: u64, text: &str) -> Node {
         _ => NodeRole::Worker,
     };
     let letters: Vec<char> = text.chars().collect();
-    let mut node = Node::new(id(number));
+    let mut node = Node::new(node_id(number));
     node.spec.role = role(letters[0]);
     node.role = role(letters[1]);
     node.manager_status = letters[2]
@@ -44,7 +44,7 @@ fn describe(step: Step) -> String {
     match step {
         Step::Complete => "complete".to_owned(),
         Step::Release(node) => {
-            let number = (1..9).find(|number| id(*number) == node).unwrap();
+            let number = (1..9).find(|number| node_id(*number) == node).unwrap();
             format!("release {number}")
         }
         Step::Remove(member) => format!("remove {member}"),
@@ -60,6 +60,7 @@ fn steps(shape: &str, nodes: &str) -> String {
     let mut undeclared = Undeclared::default();
     let now = Instant::now();
     let mut steps = vec![];
+    // The first plan starts the timeout, and only the second one counts.
     for now in [now, now + UNDECLARED_TIMEOUT] {
         let is_removed = |id| id > 5;
         steps = plan(&group(shape), is_removed, nodes.iter(), &mut undeclared, now);
@@ -122,6 +123,7 @@ fn replaced_member_is_removed_immediately() {
     let now = Instant::now();
     let mut plan_for = |nodes: &[Node]| plan(&group, |_| false, nodes.iter(), &mut undeclared, now);
     assert_eq!(plan_for(&nodes), []);
+    // Member 2 was declared at the last plan, and now no node declares it.
     assert_eq!(plan_for(&nodes[..1]), [Step::Remove(2)]);
 }
 

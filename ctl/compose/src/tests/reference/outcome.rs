@@ -8,6 +8,7 @@ use types::network::PublishMode;
 use crate::tests::Machine;
 use crate::{Container, Dialect, Errors, Problem, Project};
 
+/// A key counts as supported if it changes the objects that the command creates.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Supported,
@@ -59,7 +60,7 @@ fn load(file: &Value, dialect: Dialect) -> Result<Project, Errors> {
         .load(dialect)
 }
 
-/// The message about the key, or else about the keys around it.
+/// The reason for the reference page: from the problem at `path`, or else from the first problem.
 fn reason(path: &str, problems: &[Problem]) -> String {
     let about_key = problems.iter().find(|problem| problem.path == path);
     let message = &about_key.unwrap_or(&problems[0]).message;
@@ -87,7 +88,8 @@ fn fingerprint(project: &Project, dialect: Dialect) -> String {
             text += &format!("{parts:?}");
         }
         if dialect == Dialect::Compose {
-            let container = without_cluster_settings(project.container(service, 1));
+            let first_replica = 1;
+            let container = without_cluster_settings(project.container(service, first_replica));
             let start = (service.pull, service.is_attached, service.dependencies());
             text += &format!("{:?}", (container, service.scale(), start));
         }

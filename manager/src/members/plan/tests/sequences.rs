@@ -2,13 +2,13 @@
 //! swarm-manager random_sequences` runs one of them.
 //!
 //! The model executes single steps in random order, so every command, failure and change of leader
-//! can come between any two steps.
+//! can come between any two steps. In `node(1, "mm1")`, the text has the desired role, the observed
+//! role and the member ID that the node object declares. `group("V")` has one reachable voter.
 
 use test_machine::{number_from_env, short_or_long};
 
 use super::*;
 
-/// Number of events in a sequence.
 const EVENTS: usize = 80;
 const MACHINES: u64 = 5;
 
@@ -24,7 +24,9 @@ struct Model {
     machines: BTreeMap<u64, Machine>,
     nodes: BTreeMap<u64, Node>,
     group: Status,
+    /// Members that were removed from the group, and can never join it again.
     removed: BTreeSet<u64>,
+    /// The highest member ID so far.
     last_member: u64,
     undeclared: Undeclared,
     now: Instant,
@@ -89,9 +91,9 @@ impl Model {
             // The machine fails, sometimes with its disk, unless that would cost the quorum.
             5 | 6 if self.has_quorum(machine.member) => {
                 let has_lost_disk = event == 6 && self.random_below(2) == 0;
-                let member = machine.member.filter(|_| !has_lost_disk);
+                let mut member = machine.member;
                 if has_lost_disk {
-                    self.lost.extend(machine.member);
+                    self.lost.extend(member.take());
                 }
                 self.machines.insert(node_number, Machine { member, is_off: true });
             }
@@ -112,11 +114,11 @@ impl Model {
         joined.spec.role = NodeRole::Manager;
     }
 
-    /// Demotes a node, unless the control API rejects it.
+    /// Demotes a node. Like the control API, it keeps the last manager and the quorum.
     fn demote(&mut self, node_number: u64) {
         let managers = || self.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Manager);
         let member = |node: &Node| node.manager_status.as_ref().map(|status| status.raft_id);
-        let voters: BTreeMap<u64, bool> = self
+        let reachable_by_voter: BTreeMap<u64, bool> = self
             .group
             .members
             .iter()
@@ -125,12 +127,12 @@ impl Model {
             .collect();
         let other_voters: Vec<bool> = managers()
             .filter(|(other, _)| **other != node_number)
-            .filter_map(|(_, node)| voters.get(&member(node)?).copied())
+            .filter_map(|(_, node)| reachable_by_voter.get(&member(node)?).copied())
             .collect();
         let Some(node) = self.nodes.get(&node_number) else {
             return;
         };
-        let is_voter = member(node).is_some_and(|id| voters.contains_key(&id));
+        let is_voter = member(node).is_some_and(|id| reachable_by_voter.contains_key(&id));
         let reachable = other_voters.iter().filter(|is_reachable| **is_reachable).count();
         if managers().count() > 1 && (!is_voter || reachable > other_voters.len() / 2) {
             let node = self.nodes.get_mut(&node_number).unwrap();
@@ -138,7 +140,7 @@ impl Model {
         }
     }
 
-    /// Removes a node, unless the control API rejects it.
+    /// Removes a node. Like the control API, it requires that a demotion is complete.
     fn remove(&mut self, node_number: u64) {
         let is_worker = |node: &Node| {
             let roles = [node.spec.role, node.role];
@@ -217,6 +219,7 @@ impl Model {
                     // Workers sort before managers, so this completes a demotion but no promotion.
                     node.role = node.role.min(node.spec.role);
                 }
+                // The leader cannot remove itself, and transfers its leadership instead.
                 Step::Remove(id) if id == self.group.member_id => self.elect(),
                 Step::Remove(id) => {
                     self.group.members.retain(|member| member.id != id);

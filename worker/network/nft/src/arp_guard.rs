@@ -10,8 +10,9 @@ use std::os::fd::BorrowedFd;
 use crate::error::Result;
 use crate::expression::{Compare, Expressions, Header, Meta, Register, Verdict};
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
-use crate::service::Services;
-use crate::table::{Elements, Family, Format, Hook, Ruleset, Shape, Value, ValueShape, print_as};
+use crate::table::{
+    Elements, Family, Format, Hook, PRIORITY_FILTER, Ruleset, Shape, Value, ValueShape, print_as,
+};
 
 const TABLE: &str = "swarm-arp";
 
@@ -30,30 +31,23 @@ pub struct ArpGuard {
 impl ArpGuard {
     /// Creates a guard for the calling thread's network namespace. Nothing changes there yet.
     pub fn open_here() -> Result<Self> {
-        Self::open_at(None)
+        Ok(Self { sync: RulesetSync::without_services(None, TABLE)? })
     }
 
     /// Creates a guard for this network namespace.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
-        Self::open_at(Some(namespace))
-    }
-
-    fn open_at(namespace: Option<BorrowedFd<'_>>) -> Result<Self> {
-        let sync = RulesetSync::open(namespace, &[TABLE], TABLE, 0)?;
-        Ok(Self { sync })
+        Ok(Self { sync: RulesetSync::without_services(Some(namespace), TABLE)? })
     }
 
     /// Lets the node answer requests for these addresses only on interfaces whose names begin with
-    /// `prefix`, and on the bridges in `named`.
+    /// `prefix`, and on `other_bridges`.
     pub fn replace(
         &mut self,
         prefix: &str,
-        named: &BTreeSet<String>,
+        other_bridges: &BTreeSet<String>,
         addresses: &BTreeSet<Ipv4Addr>,
     ) -> Result<Applied> {
-        let rules =
-            if addresses.is_empty() { Ruleset::default() } else { rules(prefix, named, addresses) };
-        self.sync.replace(rules, Services::new())
+        self.sync.replace_rules(rules(prefix, other_bridges, addresses))
     }
 
     /// Restores the last applied state. Returns the differences.
@@ -62,8 +56,15 @@ impl ArpGuard {
     }
 }
 
-fn rules(prefix: &str, named: &BTreeSet<String>, addresses: &BTreeSet<Ipv4Addr>) -> Ruleset {
+fn rules(
+    prefix: &str,
+    other_bridges: &BTreeSet<String>,
+    addresses: &BTreeSet<Ipv4Addr>,
+) -> Ruleset {
     let mut rules = Ruleset::default();
+    if addresses.is_empty() {
+        return rules;
+    }
     let table = rules.table(Family::Arp, TABLE);
     let elements = addresses.iter().map(|address| (address.octets().to_vec(), Value::Nothing));
     let shape = Shape {
@@ -76,13 +77,13 @@ fn rules(prefix: &str, named: &BTreeSet<String>, addresses: &BTreeSet<Ipv4Addr>)
         .payload(Register(0), Header::Network, TARGET_IP, 4)
         .contains(ADDRESSES, Register(0))
         .verdict(Verdict::Drop);
-    let hook = Hook::new("filter", Hook::ARP_INPUT, 0);
-    let accept_on_named_bridges = named.iter().map(|bridge| {
+    let hook = Hook::new("filter", Hook::ARP_INPUT, PRIORITY_FILTER);
+    let accept_on_other_bridges = other_bridges.iter().map(|bridge| {
         Expressions::default()
             .interface(Register(0), Meta::InputName, Compare::Equal, bridge)
             .verdict(Verdict::Accept)
     });
-    let requests: Vec<_> = accept_on_named_bridges.chain([drop_request]).collect();
+    let requests: Vec<_> = accept_on_other_bridges.chain([drop_request]).collect();
     table.chain("requests", Some(hook), requests);
     rules
 }

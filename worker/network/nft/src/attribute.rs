@@ -25,13 +25,7 @@ impl Attributes<'_> {
 
     /// Appends a string with its terminating zero.
     pub(crate) fn string(&mut self, kind: u16, value: &str) -> &mut Self {
-        let length = u16::try_from(value.len() + 5).expect("names are short");
-        self.0.extend_from_slice(&length.to_ne_bytes());
-        self.0.extend_from_slice(&kind.to_ne_bytes());
-        self.0.extend_from_slice(value.as_bytes());
-        self.0.push(0);
-        self.0.resize(self.0.len().next_multiple_of(4), 0);
-        self
+        self.bytes(kind, &[value.as_bytes(), &[0]].concat())
     }
 
     /// Appends a number in network byte order, as netfilter requires.
@@ -39,7 +33,7 @@ impl Attributes<'_> {
         self.bytes(kind, &value.to_be_bytes())
     }
 
-    /// Appends an attribute that contains attributes.
+    /// Appends an attribute that contains attributes. Its length is filled in after them.
     pub(crate) fn nest(&mut self, kind: u16, write: impl FnOnce(&mut Attributes<'_>)) -> &mut Self {
         let start = self.0.len();
         self.0.extend_from_slice(&[0; 2]);
@@ -114,10 +108,10 @@ mod tests {
     fn truncated_attributes_are_detected() {
         let mut bytes = Vec::new();
         Attributes(&mut bytes).string(1, "web").string(2, "database");
-        // The second attribute is only found if nothing but its padding is cut off.
+        // The second attribute is only found if nothing but its three bytes of padding is cut off.
         for end in 0..bytes.len() {
             assert!(Reader(&bytes[..end]).count() <= 1 || end >= bytes.len() - 3);
         }
-        assert_eq!(Reader(&[0, 0, 1, 0]).count(), 0);
+        assert_eq!(Reader(&[0, 0, 1, 0]).count(), 0, "the length must cover the header");
     }
 }

@@ -14,9 +14,9 @@ use crate::expression::Register;
 use crate::service::{Affinity, Frontend, Service};
 use crate::table::{Chain, Family, Shape, fnv1a};
 
-/// Number of chains for services with the same number of slots. With ten services, collisions are
-/// rare.
-const CHAINS_SHARED: u64 = 256;
+/// Number of chains for services with the same number of slots (see [`BackendChain::slots`]). With
+/// ten services, two rarely share a chain.
+const ROUND_ROBIN_CHAINS: u64 = 256;
 
 /// Seed for hashing client addresses. It is arbitrary, but must be equal on all nodes.
 const HASH_SEED: u32 = 0x7377_726d;
@@ -69,7 +69,7 @@ impl BackendChain {
             (1, _) => Choice::Single,
             (_, Affinity::SourceAddress) => Choice::Sticky,
             (_, Affinity::None) => {
-                let number = fnv1a(frontend.to_string().as_bytes()) % CHAINS_SHARED;
+                let number = fnv1a(frontend.to_string().as_bytes()) % ROUND_ROBIN_CHAINS;
                 Choice::RoundRobin(u32::try_from(number).expect("a small remainder"))
             }
         };
@@ -83,11 +83,12 @@ impl BackendChain {
         Layout::of(family).backends_shape(self.match_key, has_slots)
     }
 
-    /// Rules of the chain, for this number of services.
+    /// Rules of the chain, for this number of services: one rule, which loads the destination and a
+    /// slot as key, finds the backend in the map, and translates to it.
     pub(crate) fn chain(self, family: Family, services: usize) -> Chain {
         let layout = Layout::of(family);
         let (rule, slot) = layout.load_match_key(self.match_key);
-        let source = Register(8);
+        let source = Register(8); // After the longest key, which has seven registers.
         let load_map_key = match self.choice {
             Choice::Single => rule,
             Choice::RoundRobin(_) if services > 1 => rule.random_number(slot, self.slots),

@@ -17,14 +17,14 @@ const TABLE: &str = "swarm-balancer";
 /// The priority at which iptables translates destinations (`NF_IP_PRI_NAT_DST`).
 pub(crate) const PRIORITY_TRANSLATE: i32 = -100;
 
-/// Before NAT, and after connection tracking.
+/// Rejects connections to services without backends: before NAT, and after connection tracking.
 pub(crate) const PRIORITY_REFUSE: i32 = PRIORITY_TRANSLATE - 1;
 
 /// Balances connections from a network namespace to virtual IPs.
 ///
-/// A service without backends rejects connections. If its frontend is the address of an ended task,
-/// all TCP connections from and to that task are also reset, even if the other end only waits for
-/// data.
+/// A service without backends rejects connections. Such a service can also be given for the own
+/// address of an ended task: all TCP connections from and to that task are then reset, even if the
+/// other end only waits for data.
 ///
 /// Calls block while the kernel applies the change: 0.25 ms for one service, some tenths of a
 /// second for ten thousand. Each call is one transaction, and connections use either the old or the
@@ -50,7 +50,7 @@ impl Balancer {
     }
 
     fn open_at(namespace: Option<BorrowedFd<'_>>, seed: u64) -> Result<Self> {
-        let sync = RulesetSync::open(namespace, &[TABLE], TABLE, seed)?;
+        let sync = RulesetSync::open(namespace, TABLE, seed)?;
         Ok(Self { sync })
     }
 
@@ -106,6 +106,7 @@ impl Balancer {
     }
 }
 
+/// Rejects what only the published ports of a node can have: no address, or a list of interfaces.
 fn check_all<'a>(
     services: impl Iterator<Item = (&'a Frontend, Option<&'a Service>)>,
 ) -> Result<()> {
@@ -128,7 +129,7 @@ fn check_all<'a>(
     Ok(())
 }
 
-/// Tables without services: local packets are looked up by port first, then by address.
+/// Tables without services: outgoing packets are looked up by address and port, then by address.
 fn base() -> Ruleset {
     let mut base = Ruleset::default();
     for layout in [Layout::V4, Layout::V6] {

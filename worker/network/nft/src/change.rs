@@ -1,10 +1,19 @@
 //! Differences between rulesets, and their encoding as netlink messages.
 //!
-//! The numbers in `a.string(1, table)` and similar calls are attribute types from
-//! `linux/netfilter/nf_tables.h`, such as `NFTA_CHAIN_TABLE` in a message about a chain.
+//! The first argument of `a.string(1, table)` and similar calls is an attribute type from
+//! `linux/netfilter/nf_tables.h`. In every message, 1 is the name of the table. The others are:
+//!
+//! ```text
+//! table      2 flags
+//! chain      3 name, 4 hook (1 number, 2 priority, 3 device), 7 type
+//! rule       2 chain, 4 expressions, 7 comment
+//! map        2 name, 3 flags, 4 key type, 5 key length, 6 value type, 7 value length, 10 ID
+//! elements   2 map, 3 list (1 element (1 key, 2 value)); a key or value has 1 bytes or 2 verdict
+//! ```
 
 use std::fmt;
 
+use crate::attribute::Attributes;
 use crate::expression::{Verdict, write_verdict};
 use crate::table::{
     Chain, Elements, Family, Hook, Map, Rule, Ruleset, Shape, Table, TableName, Value, ValueShape,
@@ -21,10 +30,10 @@ pub(crate) struct TableChange {
 }
 
 /// Operations in their required order: referenced objects are created before and deleted after
-/// those that refer to them.
+/// those that refer to them. The first field is the name of the map or chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
-    DropTable,
+    RemoveTable,
     AddTable,
     AddMap(String, Shape),
     AddChain(String, Option<Hook>),
@@ -40,7 +49,7 @@ impl fmt::Display for TableChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (family, table) = &self.table;
         match &self.operation {
-            Operation::DropTable => write!(f, "removing table"),
+            Operation::RemoveTable => write!(f, "removing table"),
             Operation::AddTable => write!(f, "adding table"),
             Operation::AddMap(map, _) => write!(f, "adding map {map}"),
             Operation::AddChain(chain, _) => write!(f, "adding chain {chain}"),
@@ -64,7 +73,7 @@ impl fmt::Display for TableChange {
 impl Operation {
     fn rank(&self) -> u8 {
         match self {
-            Self::DropTable => 0,
+            Self::RemoveTable => 0,
             Self::AddTable => 1,
             Self::AddMap(..) => 2,
             Self::AddChain(..) => 3,
@@ -84,23 +93,18 @@ pub(crate) fn difference(current: &Ruleset, desired: &Ruleset) -> Vec<TableChang
     let mut changes = Vec::new();
     for name in current.tables.keys() {
         if !desired.tables.contains_key(name) {
-            push(&mut changes, name, Operation::DropTable);
+            push(&mut changes, name, Operation::RemoveTable);
         }
     }
-    for (name, wanted) in &desired.tables {
-        let found = current.tables.get(name);
-        match found {
-            Some(found) if same_structure(found, wanted) => {
-                change_table(name, found, wanted, &mut changes);
-            }
-            Some(_) => {
-                push(&mut changes, name, Operation::DropTable);
+    for (name, new) in &desired.tables {
+        match current.tables.get(name) {
+            Some(old) if same_structure(old, new) => change_table(name, old, new, &mut changes),
+            old => {
+                if old.is_some() {
+                    push(&mut changes, name, Operation::RemoveTable);
+                }
                 push(&mut changes, name, Operation::AddTable);
-                change_table(name, &Table::default(), wanted, &mut changes);
-            }
-            None => {
-                push(&mut changes, name, Operation::AddTable);
-                change_table(name, &Table::default(), wanted, &mut changes);
+                change_table(name, &Table::default(), new, &mut changes);
             }
         }
     }
@@ -119,23 +123,28 @@ fn push(changes: &mut Vec<TableChange>, table: &TableName, operation: Operation)
 
 /// Whether the table can be changed in place. The types of a map and the hook of a chain are
 /// immutable, so a table in which they differ is recreated, within the same transaction.
-fn same_structure(found: &Table, wanted: &Table) -> bool {
-    let maps = wanted
+fn same_structure(current: &Table, desired: &Table) -> bool {
+    let maps = desired
         .maps
         .iter()
-        .all(|(name, map)| found.maps.get(name).is_none_or(|found| found.shape == map.shape));
-    let chains = wanted
+        .all(|(name, map)| current.maps.get(name).is_none_or(|old| old.shape == map.shape));
+    let chains = desired
         .chains
         .iter()
-        .all(|(name, chain)| found.chains.get(name).is_none_or(|found| found.hook == chain.hook));
+        .all(|(name, chain)| current.chains.get(name).is_none_or(|old| old.hook == chain.hook));
     maps && chains
 }
 
-fn change_table(name: &TableName, found: &Table, wanted: &Table, changes: &mut Vec<TableChange>) {
-    for (map, Map { shape, elements }) in &wanted.maps {
+fn change_table(
+    name: &TableName,
+    current: &Table,
+    desired: &Table,
+    changes: &mut Vec<TableChange>,
+) {
+    for (map, Map { shape, elements }) in &desired.maps {
         let no_elements = Elements::new();
-        let current_elements = match found.maps.get(map) {
-            Some(found) => &found.elements,
+        let current_elements = match current.maps.get(map) {
+            Some(current) => &current.elements,
             None => {
                 push(changes, name, Operation::AddMap(map.clone(), *shape));
                 &no_elements
@@ -143,69 +152,69 @@ fn change_table(name: &TableName, found: &Table, wanted: &Table, changes: &mut V
         };
         change_elements(name, map, current_elements, elements, changes);
     }
-    for (chain, wanted) in &wanted.chains {
-        change_chain(name, chain, found.chains.get(chain), wanted, changes);
+    for (chain, desired_chain) in &desired.chains {
+        change_chain(name, chain, current.chains.get(chain), desired_chain, changes);
     }
-    for (chain, found) in &found.chains {
-        if !wanted.chains.contains_key(chain) {
-            if !found.rules.is_empty() {
+    for (chain, current_chain) in &current.chains {
+        if !desired.chains.contains_key(chain) {
+            if !current_chain.rules.is_empty() {
                 push(changes, name, Operation::FlushChain(chain.clone()));
             }
             push(changes, name, Operation::RemoveChain(chain.clone()));
         }
     }
-    for (map, found) in &found.maps {
-        if !wanted.maps.contains_key(map) {
-            change_elements(name, map, &found.elements, &Elements::new(), changes);
+    for (map, current_map) in &current.maps {
+        if !desired.maps.contains_key(map) {
+            change_elements(name, map, &current_map.elements, &Elements::new(), changes);
             push(changes, name, Operation::RemoveMap(map.clone()));
         }
     }
 }
 
-/// Appends the changes that turn the chain `found` into `wanted`.
+/// Appends the changes that turn the chain `current` into `desired`.
 pub(crate) fn change_chain(
     table: &TableName,
     chain: &str,
-    found: Option<&Chain>,
-    wanted: &Chain,
+    current: Option<&Chain>,
+    desired: &Chain,
     changes: &mut Vec<TableChange>,
 ) {
-    let current_rules: &[Rule] = match found {
-        Some(found) => &found.rules,
+    let current_rules: &[Rule] = match current {
+        Some(current) => &current.rules,
         None => {
-            let operation = Operation::AddChain(chain.to_owned(), wanted.hook.clone());
+            let operation = Operation::AddChain(chain.to_owned(), desired.hook.clone());
             push(changes, table, operation);
             &[]
         }
     };
-    if current_rules == wanted.rules {
+    if current_rules == desired.rules {
         return;
     }
     if !current_rules.is_empty() {
         push(changes, table, Operation::FlushChain(chain.to_owned()));
     }
-    if !wanted.rules.is_empty() {
-        let operation = Operation::AddRules(chain.to_owned(), wanted.rules.clone());
+    if !desired.rules.is_empty() {
+        let operation = Operation::AddRules(chain.to_owned(), desired.rules.clone());
         push(changes, table, operation);
     }
 }
 
-/// Appends the changes that turn the elements `found` into `wanted`.
+/// Appends the changes that turn the elements `current` into `desired`.
 pub(crate) fn change_elements(
     table: &TableName,
     map: &str,
-    found: &Elements,
-    wanted: &Elements,
+    current: &Elements,
+    desired: &Elements,
     changes: &mut Vec<TableChange>,
 ) {
-    let removed: Vec<Vec<u8>> = found
+    let removed: Vec<Vec<u8>> = current
         .iter()
-        .filter(|(key, value)| wanted.get(*key) != Some(value))
+        .filter(|(key, value)| desired.get(*key) != Some(value))
         .map(|(key, _)| key.clone())
         .collect();
-    let added: Vec<(Vec<u8>, Value)> = wanted
+    let added: Vec<(Vec<u8>, Value)> = desired
         .iter()
-        .filter(|(key, value)| found.get(*key) != Some(value))
+        .filter(|(key, value)| current.get(*key) != Some(value))
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect();
     if !removed.is_empty() {
@@ -228,7 +237,7 @@ pub(crate) fn encode(changes: &[TableChange]) -> Transaction {
 fn encode_one(transaction: &mut Transaction, change: &TableChange) {
     let (family, ref table) = change.table;
     match &change.operation {
-        Operation::DropTable => transaction.push(Message::RemoveTable, family, |a| {
+        Operation::RemoveTable => transaction.push(Message::RemoveTable, family, |a| {
             a.string(1, table);
         }),
         Operation::AddTable => transaction.push(Message::AddTable, family, |a| {
@@ -316,18 +325,12 @@ fn add_rule(transaction: &mut Transaction, family: Family, table: &str, chain: &
     });
 }
 
-/// Encodes a fingerprint as the comment of a rule: type, length, 16 hex digits and a zero byte.
-fn fingerprint_comment(fingerprint: u64) -> [u8; 19] {
+/// Encodes the hash of a rule's expressions as its comment: type, length, 16 hex digits and a zero.
+fn fingerprint_comment(fingerprint: u64) -> Vec<u8> {
     const COMMENT: u8 = 0;
     const LENGTH: u8 = 17;
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut bytes = [0; 19];
-    bytes[0] = COMMENT;
-    bytes[1] = LENGTH;
-    for (index, byte) in fingerprint.to_be_bytes().into_iter().enumerate() {
-        bytes[2 + index * 2] = DIGITS[usize::from(byte >> 4)];
-        bytes[3 + index * 2] = DIGITS[usize::from(byte & 15)];
-    }
+    let mut bytes = vec![COMMENT, LENGTH];
+    bytes.extend(format!("{fingerprint:016x}\0").into_bytes());
     bytes
 }
 
@@ -340,6 +343,7 @@ pub(crate) fn fingerprint_in(comment: &[u8]) -> u64 {
         .unwrap_or(0)
 }
 
+/// Appends as many messages as the elements need. Those to remove have no value.
 fn write_elements<'a>(
     transaction: &mut Transaction,
     message: Message,
@@ -356,29 +360,23 @@ fn write_elements<'a>(
                     let Some((key, value)) = elements.next() else {
                         break;
                     };
-                    list.nest(1, |element| {
-                        element.nest(1, |data| {
-                            data.bytes(1, key);
-                        });
-                        match value {
-                            None | Some(Value::Nothing) => {}
-                            Some(Value::Bytes(bytes)) => {
-                                element.nest(2, |data| {
-                                    data.bytes(1, bytes);
-                                });
-                            }
-                            Some(Value::Goto(chain)) => {
-                                element.nest(2, |data| {
-                                    data.nest(2, |verdict| {
-                                        write_verdict(verdict, Verdict::Goto(chain));
-                                    });
-                                });
-                            }
-                        }
-                    });
+                    list.nest(1, |element| write_element(element, key, value));
                 }
             });
         });
+    }
+}
+
+fn write_element(element: &mut Attributes<'_>, key: &[u8], value: Option<&Value>) {
+    element.nest(1, |data| _ = data.bytes(1, key));
+    match value {
+        None | Some(Value::Nothing) => {}
+        Some(Value::Bytes(bytes)) => _ = element.nest(2, |data| _ = data.bytes(1, bytes)),
+        Some(Value::Goto(chain)) => {
+            element.nest(2, |data| {
+                data.nest(2, |verdict| write_verdict(verdict, Verdict::Goto(chain)));
+            });
+        }
     }
 }
 

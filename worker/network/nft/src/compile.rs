@@ -1,4 +1,7 @@
 //! Compiles services to chains and map elements of one address family.
+//!
+//! A map leads from a packet's destination to a backend chain. That chain picks a slot, an entry of
+//! its own map, and translates to the backend there. A backend fills slots according to its weight.
 
 use std::net::IpAddr;
 
@@ -27,8 +30,7 @@ const UNSERVED_ADDRESSES: &str = "unserved-addresses";
 const UNSERVED_PORTS: &str = "unserved-ports";
 const UNSERVED_PUBLISHED: &str = "unserved-published";
 
-/// All maps with their keys. A task has the first [`TASK_MAPS`] of them, and a node the last
-/// [`NODE_MAPS`].
+/// All maps with their keys.
 pub(crate) const MAPS: [(&str, MatchKey); 8] = [
     (ADDRESSES, MatchKey::Address),
     (UNSERVED_ADDRESSES, MatchKey::Address),
@@ -39,8 +41,6 @@ pub(crate) const MAPS: [(&str, MatchKey); 8] = [
     (LIMITED_PORTS, MatchKey::Port),
     (LIMITED_PUBLISHED, MatchKey::Published),
 ];
-const TASK_MAPS: usize = 4;
-const NODE_MAPS: usize = 6;
 
 /// Chain that rejects packets.
 pub(crate) const REFUSE: &str = "refuse";
@@ -197,12 +197,15 @@ impl Layout {
         vec![is_new(by_port), is_new(by_other_key)]
     }
 
-    /// Adds the empty maps and the rejecting chain.
+    /// Adds the empty maps, the rejecting chain, and a chain that exempts our probes (packets that
+    /// provoke the reset of a deleted connection) from connection tracking.
     pub(crate) fn add_skeleton(self, table: &mut Table, site: Site) {
-        let maps =
-            if site == Site::Node { &MAPS[MAPS.len() - NODE_MAPS..] } else { &MAPS[..TASK_MAPS] };
-        for (map, match_key) in maps {
-            let shape = Shape { key: self.key(*match_key, &[]), value: ValueShape::Verdict };
+        let is_needed = |map: &str, match_key: MatchKey| match site {
+            Site::Task => match_key != MatchKey::Published && map != LIMITED_PORTS,
+            Site::Node => match_key != MatchKey::Address,
+        };
+        for (map, match_key) in MAPS.into_iter().filter(|&(map, key)| is_needed(map, key)) {
+            let shape = Shape { key: self.key(match_key, &[]), value: ValueShape::Verdict };
             table.map(map, shape, Elements::new());
         }
         let unreachable = RejectWith::Unreachable(self.port_unreachable);
@@ -237,7 +240,7 @@ impl Compiled {
     }
 }
 
-/// Compiles a service: its element, its backends and its chain.
+/// Compiles a service: its element, its backends and its chain. `seed` orders the backends.
 pub(crate) fn compile(frontend: &Frontend, service: &Service, seed: u64) -> Compiled {
     let family = family_of(frontend.address);
     let match_key = MatchKey::of(frontend);
@@ -323,7 +326,7 @@ pub(crate) fn is_translated(rule: Expressions, scratch: Register) -> Expressions
 
 /// Restricts a rule to packets of new connections.
 pub(crate) fn is_new(rule: Expressions) -> Expressions {
-    let scratch = Register(15);
+    let scratch = Register(15); // The last register, which no map key reaches.
     Expressions::default()
         .connection(scratch, Connection::State)
         .any_bit(scratch, STATE_NEW)
@@ -339,7 +342,7 @@ pub(crate) fn address_and_mask(address: IpAddr, prefix_bits: u8) -> (Vec<u8>, Ve
             u8::try_from(0xff00_u16 >> bits & 0xff).expect("one byte")
         })
         .collect();
-    let network = address.iter().zip(&mask).map(|(a, m)| a & m).collect();
+    let network = address.iter().zip(&mask).map(|(byte, mask)| byte & mask).collect();
     (network, mask)
 }
 

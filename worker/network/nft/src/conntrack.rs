@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::attribute::Reader;
+use crate::attribute::{Attributes, Reader};
 use crate::compile::family_of;
 use crate::error::{Error, Result};
 use crate::probe::{Probe, Prober, TCP};
-use crate::service::{Backend, Frontend, Service};
+use crate::service::{Backend, Frontend, Protocol, Service};
 use crate::socket::Socket;
-use crate::transaction::{RequestHeader, Response, dump, request};
+use crate::transaction::{ALL_FAMILIES, RequestHeader, Response, dump, request};
 
 /// `NFNL_SUBSYS_CTNETLINK`
 const CTNETLINK: u16 = 1;
+/// `IPCTNL_MSG_CT_GET`, `IPCTNL_MSG_CT_DELETE`
 const GET: u16 = 1;
 const DELETE: u16 = 2;
 
@@ -21,8 +22,8 @@ const STATUS: u16 = 3;
 const STATUS_MASK: u16 = 26;
 const SEEN_REPLY: u32 = 2;
 
-/// Which connections the kernel lists. Each costs 3 µs, but the kernel's filter for addresses
-/// cannot narrow the list, because it is inverted for IPv6 in most versions.
+/// Which connections the kernel lists; each costs 3 µs. There is no search by address, because
+/// most kernels invert that filter for IPv6.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Search {
     All,
@@ -52,6 +53,7 @@ pub(crate) enum Survivor {
 }
 
 impl Flow {
+    /// The packet that makes the remaining end of a TCP connection notice its deletion.
     fn probe(&self, survivor: Survivor) -> Option<Probe> {
         let server = SocketAddr::new(self.destination, self.destination_port);
         let (from, to) = match survivor {
@@ -71,7 +73,7 @@ impl Flow {
     }
 
     /// Returns the remaining end if the other one had an address in `ended`.
-    pub(crate) fn survivor_of(&self, ended: &BTreeSet<IpAddr>) -> Option<Survivor> {
+    pub(crate) fn survivor_of_ended(&self, ended: &BTreeSet<IpAddr>) -> Option<Survivor> {
         match [self.responder, self.client.ip()].map(|address| ended.contains(&address)) {
             [true, _] => Some(Survivor::Client),
             [false, true] => Some(Survivor::Server),
@@ -81,7 +83,7 @@ impl Flow {
 
     /// Returns the remaining end if the connection must be deleted because the service at
     /// `frontend` has changed from `before` to `after`.
-    pub(crate) fn survivor(
+    pub(crate) fn survivor_of_change(
         &self,
         frontend: &Frontend,
         before: Option<&Service>,
@@ -110,9 +112,9 @@ impl Flow {
         before: Option<&Service>,
         after: Option<&Service>,
     ) -> bool {
-        const UDP: u8 = 17;
         let was_backend = before.is_some_and(|service| service.has(self.responder));
-        let may_move = self.protocol == UDP || (self.is_unanswered && was_backend);
+        let may_move =
+            self.protocol == Protocol::Udp.number() || (self.is_unanswered && was_backend);
         if !may_move || !self.is_for(frontend) {
             return false;
         }
@@ -151,7 +153,7 @@ fn count(socket: &mut Socket) -> Option<u32> {
     const GET_STATISTICS: u16 = 5;
     const ENTRIES: u16 = 1;
     let mut count = None;
-    let header = conntrack_header("counting connections", GET_STATISTICS, 0);
+    let header = conntrack_header("counting connections", GET_STATISTICS, ALL_FAMILIES);
     let keep = |response: Response<'_>| count = Reader(response.body).number(ENTRIES);
     request(socket, header, |_| {}, keep).ok()?;
     count
@@ -162,7 +164,7 @@ fn count(socket: &mut Socket) -> Option<u32> {
 ///
 /// # Errors
 /// If some of them were not deleted. The caller must repeat it.
-pub(crate) fn forget(
+pub(crate) fn delete_flows(
     socket: &mut Socket,
     search: Search,
     survivor: impl Fn(&Flow) -> Option<Survivor>,
@@ -173,7 +175,7 @@ pub(crate) fn forget(
     }
     dump(
         socket,
-        conntrack_header("reading connections", GET, 0),
+        conntrack_header("reading connections", GET, ALL_FAMILIES),
         |filter| {
             if search == Search::Unanswered {
                 filter.number(STATUS, 0).number(STATUS_MASK, SEEN_REPLY);
@@ -181,6 +183,7 @@ pub(crate) fn forget(
         },
         |response| {
             let Some(response) = response else {
+                // The dump starts again.
                 found.clear();
                 return Ok(());
             };
@@ -198,7 +201,7 @@ pub(crate) fn forget(
     // The sockets are opened before the deletions: after a failure, nothing could find a deleted
     // connection again to notify its remaining end.
     let open = || Prober::open(&probes).map_err(|source| Error::Probe { source });
-    let prober = (!probes.is_empty()).then(|| socket.inside(open)).transpose()?;
+    let prober = if probes.is_empty() { None } else { Some(socket.inside(open)?) };
     try_all(&found, |(flow, probe, entry)| {
         let family = family_of(flow.destination).number();
         let header = conntrack_header("deleting a connection", DELETE, family);
@@ -233,7 +236,7 @@ impl Entry {
         Self(parts.map(|(kind, value)| (kind, value.to_vec())).collect())
     }
 
-    fn write(&self, attributes: &mut crate::attribute::Attributes<'_>) {
+    fn write(&self, attributes: &mut Attributes<'_>) {
         const TUPLE: u16 = 1;
         for (kind, value) in &self.0 {
             if *kind == TUPLE {
@@ -295,7 +298,6 @@ fn address_in(reader: Reader<'_>, v4: u16, v6: u16) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::Protocol;
 
     const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
 
@@ -303,6 +305,7 @@ mod tests {
         IpAddr::from([10, 0, 0, last])
     }
 
+    /// A UDP flow from 10.0.0.9 to port 53 of [`VIP`], which `responder` answers.
     fn flow(responder: IpAddr) -> Flow {
         Flow {
             protocol: Protocol::Udp.number(),
@@ -329,13 +332,13 @@ mod tests {
         assert!(stale(ip(5), Some(&two), None));
         assert!(stale(VIP, None, Some(&one)), "it is older than the service");
         assert!(stale(VIP, Some(&Service::default()), Some(&one)));
-        assert!(stale(ip(9), Some(&two), Some(&one)), "from a previous daemon");
+        assert!(stale(ip(9), Some(&two), Some(&one)), "an earlier process chose this backend");
         let tcp = Flow { protocol: TCP, ..flow(ip(5)) };
         assert!(!tcp.is_stale(&frontend, Some(&two), Some(&one)));
         let unanswered = Flow { is_unanswered: true, ..tcp };
         assert!(unanswered.is_stale(&frontend, Some(&two), Some(&one)));
         assert!(!unanswered.is_stale(&frontend, Some(&two), Some(&drained)));
-        assert!(!unanswered.is_stale(&frontend, Some(&one), None), "not ours");
+        assert!(!unanswered.is_stale(&frontend, Some(&one), None), "it never led to a backend");
     }
 
     #[test]
@@ -357,7 +360,8 @@ mod tests {
     fn refused_address_has_no_connections() {
         let flow = Flow { protocol: TCP, ..flow(ip(5)) };
         let refused = Service::default();
-        let survivor = |last, after| flow.survivor(&Frontend::address(ip(last)), None, Some(after));
+        let survivor =
+            |last, after| flow.survivor_of_change(&Frontend::address(ip(last)), None, Some(after));
         assert_eq!(survivor(5, &refused), Some(Survivor::Client));
         assert_eq!(survivor(9, &refused), Some(Survivor::Server));
         assert_eq!(survivor(6, &refused), None);
@@ -371,7 +375,10 @@ mod tests {
         let after = Service::new([Backend::new(ip(6))]);
         assert!(flow(ip(5)).is_stale(&frontend, Some(&before), Some(&after)));
         assert!(!flow(ip(5)).is_stale(&other_family, Some(&before), Some(&after)));
-        assert!(!flow(ip(9)).is_stale(&frontend, Some(&before), Some(&after)), "not ours");
+        assert!(
+            !flow(ip(9)).is_stale(&frontend, Some(&before), Some(&after)),
+            "it never led to a backend"
+        );
         assert!(flow(VIP).is_stale(&frontend, None, Some(&after)), "it is older than the service");
         let [elsewhere, _] = Frontend::published(Protocol::Udp, 54);
         assert!(!flow(ip(5)).is_stale(&elsewhere, Some(&before), Some(&after)));

@@ -1,12 +1,18 @@
 //! Reads our tables from the kernel.
 //!
-//! Attributes are selected by their type numbers from `linux/netfilter/nf_tables.h`, the same ones
-//! that `change` writes. A callback receives `None` when a dump starts again, and then discards
-//! what it has collected.
+//! A callback receives `None` when a dump starts again, and then discards what it has collected.
+//! Attributes have the types of `linux/netfilter/nf_tables.h`. 1 is always the name of the table:
+//!
+//! ```text
+//! chain      3 name, 4 hook (1 number, 2 priority), 7 type
+//! rule       2 chain, 4 expressions, 7 comment, which contains a hash of the expressions
+//! map        2 name, 4 key type, 5 key length, 6 value type, 7 value length
+//! elements   2 map, 3 list; each has 1 key and 2 value, with 1 bytes or 2 verdict (2 chain)
+//! ```
 
 use std::collections::BTreeMap;
 
-use crate::attribute::Reader;
+use crate::attribute::{Attributes, Reader};
 use crate::change::fingerprint_in;
 use crate::error::{Error, Result};
 use crate::socket::Socket;
@@ -14,7 +20,7 @@ use crate::table::{
     Chain, Elements, Family, Format, Hook, Map, Rule, Ruleset, Shape, Table, TableName, Value,
     ValueShape,
 };
-use crate::transaction::{NFTABLES, RequestHeader, Response, dump};
+use crate::transaction::{ALL_FAMILIES, NFTABLES, RequestHeader, Response, dump};
 
 const GET_TABLE: u16 = 1;
 pub(crate) const GET_CHAIN: u16 = 4;
@@ -26,6 +32,8 @@ const NFT_DATA_VERDICT: u32 = 0xffff_ff00;
 pub(crate) fn nftables_header(what: &'static str, message: u16, family: u8) -> RequestHeader {
     RequestHeader { what, kind: (NFTABLES << 8) | message, family }
 }
+
+fn no_filter(_: &mut Attributes<'_>) {}
 
 /// Reads the tables with these names in all families.
 pub(crate) fn read(socket: &mut Socket, names: &[&str]) -> Result<Ruleset> {
@@ -42,48 +50,40 @@ pub(crate) fn read(socket: &mut Socket, names: &[&str]) -> Result<Ruleset> {
 
 pub(crate) fn read_names(socket: &mut Socket, names: &[&str]) -> Result<Vec<TableName>> {
     let mut found = Vec::new();
-    let header = nftables_header("reading tables", GET_TABLE, 0);
-    dump(
-        socket,
-        header,
-        |_| {},
-        |response| {
-            let Some(response) = response else {
-                found.clear();
-                return Ok(());
-            };
-            let name = Reader(response.body).string(1).unwrap_or("");
-            if let Some(family) = response.family().filter(|_| names.contains(&name)) {
-                found.push((family, name.to_owned()));
-            }
-            Ok(())
-        },
-    )?;
+    let header = nftables_header("reading tables", GET_TABLE, ALL_FAMILIES);
+    dump(socket, header, no_filter, |response| {
+        let Some(response) = response else {
+            found.clear();
+            return Ok(());
+        };
+        let name = Reader(response.body).string(1).unwrap_or("");
+        if let Some(family) = response.family()
+            && names.contains(&name)
+        {
+            found.push((family, name.to_owned()));
+        }
+        Ok(())
+    })?;
     Ok(found)
 }
 
 fn read_maps(socket: &mut Socket, family: Family, table: &str) -> Result<BTreeMap<String, Map>> {
     let mut shapes = BTreeMap::new();
-    dump(
-        socket,
-        nftables_header("reading maps", GET_MAP, family.number()),
-        |a| {
-            a.string(1, table);
-        },
-        |response| {
-            let Some(response) = response else {
-                shapes.clear();
-                return Ok(());
-            };
-            let reader = Reader(response.body);
-            if reader.string(1) == Some(table)
-                && let Some(name) = reader.string(2)
-            {
-                shapes.insert(name.to_owned(), shape(reader)?);
-            }
-            Ok(())
-        },
-    )?;
+    let header = nftables_header("reading maps", GET_MAP, family.number());
+    let filter = |a: &mut Attributes<'_>| _ = a.string(1, table);
+    dump(socket, header, filter, |response| {
+        let Some(response) = response else {
+            shapes.clear();
+            return Ok(());
+        };
+        let reader = Reader(response.body);
+        if reader.string(1) == Some(table)
+            && let Some(name) = reader.string(2)
+        {
+            shapes.insert(name.to_owned(), shape(reader)?);
+        }
+        Ok(())
+    })?;
     let mut maps = BTreeMap::new();
     for (name, shape) in shapes {
         let elements = read_elements(socket, family, table, &name, shape)?;
@@ -116,26 +116,21 @@ fn read_elements(
     shape: Shape,
 ) -> Result<Elements> {
     let mut elements = Elements::new();
-    dump(
-        socket,
-        nftables_header("reading elements", GET_ELEMENTS, family.number()),
-        |a| {
-            a.string(1, table).string(2, map);
-        },
-        |response| {
-            let Some(response) = response else {
-                elements.clear();
-                return Ok(());
-            };
-            let list = Reader(response.body).nested(3).unwrap_or(Reader(&[]));
-            for (_, element) in list {
-                let (key, value) = element_in(Reader(element), shape)
-                    .ok_or(Error::Malformed { what: "an element of a map" })?;
-                elements.insert(key, value);
-            }
-            Ok(())
-        },
-    )?;
+    let header = nftables_header("reading elements", GET_ELEMENTS, family.number());
+    let filter = |a: &mut Attributes<'_>| _ = a.string(1, table).string(2, map);
+    dump(socket, header, filter, |response| {
+        let Some(response) = response else {
+            elements.clear();
+            return Ok(());
+        };
+        let list = Reader(response.body).nested(3).unwrap_or(Reader(&[]));
+        for (_, element) in list {
+            let (key, value) = element_in(Reader(element), shape)
+                .ok_or(Error::Malformed { what: "an element of a map" })?;
+            elements.insert(key, value);
+        }
+        Ok(())
+    })?;
     Ok(elements)
 }
 
@@ -159,26 +154,21 @@ fn read_chains(
 ) -> Result<BTreeMap<String, Chain>> {
     let mut chains = BTreeMap::new();
     let header = nftables_header("reading chains", GET_CHAIN, family.number());
-    dump(
-        socket,
-        header,
-        |_| {},
-        |response| {
-            let Some(response) = response else {
-                chains.clear();
-                return Ok(());
-            };
-            let reader = Reader(response.body);
-            if reader.string(1) == Some(table)
-                && let Some(name) = reader.string(3)
-            {
-                let hook = reader.nested(4).and_then(|hook| hook_in(reader, hook));
-                let rules = Vec::new();
-                chains.insert(name.to_owned(), Chain { hook, rules });
-            }
-            Ok(())
-        },
-    )?;
+    dump(socket, header, no_filter, |response| {
+        let Some(response) = response else {
+            chains.clear();
+            return Ok(());
+        };
+        let reader = Reader(response.body);
+        if reader.string(1) == Some(table)
+            && let Some(name) = reader.string(3)
+        {
+            let hook = reader.nested(4).and_then(|hook| hook_in(reader, hook));
+            let rules = Vec::new();
+            chains.insert(name.to_owned(), Chain { hook, rules });
+        }
+        Ok(())
+    })?;
     Ok(chains)
 }
 
@@ -202,11 +192,9 @@ fn read_rules(
     table: &str,
     chains: &mut BTreeMap<String, Chain>,
 ) -> Result<()> {
-    let write = |a: &mut crate::attribute::Attributes<'_>| {
-        a.string(1, table);
-    };
+    let filter = |a: &mut Attributes<'_>| _ = a.string(1, table);
     let header = nftables_header("reading rules", GET_RULE, family.number());
-    dump(socket, header, write, |response| {
+    dump(socket, header, filter, |response| {
         let Some(response) = response else {
             for chain in chains.values_mut() {
                 chain.rules.clear();
@@ -230,7 +218,7 @@ fn rule_in<'a>(response: &Response<'a>, table: &str) -> Option<(&'a str, Rule)> 
     let expression_count = reader.nested(4).map_or(0, Iterator::count);
     let rule = Rule {
         fingerprint: reader.find(7).map_or(0, fingerprint_in),
-        count: u32::try_from(expression_count).unwrap_or(u32::MAX),
+        expression_count: u32::try_from(expression_count).unwrap_or(u32::MAX),
         expressions: Vec::new(),
     };
     Some((reader.string(2)?, rule))

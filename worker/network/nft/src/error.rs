@@ -9,34 +9,21 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[non_exhaustive]
 pub enum Error {
     #[error("failed to open a netfilter socket")]
-    Open {
-        #[source]
-        source: io::Error,
-    },
+    Open { source: io::Error },
     /// The descriptor is not a network namespace, or entering it is not permitted.
     #[error("failed to enter the network namespace")]
-    EnterNamespace {
-        #[source]
-        source: io::Error,
-    },
+    EnterNamespace { source: io::Error },
     #[error("failed to send {bytes} bytes to netfilter")]
     Send {
         /// Length of the request.
         bytes: usize,
-        #[source]
         source: io::Error,
     },
     #[error("failed to receive from netfilter")]
-    Receive {
-        #[source]
-        source: io::Error,
-    },
-    /// The probes could not be sent: clients of deleted connections may keep waiting.
+    Receive { source: io::Error },
+    /// The packets that make clients notice a deleted connection could not be sent.
     #[error("failed to send probes to clients of deleted connections")]
-    Probe {
-        #[source]
-        source: io::Error,
-    },
+    Probe { source: io::Error },
     /// The kernel rejected a transaction. Nothing of it was applied.
     #[error("netfilter rejected a change, {step}{}", in_parentheses(.explanation))]
     Rejected {
@@ -44,7 +31,6 @@ pub enum Error {
         step: String,
         /// The kernel's explanation, if it sent one.
         explanation: Option<String>,
-        #[source]
         source: io::Error,
     },
     /// The kernel sent an invalid message.

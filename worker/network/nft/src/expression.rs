@@ -10,6 +10,10 @@ use std::net::IpAddr;
 
 use crate::attribute::Attributes;
 
+const VERDICT_REGISTER: u32 = 0;
+/// The number that the kernel adds to a counter, a random number or a hash.
+const NO_OFFSET: u32 = 0;
+
 /// A four-byte register, 0 to 15. Larger values continue in the next registers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Register(pub(crate) u32);
@@ -29,7 +33,7 @@ pub(crate) enum Header {
     Transport = 2,
 }
 
-/// Metadata for `meta`.
+/// Data about a packet that is not in its bytes, such as the names of its interfaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Meta {
     Mark = 3,
@@ -39,7 +43,7 @@ pub(crate) enum Meta {
     Protocol = 16,
 }
 
-/// Connection data for `ct`.
+/// Data that conntrack keeps about the connection of a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Connection {
     State = 0,
@@ -78,26 +82,19 @@ pub(crate) enum Compare {
     Different = 1,
 }
 
+enum ByteOrder {
+    Native = 0,
+    Network = 1,
+}
+
 /// The expressions of a rule, in order.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Expressions {
-    bytes: Vec<u8>,
-    count: u32,
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) count: u32,
 }
 
 impl Expressions {
-    pub(crate) fn bytes(&self) -> &[u8] {
-        &self.bytes
-    }
-
-    pub(crate) fn into_bytes(self) -> Vec<u8> {
-        self.bytes
-    }
-
-    pub(crate) fn count(&self) -> u32 {
-        self.count
-    }
-
     pub(crate) fn then(mut self, following: Self) -> Self {
         self.bytes.extend_from_slice(&following.bytes);
         self.count += following.count;
@@ -122,13 +119,9 @@ impl Expressions {
     /// Writes bytes of the link-layer header, which has no checksum.
     pub(crate) fn set_link_payload(self, from: Register, offset: u32, length: u32) -> Self {
         self.push("payload", |a| {
-            a.number(2, Header::Link as u32)
-                .number(3, offset)
-                .number(4, length)
-                .number(5, from.number())
-                .number(6, 0)
-                .number(7, 0)
-                .number(8, 0);
+            a.number(2, Header::Link as u32).number(3, offset).number(4, length);
+            // The zeros are the type, offset and flags of a checksum.
+            a.number(5, from.number()).number(6, 0).number(7, 0).number(8, 0);
         })
     }
 
@@ -159,8 +152,9 @@ impl Expressions {
     /// Assigns packets of the original direction to a conntrack zone, which separates equal
     /// connections over different paths.
     pub(crate) fn set_original_zone(self, from: Register) -> Self {
+        const ORIGINAL: u8 = 0;
         self.push("ct", |a| {
-            a.number(2, Connection::Zone as u32).bytes(3, &[0]).number(4, from.number());
+            a.number(2, Connection::Zone as u32).bytes(3, &[ORIGINAL]).number(4, from.number());
         })
     }
 
@@ -195,43 +189,29 @@ impl Expressions {
 
     /// Ends the rule unless one of the bits is set. The register has native byte order.
     pub(crate) fn any_bit(self, register: Register, bits: u32) -> Self {
-        self.bits(register, &bits.to_ne_bytes(), &[0; 4]).compare(
-            register,
-            Compare::Different,
-            &[0; 4],
-        )
+        let masked = self.bits(register, &bits.to_ne_bytes(), &[0; 4]);
+        masked.compare(register, Compare::Different, &[0; 4])
     }
 
     /// Converts four bytes from network to native byte order.
     pub(crate) fn swap_to_native(self, register: Register) -> Self {
-        const NFT_BYTEORDER_NTOH: u32 = 0;
-        self.swap(register, NFT_BYTEORDER_NTOH)
+        self.swap(register, ByteOrder::Native, 4)
     }
 
     /// Converts four bytes from native to network byte order.
     pub(crate) fn swap_to_network(self, register: Register) -> Self {
-        const NFT_BYTEORDER_HTON: u32 = 1;
-        self.swap(register, NFT_BYTEORDER_HTON)
-    }
-
-    fn swap(self, register: Register, operation: u32) -> Self {
-        self.push("byteorder", |a| {
-            a.number(1, register.number())
-                .number(2, register.number())
-                .number(3, operation)
-                .number(4, 4)
-                .number(5, 4);
-        })
+        self.swap(register, ByteOrder::Network, 4)
     }
 
     /// Like [`Self::swap_to_native`], for two bytes.
     pub(crate) fn swap_short(self, register: Register) -> Self {
+        self.swap(register, ByteOrder::Native, 2)
+    }
+
+    fn swap(self, register: Register, to: ByteOrder, length: u32) -> Self {
         self.push("byteorder", |a| {
-            a.number(1, register.number())
-                .number(2, register.number())
-                .number(3, 0)
-                .number(4, 2)
-                .number(5, 2);
+            a.number(1, register.number()).number(2, register.number());
+            a.number(3, to as u32).number(4, length).number(5, length);
         })
     }
 
@@ -246,7 +226,7 @@ impl Expressions {
 
     pub(crate) fn verdict(self, verdict: Verdict<'_>) -> Self {
         self.push("immediate", |a| {
-            a.number(1, 0).nest(2, |data| {
+            a.number(1, VERDICT_REGISTER).nest(2, |data| {
                 data.nest(2, |inner| write_verdict(inner, verdict));
             });
         })
@@ -255,7 +235,7 @@ impl Expressions {
     /// Applies the verdict that the map contains for the key, if any.
     pub(crate) fn lookup_verdict(self, map: &str, key: Register) -> Self {
         self.push("lookup", |a| {
-            a.string(1, map).number(2, key.number()).number(3, 0);
+            a.string(1, map).number(2, key.number()).number(3, VERDICT_REGISTER);
         })
     }
 
@@ -285,15 +265,19 @@ impl Expressions {
 
     /// Loads the next number of `0..modulus` from the rule's own counter.
     pub(crate) fn next_number(self, to: Register, modulus: u32) -> Self {
-        self.push("numgen", |a| {
-            a.number(1, to.number()).number(2, modulus).number(3, 0).number(4, 0);
-        })
+        const NFT_NG_INCREMENTAL: u32 = 0;
+        self.generate_number(to, modulus, NFT_NG_INCREMENTAL)
     }
 
     /// Loads a random number of `0..modulus`.
     pub(crate) fn random_number(self, to: Register, modulus: u32) -> Self {
+        const NFT_NG_RANDOM: u32 = 1;
+        self.generate_number(to, modulus, NFT_NG_RANDOM)
+    }
+
+    fn generate_number(self, to: Register, modulus: u32, kind: u32) -> Self {
         self.push("numgen", |a| {
-            a.number(1, to.number()).number(2, modulus).number(3, 1).number(4, 0);
+            a.number(1, to.number()).number(2, modulus).number(3, kind).number(4, NO_OFFSET);
         })
     }
 
@@ -307,13 +291,9 @@ impl Expressions {
         seed: u32,
     ) -> Self {
         self.push("hash", |a| {
-            a.number(1, from.number())
-                .number(2, to.number())
-                .number(3, length)
-                .number(4, modulus)
-                .number(5, seed)
-                .number(6, 0)
-                .number(7, 0);
+            const JENKINS: u32 = 0;
+            a.number(1, from.number()).number(2, to.number()).number(3, length);
+            a.number(4, modulus).number(5, seed).number(6, NO_OFFSET).number(7, JENKINS);
         })
     }
 
@@ -344,18 +324,21 @@ impl Expressions {
         address: Register,
         port: Option<Register>,
     ) -> Self {
+        const NFT_NAT_DNAT: u32 = 1;
+        const NF_NAT_RANGE_PROTO_SPECIFIED: u32 = 2;
         self.push("nat", |a| {
-            a.number(1, 1).number(2, family).number(3, address.number());
+            a.number(1, NFT_NAT_DNAT).number(2, family).number(3, address.number());
             if let Some(port) = port {
-                a.number(5, port.number()).number(7, 2);
+                a.number(5, port.number()).number(7, NF_NAT_RANGE_PROTO_SPECIFIED);
             }
         })
     }
 
     /// Translates the source to the address in the register.
     pub(crate) fn translate_source(self, family: u32, address: Register) -> Self {
+        const NFT_NAT_SNAT: u32 = 0;
         self.push("nat", |a| {
-            a.number(1, 0).number(2, family).number(3, address.number());
+            a.number(1, NFT_NAT_SNAT).number(2, family).number(3, address.number());
         })
     }
 
@@ -385,13 +368,15 @@ impl Expressions {
     }
 
     pub(crate) fn refuse(self, how: RejectWith) -> Self {
-        self.push("reject", |a| match how {
-            RejectWith::Reset => {
-                a.number(1, 1);
-            }
-            RejectWith::Unreachable(code) => {
-                a.number(1, 0).bytes(2, &[code]);
-            }
+        const NFT_REJECT_ICMP_UNREACH: u32 = 0;
+        const NFT_REJECT_TCP_RST: u32 = 1;
+        self.push("reject", |a| {
+            match how {
+                RejectWith::Reset => a.number(1, NFT_REJECT_TCP_RST),
+                RejectWith::Unreachable(code) => {
+                    a.number(1, NFT_REJECT_ICMP_UNREACH).bytes(2, &[code])
+                }
+            };
         })
     }
 
@@ -403,19 +388,11 @@ impl Expressions {
         self.push("rt", |a| {
             a.number(1, scratch.number()).number(2, PATH_SEGMENT_SIZE);
         })
-        .push("byteorder", |a| {
-            a.number(1, scratch.number())
-                .number(2, scratch.number())
-                .number(3, 1)
-                .number(4, 2)
-                .number(5, 2);
-        })
+        .swap(scratch, ByteOrder::Network, 2)
         .push("exthdr", |a| {
-            a.number(7, scratch.number())
-                .bytes(2, &[SEGMENT_SIZE_OPTION])
-                .number(3, 2)
-                .number(4, 2)
-                .number(6, TCP_OPTION);
+            a.number(7, scratch.number()).bytes(2, &[SEGMENT_SIZE_OPTION]);
+            // The size is at offset 2 of the option, and has two bytes.
+            a.number(3, 2).number(4, 2).number(6, TCP_OPTION);
         })
     }
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use crate::attribute::Reader;
 use crate::dump::{GET_CHAIN, GET_RULE, nftables_header, read_names};
 use crate::error::Result;
-use crate::removals::PREFIX;
+use crate::removals::OWN_TABLE_PREFIX;
 use crate::socket::Socket;
 use crate::table::{Family, Hook};
-use crate::transaction::{Response, dump};
+use crate::transaction::{ALL_FAMILIES, Response, dump};
 
 /// The table in which iptables filters packets, also for ufw and Docker.
 pub(crate) const IPTABLES_TABLE: &str = "filter";
@@ -37,12 +37,12 @@ pub fn firewalls() -> Result<Firewalls> {
 pub fn closed_forward_chains(prefix: &str) -> Result<BTreeSet<String>> {
     let mut socket = Socket::open()?;
     let mut closed = BTreeSet::new();
-    let chains = nftables_header("reading chains", GET_CHAIN, 0);
+    let header = nftables_header("reading chains", GET_CHAIN, ALL_FAMILIES);
     let add_if_closed = |response: Option<Response<'_>>| {
         closed.extend(response.as_ref().and_then(dropping_forward_chain));
         Ok(())
     };
-    dump(&mut socket, chains, |_| {}, add_if_closed)?;
+    dump(&mut socket, header, |_| {}, add_if_closed)?;
     let mut names = BTreeSet::new();
     for (family, table, name) in closed {
         if !has_rule_with(&mut socket, family, &table, prefix)? {
@@ -59,14 +59,15 @@ pub fn firewalld_knows(prefix: &str) -> Result<bool> {
 
 /// Whether `text` occurs in the raw bytes of any rule of the table.
 fn has_rule_with(socket: &mut Socket, family: Family, table: &str, text: &str) -> Result<bool> {
+    const RULE_TABLE: u16 = 1;
     let mut is_found = false;
     let search = |response: Option<Response<'_>>| {
         let rule = response.map_or(&[][..], |response| response.body);
         is_found |= rule.windows(text.len()).any(|window| window == text.as_bytes());
         Ok(())
     };
-    let rules = nftables_header("reading rules", GET_RULE, family.number());
-    dump(socket, rules, |message| _ = message.string(1, table), search)?;
+    let header = nftables_header("reading rules", GET_RULE, family.number());
+    dump(socket, header, |message| _ = message.string(RULE_TABLE, table), search)?;
     Ok(is_found)
 }
 
@@ -82,7 +83,7 @@ fn dropping_forward_chain(response: &Response<'_>) -> Option<(Family, String, St
         Family::Arp | Family::Netdev | Family::Bridge => return None,
     };
     // The attributes of a chain: table (1), name (3), hook (4) with its number (1), policy (5).
-    let table = chain.string(1).filter(|name| !name.starts_with(PREFIX))?;
+    let table = chain.string(1).filter(|name| !name.starts_with(OWN_TABLE_PREFIX))?;
     let name = format!("{family_name} {table} {}", chain.string(3)?);
     let drops = chain.nested(4)?.number(1)? == Hook::FORWARD && chain.number(5)? == DROP;
     drops.then(|| (family, table.to_owned(), name))

@@ -13,9 +13,9 @@ use std::os::fd::BorrowedFd;
 
 use crate::error::{Error, Result};
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
-use crate::service::{Services, check_interface};
+use crate::service::check_interface;
 
-/// The table in the families `ip` and `ip6`.
+/// Name of the tables in the families `ip` and `ip6`.
 const TABLE: &str = "swarm-host";
 
 /// VXLAN network identifiers have 24 bits.
@@ -26,7 +26,7 @@ const IDENTIFIER_END: u32 = 1 << 24;
 pub struct HostPolicy {
     /// Prefix of the names of all interfaces that connect containers.
     pub container_prefix: String,
-    /// Bridges of containers whose names lack that prefix. The same rules apply to them.
+    /// Bridges for containers that lack that prefix. The same rules apply to them.
     pub named_bridges: BTreeSet<String>,
     /// Bridges whose containers may open connections to the node and through it.
     pub gateway_bridges: BTreeSet<String>,
@@ -78,6 +78,7 @@ pub enum Forwarding {
 #[derive(Debug)]
 pub struct HostFirewall {
     sync: RulesetSync,
+    /// The policy as last applied.
     policy: Option<HostPolicy>,
 }
 
@@ -94,7 +95,7 @@ impl HostFirewall {
     }
 
     fn open_at(namespace: Option<BorrowedFd<'_>>) -> Result<Self> {
-        Ok(Self { sync: RulesetSync::open(namespace, &[TABLE], TABLE, 0)?, policy: None })
+        Ok(Self { sync: RulesetSync::without_services(namespace, TABLE)?, policy: None })
     }
 
     /// Applies a policy. Changes all rules in one transaction, or nothing if the policy is already
@@ -104,7 +105,7 @@ impl HostFirewall {
             return Ok(Applied::default());
         }
         check(policy)?;
-        let applied = self.sync.replace(rules::of(policy), Services::new())?;
+        let applied = self.sync.replace_rules(rules::of(policy))?;
         self.policy = Some(policy.clone());
         Ok(applied)
     }
@@ -140,9 +141,9 @@ fn check(policy: &HostPolicy) -> Result<()> {
         check_interface(name)?;
     }
     match policy.vxlan_peers.last_key_value() {
-        Some((number, _)) if *number >= IDENTIFIER_END => Err(Error::Invalid {
+        Some((identifier, _)) if *identifier >= IDENTIFIER_END => Err(Error::Invalid {
             field: "VXLAN network identifier",
-            value: number.to_string(),
+            value: identifier.to_string(),
             allowed: "below 16777216",
         }),
         _ => Ok(()),

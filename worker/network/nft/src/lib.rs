@@ -8,7 +8,7 @@
 //! - [`plaintext_guard`]: blocks plaintext of encrypted networks.
 //! - [`source_guard`]: containers send only from their own addresses.
 //! - [`arp_guard`]: other machines do not learn the addresses of the node's bridges.
-//! - [`foreign`], [`reverse_path`]: the firewalls of other programs.
+//! - [`foreign`], [`reverse_path`]: detect the firewalls of other programs, and pass firewalld's.
 //!
 //! All calls block, from a fraction of a millisecond to some tenths of a second. Each namespace has
 //! its own socket.

@@ -8,17 +8,19 @@
 //! number of nodes.
 //!
 //! Requirements for links and routes:
-//! - On a node: forwarding is enabled; `route_localnet` on the ingress and outbound bridges, if
-//!   published ports must be reachable at 127.0.0.1; `nf_call_iptables` and `nf_call_ip6tables` are
-//!   off on the ingress bridge; hairpin mode on the ports of outbound bridges, for containers that
-//!   use their own published port; the ingress bridge's MAC address consists of [`NODE_MAC_PREFIX`]
-//!   and an index of four bytes below [`MARK`], as in the FDB entries of other nodes.
-//! - In a task's namespace: `rp_filter` is off on the ingress interface; a rule `fwmark`
-//!   [`MARK`]`/`[`MARK`] refers to a table with a default route through the ingress interface and a
-//!   gateway with a permanent neighbor entry (any MAC address, because it is overwritten), or with
-//!   [`ReplyHook::Loopback`] a local default route with the MTU of the ingress interface; the main
-//!   table has a default route too, because it routes the reply to a handshake before the mark is
-//!   set; local routes for [`NODE_ADDRESSES`].
+//! - On a node:
+//!   - Forwarding is on. `nf_call_iptables` and `nf_call_ip6tables` are off on the ingress bridge.
+//!   - That bridge's MAC address is [`NODE_MAC_PREFIX`] and the node's index, which is below
+//!     [`MARK`]. The FDB entries of other nodes contain this address.
+//!   - For published ports at 127.0.0.1, `route_localnet` is on for the ingress bridge and the
+//!     outbound bridges, through which containers reach external networks.
+//!   - Ports of outbound bridges have hairpin mode, so a container reaches its published port.
+//! - In a task's namespace:
+//!   - `rp_filter` is off on the ingress interface, and [`NODE_ADDRESSES`] have local routes.
+//!   - Packets with [`MARK`] use their own table. Its default route leads through the ingress
+//!     interface to a gateway with a permanent neighbor entry, whose MAC address is overwritten.
+//!     With [`ReplyHook::Loopback`] it is a local route with the MTU of the ingress interface.
+//!   - The main table has a default route too: it routes a SYN-ACK before the mark is set.
 //! - A socket that reserves a published port must be bound, but listen only if it relays
 //!   connections.
 //!

@@ -10,13 +10,14 @@ use std::os::fd::BorrowedFd;
 use crate::error::{Error, Result};
 use crate::expression::{Compare, Expressions, Header, Meta, Register, Verdict};
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
-use crate::service::{Services, check_interface};
+use crate::service::check_interface;
 use crate::table::{
     Elements, Family, Format, Hook, PRIORITY_RAW, Ruleset, Shape, Table, Value, ValueShape,
     print_as,
 };
 
 const TABLE: &str = "swarm-sealed";
+/// Set: the identifiers of the encrypted networks.
 const NETWORKS: &str = "networks";
 /// Map: the chain that checks the senders of a network.
 const SENDERS: &str = "senders";
@@ -60,14 +61,12 @@ impl PlaintextGuard {
     /// Creates a guard for a network namespace. Nothing changes yet, and the rules of an earlier
     /// process stay in force.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
-        let sync = RulesetSync::open(Some(namespace), &[TABLE], TABLE, 0)?;
-        Ok(Self { sync })
+        Ok(Self { sync: RulesetSync::without_services(Some(namespace), TABLE)? })
     }
 
     /// Creates a guard for the calling thread's namespace.
     pub fn open_here() -> Result<Self> {
-        let sync = RulesetSync::open(None, &[TABLE], TABLE, 0)?;
-        Ok(Self { sync })
+        Ok(Self { sync: RulesetSync::without_services(None, TABLE)? })
     }
 
     /// Replaces the encrypted networks in one transaction.
@@ -84,7 +83,7 @@ impl PlaintextGuard {
                 allowed: "below 16777216",
             });
         }
-        self.sync.replace(rules(encrypted), Services::new())
+        self.sync.replace_rules(rules(encrypted))
     }
 
     /// Compares the kernel with the last applied state.
@@ -111,26 +110,26 @@ fn rules(encrypted: &EncryptedNetworks) -> Ruleset {
     let mut leaving = Vec::new();
     let mut entering = Vec::new();
     if let Some(device) = &encrypted.device {
-        let on_tunnel = |key| {
-            Expressions::default().interface(Register(0), key, Compare::Equal, &device.interface)
+        let on_tunnel = |which| {
+            Expressions::default().interface(Register(0), which, Compare::Equal, &device.interface)
         };
-        let drop = |key| on_tunnel(key).counter().verdict(Verdict::Drop);
-        let into_tunnel = on_tunnel(Meta::OutputName).then(is_encrypted(encrypted.port));
-        leaving.extend([into_tunnel.verdict(Verdict::Accept), drop(Meta::OutputName)]);
+        let drop_rest = |which| on_tunnel(which).counter().verdict(Verdict::Drop);
+        let into_tunnel = on_tunnel(Meta::OutputName).then(of_encrypted_network(encrypted.port));
+        leaving.extend([into_tunnel.verdict(Verdict::Accept), drop_rest(Meta::OutputName)]);
         let from_tunnel = on_tunnel(Meta::InputName).then(vxlan(encrypted.port));
         let checked = from_tunnel.lookup_verdict(SENDERS, Register(0));
-        entering.extend([checked, drop(Meta::InputName)]);
-        let forwarded = vec![drop(Meta::InputName), drop(Meta::OutputName)];
+        entering.extend([checked, drop_rest(Meta::InputName)]);
+        let forwarded = vec![drop_rest(Meta::InputName), drop_rest(Meta::OutputName)];
         let hook = Hook::new("filter", Hook::FORWARD, PRIORITY_RAW);
         table.chain("forwarded", Some(hook), forwarded);
         add_sender_chains(&device.senders, table);
     }
-    for (name, number, mut chain) in
+    for (name, hook_number, mut chain) in
         [("leaving", Hook::OUTPUT, leaving), ("entering", Hook::PREROUTING, entering)]
     {
-        let plaintext = is_encrypted(encrypted.port).counter();
+        let plaintext = of_encrypted_network(encrypted.port).counter();
         chain.push(plaintext.verdict(Verdict::Drop));
-        let hook = Hook::new("filter", number, PRIORITY_RAW);
+        let hook = Hook::new("filter", hook_number, PRIORITY_RAW);
         table.chain(name, Some(hook), chain);
     }
     rules
@@ -146,6 +145,7 @@ fn add_sender_chains(senders: &BTreeMap<u32, BTreeSet<TunnelSender>>, table: &mu
     for (number, senders) in senders {
         let name = format!("senders-{number}");
         let elements = senders.iter().map(|(node, mac)| {
+            // Zeros pad the MAC address to two registers.
             let key = [&node.octets()[..], mac, &[0; 2]].concat();
             (key, Value::Nothing)
         });
@@ -167,7 +167,7 @@ fn add_sender_chains(senders: &BTreeMap<u32, BTreeSet<TunnelSender>>, table: &mu
     table.map(SENDERS, by_identifier(ValueShape::Verdict), chains);
 }
 
-/// The key of a network in a map.
+/// The key of a network in a map: the three bytes of its identifier.
 fn identifier(number: u32) -> Vec<u8> {
     number.to_be_bytes()[1..].to_vec()
 }
@@ -183,15 +183,11 @@ fn vxlan(port: u16) -> Expressions {
     const UDP: u8 = 17;
     /// Eight bytes of UDP and four bytes of VXLAN flags.
     const IDENTIFIER_OFFSET: u32 = 12;
-    Expressions::default().destination_port_is(Register(0), UDP, port).payload(
-        Register(0),
-        Header::Transport,
-        IDENTIFIER_OFFSET,
-        3,
-    )
+    let rule = Expressions::default().destination_port_is(Register(0), UDP, port);
+    rule.payload(Register(0), Header::Transport, IDENTIFIER_OFFSET, 3)
 }
 
 /// Ends the rule unless the packet is a VXLAN packet of an encrypted network.
-fn is_encrypted(port: u16) -> Expressions {
+fn of_encrypted_network(port: u16) -> Expressions {
     vxlan(port).contains(NETWORKS, Register(0))
 }

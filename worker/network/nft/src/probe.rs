@@ -1,4 +1,4 @@
-//! Probes that make the remaining end of a deleted connection notice.
+//! Probes: packets that make the remaining end of a TCP connection notice that it was deleted.
 //!
 //! Once its conntrack entry is deleted, a connection is reset as soon as the remaining end sends a
 //! packet. A program that only waits for data sends none. A probe is an acknowledgment in the name
@@ -6,7 +6,6 @@
 //! 3.10.7.4), as to a keepalive probe. That answer is then reset. A client whose handshake is not
 //! answered yet repeats its SYN at once.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::OwnedFd;
@@ -50,9 +49,10 @@ pub(crate) struct Prober(Vec<(AddressFamily, OwnedFd)>);
 impl Prober {
     /// Opens the sockets for these probes in the calling thread's namespace.
     pub(crate) fn open(probes: &[Probe]) -> io::Result<Self> {
-        let used_families: BTreeSet<bool> = probes.iter().map(|probe| probe.to.is_ipv4()).collect();
-        let sockets = used_families.into_iter().map(|is_ipv4| {
-            let family = family(is_ipv4);
+        let is_used =
+            |family: &AddressFamily| probes.iter().any(|probe| family_of(probe.to) == *family);
+        let families = [AddressFamily::INET6, AddressFamily::INET].into_iter().filter(is_used);
+        let sockets = families.map(|family| {
             // Raw packets include the IP header.
             let protocol = Some(ipproto::RAW);
             let socket = socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
@@ -65,12 +65,13 @@ impl Prober {
 
     /// Sends one of the probes. Unreachable receivers are skipped.
     pub(crate) fn send(&self, probe: &Probe) {
+        // The address for a raw socket has no port.
         let to: SocketAddr = match probe.to.ip() {
             IpAddr::V4(address) => SocketAddrV4::new(address, 0).into(),
             IpAddr::V6(address) => SocketAddrV6::new(address, 0, 0, 0).into(),
         };
         let mut sockets = self.0.iter();
-        let Some((_, socket)) = sockets.find(|(kind, _)| *kind == family(to.is_ipv4())) else {
+        let Some((_, socket)) = sockets.find(|(family, _)| *family == family_of(to)) else {
             return;
         };
         // Of two opposite sequence numbers, at least one is outside the window and gets an answer.
@@ -80,8 +81,8 @@ impl Prober {
     }
 }
 
-fn family(is_ipv4: bool) -> AddressFamily {
-    if is_ipv4 { AddressFamily::INET } else { AddressFamily::INET6 }
+fn family_of(address: SocketAddr) -> AddressFamily {
+    if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 }
 }
 
 fn packet(probe: &Probe, sequence: u32) -> Vec<u8> {
@@ -110,7 +111,8 @@ fn packet(probe: &Probe, sequence: u32) -> Vec<u8> {
             (vec![0x60, 0, 0, 0, 0, TCP_HEADER_BYTES, TCP, 64], addresses)
         }
     };
-    let checksum = checksum([&addresses[..], &[0, TCP, 0, TCP_HEADER_BYTES], &segment].concat());
+    let pseudo_header = [&addresses[..], &[0, TCP, 0, TCP_HEADER_BYTES]].concat();
+    let checksum = checksum([&pseudo_header[..], &segment].concat());
     segment[16..18].copy_from_slice(&checksum.to_be_bytes());
     packet.extend(addresses);
     packet.extend(segment);

@@ -9,8 +9,7 @@ use crate::foreign::{FIREWALLD_TABLE, IPTABLES_TABLE};
 use crate::socket::{Buffer, Socket};
 use crate::transaction::{Message, NFTABLES, Responses};
 
-/// Prefix of all our tables.
-pub(crate) const PREFIX: &str = "swarm-";
+pub(crate) const OWN_TABLE_PREFIX: &str = "swarm-";
 
 /// The changes that notifications have reported.
 #[derive(Debug, Default)]
@@ -46,16 +45,14 @@ impl Removals {
                     for message in Responses(datagram) {
                         let table = Reader(message.body).string(TABLE_NAME).unwrap_or_default();
                         notified.is_table_removed |=
-                            message.kind == TABLE_REMOVED && table.starts_with(PREFIX);
+                            message.kind == TABLE_REMOVED && table.starts_with(OWN_TABLE_PREFIX);
                         notified.is_firewall_changed |=
                             [IPTABLES_TABLE, FIREWALLD_TABLE].contains(&table);
                     }
                 }
                 Ok(None) => return notified,
                 // The kernel has dropped notifications, so anything may have changed.
-                Err(_) => {
-                    return Notified { is_table_removed: true, is_firewall_changed: true };
-                }
+                Err(_) => return Notified { is_table_removed: true, is_firewall_changed: true },
             }
         }
     }

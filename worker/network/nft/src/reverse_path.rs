@@ -8,12 +8,12 @@
 use crate::error::Result;
 use crate::expression::{Compare, Expressions, Meta, Register, Verdict};
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
-use crate::service::Services;
 use crate::table::{Family, Hook, Ruleset};
 
 const TABLE: &str = "swarm-reverse-path";
 
 pub const MARK: u32 = 0x0000_5357;
+const NO_MARK: u32 = 0;
 
 /// Priority of the chain `filter_PREROUTING` of firewalld.
 const PRIORITY_FIREWALLD: i32 = 10;
@@ -23,8 +23,8 @@ const PRIORITY_FIREWALLD: i32 = 10;
 pub struct Bridges<'a> {
     pub ingress: &'a str,
     pub overlay_prefix: &'a str,
-    /// The outbound bridge. Its name also begins with `overlay_prefix`, but the node has routes to
-    /// it, so its packets need no mark.
+    /// The bridge through which tasks reach external networks. Its name also begins with
+    /// `overlay_prefix`, but the node has routes to it, so its packets need no mark.
     pub outbound: &'a str,
 }
 
@@ -35,9 +35,9 @@ pub struct ReversePath {
 }
 
 impl ReversePath {
-    /// Opens the calling thread's network namespace. Nothing changes there yet.
+    /// Prepares the rules for the calling thread's network namespace. Nothing changes there yet.
     pub fn open_here() -> Result<Self> {
-        let sync = RulesetSync::open(None, &[TABLE], TABLE, 0)?;
+        let sync = RulesetSync::without_services(None, TABLE)?;
         Ok(Self { sync })
     }
 
@@ -49,16 +49,16 @@ impl ReversePath {
             rule().interface_prefix(Register(0), input, Compare::Equal, bridges.overlay_prefix);
         let mark = vec![
             from(bridges.outbound).verdict(Verdict::Accept),
-            change_mark(from(bridges.ingress), 0, MARK),
-            change_mark(from_overlay, 0, MARK),
+            change_mark(from(bridges.ingress), NO_MARK, MARK),
+            change_mark(from_overlay, NO_MARK, MARK),
         ];
         let hook = |priority| Some(Hook::new("filter", Hook::PREROUTING, priority));
         let mut rules = Ruleset::default();
         let table = rules.table(Family::V6, TABLE);
         table.chain("before", hook(PRIORITY_FIREWALLD - 1), mark);
-        let unmark = vec![change_mark(rule(), MARK, 0)];
+        let unmark = vec![change_mark(rule(), MARK, NO_MARK)];
         table.chain("after", hook(PRIORITY_FIREWALLD + 1), unmark);
-        self.sync.replace(rules, Services::new())
+        self.sync.replace_rules(rules)
     }
 
     /// Restores the last applied state. Returns the differences.

@@ -67,14 +67,13 @@ const READS_MAX: u32 = 20;
 #[derive(Debug)]
 pub(crate) struct RulesetSync {
     socket: Socket,
-    /// Names of all tables of this component.
-    owned: Vec<&'static str>,
-    /// Table of the services.
+    /// Name of the component's tables; each family can have one.
     table: &'static str,
+    /// Determines the order of each service's backends.
     seed: u64,
     base: Ruleset,
     services: Services,
-    shared: ChainUsers,
+    chain_users: ChainUsers,
     /// Whether the kernel is known to contain `base` and `services`.
     is_installed: bool,
     /// Changed services with their previous state. An entry stays until the connections that lost
@@ -85,9 +84,17 @@ pub(crate) struct RulesetSync {
 }
 
 impl RulesetSync {
+    /// Like [`Self::open`], for a component that only has fixed rules and thus needs no seed.
+    pub(crate) fn without_services(
+        namespace: Option<BorrowedFd<'_>>,
+        table: &'static str,
+    ) -> Result<Self> {
+        Self::open(namespace, table, 0)
+    }
+
+    /// Opens a socket in `namespace`, or in that of the calling thread.
     pub(crate) fn open(
         namespace: Option<BorrowedFd<'_>>,
-        owned: &[&'static str],
         table: &'static str,
         seed: u64,
     ) -> Result<Self> {
@@ -97,12 +104,11 @@ impl RulesetSync {
         };
         Ok(Self {
             socket,
-            owned: owned.to_vec(),
             table,
             seed,
             base: Ruleset::default(),
             services: Services::new(),
-            shared: ChainUsers::new(),
+            chain_users: ChainUsers::new(),
             is_installed: false,
             unchecked: Vec::new(),
             ended: BTreeSet::new(),
@@ -137,10 +143,14 @@ impl RulesetSync {
         if is_rebuilding(&changes) {
             return self.compare_and_install(base, services);
         }
-        let (service_changes, shared) = self.plan_services(&changed);
+        let (service_changes, chain_users) = self.plan_services(&changed);
         changes.extend(service_changes);
         order(&mut changes);
-        self.install(changes, &changed, shared, Some(base))
+        self.install(changes, &changed, chain_users, Some(base))
+    }
+
+    pub(crate) fn replace_rules(&mut self, base: Ruleset) -> Result<Applied> {
+        self.replace(base, Services::new())
     }
 
     /// Adds the elements of `more` to the maps of the base that have the same names.
@@ -173,8 +183,8 @@ impl RulesetSync {
             merge(&mut services, &changed);
             return self.compare_and_install(base(), services);
         }
-        let (changes, shared) = self.plan_services(&changed);
-        self.install(changes, &changed, shared, None)
+        let (changes, chain_users) = self.plan_services(&changed);
+        self.install(changes, &changed, chain_users, None)
     }
 
     /// Returns the changes for these services, and the new numbers of services in the shared chains
@@ -183,47 +193,57 @@ impl RulesetSync {
         &self,
         changed: &BTreeMap<Frontend, Option<Service>>,
     ) -> (Vec<TableChange>, ChainUsers) {
-        let changed: Vec<_> = changed
-            .iter()
-            .map(|(frontend, after)| (frontend, self.services.get(frontend), after.as_ref()))
-            .collect();
-        plan(self.table, self.seed, &changed, &self.shared)
+        let users_before =
+            |chain: (Family, BackendChain)| self.chain_users.get(&chain).copied().unwrap_or(0);
+        let mut changes = Vec::new();
+        let mut users_after = ChainUsers::new();
+        for (frontend, after) in changed {
+            let before = self.services.get(frontend).map(|old| compile(frontend, old, self.seed));
+            let after = after.as_ref().map(|new| compile(frontend, new, self.seed));
+            for (compiled, step) in [(&before, -1), (&after, 1)] {
+                if let Some(chain) = compiled.as_ref().and_then(Compiled::shared_chain) {
+                    *users_after.entry(chain).or_insert(users_before(chain)) += step;
+                }
+            }
+            plan_one(self.table, before.as_ref(), after.as_ref(), &mut changes);
+        }
+        for (&(family, chain), &users) in &users_after {
+            let name = (family, self.table.to_owned());
+            plan_backend_chain(&name, chain, (users_before((family, chain)), users), &mut changes);
+        }
+        order(&mut changes);
+        (changes, users_after)
     }
 
-    /// Applies changes. If the kernel state differs from the last applied one, compares and repairs
-    /// everything.
+    /// Sends `changes`, then records `changed`, `chain_users` and a new `base`. If the kernel state
+    /// is unknown or differs from the last applied one, compares and repairs everything instead.
     fn install(
         &mut self,
         changes: Vec<TableChange>,
         changed: &BTreeMap<Frontend, Option<Service>>,
-        shared: ChainUsers,
+        chain_users: ChainUsers,
         base: Option<Ruleset>,
     ) -> Result<Applied> {
         let transaction = encode(&changes);
         let bytes = transaction.len();
-        // With an unknown kernel state nothing is sent, and the error leads to the comparison
-        // below.
-        let result = if self.is_installed {
-            transaction.commit(&mut self.socket)
-        } else {
-            Err(Error::Unanswered)
-        };
-        let mut applied = match result {
-            Ok(()) => {
-                self.base = base.unwrap_or_else(|| std::mem::take(&mut self.base));
-                Applied { changes: changes.len(), bytes, ..Applied::default() }
-            }
-            Err(error) if self.is_installed && !error.is_state_mismatch() => {
-                return Err(error);
-            }
-            Err(_) => {
-                let mut services = self.services.clone();
-                merge(&mut services, changed);
-                let base = base.unwrap_or_else(|| self.base.clone());
-                let applied = self.apply_differences(&base, &services)?;
+        let is_committed = self.is_installed
+            && match transaction.commit(&mut self.socket) {
+                Ok(()) => true,
+                Err(error) if error.is_state_mismatch() => false,
+                Err(error) => return Err(error),
+            };
+        let mut applied = if is_committed {
+            if let Some(base) = base {
                 self.base = base;
-                applied
             }
+            Applied { changes: changes.len(), bytes, ..Applied::default() }
+        } else {
+            let mut services = self.services.clone();
+            merge(&mut services, changed);
+            let base = base.unwrap_or_else(|| self.base.clone());
+            let applied = self.apply_differences(&base, &services)?;
+            self.base = base;
+            applied
         };
         // The rules are in force from here on, even if deleting connections fails.
         self.is_installed = true;
@@ -233,22 +253,22 @@ impl RulesetSync {
                 Some(after) => self.services.insert(*frontend, after.clone()),
                 None => self.services.remove(frontend),
             };
-            let before = (*frontend, before);
-            if !self.unchecked[..earlier_count].contains(&before) {
-                self.unchecked.push(before);
+            let entry = (*frontend, before);
+            if !self.unchecked[..earlier_count].contains(&entry) {
+                self.unchecked.push(entry);
             }
         }
-        self.shared.extend(shared);
-        self.shared.retain(|_, services| *services > 0);
+        self.chain_users.extend(chain_users);
+        self.chain_users.retain(|_, services| *services > 0);
         applied.flows_forgotten = self.forget_stale()?;
         Ok(applied)
     }
 
     fn compare_and_install(&mut self, base: Ruleset, services: Services) -> Result<Applied> {
         let changed = changed_services(&self.services, &services);
-        let (_, shared) = self.plan_services(&changed);
+        let (_, chain_users) = self.plan_services(&changed);
         self.is_installed = false;
-        self.install(Vec::new(), &changed, shared, Some(base))
+        self.install(Vec::new(), &changed, chain_users, Some(base))
     }
 
     /// Reads the kernel state and applies the desired one.
@@ -266,7 +286,7 @@ impl RulesetSync {
         let desired = desired(base, services, self.table, self.seed);
         let mut last = None;
         for _ in 0..READS_MAX {
-            let found = dump::read(&mut self.socket, &self.owned)?;
+            let found = dump::read(&mut self.socket, &[self.table])?;
             let changes = difference(&found, &desired);
             if changes.is_empty() || found.tables.is_empty() || last.as_ref() == Some(&changes) {
                 return Ok(changes);
@@ -294,11 +314,11 @@ impl RulesetSync {
             let has_udp = suspects.iter().any(|(frontend, ..)| frontend.carries_udp());
             let search =
                 if has_udp || !ended.is_empty() { Search::All } else { Search::Unanswered };
-            forgotten = conntrack::forget(&mut self.socket, search, |flow| {
+            forgotten = conntrack::delete_flows(&mut self.socket, search, |flow| {
                 let mut suspects = suspects.iter();
-                flow.survivor_of(ended).or_else(|| {
+                flow.survivor_of_ended(ended).or_else(|| {
                     suspects.find_map(|(frontend, before, after)| {
-                        flow.survivor(frontend, *before, *after)
+                        flow.survivor_of_change(frontend, *before, *after)
                     })
                 })
             })?;
@@ -311,22 +331,18 @@ impl RulesetSync {
     /// Deletes the connections for which `is_over` returns true, and notifies their clients.
     pub(crate) fn forget(&mut self, is_over: impl Fn(&Flow) -> bool) -> Result<usize> {
         let survivor = |flow: &Flow| is_over(flow).then_some(Survivor::Client);
-        conntrack::forget(&mut self.socket, Search::All, survivor)
+        conntrack::delete_flows(&mut self.socket, Search::All, survivor)
     }
 
     /// Compares the kernel with the last applied state.
     pub(crate) fn verify(&mut self) -> Result<Difference> {
-        let base = self.base.clone();
-        let services = self.services.clone();
-        let changes = self.compare(&base, &services)?;
+        let changes = self.compare(&self.base.clone(), &self.services.clone())?;
         Ok(Difference(changes.iter().map(TableChange::to_string).collect()))
     }
 
     /// Restores the last applied state. Returns the differences.
     pub(crate) fn repair(&mut self) -> Result<Difference> {
-        let base = self.base.clone();
-        let services = self.services.clone();
-        let changes = self.compare(&base, &services)?;
+        let changes = self.compare(&self.base.clone(), &self.services.clone())?;
         encode(&changes).commit(&mut self.socket)?;
         self.is_installed = true;
         Ok(Difference(changes.iter().map(TableChange::to_string).collect()))
@@ -334,7 +350,7 @@ impl RulesetSync {
 
     /// Counts the objects in the kernel.
     pub(crate) fn size(&mut self) -> Result<Size> {
-        let found = dump::read(&mut self.socket, &self.owned)?;
+        let found = dump::read(&mut self.socket, &[self.table])?;
         let mut size = Size::default();
         for table in found.tables.values() {
             size.tables += 1;
@@ -355,7 +371,7 @@ impl RulesetSync {
 fn is_rebuilding(changes: &[TableChange]) -> bool {
     changes
         .iter()
-        .any(|change| matches!(change.operation, Operation::DropTable | Operation::AddTable))
+        .any(|change| matches!(change.operation, Operation::RemoveTable | Operation::AddTable))
 }
 
 fn changed_services(before: &Services, after: &Services) -> BTreeMap<Frontend, Option<Service>> {
@@ -376,38 +392,7 @@ fn merge(services: &mut Services, changed: &BTreeMap<Frontend, Option<Service>>)
     }
 }
 
-/// Returns the changes for some services, each given as frontend, old state and new state. Also
-/// returns the new number of services in each backend chain that they join or leave.
-fn plan(
-    table: &str,
-    seed: u64,
-    changed: &[(&Frontend, Option<&Service>, Option<&Service>)],
-    shared: &ChainUsers,
-) -> (Vec<TableChange>, ChainUsers) {
-    let mut changes = Vec::new();
-    let mut shared_after = ChainUsers::new();
-    for (frontend, before, after) in changed {
-        let before = before.map(|service| compile(frontend, service, seed));
-        let after = after.map(|service| compile(frontend, service, seed));
-        for (compiled, difference) in [(&before, -1), (&after, 1)] {
-            let Some((family, chain)) = compiled.as_ref().and_then(Compiled::shared_chain) else {
-                continue;
-            };
-            let count = shared.get(&(family, chain)).copied().unwrap_or(0);
-            *shared_after.entry((family, chain)).or_insert(count) += difference;
-        }
-        plan_one(table, before.as_ref(), after.as_ref(), &mut changes);
-    }
-    for ((family, chain), services) in &shared_after {
-        let name = (*family, table.to_owned());
-        let before = shared.get(&(*family, *chain)).copied().unwrap_or(0);
-        plan_backend_chain(&name, *chain, (before, *services), &mut changes);
-    }
-    order(&mut changes);
-    (changes, shared_after)
-}
-
-/// Number of services per backend chain.
+/// Number of services that share each backend chain, which selects a backend for a connection.
 type ChainUsers = BTreeMap<(Family, BackendChain), isize>;
 
 fn plan_backend_chain(
@@ -449,7 +434,8 @@ fn plan_chain(
     }
 }
 
-/// Appends the changes for one service: its backends, its map entry and its interface chain.
+/// Appends the changes for one service: its backends, its map entry, and its guard: the chain
+/// that checks the incoming interface.
 fn plan_one(
     table: &str,
     before: Option<&Compiled>,
@@ -485,26 +471,23 @@ fn plan_one(
         };
         change_elements(&name, map, &entry(before), &entry(after), changes);
     }
-    let guard = |compiled: Option<&Compiled>| compiled.and_then(|compiled| compiled.guard.clone());
-    let before = guard(before);
-    let after = guard(after);
-    if let Some((chain, _)) = after.as_ref().or(before.as_ref()) {
-        let rules =
-            |guard: &Option<(String, Chain)>| guard.as_ref().map(|(_, chain)| chain.clone());
-        let before = rules(&before);
-        let after = rules(&after);
-        plan_chain(&name, chain, before.as_ref(), after.as_ref(), changes);
+    let old_guard = before.and_then(|compiled| compiled.guard.as_ref());
+    let new_guard = after.and_then(|compiled| compiled.guard.as_ref());
+    if let Some((guard_name, _)) = new_guard.or(old_guard) {
+        let old_chain = old_guard.map(|(_, chain)| chain);
+        let new_chain = new_guard.map(|(_, chain)| chain);
+        plan_chain(&name, guard_name, old_chain, new_chain, changes);
     }
 }
 
 /// Returns the complete desired state.
 fn desired(base: &Ruleset, services: &Services, name: &str, seed: u64) -> Ruleset {
     let mut desired = base.clone();
-    let mut shared = ChainUsers::new();
+    let mut chain_users = ChainUsers::new();
     for (frontend, service) in services {
         let compiled = compile(frontend, service, seed);
         if let Some(chain) = compiled.shared_chain() {
-            *shared.entry(chain).or_default() += 1;
+            *chain_users.entry(chain).or_default() += 1;
         }
         let table = desired.table(compiled.family, name);
         let (map, key, value) = compiled.entry;
@@ -520,7 +503,7 @@ fn desired(base: &Ruleset, services: &Services, name: &str, seed: u64) -> Rulese
         }
         table.chains.extend(compiled.guard);
     }
-    for ((family, backend_chain), services) in shared {
+    for ((family, backend_chain), services) in chain_users {
         let chain = backend_chain.chain(family, services.unsigned_abs());
         let table = desired.table(family, name);
         table.chains.insert(backend_chain.to_string(), chain);

@@ -8,8 +8,8 @@ use crate::error::{Error, Result};
 
 pub type Services = BTreeMap<Frontend, Service>;
 
-/// Maximum number of slots per service. Services with more backends are rejected, and finer weights
-/// are rounded: see [`Backend::weight`].
+/// Maximum number of slots per service: the map entries that its backends share by weight. Services
+/// with more backends are rejected, and finer weights are rounded: see [`Backend::weight`].
 pub const SLOTS_MAX: usize = 4096;
 
 /// A transport protocol with ports.
@@ -42,7 +42,6 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// A port of a protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Port {
     pub protocol: Protocol,
@@ -104,7 +103,7 @@ impl fmt::Display for Frontend {
     }
 }
 
-/// Backends of a frontend.
+/// The backends of a frontend, and how one is selected for a connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Service {
     /// The backends, in any order and without duplicates.
@@ -169,7 +168,7 @@ impl Service {
         Self { backends: backends.into_iter().collect(), ..Self::default() }
     }
 
-    /// Enables affinity by source address.
+    /// Keeps each client at one backend: see [`Affinity::SourceAddress`].
     #[must_use]
     pub fn sticky(self) -> Self {
         Self { affinity: Affinity::SourceAddress, ..self }

@@ -1,18 +1,17 @@
 //! Distribution of slots among backends: by weight, or by a lookup table for session affinity. A
 //! slot is an entry of a service's backend map; the kernel picks one for each new connection.
 
-use std::net::IpAddr;
-
+use crate::expression::address_bytes;
 use crate::service::{Affinity, Backend, SLOTS_MAX, Service};
 use crate::table::fnv1a;
 
-/// Table sizes: primes, so that every stride reaches every slot.
+/// Sizes of lookup tables. They are primes, so that steps of any fixed length visit every slot.
 const TABLE_SIZES: [usize; 7] = [61, 127, 251, 509, 1021, 2039, 4093];
 
 /// Desired table slots per backend; limits the inequality between backends.
 const SLOTS_PER_BACKEND: usize = 16;
 
-/// Returns the backends in slot order; empty if none accepts connections. `seed` rotates the order,
+/// Returns the backends in slot order; empty if none accepts connections. `seed` shuffles them,
 /// so that namespaces do not all start with the same backend.
 pub(crate) fn slots(service: &Service, seed: u64) -> Vec<Backend> {
     let mut serving: Vec<Backend> = service.serving().into_iter().copied().collect();
@@ -61,6 +60,7 @@ fn shares(backends: &[Backend], total_max: usize) -> Vec<i64> {
     let weights: Vec<u64> =
         backends.iter().map(|backend| u64::from(backend.weight / divisor)).collect();
     let total: u64 = weights.iter().sum();
+    // One slot per backend is reserved for rounding its share up to one.
     let room = total_max.saturating_sub(backends.len()).max(1) as u64;
     weights
         .into_iter()
@@ -108,7 +108,7 @@ fn lookup_table(backends: &[Backend]) -> Vec<Backend> {
     table.into_iter().flatten().collect()
 }
 
-/// Indices, repeated according to their shares.
+/// The order in which backends claim slots: shares of `[3, 1]` give the indices `[0, 1, 0, 0]`.
 fn repeated_indices(shares: &[i64]) -> Vec<usize> {
     let rounds = shares.iter().max().copied().unwrap_or(0);
     (0..rounds)
@@ -124,10 +124,7 @@ fn hash_below(backend: Backend, seed: u64, size: usize) -> usize {
 fn backend_hash(backend: Backend, seed: u64) -> u64 {
     let mut bytes = Vec::with_capacity(26);
     bytes.extend_from_slice(&seed.to_be_bytes());
-    match backend.address {
-        IpAddr::V4(address) => bytes.extend_from_slice(&address.octets()),
-        IpAddr::V6(address) => bytes.extend_from_slice(&address.octets()),
-    }
+    bytes.extend(address_bytes(backend.address));
     bytes.extend_from_slice(&backend.port.unwrap_or(0).to_be_bytes());
     // FNV maps similar addresses to similar values; the finalizer of splitmix64 separates them.
     let mut hash = fnv1a(&bytes);

@@ -33,13 +33,15 @@ impl Buffer {
 #[derive(Debug)]
 pub(crate) struct Socket {
     fd: OwnedFd,
+    /// The largest size that was requested so far.
     send_buffer_bytes: usize,
 }
 
 impl Socket {
     /// Opens a socket in the calling thread's namespace.
     pub(crate) fn open() -> Result<Self> {
-        Self::new(0).map_err(|source| Error::Open { source })
+        const NO_GROUPS: u32 = 0;
+        Self::new(NO_GROUPS).map_err(|source| Error::Open { source })
     }
 
     /// Opens a socket for notifications about rule changes.
@@ -60,6 +62,7 @@ impl Socket {
         inside(namespace.map_err(|source| Error::EnterNamespace { source })?.as_fd(), work)
     }
 
+    /// `groups` has a bit for each multicast group to join, starting with group 1.
     fn new(groups: u32) -> io::Result<Self> {
         let fd = socket_with(
             AddressFamily::NETLINK,
@@ -112,9 +115,7 @@ impl Socket {
                 Ok((read, _)) => return Ok(Some(&buffer.0[..read])),
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return Ok(None),
-                Err(errno) => {
-                    return Err(Error::Receive { source: errno.into() });
-                }
+                Err(errno) => return Err(Error::Receive { source: errno.into() }),
             }
         }
     }

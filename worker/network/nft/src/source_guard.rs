@@ -22,15 +22,15 @@ use crate::expression::{
     Compare, Expressions, Header, Meta, Register, Verdict, address_bytes, interface_name,
 };
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
-use crate::service::{Services, check_interface};
+use crate::service::check_interface;
 use crate::table::{Elements, Family, Format, Hook, Ruleset, Shape, Value, ValueShape, print_as};
 
 const TABLE: &str = "swarm-sources";
 
-/// Sets: port, MAC address and IP address of each sender.
+/// Sets: bridge port, MAC address and IP address of each sender.
 const IPV4: &str = "ipv4";
 const IPV6: &str = "ipv6";
-/// Set: port and MAC address of each router.
+/// Set: bridge port and MAC address of each router, a sender that may use any IP address.
 const ROUTERS: &str = "routers";
 /// Set: ports of the ingress bridge.
 const INGRESS: &str = "ingress-ports";
@@ -45,6 +45,10 @@ const PRIORITY: i32 = -300;
 
 const PROTOCOL_UDP: u8 = 17;
 const PROTOCOL_ICMPV6: u8 = 58;
+
+/// The UDP ports of a DHCP server and its clients.
+const DHCP_V4: (u16, u16) = (67, 68);
+const DHCP_V6: (u16, u16) = (547, 546);
 
 /// Position of an address in a frame.
 type AddressOffset = (Header, u32);
@@ -88,24 +92,19 @@ impl SourceGuard {
     /// Creates a guard for the calling thread's network namespace. Nothing changes there yet, and
     /// the rules of an earlier process stay in force.
     pub fn open_here() -> Result<Self> {
-        Self::open_at(None)
+        Ok(Self { sync: RulesetSync::without_services(None, TABLE)? })
     }
 
     /// Creates a guard for this network namespace.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
-        Self::open_at(Some(namespace))
-    }
-
-    fn open_at(namespace: Option<BorrowedFd<'_>>) -> Result<Self> {
-        let sync = RulesetSync::open(namespace, &[TABLE], TABLE, 0)?;
-        Ok(Self { sync })
+        Ok(Self { sync: RulesetSync::without_services(Some(namespace), TABLE)? })
     }
 
     /// Applies the policy to ports whose names begin with `prefix`, at most four bytes. Other ports
     /// are not affected.
     pub fn replace(&mut self, prefix: &str, policy: &PortPolicy) -> Result<Applied> {
         check(policy)?;
-        self.sync.replace(rules(prefix, policy), Services::new())
+        self.sync.replace_rules(rules(prefix, policy))
     }
 
     /// Adds ports to the policy of [`Self::replace`]. The time does not depend on how many ports
@@ -163,7 +162,6 @@ fn sets(policy: &PortPolicy) -> Ruleset {
 fn rules(prefix: &str, policy: &PortPolicy) -> Ruleset {
     let mut rules = sets(policy);
     let table = rules.table(Family::Bridge, TABLE);
-
     let hook = Hook::new("filter", Hook::PREROUTING, PRIORITY);
     table.chain("arriving", Some(hook), arriving(prefix));
     table.chain(ICMPV6, None, icmpv6());
@@ -182,10 +180,11 @@ fn shape(fields: &[u32], length: u32) -> Shape {
 /// Rules for frames that arrive at a port. The most frequent types come first. Only IP and ARP
 /// pass; VLAN tags, for example, are dropped.
 fn arriving(prefix: &str) -> Vec<Expressions> {
-    let other_port = Expressions::default().meta(Register(0), Meta::InputName).compare(
+    let other_port = Expressions::default().interface_prefix(
         Register(0),
+        Meta::InputName,
         Compare::Different,
-        prefix.as_bytes(),
+        prefix,
     );
     let to_icmpv6 = is_ipv6().protocol_is(Register(0), PROTOCOL_ICMPV6);
     // Also drops packets whose protocol the kernel cannot find behind extension headers.
@@ -197,13 +196,14 @@ fn arriving(prefix: &str) -> Vec<Expressions> {
     let arp = is_type([0x08, 0x06])
         .payload(Register(0), Header::Network, 0, 6)
         .equals(Register(0), &[0, 1, 8, 0, 6, 4]);
+    // Both the source of the frame and the sender in the ARP packet are checked.
     let arp = is_sender(arp, ETHERNET_SOURCE, ARP_SENDER_IP, IPV4);
     vec![
         other_port.verdict(Verdict::Accept),
-        is_dhcp_answer(is_ipv4(), 67, 68).verdict(Verdict::Drop),
+        is_dhcp_answer(is_ipv4(), DHCP_V4).verdict(Verdict::Drop),
         is_sender(is_ipv4(), ETHERNET_SOURCE, IPV4_SOURCE, IPV4).verdict(Verdict::Accept),
         to_icmpv6.verdict(Verdict::Goto(ICMPV6)),
-        is_dhcp_answer(is_ipv6(), 547, 546).verdict(Verdict::Drop),
+        is_dhcp_answer(is_ipv6(), DHCP_V6).verdict(Verdict::Drop),
         is_sender(other_ipv6(), ETHERNET_SOURCE, IPV6_SOURCE, IPV6).verdict(Verdict::Accept),
         is_sender(arp, ARP_SENDER_MAC, ARP_SENDER_IP, IPV4).verdict(Verdict::Accept),
         is_router(is_ipv4()).verdict(Verdict::Accept),
@@ -270,6 +270,7 @@ fn neighbors() -> Vec<Expressions> {
             rule
         }
     };
+    // An option starts with its type and its length in units of eight bytes.
     let with_option = |kind, option: u8| {
         let rule = message(kind, 32)
             .payload(Register(0), Header::Transport, 24, 2)
@@ -305,6 +306,7 @@ fn is_ipv6() -> Expressions {
 }
 
 /// Ends the rule unless the port may send from the MAC address and the IP address at these places.
+/// The key in `set` consists of the port's name (registers 0 to 3), the MAC (4, 5) and the IP.
 fn is_sender(
     rule: Expressions,
     (mac_header, mac_offset): AddressOffset,
@@ -333,7 +335,7 @@ fn is_icmpv6(rule: Expressions, kind: u8) -> Expressions {
 }
 
 /// Ends the rule unless the packet is from the UDP port of a DHCP server to that of a client.
-fn is_dhcp_answer(rule: Expressions, server_port: u16, client_port: u16) -> Expressions {
+fn is_dhcp_answer(rule: Expressions, (server_port, client_port): (u16, u16)) -> Expressions {
     rule.protocol_is(Register(0), PROTOCOL_UDP)
         .payload(Register(0), Header::Transport, 0, 2)
         .equals(Register(0), &server_port.to_be_bytes())

@@ -33,7 +33,6 @@ pub(crate) struct Ruleset {
     pub(crate) tables: BTreeMap<TableName, Table>,
 }
 
-/// A table with its maps, sets and chains.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     pub(crate) maps: BTreeMap<String, Map>,
@@ -47,6 +46,7 @@ pub(crate) struct Map {
     pub(crate) elements: Elements,
 }
 
+/// The values of a map by their encoded keys.
 pub(crate) type Elements = BTreeMap<Vec<u8>, Value>;
 
 /// Key and value types of a map. The kernel only uses the lengths; `nft list` needs the types.
@@ -97,10 +97,10 @@ pub(crate) mod print_as {
 pub(crate) enum Value {
     Nothing,
     Bytes(Vec<u8>),
+    /// Continues in the chain with this name.
     Goto(String),
 }
 
-/// A chain: its rules, and its hook if it has one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Chain {
     pub(crate) hook: Option<Hook>,
@@ -121,6 +121,10 @@ pub(crate) struct Hook {
 
 /// Before connection tracking, like iptables' `raw` table.
 pub(crate) const PRIORITY_RAW: i32 = -300;
+/// The priorities of iptables' `mangle` and `filter` tables, and of its source NAT.
+pub(crate) const PRIORITY_MANGLE: i32 = -150;
+pub(crate) const PRIORITY_FILTER: i32 = 0;
+pub(crate) const PRIORITY_SOURCE_NAT: i32 = 100;
 
 impl Hook {
     pub(crate) const PREROUTING: u32 = 0;
@@ -144,14 +148,14 @@ impl Hook {
 #[derive(Debug, Clone)]
 pub(crate) struct Rule {
     pub(crate) fingerprint: u64,
-    pub(crate) count: u32,
+    pub(crate) expression_count: u32,
     /// Empty if read from the kernel.
     pub(crate) expressions: Vec<u8>,
 }
 
 impl PartialEq for Rule {
     fn eq(&self, other: &Self) -> bool {
-        (self.fingerprint, self.count) == (other.fingerprint, other.count)
+        self.fingerprint == other.fingerprint && self.expression_count == other.expression_count
     }
 }
 
@@ -160,9 +164,9 @@ impl Eq for Rule {}
 impl From<Expressions> for Rule {
     fn from(expressions: Expressions) -> Self {
         Self {
-            fingerprint: fnv1a(expressions.bytes()),
-            count: expressions.count(),
-            expressions: expressions.into_bytes(),
+            fingerprint: fnv1a(&expressions.bytes),
+            expression_count: expressions.count,
+            expressions: expressions.bytes,
         }
     }
 }

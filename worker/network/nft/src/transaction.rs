@@ -10,6 +10,9 @@ use crate::table::Family;
 /// `NFNL_SUBSYS_NFTABLES`
 pub(crate) const NFTABLES: u16 = 10;
 
+/// In place of a family: no restriction.
+pub(crate) const ALL_FAMILIES: u8 = 0;
+
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
 const NLMSG_ERROR: u16 = 2;
@@ -23,6 +26,7 @@ const NLM_F_DUMP_INTERRUPTED: u16 = 0x10;
 /// The error message contains only the header of the request.
 const NLM_F_CAPPED: u16 = 0x100;
 const NLM_F_ACK_TLVS: u16 = 0x200;
+const NLMSGERR_ATTR_MSG: u16 = 1;
 
 /// `struct nlmsghdr` and `struct nfgenmsg`.
 const HEADER_BYTES: usize = 20;
@@ -64,6 +68,7 @@ impl Message {
 #[derive(Debug)]
 pub(crate) struct Transaction {
     bytes: Vec<u8>,
+    /// Number of the last change, counted from one.
     sequence: u32,
     last_message_start: usize,
     last_map_id: u32,
@@ -72,7 +77,7 @@ pub(crate) struct Transaction {
 impl Transaction {
     pub(crate) fn new() -> Self {
         let mut bytes = Vec::with_capacity(4096);
-        write_message(&mut bytes, BATCH_BEGIN, 0, 0, 0, NFTABLES, |_| {});
+        write_batch_marker(&mut bytes, BATCH_BEGIN);
         Self { bytes, sequence: 0, last_message_start: 0, last_map_id: 0 }
     }
 
@@ -116,7 +121,7 @@ impl Transaction {
         let at = self.last_message_start + FLAGS_OFFSET;
         let with_ack = u16::from_ne_bytes([self.bytes[at], self.bytes[at + 1]]) | NLM_F_ACK;
         self.bytes[at..at + 2].copy_from_slice(&with_ack.to_ne_bytes());
-        write_message(&mut self.bytes, BATCH_END, 0, 0, 0, NFTABLES, |_| {});
+        write_batch_marker(&mut self.bytes, BATCH_END);
         socket.drain();
         socket.send(&self.bytes)?;
         let mut buffer = Buffer::new();
@@ -160,7 +165,7 @@ impl Transaction {
             let count = attributes.nested(3).map_or(0, Iterator::count);
             format!("{what} {count} elements of map {table}/{}", name(2))
         };
-        // The patterns are the values of `Message`, the arguments the attributes with the name.
+        // Each pattern is a value of `Message`. Attribute 3 or 2 holds the name of the object.
         match message.kind & 0xff {
             0 => format!("adding table {table}"),
             2 => format!("removing table {table}"),
@@ -177,7 +182,12 @@ impl Transaction {
     }
 }
 
-/// Appends a message with its netfilter header.
+/// Appends the start or the end of a transaction, without flags and with the sequence number zero.
+fn write_batch_marker(bytes: &mut Vec<u8>, kind: u16) {
+    write_message(bytes, kind, 0, 0, ALL_FAMILIES, NFTABLES, |_| {});
+}
+
+/// Appends a message with its netfilter header. `resource` is zero except in a batch marker.
 fn write_message(
     bytes: &mut Vec<u8>,
     kind: u16,
@@ -230,14 +240,17 @@ impl Response<'_> {
         } else {
             4 + usize::try_from(request_length).ok()?.next_multiple_of(4)
         };
-        let explanation = (self.flags & NLM_F_ACK_TLVS != 0)
-            .then(|| self.body.get(skip..).map(Reader))
-            .flatten()
-            .and_then(|attributes| attributes.string(1).map(str::to_owned));
+        let explanation = match self.body.get(skip..) {
+            Some(attributes) if self.flags & NLM_F_ACK_TLVS != 0 => {
+                Reader(attributes).string(NLMSGERR_ATTR_MSG).map(str::to_owned)
+            }
+            _ => None,
+        };
         Some((io::Error::from_raw_os_error(-errno), explanation))
     }
 }
 
+/// Iterates over the messages in a datagram.
 pub(crate) struct Responses<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Iterator for Responses<'a> {
@@ -268,7 +281,7 @@ pub(crate) struct RequestHeader {
     pub(crate) what: &'static str,
     /// Subsystem and message type.
     pub(crate) kind: u16,
-    /// Table family, zero for all.
+    /// Table family, or [`ALL_FAMILIES`].
     pub(crate) family: u8,
 }
 

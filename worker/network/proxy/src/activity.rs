@@ -41,9 +41,9 @@ pub(crate) struct Client {
 #[derive(Clone, Copy)]
 pub(crate) struct Activity {
     requests: usize,
-    /// When the current step or pause began.
+    /// When the current step or idle time began.
     since: Instant,
-    /// Whether the client has to finish a step, as opposed to being free to pause.
+    /// Whether the client has to finish a step, as opposed to being free to stay idle.
     is_in_step: bool,
     /// Known from the first request.
     is_http2: bool,
@@ -87,7 +87,7 @@ impl Client {
         OpenRequest(Arc::clone(self))
     }
 
-    /// The start of the current pause; `None` while the connection has open requests.
+    /// The start of the idle time; `None` while the connection has open requests.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         let activity = self.activity.lock();
         (activity.requests == 0).then_some(activity.since)
@@ -116,9 +116,10 @@ impl Activity {
     /// Called at EOF from the client. Returns whether to hide the EOF from hyper, which would drop
     /// the open request. Programs such as `nc` half-close after their last request and still await
     /// the response. Any other client that sends EOF has left.
-    pub(crate) fn hides_end(&mut self, now: Instant) -> bool {
+    pub(crate) fn hides_eof(&mut self, now: Instant) -> bool {
         let is_waiting = self.is_last_request && self.requests > 0;
-        if is_waiting && !std::mem::replace(&mut self.is_half_closed, true) {
+        if is_waiting && !self.is_half_closed {
+            self.is_half_closed = true;
             self.since = now;
         }
         is_waiting
@@ -135,7 +136,7 @@ impl Activity {
         let has_waited = |limit| !is_busy && now - self.since >= limit;
         let limit = match (self.is_in_step, self.is_http2) {
             (false, true) => IDLE_TIMEOUT + STEP_TIMEOUT,
-            // A stale process can only refuse requests, so idle clients must reconnect.
+            // A replaced process with outdated routes refuses requests, so clients must reconnect.
             (false, false) if phase == Phase::Stale => Duration::ZERO,
             (false, false) => IDLE_TIMEOUT,
             (true, _) => STEP_TIMEOUT,
@@ -178,14 +179,14 @@ mod tests {
         assert_eq!([119, 120].map(verdict_after), [Verdict::Keep, Verdict::Close]);
         client.activity.lock().note_read(Instant::now());
         assert_eq!(verdict_after(10), Verdict::Close);
-        drop(client.open_request(Version::HTTP_2));
+        drop(client.open_request(Version::HTTP_2)); // A completed request makes it idle again.
         assert_eq!([120, 130].map(verdict_after), [Verdict::GoAway, Verdict::Close]);
 
         // After a half-close, a connection expires even though its request is open.
         let _request = client.open_request(Version::HTTP_11);
-        assert!(!client.activity.lock().hides_end(Instant::now()));
+        assert!(!client.activity.lock().hides_eof(Instant::now()));
         client.activity.lock().is_last_request = true;
-        assert!(client.activity.lock().hides_end(Instant::now()));
+        assert!(client.activity.lock().hides_eof(Instant::now()));
         assert_eq!([9, 10].map(verdict_after), [Verdict::Keep, Verdict::Close]);
     }
 }

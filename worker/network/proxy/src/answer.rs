@@ -1,4 +1,4 @@
-//! Answers a request: with a refusal, a redirect, a challenge's solution or the response of a task.
+//! Answers a request: with a refusal, a redirect, an ACME solution or the response of a task.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -39,6 +39,7 @@ pub(crate) struct Peer {
     pub(crate) is_tls: bool,
     /// The server name (SNI) of the TLS handshake. Many load balancers send none.
     pub(crate) server_name: Option<String>,
+    /// Connections to tasks on which this client has authenticated with NTLM or Negotiate.
     pub(crate) logins: Arc<Logins>,
 }
 
@@ -46,7 +47,7 @@ enum Plan {
     Respond(Response<Download>),
     Forward {
         forward: Forward,
-        /// Whether the client uses HTTPS, which can end at a trusted proxy.
+        /// Whether the client uses HTTPS, which can end at a trusted load balancer.
         is_https: bool,
         /// The proxy's own answer to an ACME challenge, if the service does not know it.
         solution: Option<String>,
@@ -101,6 +102,7 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
         return Err(Refusal::Connect);
     }
     if state.is_stale.load(Relaxed) {
+        // This process was replaced, and its routes may be outdated.
         return Err(Refusal::Unavailable);
     }
     let uri = request.uri();
@@ -133,8 +135,8 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
         keys.get(&host.name, state).ok_or(Refusal::NoCertificate)?;
         return redirect(&name, routes.https_port, uri).map(Plan::Respond);
     }
-    let forwarded_address =
-        is_trusted.then(|| headers::source(request.headers(), |hop| routes.trusts(hop))).flatten();
+    let source = || headers::source(request.headers(), |hop| routes.trusts(hop));
+    let forwarded_address = if is_trusted { source() } else { None };
     let visitor = forwarded_address.and_then(|address| address.to_string().try_into().ok());
     let origin = Origin {
         address: &peer.address_text,
@@ -177,7 +179,7 @@ fn is_covered(state: &State, routes: &Routes, peer: &Peer, host: &Host) -> bool 
 fn solution(state: &State, host: &Host, path: &str) -> Result<Option<String>, Refusal> {
     let token = if host.has_acme { target::challenge(path)? } else { None };
     let solve = |token| match &*state.keys.load().thumbprint {
-        "" => Err(Refusal::NoCertificate),
+        "" => Err(Refusal::NoCertificate), // There is no ACME account yet.
         thumbprint => Ok(format!("{token}.{thumbprint}")),
     };
     token.map(solve).transpose()
@@ -202,12 +204,12 @@ fn outgoing(
     let (mut head, body) = request.into_parts();
     let spec = &route.spec;
     let body = Upload::new(body, head.version);
-    let protocol = headers::upgrade(&head.headers).filter(|_| head.version == Version::HTTP_11);
-    let awaits_consent = head.version == Version::HTTP_11
-        && !body.is_end_stream()
-        && headers::expects_continue(&head.headers);
+    let is_http11 = head.version == Version::HTTP_11;
+    let protocol = if is_http11 { headers::upgrade(&head.headers) } else { None };
+    let expects_100 =
+        is_http11 && !body.is_end_stream() && headers::expects_continue(&head.headers);
     headers::rewrite_request(&mut head.headers, origin)?;
-    if awaits_consent {
+    if expects_100 {
         head.headers.insert(EXPECT, HeaderValue::from_static("100-continue"));
     }
     if spec.strip && !spec.path.is_empty() {
@@ -237,13 +239,14 @@ fn outgoing(
     })
 }
 
-/// The side of a trial that receives a request, and the number that selects its task.
+/// Whether a request goes to the old or new version in a trial, and the number that picks its task.
 fn select_side_and_number(route: &Route, head: &Parts, visitor: IpAddr) -> (Decision, u64) {
     let service = &route.service.spec;
     let source = service.hashes_source.then(|| hash_address(visitor));
     let decision = service.trial.as_ref().map(|trial| {
         // With affinity, a client that ignores cookies must stay on its side too.
-        let drawn = source.filter(|_| !trial.is_shadow).unwrap_or_else(rand::random);
+        let sticky = if trial.is_shadow { None } else { source };
+        let drawn = sticky.unwrap_or_else(rand::random);
         trial::decide(trial, &head.headers, (drawn % 100) as u32)
     });
     (decision.unwrap_or_default(), source.unwrap_or_else(rand::random))
@@ -262,7 +265,7 @@ async fn fetch(forward: &mut Forward, is_https: bool) -> Result<Response<Downloa
     *response.version_mut() = Version::HTTP_11;
     let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
-    let protocol = is_upgrade.then(|| headers.remove(UPGRADE)).flatten();
+    let protocol = if is_upgrade { headers.remove(UPGRADE) } else { None };
     headers::rewrite_response(headers);
     if let Some(protocol) = protocol {
         headers::set_upgrade(headers, protocol);

@@ -1,9 +1,9 @@
 //! Selects a task of a service for each request.
 //!
 //! A request goes to the less busy of two random tasks, or with affinity to the task that the hash
-//! of its source selects. Only the tasks with the best rank take part. The rank avoids, in this
-//! order: tasks on lost nodes, the other side of a trial, silent tasks, and nodes on which the
-//! request has failed.
+//! of the client's address selects. Only the tasks with the best rank take part. The rank avoids,
+//! in this order: tasks on nodes that gossip reports as lost, the side of a trial that was not
+//! chosen, tasks that recently left packets unanswered, and nodes on which the request has failed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,14 +12,13 @@ use proxy_client::{Route, RoutedService};
 
 use crate::hash::mix;
 use crate::task::Task;
-use crate::trial::Decision;
+use crate::trial::{Decision, PerSide, Side};
 
 /// The serving tasks of a service.
 pub(crate) struct Balancer {
     /// The service, without its routes.
     pub(crate) spec: RoutedService,
-    /// The stable tasks at index 0, and the candidates of a trial at index 1.
-    sides: [Vec<Arc<Task>>; 2],
+    sides: PerSide<Vec<Arc<Task>>>,
     /// The routes for which tasks have their own port or protocol, by the ID of the task.
     other_routes: HashMap<String, Vec<Route>>,
 }
@@ -34,13 +33,15 @@ impl Balancer {
             .flat_map(|previous| previous.tasks())
             .map(|task| ((&task.id, task.address.to_bits()), task))
             .collect();
-        let mut sides = [Vec::new(), Vec::new()];
+        let mut sides = PerSide { stable: Vec::new(), candidate: Vec::new() };
         for backend in &spec.tasks {
             let task = match previous_tasks.get(&(&backend.task, backend.address)) {
                 Some(task) => Arc::clone(task),
                 None => Arc::new(Task::new(backend)),
             };
-            sides[usize::from(backend.is_candidate && spec.trial.is_some())].push(task);
+            let is_candidate = backend.is_candidate && spec.trial.is_some();
+            let side = if is_candidate { &mut sides.candidate } else { &mut sides.stable };
+            side.push(task);
         }
         let others = spec.tasks.iter().filter(|backend| !backend.other_routes.is_empty());
         let other_routes =
@@ -55,58 +56,56 @@ impl Balancer {
     }
 
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
-        self.sides.iter().flatten()
+        self.sides.stable.iter().chain(&self.sides.candidate)
     }
 
     /// The number of tasks that may serve a request.
     pub(crate) fn choices(&self, decision: Decision) -> usize {
-        let count = |is_candidate: bool| self.sides[usize::from(is_candidate)].len();
-        let others = decision.falls_back.then(|| count(!decision.is_candidate));
-        count(decision.is_candidate) + others.unwrap_or(0)
+        decision.sides().map(|side| self.sides.get(side).len()).sum()
     }
 
-    /// Returns the task at which a client has logged in (see `login`), and whether it is a
-    /// candidate. `None` if that task may not serve this request.
+    /// Returns the task with which a client has an authenticated connection (NTLM or Negotiate),
+    /// and its side. `None` if that task may not serve this request.
     pub(crate) fn select_again(
         &self,
         decision: Decision,
         login_task: &Arc<Task>,
-    ) -> Option<(Arc<Task>, bool)> {
-        let is_candidate = self.sides[1].iter().any(|task| Arc::ptr_eq(task, login_task));
-        let may_serve = is_candidate == decision.is_candidate || decision.falls_back;
-        (may_serve && !login_task.is_lost()).then(|| (Arc::clone(login_task), is_candidate))
+    ) -> Option<(Arc<Task>, Side)> {
+        let is_candidate = self.sides.candidate.iter().any(|task| Arc::ptr_eq(task, login_task));
+        let side = if is_candidate { Side::Candidate } else { Side::Stable };
+        let may_serve = side == decision.side() || decision.falls_back;
+        (may_serve && !login_task.is_lost()).then(|| (Arc::clone(login_task), side))
     }
 
-    /// Selects a task that has not `failed`, and says whether it is a candidate. `number` is the
-    /// hash of the source if the service asks for that, and otherwise random.
+    /// Selects a task that has not `failed`. `number` is the hash of the client's address if the
+    /// service has affinity, and otherwise random.
     pub(crate) fn select(
         &self,
         decision: Decision,
         number: u64,
         failed: &[Arc<Task>],
-    ) -> Option<(Arc<Task>, bool)> {
-        let side = decision.is_candidate;
+    ) -> Option<(Arc<Task>, Side)> {
+        let preferred = decision.side();
         // The common case needs no ranking: a first attempt that draws two healthy tasks.
         if failed.is_empty()
             && !self.spec.hashes_source
-            && let Some(pair) = two_of(&self.sides[usize::from(side)], number)
+            && let Some(pair) = two_of(self.sides.get(preferred).as_slice(), number)
             && pair.iter().all(|task| !task.is_lost() && !task.is_silent())
         {
-            return Some((Arc::clone(less_busy(pair)), side));
+            return Some((Arc::clone(less_busy(pair)), preferred));
         }
-        let rank = |task: &Task, is_candidate: bool| {
+        let rank = |task: &Task, side: Side| {
             let shares_node = failed.iter().any(|failed| failed.node == task.node);
-            (task.is_lost(), is_candidate != side, task.is_silent(), shares_node)
+            (task.is_lost(), side != preferred, task.is_silent(), shares_node)
         };
-        let ranked: Vec<_> = [side, !side]
-            .into_iter()
-            .take(1 + usize::from(decision.falls_back))
-            .flat_map(|side| self.sides[usize::from(side)].iter().map(move |task| (task, side)))
+        let ranked: Vec<_> = decision
+            .sides()
+            .flat_map(|side| self.sides.get(side).iter().map(move |task| (task, side)))
             .filter(|(task, _)| !failed.iter().any(|failed| Arc::ptr_eq(failed, task)))
             .map(|(task, side)| ((rank(task, side), side), task))
             .collect();
         let best = ranked.iter().map(|&(rank, _)| rank).min()?;
-        let (_, is_candidate) = best;
+        let (_, best_side) = best;
         let tasks = ranked.into_iter().filter_map(|(rank, task)| (rank == best).then_some(task));
         let task = if self.spec.hashes_source {
             // Rendezvous hashing: a task that comes or goes moves only its own clients.
@@ -114,11 +113,11 @@ impl Balancer {
         } else {
             less_busy(two_of(&tasks.collect::<Vec<_>>(), number)?.map(|task| *task))
         };
-        Some((Arc::clone(task), is_candidate))
+        Some((Arc::clone(task), best_side))
     }
 }
 
-/// Two different elements, or the only one twice.
+/// Two different elements, or the only one twice. Each half of `random` selects one.
 fn two_of<T>(all: &[T], random: u64) -> Option<[&T; 2]> {
     let first = (random as u32 as usize).checked_rem(all.len())?;
     let distance = 1 + (random >> 32) as usize % (all.len() - 1).max(1);
@@ -151,7 +150,7 @@ mod tests {
     fn busiest_task_is_avoided() {
         let hashes_source = false;
         let balancer = balancer(3, hashes_source);
-        let _load = crate::task::Load::new(&balancer.sides[0][1]);
+        let _load = crate::task::Load::new(&balancer.sides.stable[1]);
         assert!(selections(&balancer).all(|task| task != "1"));
     }
 
@@ -162,6 +161,7 @@ mod tests {
         let after = balancer(4, hashes_source);
         let moved: Vec<_> =
             selections(&before).zip(selections(&after)).filter(|(old, new)| old != new).collect();
-        assert!((200..300).contains(&moved.len()) && moved.iter().all(|(_, new)| new == "3"));
+        assert!((200..300).contains(&moved.len()), "about a quarter of 1000 clients move");
+        assert!(moved.iter().all(|(_, new)| new == "3"));
     }
 }

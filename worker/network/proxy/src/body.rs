@@ -15,6 +15,7 @@ use crate::counters::Counters;
 use crate::link::Link;
 use crate::login::Login;
 use crate::task::{Load, Task};
+use crate::trial::PerSide;
 use crate::upload::{Progress, Stage};
 
 /// The body of a response: a text of the proxy, or the body from a task. It holds the resources of
@@ -27,11 +28,14 @@ pub(crate) struct Download {
     /// Whether the next part has to come from the task.
     awaits_task: bool,
     pub(crate) tally: Option<Tally>,
+    /// Keeps the client's connection from counting as idle.
     pub(crate) request: Option<OpenRequest>,
+    /// Its share of the limit on open requests.
     pub(crate) permit: Option<SemaphorePermit<'static>>,
 }
 
-/// A task that is responding.
+/// A task that is responding. Its connection (`link`) later returns to the task's pool through
+/// `load`, or stays with the client through `login` if the client has authenticated on it.
 pub(crate) struct Source {
     pub(crate) body: Incoming,
     pub(crate) link: Link,
@@ -75,7 +79,7 @@ impl Body for Download {
             Poll::Ready(Some(Err(_))) => !is_upload_broken(),
             Poll::Ready(None) | Poll::Pending => false,
         };
-        if let Some(tally) = self.tally.take_if(|_| has_failed) {
+        if has_failed && let Some(tally) = self.tally.take() {
             tally.fail();
         }
         self.awaits_task = frame.is_pending();
@@ -119,26 +123,26 @@ impl Drop for Download {
 
 /// A response whose status was counted as a success, but whose body can still fail.
 pub(crate) struct Tally {
-    counters: Arc<[Counters; 2]>,
+    counters: Arc<PerSide<Counters>>,
     /// The responding task, if it is a candidate of a trial.
     candidate: Option<Arc<Task>>,
-    /// Whether it is a stream that only the client ends, so that leaving in a pause is no error.
+    /// Whether it is a stream without an end. Its client may leave while the task sends nothing.
     is_endless: bool,
 }
 
 impl Tally {
     /// `None` if the head of the response already is an error.
     pub(crate) fn new<B>(
-        counters: &Arc<[Counters; 2]>,
+        counters: &Arc<PerSide<Counters>>,
         candidate: Option<Arc<Task>>,
         response: &Response<B>,
     ) -> Option<Self> {
         let kind = response.headers().get(CONTENT_TYPE);
-        let is_stream = kind.is_some_and(|kind| {
+        let is_endless = kind.is_some_and(|kind| {
             let streams = ["text/event-stream", "application/grpc", "multipart/x-mixed-replace"];
             streams.iter().any(|stream| kind.as_bytes().starts_with(stream.as_bytes()))
         });
-        let tally = Self { counters: Arc::clone(counters), candidate, is_endless: is_stream };
+        let tally = Self { counters: Arc::clone(counters), candidate, is_endless };
         if response.status().is_server_error() {
             return None;
         }
@@ -151,9 +155,10 @@ impl Tally {
 
     fn fail(self) {
         // A removed candidate is not counted: its errors could end the trial of the next version.
-        if !self.candidate.as_ref().is_some_and(|task| task.is_removed()) {
-            let counters = &self.counters[usize::from(self.candidate.is_some())];
-            counters.count_other_error();
+        match &self.candidate {
+            Some(task) if task.is_removed() => {}
+            Some(_) => self.counters.candidate.count_other_error(),
+            None => self.counters.stable.count_other_error(),
         }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct Clients {
 struct List {
     open: HashMap<u64, Arc<Client>>,
     last_id: u64,
-    /// The idle connections of the last search, as start of the pause and ID; the oldest is last.
+    /// The idle connections of the last search, as start of idle time and ID; the oldest is last.
     idle: Vec<(Instant, u64)>,
     next_search_at: Option<Instant>,
 }
@@ -80,7 +80,7 @@ impl List {
                     return self.open.remove(&id);
                 }
             }
-            if Some(now) < self.next_search_at {
+            if self.next_search_at.is_some_and(|next| now < next) {
                 return None;
             }
             self.next_search_at = Some(now + SEARCH_INTERVAL);
@@ -112,8 +112,8 @@ mod tests {
         let _request = busy.client.open_request(http::Version::HTTP_11);
         let new = admit(3).unwrap();
         assert!(!clients.list.lock().open.contains_key(&old.id));
-        assert!(tasks.join_next().await.unwrap().is_err());
+        assert!(tasks.join_next().await.unwrap().is_err(), "the task of `old` is aborted");
         let _requests = [&young, &new].map(|open| open.client.open_request(http::Version::HTTP_11));
-        assert!(admit(4).is_none());
+        assert!(admit(4).is_none(), "all connections are busy");
     }
 }

@@ -21,6 +21,7 @@ use crate::link::{BUFFER_BYTES_MAX, WINDOW_BYTES, set_options};
 use crate::state::State;
 use crate::{headers, preamble};
 
+/// Most concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
 
 /// Delay after reaching the limit of open files.
@@ -52,6 +53,7 @@ impl<T: AsyncRead + AsyncWrite + Send> Stream for T {}
 struct WatchedStream {
     stream: Pin<Box<dyn Stream>>,
     admission: Admission<'static>,
+    /// Whether the last write had to wait for the client to read.
     is_blocked: bool,
     /// Whether the sending side is shut down, and remaining input is being discarded.
     is_lingering: bool,
@@ -89,10 +91,11 @@ async fn serve(
 ) -> Option<()> {
     set_options(&stream).ok()?;
     let (peer, stream) = if state.routes.load().trusts(address) {
+        // A trusted load balancer can first send the client's address, with the PROXY protocol.
         let (mut reader, writer) = stream.into_split();
-        let (client, rest) = preamble::read(&mut reader).await?;
+        let (named_address, rest) = preamble::read(&mut reader).await?;
         let stream = tokio::io::join(Cursor::new(rest).chain(reader), writer);
-        Box::pin(handshake(stream, client.unwrap_or(address).to_canonical(), tls)).await?
+        Box::pin(handshake(stream, named_address.unwrap_or(address).to_canonical(), tls)).await?
     } else {
         handshake(stream, address, tls).await?
     };
@@ -158,8 +161,8 @@ impl AsyncRead for WatchedStream {
         let result = ready!(self.stream.as_mut().poll_read(cx, buffer));
         let mut activity = self.admission.client.activity.lock();
         let is_eof = result.is_ok() && buffer.filled().len() == old_length;
-        if is_eof && activity.hides_end(Instant::now()) {
-            // The read stays pending until the response or the next sweep ends the connection.
+        if is_eof && activity.hides_eof(Instant::now()) {
+            // The read stays pending until the response or a time limit ends the connection.
             return Poll::Pending;
         }
         activity.note_read(Instant::now());

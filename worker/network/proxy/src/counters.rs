@@ -1,10 +1,12 @@
-//! Counts the responses of a route, separately for its stable tasks and for its candidates.
+//! Counts the responses of one side of a route: its old version, or the new one in a trial.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use http::StatusCode;
 use proxy_client::{DURATION_BOUNDS, RouteCounts, STATUS_CLASSES};
+
+use crate::trial::Side;
 
 #[derive(Default)]
 pub(crate) struct Counters {
@@ -39,12 +41,12 @@ impl Counters {
         self.responses.iter().any(|count| count.load(Relaxed) > 0)
     }
 
-    pub(crate) fn read(&self, service: String, route: String, is_candidate: bool) -> RouteCounts {
+    pub(crate) fn read(&self, service: String, route: String, side: Side) -> RouteCounts {
         let read = |counts: &[AtomicU64]| counts.iter().map(|count| count.load(Relaxed)).collect();
         RouteCounts {
             service,
             route,
-            is_candidate,
+            is_candidate: side == Side::Candidate,
             responses: read(&self.responses),
             duration_buckets: read(&self.duration_buckets),
             duration_sum: self.duration_sum_us.load(Relaxed) as f64 / 1e6,

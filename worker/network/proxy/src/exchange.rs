@@ -34,10 +34,10 @@ const CONNECT_MAX: Duration = Duration::from_secs(30);
 /// connections after as little as two seconds, and the request would be lost in that race.
 const FRESH_MAX: Duration = Duration::from_secs(1);
 
-/// When `TCP_USER_TIMEOUT` is enabled and disabled again while no response arrives: see
-/// [`Link::set_impatient`]. Most responses come earlier, and cost no system call.
-const IMPATIENCE: [(Duration, bool); 2] =
-    [(Duration::from_millis(300), true), (Duration::from_secs(3), false)];
+/// When `TCP_USER_TIMEOUT` is enabled and disabled again while no response arrives. In between, an
+/// unacknowledged request fails after a second. Most responses come earlier, without a system call.
+const IMPATIENT_FROM: Duration = Duration::from_millis(300);
+const IMPATIENT_UNTIL: Duration = Duration::from_secs(3);
 
 /// A request to a task, in its HTTP/1.1 form. It is converted for tasks that use HTTP/2.
 pub(crate) struct Outgoing {
@@ -48,6 +48,7 @@ pub(crate) struct Outgoing {
     pub(crate) is_repeatable: bool,
     /// Whether another task can be tried after the current one.
     pub(crate) has_alternative: bool,
+    /// Set if the client authenticates its connection to the task, which then is not shared.
     pub(crate) login: Option<Box<Login>>,
 }
 
@@ -85,22 +86,16 @@ impl Outgoing {
             let mut link = match idle.take() {
                 Some(link) => link,
                 None => {
-                    let gives_up = connect_deadline(task, route, self.has_alternative);
-                    let opening = Link::open(task.address, route, gives_up, &state.tracker);
+                    let deadline = connect_deadline(task, route, self.has_alternative);
+                    let opening = Link::open(task.address, route, deadline, &state.tracker);
                     Box::pin(opening).await.map_err(Failure::Connect)?
                 }
             };
             let failure = match self.exchange(&mut link, route, upload.as_ref()).await {
                 Ok(response) => {
-                    return Ok(response.map(|body| {
-                        Download::from_task(Source {
-                            body,
-                            link,
-                            load,
-                            upload,
-                            login: self.login.take(),
-                        })
-                    }));
+                    let login = self.login.take();
+                    let source = |body| Source { body, link, load, upload, login };
+                    return Ok(response.map(|body| Download::from_task(source(body))));
                 }
                 Err(failure) => failure,
             };
@@ -123,8 +118,9 @@ impl Outgoing {
         if route.h2c {
             to_http2(&mut head).ok_or(Failure::Refused(Refusal::Host))?;
         }
-        let body = self.body.take_if(|_| !self.is_repeatable).unwrap_or_default();
-        let mut request = Request::from_parts(head, body);
+        // A repeatable request keeps its empty body for the next attempt.
+        let body = if self.is_repeatable { None } else { self.body.take() };
+        let mut request = Request::from_parts(head, body.unwrap_or_default());
         if request.headers().contains_key(EXPECT) {
             Upload::await_consent(&mut request);
         }
@@ -133,7 +129,7 @@ impl Outgoing {
         let mut is_impatient = false;
         let expiry = async {
             let sent = Instant::now();
-            for (delay, is_enabled) in IMPATIENCE {
+            for (delay, is_enabled) in [(IMPATIENT_FROM, true), (IMPATIENT_UNTIL, false)] {
                 if self.is_repeatable
                     && self.has_alternative
                     && timeout.is_none_or(|timeout| delay < timeout)
@@ -143,7 +139,7 @@ impl Outgoing {
                     link.set_impatient(is_enabled);
                 }
             }
-            time_out(sent, upload, timeout).await
+            wait_for_expiry(sent, upload, timeout).await
         };
         let result = tokio::select! {
             biased;
@@ -223,7 +219,11 @@ async fn connect_deadline(task: &Task, route: &Route, has_alternative: bool) {
 }
 
 /// Waits until the upload has paused for too long, or until `timeout` after its end.
-async fn time_out(sent: Instant, upload: Option<&Progress>, timeout: Option<Duration>) -> Refusal {
+async fn wait_for_expiry(
+    sent: Instant,
+    upload: Option<&Progress>,
+    timeout: Option<Duration>,
+) -> Refusal {
     let timeout = timeout.unwrap_or(Duration::MAX);
     loop {
         let complete = Step { stage: Stage::Complete, since: sent };
@@ -257,7 +257,7 @@ mod tests {
             let start = tokio::time::Instant::now();
             let upload = Arc::new(Step { stage, since: start.into() }.into());
             assert_eq!(
-                time_out(start.into(), Some(&upload), Some(Duration::from_secs(7))).await,
+                wait_for_expiry(start.into(), Some(&upload), Some(Duration::from_secs(7))).await,
                 refusal
             );
             assert_eq!(start.elapsed().as_secs(), seconds);

@@ -5,7 +5,7 @@
 //! trial.
 //!
 //! ```text
-//! task 1 does not accept within 1 s   it is marked as silent, and remembered as slow
+//! task 1 does not accept within 1 s   other requests avoid it ("silent"); this one remembers it
 //! task 2 refuses the connection       no other task is left
 //! task 1 again                        now with the full time limit; its response is counted
 //! ```
@@ -28,7 +28,7 @@ use crate::refusal::Refusal;
 use crate::routes::Route;
 use crate::state::State;
 use crate::task::Task;
-use crate::trial::Decision;
+use crate::trial::{Decision, Side};
 use crate::upload::{Progress, Stage, Upload};
 
 /// Most tasks that are tried for a request.
@@ -50,8 +50,8 @@ pub(crate) struct Forward {
     /// The first candidate that was tried.
     pub(crate) candidate: Option<Arc<Task>>,
     pub(crate) upload: Option<Progress>,
-    /// While a response is awaited: whether it is that of a candidate.
-    pub(crate) awaited: Option<bool>,
+    /// The side whose response is awaited at the moment.
+    pub(crate) awaited: Option<Side>,
 }
 
 impl Drop for Forward {
@@ -59,9 +59,9 @@ impl Drop for Forward {
     /// the upload was waiting for the client or was broken by it.
     fn drop(&mut self) {
         let stage = self.upload.as_ref().map(|upload| upload.lock().stage);
-        if let Some(is_candidate) = self.awaited
+        if let Some(side) = self.awaited
             && !matches!(stage, Some(Stage::AwaitsClient | Stage::Broken))
-            && let Some(counters) = self.counters(is_candidate)
+            && let Some(counters) = self.counters(side)
         {
             counters.count_abandoned(self.start.elapsed());
         }
@@ -71,19 +71,19 @@ impl Drop for Forward {
 impl Forward {
     pub(crate) async fn run(&mut self) -> Result<Response<Download>, Refusal> {
         let mut failed = Vec::new();
-        let mut side = self.decision.is_candidate;
+        let mut side = self.decision.side();
         let mut refusal = Refusal::NoTask;
         // A task that was left only because it did not accept the connection at once.
         let mut slow_task = None;
-        while let Some((task, is_candidate)) =
+        while let Some((task, next_side)) =
             self.select(&failed).or_else(|| self.retry_slow_task(&mut slow_task))
         {
-            if is_candidate != side && !failed.is_empty() {
+            if next_side != side && !failed.is_empty() {
                 // Counts the failure for this side, or a response of the other side would hide it.
                 self.count(side, refusal.status());
             }
-            side = is_candidate;
-            if is_candidate {
+            side = next_side;
+            if side == Side::Candidate {
                 self.candidate.get_or_insert_with(|| Arc::clone(&task));
             }
             let attempts = self.route.service.choices(self.decision).min(ATTEMPTS_MAX);
@@ -99,7 +99,7 @@ impl Forward {
             match result {
                 Ok(mut response) => {
                     self.count(side, response.status());
-                    let candidate = side.then(|| Arc::clone(&task));
+                    let candidate = (side == Side::Candidate).then(|| Arc::clone(&task));
                     response.body_mut().tally =
                         Tally::new(&self.route.counters, candidate, &response);
                     return Ok(response);
@@ -107,7 +107,7 @@ impl Forward {
                 Err(failure) => {
                     let is_slow = matches!(failure, Failure::Connect(_)) && failure.is_silence();
                     if is_slow && self.request.has_alternative {
-                        slow_task = Some((Arc::clone(&task), is_candidate));
+                        slow_task = Some((Arc::clone(&task), side));
                     }
                     refusal = self.handle_failure(&task, &failure);
                 }
@@ -118,9 +118,10 @@ impl Forward {
         Err(refusal)
     }
 
-    fn select(&self, failed: &[Arc<Task>]) -> Option<(Arc<Task>, bool)> {
+    fn select(&self, failed: &[Arc<Task>]) -> Option<(Arc<Task>, Side)> {
         if failed.is_empty() {
             let service = &self.route.service;
+            // A client that has authenticated on a connection to a task returns to that task.
             let kept = self.request.login.as_ref().and_then(|login| login.kept.as_ref());
             let login_task = kept.and_then(|kept| service.select_again(self.decision, &kept.task));
             return login_task.or_else(|| service.select(self.decision, self.number, failed));
@@ -135,10 +136,10 @@ impl Forward {
     }
 
     /// Returns to a slow task after all others have failed.
-    fn retry_slow_task(&self, slow: &mut Option<(Arc<Task>, bool)>) -> Option<(Arc<Task>, bool)> {
-        let is_usable = |task: &Task| !task.is_lost() && !task.is_removed();
-        let slow = slow.take().filter(|(task, _)| is_usable(task));
-        slow.filter(|_| self.request.body.is_some())
+    fn retry_slow_task(&self, slow: &mut Option<(Arc<Task>, Side)>) -> Option<(Arc<Task>, Side)> {
+        let (task, side) = slow.take()?;
+        let may_retry = !task.is_lost() && !task.is_removed() && self.request.body.is_some();
+        may_retry.then_some((task, side))
     }
 
     /// Reports a failure, marks a silent task, and prevents further attempts if the failure is
@@ -155,7 +156,7 @@ impl Forward {
             Failure::Refused(refusal) => (*refusal, true),
         };
         if is_final {
-            self.request.body = None;
+            self.request.body = None; // Without it, no further task is selected.
         }
         if failure.is_silence() {
             task.set_silent();
@@ -174,22 +175,22 @@ impl Forward {
         refusal
     }
 
-    fn count(&mut self, is_candidate: bool, status: StatusCode) {
+    fn count(&mut self, side: Side, status: StatusCode) {
         self.awaited = None;
-        if let Some(counters) = self.counters(is_candidate) {
+        if let Some(counters) = self.counters(side) {
             counters.count(status, self.start.elapsed());
         }
     }
 
     /// The counters of a side. `None` if the tried candidate has left the table, because its late
     /// failures could end the trial of the next version.
-    fn counters(&self, is_candidate: bool) -> Option<&Counters> {
-        let candidate = self.candidate.as_ref().filter(|_| is_candidate);
-        let is_withdrawn = candidate.is_some_and(|task| task.is_removed());
-        (!is_withdrawn).then(|| &self.route.counters[usize::from(is_candidate)])
+    fn counters(&self, side: Side) -> Option<&Counters> {
+        let is_withdrawn = side == Side::Candidate
+            && self.candidate.as_ref().is_some_and(|task| task.is_removed());
+        (!is_withdrawn).then(|| self.route.counters.get(side))
     }
 
-    /// Sends a shadow copy to a candidate, if the request only reads and a permit is available.
+    /// Mirrors the request to a candidate, if it only reads and not too many copies are open.
     pub(crate) fn shadow(&self) {
         let head = &self.request.head;
         let decision = Decision { is_candidate: true, ..Decision::default() };
@@ -234,7 +235,7 @@ impl Forward {
                 let _ = timeout(COPY_TIMEOUT, read).await;
             }
             Ok(Err(_)) => {}
-            Err(_) => self.count(self.decision.is_candidate, Refusal::Timeout.status()),
+            Err(_) => self.count(self.decision.side(), Refusal::Timeout.status()),
         }
     }
 }

@@ -8,7 +8,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::refusal::Refusal;
-use crate::target::is_word;
+use crate::target::is_base64url;
 
 pub(crate) const SHADOW: HeaderName = HeaderName::from_static("swarm-shadow");
 pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -24,7 +24,8 @@ pub(crate) const BYTES_MAX: u32 = 64 << 10;
 /// Limit for the number of headers in HTTP/1.
 pub(crate) const FIELDS_MAX: usize = 500;
 
-/// The sender of a request, as the `X-Forwarded-*` headers describe it.
+/// The sender of a request, as the `X-Forwarded-*` headers describe it. A trusted proxy is a load
+/// balancer in front of this process, whose own forwarding headers are kept.
 pub struct Origin<'a> {
     /// The address of the peer of the connection.
     pub address: &'a HeaderValue,
@@ -54,7 +55,8 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
     headers.insert(HOST, origin.authority.clone());
-    if headers.append(FORWARDED_FOR, origin.address.clone()) {
+    let had_earlier_hops = headers.append(FORWARDED_FOR, origin.address.clone());
+    if had_earlier_hops {
         join(headers, FORWARDED_FOR, b", ");
     }
     let scheme = HeaderValue::from_static(if origin.is_tls { "https" } else { "http" });
@@ -66,7 +68,7 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
         let port = port(host).unwrap_or_else(default);
         headers.insert(FORWARDED_PORT, port);
     }
-    // Most load balancers pass on an `X-Real-IP` that the visitor has forged, so the address from
+    // Most load balancers pass on an `X-Real-IP` that the client has forged, so the address from
     // `X-Forwarded-For` replaces it.
     if origin.visitor != origin.address || !headers.contains_key(REAL_IP) {
         headers.insert(REAL_IP, origin.visitor.clone());
@@ -135,7 +137,7 @@ pub fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocol = headers.get(UPGRADE)?;
     let name = protocol.to_str().ok()?.to_ascii_lowercase();
     let is_allowed = has_element(headers, &CONNECTION, b"upgrade")
-        && name.bytes().all(|byte| is_word(byte) || b"./".contains(&byte))
+        && name.bytes().all(|byte| is_base64url(byte) || b"./".contains(&byte))
         && !["h2", "http", "tls"].iter().any(|carrier| name.starts_with(carrier));
     is_allowed.then(|| protocol.clone())
 }

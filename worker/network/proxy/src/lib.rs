@@ -3,7 +3,7 @@
 //! A request passes through the modules `connection`, `answer`, `forward` and `exchange`. The main
 //! thread talks to the daemon and closes idle connections. The other threads run one async task for
 //! each listener, connection, HTTP/2 stream, upgraded connection and shadow copy (a request that is
-//! mirrored to a candidate). They share a `State`, whose routes and keys are replaced as a whole.
+//! mirrored to a new version). They share a `State`, whose routes and keys are replaced as a whole.
 
 mod activity;
 mod answer;

@@ -46,6 +46,7 @@ pub(crate) struct Link {
     sender: Sender,
     port: u32,
     socket: Socket,
+    /// The async task in which hyper reads and writes.
     driver: AbortOnDropHandle<hyper::Result<()>>,
 }
 
@@ -65,18 +66,18 @@ struct Socket {
 }
 
 impl Link {
-    /// Stops connecting when `gives_up` completes.
+    /// Stops connecting when `deadline` completes.
     pub(crate) async fn open(
         address: Ipv4Addr,
         route: &Route,
-        gives_up: impl Future<Output = ()>,
+        deadline: impl Future<Output = ()>,
         tracker: &TaskTracker,
     ) -> io::Result<Self> {
         let port = u16::try_from(route.port).map_err(io::Error::other)?;
         let stream = tokio::select! {
             biased;
             stream = TcpStream::connect((address, port)) => stream?,
-            () = gives_up => return Err(ErrorKind::TimedOut.into()),
+            () = deadline => return Err(ErrorKind::TimedOut.into()),
         };
         set_options(&stream)?;
         let socket =
@@ -145,7 +146,7 @@ impl Link {
     /// quiet streams after one lost keepalive probe.
     pub(crate) fn set_impatient(&self, is_impatient: bool) {
         let limit = is_impatient.then_some(SILENCE_MAX);
-        // If the option cannot be set, gossip and the route's timeout still end the request.
+        // Without the option, the route's timeout or the loss of the node ends the request.
         let _ = SockRef::from(&*self.socket.stream.lock()).set_tcp_user_timeout(limit);
     }
 }

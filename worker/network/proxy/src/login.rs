@@ -59,7 +59,7 @@ impl Login {
     pub(crate) fn keep(self, task: Arc<Task>, link: Link) {
         let mut links = self.logins.0.lock();
         if links.len() == KEPT_MAX {
-            links.remove(0);
+            links.remove(0); // The one that was unused for the longest time.
         }
         links.push(KeptLink { visitor: self.visitor, task, link });
     }

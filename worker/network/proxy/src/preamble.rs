@@ -1,6 +1,6 @@
 //! The PROXY protocol: a TCP load balancer sends the client's address before the client's data.
 //!
-//! The header is optional, and only read from trusted proxies. Version 1 is a line such as
+//! The header is optional, and only read from trusted balancers. Version 1 is a line such as
 //! `PROXY TCP4 192.0.2.7 203.0.113.1 5100 443`, and version 2 is binary.
 
 use std::net::IpAddr;
@@ -88,6 +88,7 @@ mod tests {
 
     #[test]
     fn headers_can_arrive_byte_by_byte() {
+        let client_data: &[u8] = b"\x16\xff";
         for (header, client) in HEADERS {
             for end in 1..header.len() {
                 assert_eq!(parse(&header[..end]), Parsed::Incomplete, "{client:?} {end}");
@@ -96,7 +97,7 @@ mod tests {
                 client: client.map(|text| text.parse().unwrap()),
                 length: header.len(),
             };
-            assert_eq!(parse(&[header, b"\x16\xff"].concat()), expected);
+            assert_eq!(parse(&[header, client_data].concat()), expected);
         }
         assert_eq!(parse(b"PROXY TCP4 nonsense\r\n"), Parsed::Invalid);
     }

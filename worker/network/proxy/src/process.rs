@@ -1,7 +1,7 @@
 //! Lifecycle of the process: start, requests of the daemon, retirement.
 //!
-//! A process serves one daemon after the other, and keeps its table and listeners in between. In an
-//! upgrade it passes through three phases:
+//! A process serves one daemon after the other, and keeps its routes and listeners in between.
+//! In an upgrade it passes through three phases:
 //!
 //! ```text
 //! Serving   accepts connections, until the daemon sends `retires`
@@ -56,6 +56,7 @@ const STALE_AFTER: Duration = Duration::from_secs(2);
 
 struct Process {
     state: &'static State,
+    /// Digest of this program, by which the daemon sees whether it must be replaced.
     release: String,
     tls: TlsAcceptor,
     listeners: Vec<OwnedFd>,
@@ -149,7 +150,7 @@ impl Process {
                 sleep(STALE_AFTER).await;
                 self.state.is_stale.store(true, Relaxed);
                 self.state.clients.sweep(Instant::now(), Phase::Stale);
-                return std::future::pending().await;
+                return std::future::pending().await; // `sweep` ends the process.
             }
             // No client can reach a process without listeners, so it ends with its daemon.
             if self.listeners.is_empty() {
@@ -193,8 +194,9 @@ impl Process {
             keys: request.wants_handover.then(|| state.keys.load().export()),
             failure: String::new(),
         };
-        let sockets = self.listeners.iter().filter(|_| request.wants_handover);
-        message::send(daemon, &response, &sockets.map(AsFd::as_fd).collect::<Vec<_>>()).await
+        let handed_over: &[OwnedFd] = if request.wants_handover { &self.listeners } else { &[] };
+        let descriptors: Vec<_> = handed_over.iter().map(AsFd::as_fd).collect();
+        message::send(daemon, &response, &descriptors).await
     }
 
     fn set_table(&mut self, table: Table) {

@@ -12,11 +12,13 @@ use crate::counters::Counters;
 use crate::refusal::Refusal;
 use crate::target;
 use crate::task::Task;
+use crate::trial::{PerSide, Side};
 
 /// One version of the table.
 #[derive(Default)]
 pub struct Routes {
     hosts: HashMap<String, Host>,
+    /// By service ID.
     pub(crate) services: HashMap<String, Arc<Balancer>>,
     pub(crate) https_port: u32,
     trusted_proxies: Vec<IpNet>,
@@ -38,8 +40,7 @@ pub struct Host {
 pub struct Route {
     pub spec: proxy_client::Route,
     pub(crate) service: Arc<Balancer>,
-    /// The counters for stable tasks at index 0, and for candidates at index 1.
-    pub(crate) counters: Arc<[Counters; 2]>,
+    pub(crate) counters: Arc<PerSide<Counters>>,
 }
 
 impl Routes {
@@ -55,18 +56,18 @@ impl Routes {
         for mut service in table.services {
             let specs = std::mem::take(&mut service.routes);
             let previous = self.services.get(&service.id);
-            let service = Balancer::new(service, previous);
+            let balancer = Balancer::new(service, previous);
             for spec in specs {
                 let previous = self
                     .hosts
                     .get(&spec.host)
                     .and_then(|host| host.exact(spec.path.as_bytes()))
-                    .filter(|route| route.service.spec.id == service.spec.id);
+                    .filter(|route| route.service.spec.id == balancer.spec.id);
                 let counters =
                     previous.map_or_else(Arc::default, |route| Arc::clone(&route.counters));
-                next.insert(Route { spec, service: Arc::clone(&service), counters });
+                next.insert(Route { spec, service: Arc::clone(&balancer), counters });
             }
-            next.services.insert(service.spec.id.clone(), service);
+            next.services.insert(balancer.spec.id.clone(), balancer);
         }
         for host in next.hosts.values_mut() {
             host.routes.sort_by(|a, b| a.spec.path.cmp(&b.spec.path));
@@ -100,13 +101,10 @@ impl Routes {
     pub(crate) fn counts(&self) -> Vec<RouteCounts> {
         let mut counts = Vec::new();
         for route in self.hosts.values().flat_map(|host| &host.routes) {
-            for (counters, is_candidate) in route.counters.iter().zip([false, true]) {
-                if !is_candidate || counters.is_used() {
-                    counts.push(counters.read(
-                        route.service.spec.id.clone(),
-                        route.name(),
-                        is_candidate,
-                    ));
+            for side in [Side::Stable, Side::Candidate] {
+                let counters = route.counters.get(side);
+                if side == Side::Stable || counters.is_used() {
+                    counts.push(counters.read(route.service.spec.id.clone(), route.name(), side));
                 }
             }
         }
@@ -209,13 +207,13 @@ mod tests {
         let routes = routes();
         let mut random = StdRng::seed_from_u64(1);
         let pieces = ["/", "/", "api", "v1", ".", "%2e", "%2f", "\\", "%61pi"];
-        let steps =
+        let normalizations =
             [("%2e", "."), ("%2f", "/"), ("\\", "/"), ("//", "/"), ("/./", "/"), ("%61", "a")];
         for _ in 0..20_000 {
             let mut path = String::from("/");
             path.extend((0..5).map(|_| *pieces.choose(&mut random).unwrap()));
             if let Ok(route) = find(&routes, "a.test", &path) {
-                for (from, to) in steps.sample(&mut random, 4) {
+                for (from, to) in normalizations.sample(&mut random, 4) {
                     path = path.replace(from, to);
                     assert_eq!(find(&routes, "a.test", &path).as_ref(), Ok(&route), "{path}");
                 }

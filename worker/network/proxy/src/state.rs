@@ -17,7 +17,7 @@ use crate::tls::Keyring;
 /// Most open requests to tasks, over all clients. Each HTTP/2 connection alone can have 128.
 const REQUESTS_MAX: usize = 40_000;
 
-/// Most open shadow copies, which are requests that are mirrored to candidates.
+/// Most open shadow copies, which are requests that are mirrored to a new version.
 const COPIES_MAX: usize = 100;
 
 /// Time in which at most [`WARNINGS_MAX`] errors are reported.
@@ -27,7 +27,9 @@ const WARNING_PERIOD: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Phase {
     Serving,
+    /// A successor has the listening sockets.
     Retired,
+    /// Retired, and without the daemon, so that the routes may be outdated.
     Stale,
 }
 
@@ -37,9 +39,8 @@ pub(crate) struct State {
     pub(crate) clients: Clients,
     pub(crate) requests: Semaphore,
     pub(crate) copies: Semaphore,
-    /// Whether a successor has the listening sockets.
+    /// Whether the process has reached [`Phase::Retired`] and [`Phase::Stale`].
     pub(crate) is_retired: AtomicBool,
-    /// Whether this retired process has lost the daemon, so that its routes may be outdated.
     pub(crate) is_stale: AtomicBool,
     /// Owns the async tasks, which end with their connections.
     pub(crate) tracker: TaskTracker,
@@ -50,6 +51,7 @@ pub(crate) struct State {
 struct Warnings {
     texts: Vec<String>,
     period_end: Option<Instant>,
+    /// Warnings of this period, including those that the daemon has fetched.
     count: usize,
 }
 
@@ -82,7 +84,7 @@ impl State {
     pub(crate) fn warn(&self, text: fmt::Arguments<'_>) {
         let mut warnings = self.warnings.lock();
         let now = Instant::now();
-        if warnings.period_end < Some(now) {
+        if warnings.period_end.is_none_or(|end| end < now) {
             warnings.period_end = Some(now + WARNING_PERIOD);
             // Warnings that the daemon has not fetched count toward the new period.
             warnings.count = warnings.texts.len();

@@ -15,12 +15,13 @@ pub(crate) const CHALLENGES: &str = "/.well-known/acme-challenge";
 /// Load balancers check this path, with any host or none.
 pub(crate) const HEALTH: &str = "/.well-known/swarm-health";
 
-/// Host and port as the client wrote them. If both target and `Host` name a host, they must agree.
+/// Host and port as the client wrote them. If both URI and `Host` name a host, they must agree.
 pub fn authority(uri: &Uri, headers: &HeaderMap) -> Result<HeaderValue, Refusal> {
     let mut values = headers.get_all(HOST).iter();
-    let (header, None) = (values.next(), values.next()) else {
+    let header = values.next();
+    if values.next().is_some() {
         return Err(Refusal::Host);
-    };
+    }
     let Some(authority) = uri.authority() else {
         return header.cloned().ok_or(Refusal::Host);
     };
@@ -42,7 +43,7 @@ pub fn host(authority: &HeaderValue) -> Result<Cow<'_, str>, Refusal> {
     let name = name.strip_suffix('.').unwrap_or(name);
     let is_valid = (1..=HOST_BYTES_MAX).contains(&name.len())
         && !name.starts_with('.')
-        && name.bytes().all(|byte| byte == b'.' || is_word(byte))
+        && name.bytes().all(|byte| byte == b'.' || is_base64url(byte))
         && port.bytes().all(|byte| byte.is_ascii_digit());
     if !is_valid {
         Err(Refusal::Host)
@@ -92,11 +93,11 @@ pub(crate) fn challenge(path: &str) -> Result<Option<&str>, Refusal> {
     let Some(token) = rest.and_then(|rest| rest.strip_prefix('/')) else {
         return Ok(None);
     };
-    let is_valid = (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(is_word);
-    is_valid.then_some(Some(token)).ok_or(Refusal::NoRoute)
+    let is_valid = (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(is_base64url);
+    if is_valid { Ok(Some(token)) } else { Err(Refusal::NoRoute) }
 }
 
 /// Whether the byte is in the base64url alphabet, which is also that of the labels of host names.
-pub(crate) fn is_word(byte: u8) -> bool {
+pub(crate) fn is_base64url(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_'
 }

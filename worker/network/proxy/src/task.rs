@@ -17,13 +17,14 @@ const IDLE_MAX: usize = 1024;
 
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Number of sweeps, one each second, for which a silent task is avoided.
+/// Number of sweeps, one each second, for which a task that left packets unanswered is avoided.
 const SILENT_SWEEPS: u8 = 3;
 
 pub(crate) struct Task {
     pub(crate) id: String,
     pub(crate) node: String,
     pub(crate) address: Ipv4Addr,
+    /// Hash of the ID, for session affinity.
     pub(crate) hash: u64,
     /// Wakes the waiting requests when gossip reports the task's node as unreachable (lost).
     pub(crate) loss: Notify,
@@ -31,7 +32,7 @@ pub(crate) struct Task {
     silent_sweeps_left: AtomicU8,
     requests: AtomicUsize,
     /// Idle connections with the time of their last use, the latest one last. `None` once the task
-    /// has left the table.
+    /// has left the routing table.
     idle: Mutex<Option<Vec<(Link, Instant)>>>,
 }
 
@@ -62,7 +63,8 @@ impl Task {
     }
 
     pub(crate) fn set_lost(&self, is_lost: bool) {
-        if !self.is_lost.swap(is_lost, Relaxed) && is_lost {
+        let was_lost = self.is_lost.swap(is_lost, Relaxed);
+        if is_lost && !was_lost {
             self.idle.lock().iter_mut().for_each(Vec::clear);
             self.loss.notify_waiters();
         }
@@ -92,7 +94,7 @@ impl Task {
         let idle = idle.as_mut()?;
         let index = idle.iter().rposition(|(link, _)| link.is_ready_for(route))?;
         let (_, last_use) = idle[index];
-        (now - last_use < age_max).then(|| idle.remove(index)).map(|(link, _)| link)
+        if now - last_use < age_max { Some(idle.remove(index).0) } else { None }
     }
 
     pub(crate) fn sweep(&self, now: Instant) {

@@ -39,9 +39,9 @@ impl Keyring {
             Some(known) if pem.is_empty() => (host, Arc::clone(known)),
             _ => (host, Arc::new(Entry { pem, parsed: OnceLock::new() })),
         };
-        let hosts = keys.certificates.iter().map(|certificate| &certificate.host);
+        let names = keys.certificates.iter().map(|certificate| &certificate.host);
         Self {
-            default_host: hosts.min().cloned(),
+            default_host: names.min().cloned(),
             thumbprint: keys.thumbprint,
             hosts: keys.certificates.into_iter().map(entry).collect(),
         }
@@ -70,7 +70,7 @@ impl Keyring {
 
 /// Reads a chain and its key, with the same reader that managers use to check certificates.
 fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, String> {
-    let file = PemFile::new("the same file", pem);
+    let file = PemFile::new("the same file", pem); // This name appears in errors.
     let key = tls_client::certified_key(&file, &file);
     key.map(Arc::new).map_err(|error| error.reason)
 }

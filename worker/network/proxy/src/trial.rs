@@ -1,5 +1,5 @@
-//! Decides which side of a trial receives a request. A client gets a number below 100, which a
-//! cookie preserves, and reaches the candidates while that number is below their percentage.
+//! Decides which side of a trial (a canary or blue-green deployment) receives a request. A client's
+//! cookie holds a number below 100. It reaches the candidates while that is below their percentage.
 
 use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderValue};
@@ -9,37 +9,72 @@ use crate::headers::elements;
 
 const COOKIE_NAME: &str = "swarm-trial";
 
+/// The tasks of the old version of a service, or those of the new version in a trial.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Side {
+    Stable,
+    Candidate,
+}
+
+#[derive(Default)]
+pub(crate) struct PerSide<T> {
+    pub(crate) stable: T,
+    pub(crate) candidate: T,
+}
+
+impl<T> PerSide<T> {
+    pub(crate) fn get(&self, side: Side) -> &T {
+        match side {
+            Side::Stable => &self.stable,
+            Side::Candidate => &self.candidate,
+        }
+    }
+}
+
 /// Where a request goes. The default is for services without a trial.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     pub is_candidate: bool,
     /// Whether the other side may answer if this one cannot.
     pub falls_back: bool,
-    /// Whether a candidate receives a copy.
+    /// Whether a candidate receives a shadow copy, whose response is discarded.
     pub is_copied: bool,
     /// The number that the client receives as a cookie.
     pub new_cookie: Option<u32>,
 }
 
+impl Decision {
+    pub(crate) fn side(self) -> Side {
+        if self.is_candidate { Side::Candidate } else { Side::Stable }
+    }
+
+    /// The sides that may answer.
+    pub(crate) fn sides(self) -> impl Iterator<Item = Side> {
+        let both = [Side::Stable, Side::Candidate].into_iter();
+        both.filter(move |side| self.falls_back || *side == self.side())
+    }
+}
+
 /// Decides by the headers, or else by `drawn`, a random number below 100.
 pub fn decide(trial: &Trial, headers: &HeaderMap, drawn: u32) -> Decision {
-    let side = |is_candidate| Decision { is_candidate, falls_back: true, ..Decision::default() };
+    let to_candidate = Decision { is_candidate: true, falls_back: true, ..Decision::default() };
     if trial.matches.iter().any(|wanted| meets(headers, wanted)) {
-        return side(true);
+        return to_candidate;
     }
     // Candidates must not answer in these cases, not even as a fallback.
     if trial.is_shadow || trial.share == 0 {
         return Decision { is_copied: drawn < trial.share, ..Decision::default() };
     }
     if trial.share >= 100 {
-        return side(true);
+        return to_candidate;
     }
     let cookie_number = cookies(headers, COOKIE_NAME)
         .filter_map(|value| str::from_utf8(value).ok()?.parse().ok())
         .find(|&number: &u32| number < 100);
     Decision {
         new_cookie: cookie_number.is_none().then_some(drawn),
-        ..side(cookie_number.unwrap_or(drawn) < trial.share)
+        is_candidate: cookie_number.unwrap_or(drawn) < trial.share,
+        ..to_candidate
     }
 }
 

@@ -13,14 +13,18 @@ use crate::table::{Format, print_as};
 
 const TABLE: &str = "swarm-test";
 
+fn key(port: u16) -> Vec<u8> {
+    port.to_be_bytes().to_vec()
+}
+
 /// A table with one chain, and these ports in the set `ports`.
 fn ruleset(ports: &[u16]) -> Ruleset {
     let mut ruleset = Ruleset::default();
     let table = ruleset.table(Family::V4, TABLE);
-    let key = Format { print_as: print_as::PORT, length: 2 };
+    let format = Format { print_as: print_as::PORT, length: 2 };
     let value = ValueShape::Nothing;
-    let elements = ports.iter().map(|port| (port.to_be_bytes().to_vec(), Value::Nothing)).collect();
-    table.map("ports", Shape { key, value }, elements);
+    let elements = ports.iter().map(|port| (key(*port), Value::Nothing)).collect();
+    table.map("ports", Shape { key: format, value }, elements);
     let rule = Expressions::default().verdict(Verdict::Accept);
     let hook = Hook::new("filter", Hook::OUTPUT, 0);
     table.chain("output", Some(hook), vec![rule]);
@@ -33,7 +37,7 @@ fn fingerprints_roundtrip_as_comment() {
         let comment = fingerprint_comment(fingerprint);
         assert_eq!(fingerprint_in(&comment), fingerprint);
     }
-    assert_eq!(fingerprint_in(b"\0\x05hand"), 0);
+    assert_eq!(fingerprint_in(b"\0\x05hand"), 0, "a foreign comment has no fingerprint");
 }
 
 #[test]
@@ -45,8 +49,8 @@ fn only_differences_are_changed() {
     assert_eq!(
         difference(&ruleset(&[1, 2]), &ruleset(&[2, 3])),
         [
-            change(Operation::RemoveElements(map(), vec![vec![0, 1]])),
-            change(Operation::AddElements(map(), vec![(vec![0, 3], Value::Nothing)])),
+            change(Operation::RemoveElements(map(), vec![key(1)])),
+            change(Operation::AddElements(map(), vec![(key(3), Value::Nothing)])),
         ]
     );
     // The hook of a chain is immutable: the table is recreated.
@@ -54,7 +58,7 @@ fn only_differences_are_changed() {
     let chain = other_priority.table(Family::V4, TABLE).chains.get_mut("output");
     chain.and_then(|chain| chain.hook.as_mut()).expect("a hook").priority = 7;
     let changes = difference(&ruleset(&[]), &other_priority);
-    assert_eq!(changes[0].operation, Operation::DropTable);
+    assert_eq!(changes[0].operation, Operation::RemoveTable);
     assert_eq!(changes[1].operation, Operation::AddTable);
 }
 
@@ -73,8 +77,8 @@ impl Namespace {
     }
 
     fn socket(&self) -> Socket {
-        let file = File::open(format!("/run/netns/{}", self.0)).expect("made before");
-        Socket::open_in(file.as_fd()).expect("root")
+        let file = File::open(format!("/run/netns/{}", self.0)).expect("the namespace exists");
+        Socket::open_in(file.as_fd()).expect("the test runs as root")
     }
 }
 
@@ -95,10 +99,10 @@ fn failed_step_reverts_transaction_and_is_reported() {
     encode(&changes).commit(&mut socket).expect("a good transaction");
     assert_eq!(dump::read(&mut socket, &[TABLE]).expect("readable"), before);
 
-    // Removes everything, recreates most of it, and then adds an element to a missing map.
+    // The step that fails, adding elements to a missing map, has valid steps before and after it.
     let mut changes = difference(&before, &Ruleset::default());
     changes.extend(difference(&Ruleset::default(), &ruleset(&[3, 4, 5])));
-    let elements = vec![(vec![0, 9], Value::Nothing), (vec![0, 8], Value::Nothing)];
+    let elements = vec![(key(9), Value::Nothing), (key(8), Value::Nothing)];
     changes.push(TableChange {
         table: (Family::V4, TABLE.to_owned()),
         operation: Operation::AddElements("missing".to_owned(), elements),

@@ -10,10 +10,9 @@ use crate::expression::{
     Verdict, address_bytes,
 };
 use crate::table::{
-    Elements, Family, Format, Hook, Ruleset, Shape, Table, Value, ValueShape, print_as,
+    Elements, Family, Format, Hook, PRIORITY_FILTER, Ruleset, Shape, Table, Value, ValueShape,
+    print_as,
 };
-
-const PRIORITY_FILTER: i32 = 0;
 
 const ICMP: u8 = 1;
 const TCP: u8 = 6;
@@ -31,7 +30,7 @@ const VXLAN_NETWORKS: &str = "vxlan-networks";
 const NODES: &str = "nodes";
 const FROM_CONTAINERS: &str = "from-containers";
 const CONTAINERS_OUT: &str = "containers-out";
-const FOREIGN: &str = "foreign";
+const WITHOUT_CONTAINERS: &str = "foreign";
 
 pub(super) fn of(policy: &HostPolicy) -> Ruleset {
     let mut rules = Ruleset::default();
@@ -69,8 +68,10 @@ fn input(layout: Layout, policy: &HostPolicy, table: &mut Table) {
             rule.verdict(Verdict::Accept)
         };
         let interfaces = policy.vxlan_interfaces.iter();
-        let mut rules: Vec<_> = interfaces.map(|name| from_peer(coming_from(name))).collect();
+        let mut rules: Vec<_> =
+            interfaces.map(|interface| from_peer(coming_from(interface))).collect();
         if rules.is_empty() {
+            // Without a list of interfaces, peers may use any.
             rules.push(from_peer(Expressions::default()));
         }
         rules.push(Expressions::default().counter().verdict(Verdict::Drop));
@@ -86,7 +87,7 @@ fn input(layout: Layout, policy: &HostPolicy, table: &mut Table) {
 }
 
 /// Packets from containers to the node. Some ports and ICMP types are always dropped. Otherwise
-/// gateway bridges may send anything, and answering bridges only replies.
+/// [`accept_outward`] decides.
 fn from_containers_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
     let mut closed_ports = vec![(UDP, policy.vxlan_port)];
     closed_ports.extend(NAME_PORTS.map(|port| (UDP, port)));
@@ -123,7 +124,8 @@ fn from_containers_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions
     rules
 }
 
-/// Accepts packets that containers may send out of their networks.
+/// Accepts packets that containers may send out of their networks: all from `gateway_bridges`, and
+/// only replies from `answering_bridges`.
 fn accept_outward(policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
     let gateways =
         policy.gateway_bridges.iter().map(|bridge| coming_from(bridge).verdict(Verdict::Accept));
@@ -163,18 +165,17 @@ fn forward(layout: Layout, policy: &HostPolicy, table: &mut Table) {
         _ => &policy.forwarding_v4,
     };
     if let Forwarding::Only { from, bridges } = forwarding {
-        let from_others = interface_begins(Meta::InputName, Compare::Different, prefix);
-        rules.push(to_outside(from_others).verdict(Verdict::Goto(FOREIGN)));
-        let routed = from.iter();
+        let from_outside = interface_begins(Meta::InputName, Compare::Different, prefix);
+        rules.push(to_outside(from_outside).verdict(Verdict::Goto(WITHOUT_CONTAINERS)));
         let mut foreign: Vec<_> =
-            routed.map(|interface| coming_from(interface).verdict(Verdict::Accept)).collect();
+            from.iter().map(|interface| coming_from(interface).verdict(Verdict::Accept)).collect();
         foreign.extend(bridges.iter().map(|bridge| {
             coming_from(bridge)
                 .interface(Register(0), Meta::OutputName, Compare::Equal, bridge)
                 .verdict(Verdict::Accept)
         }));
         foreign.push(Expressions::default().counter().verdict(Verdict::Drop));
-        table.chain(FOREIGN, None, foreign);
+        table.chain(WITHOUT_CONTAINERS, None, foreign);
     }
     let hook = Hook::new("filter", Hook::FORWARD, PRIORITY_FILTER);
     table.chain("forward", Some(hook), rules);

@@ -11,19 +11,18 @@ use crate::conntrack::Flow;
 use crate::error::{Error, Result};
 use crate::expression::{
     Compare, Connection, Expressions, Header, Meta, Register, STATE_ESTABLISHED, STATE_RELATED,
-    Verdict,
+    Verdict, address_bytes,
 };
 use crate::ruleset_sync::{Applied, Difference, RulesetSync, Size};
 use crate::service::{Frontend, Service, Services, check_interface};
-use crate::table::{Family, Hook, PRIORITY_RAW, Ruleset};
+use crate::table::{
+    Family, Hook, PRIORITY_FILTER, PRIORITY_MANGLE, PRIORITY_RAW, PRIORITY_SOURCE_NAT, Ruleset,
+};
 
 /// Name of the tables in the families `ip` and `ip6`.
 const TABLE: &str = "swarm-mesh";
 
-const PRIORITY_MANGLE: i32 = -150;
-const PRIORITY_FILTER: i32 = 0;
-const PRIORITY_SOURCE: i32 = 100;
-
+/// The bridges of a node that the rules refer to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeBridges {
     /// The bridge of the ingress network, if it exists.
@@ -32,12 +31,12 @@ pub struct NodeBridges {
     pub index: u32,
     /// Bridges with external access.
     pub outbound: Vec<Outbound>,
-    /// Bridges without routing.
+    /// Bridges from and to which the node forwards nothing.
     pub internal: Vec<String>,
 }
 
 impl NodeBridges {
-    /// Bridges with published ports.
+    /// The bridges behind which the backends of published ports can be.
     pub fn translated_bridges(&self) -> impl Iterator<Item = &str> {
         let outbound = self.outbound.iter().map(|outbound| &outbound.bridge);
         outbound.chain(&self.ingress).map(String::as_str)
@@ -100,7 +99,7 @@ impl NodeNat {
 
     fn open_at(namespace: Option<BorrowedFd<'_>>, seed: u64) -> Result<Self> {
         Ok(Self {
-            sync: RulesetSync::open(namespace, &[TABLE], TABLE, seed)?,
+            sync: RulesetSync::open(namespace, TABLE, seed)?,
             bridges: NodeBridges::default(),
         })
     }
@@ -233,7 +232,7 @@ fn base(bridges: &NodeBridges) -> Ruleset {
         table.chain("forward", Some(hook), forward(bridges));
         let hook = Hook::new("filter", Hook::POSTROUTING, PRIORITY_MANGLE);
         table.chain("clamp", Some(hook), vec![clamp()]);
-        let hook = Hook::new("nat", Hook::POSTROUTING, PRIORITY_SOURCE);
+        let hook = Hook::new("nat", Hook::POSTROUTING, PRIORITY_SOURCE_NAT);
         table.chain("postrouting", Some(hook), masquerade(layout, bridges));
     }
     base
@@ -262,21 +261,18 @@ fn match_output(rule: Expressions, how: Compare, name: &str) -> Expressions {
 /// Matches packets that enter a bridge from elsewhere. With `br_netfilter`, bridged packets arrive
 /// and leave on the same bridge.
 fn entering_bridge(name: &str) -> Expressions {
-    match_output(Expressions::default(), Compare::Equal, name).interface(
-        Register(0),
-        Meta::InputName,
-        Compare::Different,
-        name,
-    )
+    let to_bridge = match_output(Expressions::default(), Compare::Equal, name);
+    to_bridge.interface(Register(0), Meta::InputName, Compare::Different, name)
 }
 
-/// Rules before connection tracking: they drop packets from bridges to 127.0.0.0/8.
+/// Rules before connection tracking: they drop packets from bridges to 127.0.0.0/8, and include
+/// [`untrack_bridged_ingress`].
 ///
 /// With `route_localnet`, external packets to 127.0.0.1 would be accepted, although only the node
 /// itself may use this address. (Replies still have the node's address here; it is translated back
 /// later.)
 fn guard(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
-    let bridged = bridged_ingress(bridges);
+    let bridged = untrack_bridged_ingress(bridges);
     if layout.family != Family::V4 {
         return bridged.into_iter().collect();
     }
@@ -293,12 +289,15 @@ fn guard(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
 /// Exempts packets between other nodes and tasks, which the ingress bridge only forwards, from
 /// connection tracking. With `br_netfilter`, as on a node with Docker, the packet filter sees these
 /// packets, and conntrack would change the port of a client that also uses this node.
-fn bridged_ingress(bridges: &NodeBridges) -> Option<Expressions> {
+fn untrack_bridged_ingress(bridges: &NodeBridges) -> Option<Expressions> {
     let ingress = bridges.ingress.as_ref()?;
+    if bridges.index == 0 {
+        return None; // The bridge's own MAC address is not known yet.
+    }
     let to_others = match_input(ingress)
         .payload(Register(0), Header::Link, ETHERNET_DESTINATION, 6)
         .compare(Register(0), Compare::Different, &bridges.own_mac());
-    (bridges.index != 0).then(|| to_others.untracked())
+    Some(to_others.untracked())
 }
 
 /// Containers only receive translated packets and replies.
@@ -343,11 +342,8 @@ fn routed_between_tasks(ingress: &str, own_mac: &[u8]) -> [Expressions; 2] {
         .payload(Register(0), Header::Link, ETHERNET_DESTINATION, 6)
         .equals(Register(0), own_mac);
     // The node also receives frames for the MAC addresses of the bridge's ports.
-    let to_port = from_task().payload(Register(0), Header::Link, ETHERNET_DESTINATION, 2).compare(
-        Register(0),
-        Compare::Different,
-        &NODE_MAC_PREFIX,
-    );
+    let mac_prefix = from_task().payload(Register(0), Header::Link, ETHERNET_DESTINATION, 2);
+    let to_port = mac_prefix.compare(Register(0), Compare::Different, &NODE_MAC_PREFIX);
     [to_bridge, to_port].map(|rule| rule.counter().verdict(Verdict::Drop))
 }
 
@@ -364,7 +360,7 @@ fn masquerade(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
         // Connections from the node to its own port at 127.0.0.1, to which containers could not
         // reply.
         let loopback = Subnet { address: [127, 0, 0, 0].into(), prefix_bits: 8 };
-        let rule = coming_from(layout, translated.clone(), loopback);
+        let rule = source_in(layout, translated.clone(), loopback);
         rules.push(match_output(rule, Compare::Different, "lo").masquerade());
     }
     for outbound in &bridges.outbound {
@@ -375,16 +371,16 @@ fn masquerade(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
             }
             // Connections from a container to a published port of a container on the same bridge:
             // the reply must return through this node.
-            let hairpin = coming_from(layout, translated.clone(), *subnet);
+            let hairpin = source_in(layout, translated.clone(), *subnet);
             rules.push(match_output(hairpin, Compare::Equal, bridge).masquerade());
             if outbound.masquerades {
-                let out = coming_from(layout, Expressions::default(), *subnet);
-                let out = match_output(out, Compare::Different, bridge);
+                let from_subnet = source_in(layout, Expressions::default(), *subnet);
+                let leaving = match_output(from_subnet, Compare::Different, bridge);
                 rules.push(match outbound.source {
-                    Some(source) if family_of(source) == layout.family => out
-                        .constant(Register(0), &crate::expression::address_bytes(source))
+                    Some(source) if family_of(source) == layout.family => leaving
+                        .constant(Register(0), &address_bytes(source))
                         .translate_source(layout.family.number().into(), Register(0)),
-                    Some(_) | None => out.masquerade(),
+                    Some(_) | None => leaving.masquerade(),
                 });
             }
         }
@@ -393,7 +389,7 @@ fn masquerade(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
 }
 
 /// Ends the rule unless the source is in the subnet.
-fn coming_from(layout: Layout, rule: Expressions, subnet: Subnet) -> Expressions {
+fn source_in(layout: Layout, rule: Expressions, subnet: Subnet) -> Expressions {
     let (address, mask) = address_and_mask(subnet.address, subnet.prefix_bits);
     let no_flip = vec![0; mask.len()];
     layout

@@ -19,24 +19,20 @@ use crate::compile::family_of;
 use crate::error::Result;
 use crate::expression::{Compare, Connection, Expressions, Header, Meta, Register, address_bytes};
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
-use crate::service::{Services, check_interface};
-use crate::table::{Family, Hook, PRIORITY_RAW, Ruleset};
+use crate::service::check_interface;
+use crate::table::{
+    Family, Hook, PRIORITY_FILTER, PRIORITY_MANGLE, PRIORITY_RAW, PRIORITY_SOURCE_NAT, Ruleset,
+};
 
 /// Name of the tables in the families `inet` and `netdev`.
 const TABLE: &str = "swarm-way-back";
 
-/// Priority of iptables' mangle table.
-const PRIORITY_MANGLE: i32 = -150;
-
-/// Priority at which iptables translates sources.
-const PRIORITY_SOURCE: i32 = 100;
-
 const TCP: u8 = 6;
 
-/// The address under which the program of a task sees the proxies of routes.
+/// The address under which the program of a task sees the HTTP proxies that run on the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProxyAddress {
-    /// The address of all nodes on the ingress network.
+    /// The source address of the proxies: all nodes share it on the ingress network.
     pub real: Ipv4Addr,
     /// The source address that the program sees instead.
     pub shown: Ipv4Addr,
@@ -54,7 +50,7 @@ pub enum ReplyHook {
         index: u32,
         mac: [u8; 6],
     },
-    /// Like [`Self::Loopback`], but the kernel takes the address from the entries of
+    /// Like [`Self::Loopback`], but the kernel takes the MAC address from the entries of
     /// [`Self::neighbors`]. Recent kernels forbid rules that change a packet in a user namespace.
     Neighbors {
         /// Index of the ingress interface.
@@ -90,7 +86,7 @@ pub struct ReturnPath {
 impl ReturnPath {
     /// Creates the return path of a network namespace. Nothing changes yet.
     pub fn open(namespace: BorrowedFd<'_>) -> Result<Self> {
-        let sync = RulesetSync::open(Some(namespace), &[TABLE], TABLE, 0)?;
+        let sync = RulesetSync::without_services(Some(namespace), TABLE)?;
         Ok(Self { sync })
     }
 
@@ -110,11 +106,11 @@ impl ReturnPath {
         check_interface(interface)?;
         let mut rules = rules(interface, sends_from, hook);
         if let Some(proxy) = proxy {
-            let hook = Hook::new("nat", Hook::INPUT, PRIORITY_SOURCE);
+            let input = Hook::new("nat", Hook::INPUT, PRIORITY_SOURCE_NAT);
             let inet = rules.table(Family::Inet, TABLE);
-            inet.chain("proxy", Some(hook), vec![translate_proxy_source(interface, proxy)]);
+            inet.chain("proxy", Some(input), vec![translate_proxy_source(interface, proxy)]);
         }
-        self.sync.replace(rules, Services::new())
+        self.sync.replace_rules(rules)
     }
 
     /// Compares the kernel with the last applied state.
@@ -138,7 +134,7 @@ fn rules(interface: &str, sends_from: &[IpAddr], reply_hook: ReplyHook) -> Rules
     let hook = |kind, number, priority| Some(Hook::new(kind, number, priority));
     // A conntrack zone per node separates clients with equal addresses and ports that use different
     // nodes. If the replies would be ambiguous, the kernel changes the port of the second client,
-    // as in every namespace with NAT.
+    // as in every namespace with NAT. The zone is the last two bytes of the node's MAC address.
     let zone = from_node(interface)
         .payload(Register(0), Header::Link, ETHERNET_SOURCE + 4, 2)
         .swap_short(Register(0))
@@ -202,12 +198,14 @@ fn reply_chain(interface: &str, reply_hook: ReplyHook) -> (Hook, Vec<Expressions
             ("lo", Hook::INGRESS, rules.to_vec())
         }
     };
-    let hook = Hook { device: Some(device.to_owned()), ..Hook::new("filter", number, 0) };
+    let hook =
+        Hook { device: Some(device.to_owned()), ..Hook::new("filter", number, PRIORITY_FILTER) };
     (hook, rules)
 }
 
-/// Sends a packet of one family to the neighbor that represents the node in its mark.
-fn forward_to_node(interface: u32, same_family: IpAddr) -> Expressions {
+/// Sends a packet of one family to the neighbor that represents the node in its mark. Registers 0
+/// to 3 hold that neighbor's address: prefix and index of the node, then zeros for IPv6.
+fn forward_to_node(interface_index: u32, same_family: IpAddr) -> Expressions {
     Expressions::default()
         .meta(Register(0), Meta::Mark)
         .any_bit(Register(0), MARK)
@@ -215,7 +213,7 @@ fn forward_to_node(interface: u32, same_family: IpAddr) -> Expressions {
         .meta(Register(0), Meta::Mark)
         .bits(Register(0), &(!MARK).to_ne_bytes(), &NEIGHBOR_PREFIX.to_ne_bytes())
         .swap_to_network(Register(0))
-        .constant(Register(4), &interface.to_ne_bytes())
+        .constant(Register(4), &interface_index.to_ne_bytes())
         .forward_to_neighbor(Register(4), Register(0), family_of(same_family).number())
 }
 
@@ -240,7 +238,7 @@ fn from_node(interface: &str) -> Expressions {
         .equals(Register(0), &NODE_MAC_PREFIX)
 }
 
-/// Assigns a local address to each TCP connection that represents the forwarding node.
+/// Translates the destination of a TCP connection to the address of `subnet` with its node's index.
 ///
 /// A client can use the same port for connections through several nodes. Without this rule,
 /// conntrack changes the port of the later connection to a random one, which often belongs to a

@@ -14,14 +14,14 @@ use swarm_nft::{Backend, Balancer, Frontend, Protocol, Service, Services};
 use test_machine::network::Subnet;
 use test_machine::{Network, has_namespaces, has_program, uninterrupted};
 
-use crate::lab::{Namespace, Server, error_kind, request_udp};
+use crate::lab::{Namespace, SEED, Server, error_kind, request_udp};
 
 const LABELS: [&str; 3] = ["one", "two", "three"];
 /// The virtual IPs of the service.
-const V4: &str = "10.0.0.201";
-const V6: &str = "fd00::c8";
+const VIP_V4: &str = "10.0.0.201";
+const VIP_V6: &str = "fd00::c8";
 
-/// Namespaces of a client and of three servers on port 80.
+/// A client (machine 10) with the balancer, and three servers on port 80 (machines 1 to 3).
 struct Scene {
     client: Namespace,
     backends: Vec<(Namespace, Server)>,
@@ -29,11 +29,11 @@ struct Scene {
     _network: Network,
 }
 
-fn v4(number: u8) -> Backend {
+fn backend_v4(number: u8) -> Backend {
     Backend::new(Subnet::NODES.address(number).into())
 }
 
-fn v6(number: u8) -> Backend {
+fn backend_v6(number: u8) -> Backend {
     Backend::new(Subnet::NODES.address_v6(number).into())
 }
 
@@ -54,13 +54,12 @@ impl Scene {
             let server = namespace.serve(label, 80)?;
             backends.push((namespace, server));
         }
-        let mut balancer = Balancer::open(client.fd(), 1)?;
+        let mut balancer = Balancer::open(client.fd(), SEED)?;
         balancer.replace(Services::from([
-            (vip(V4), Service::new([v4(1), v4(2), v4(3)])),
-            (vip(V6), Service::new([v6(1), v6(2), v6(3)])),
+            (vip(VIP_V4), Service::new([backend_v4(1), backend_v4(2), backend_v4(3)])),
+            (vip(VIP_V6), Service::new([backend_v6(1), backend_v6(2), backend_v6(3)])),
         ]))?;
-        let _network = network;
-        Ok(Some(Self { client, backends, balancer, _network }))
+        Ok(Some(Self { client, backends, balancer, _network: network }))
     }
 
     fn set(&mut self, address: &str, service: Service) -> Result<swarm_nft::Applied> {
@@ -109,13 +108,13 @@ fn udp_flows_move_from_removed_backend() -> Result<()> {
         assert_eq!(request_udp(&socket)?.0, first_label, "a flow keeps its backend");
     }
     let index = LABELS.iter().position(|label| *label == first_label).expect("one of ours");
-    let mut service = scene.balancer.services()[&vip(V4)].clone();
+    let mut service = scene.balancer.services()[&vip(VIP_V4)].clone();
     service.backends[index].weight = 0;
-    let applied = scene.set(V4, service.clone())?;
+    let applied = scene.set(VIP_V4, service.clone())?;
     assert_eq!(applied.flows_forgotten, 0);
     assert_eq!(request_udp(&socket)?.0, first_label, "flows to draining backends continue");
     service.backends.remove(index);
-    let applied = scene.set(V4, service)?;
+    let applied = scene.set(VIP_V4, service)?;
     assert_eq!(applied.flows_forgotten, 1);
     assert_ne!(request_udp(&socket)?.0, first_label);
     Ok(())
@@ -126,12 +125,12 @@ fn unanswered_handshake_moves_to_another_backend() -> Result<()> {
     let Some(mut scene) = Scene::new()? else {
         return Ok(());
     };
-    // For the client the address exists but does not respond.
+    // For the client, machine 99 (10.0.0.100) exists but does not respond.
     let unreachable = "neigh replace 10.0.0.100 lladdr 02:00:00:00:de:ad dev eth0 nud permanent";
     scene.client.ip(unreachable)?;
-    scene.set(V4, Service::new([v4(99)]))?;
+    scene.set(VIP_V4, Service::new([backend_v4(99)]))?;
     let mut pending = scene.client.start_connecting("10.0.0.201:80")?;
-    let applied = scene.set(V4, Service::new([v4(2)]))?;
+    let applied = scene.set(VIP_V4, Service::new([backend_v4(2)]))?;
     assert_eq!(applied.flows_forgotten, 1);
     assert_eq!(pending.request()?.0, "two");
     Ok(())
@@ -145,13 +144,13 @@ fn connections_to_draining_backend_continue() -> Result<()> {
     let mut conversation = scene.client.connect("10.0.0.201:80")?;
     let (label, _) = conversation.request()?;
     let index = LABELS.iter().position(|known| *known == label).expect("one of ours");
-    let mut service = scene.balancer.services()[&vip(V4)].clone();
+    let mut service = scene.balancer.services()[&vip(VIP_V4)].clone();
     service.backends[index].weight = 0;
-    scene.set(V4, service.clone())?;
+    scene.set(VIP_V4, service.clone())?;
     assert_eq!(conversation.request()?.0, label);
     assert!(!scene.counts("10.0.0.201:80", 12)?.contains_key(&label));
     service.backends.remove(index);
-    scene.set(V4, service)?;
+    scene.set(VIP_V4, service)?;
     assert_eq!(conversation.request()?.0, label);
     let counts = scene.counts("10.0.0.201:80", 12)?;
     assert_eq!(counts.values().copied().collect::<Vec<_>>(), [6, 6]);
@@ -165,8 +164,8 @@ fn connections_to_removed_backend_are_reset() -> Result<()> {
     let Some(mut scene) = Scene::new()? else {
         return Ok(());
     };
-    scene.set(V4, Service::new([v4(1)]))?;
-    scene.set(V6, Service::new([v6(1)]))?;
+    scene.set(VIP_V4, Service::new([backend_v4(1)]))?;
+    scene.set(VIP_V6, Service::new([backend_v6(1)]))?;
     let mut waiting = Vec::new();
     for to in ["10.0.0.201:80", "[fd00::c8]:80", "10.0.0.1:80", "[fd00::1]:80"] {
         let mut conversation = scene.client.connect(to)?;
@@ -175,12 +174,12 @@ fn connections_to_removed_backend_are_reset() -> Result<()> {
     }
     let (first_backend, _) = &scene.backends[0];
     first_backend.ip("link set eth0 down")?;
-    scene.set(V4, Service::new([v4(2)]))?;
-    scene.set(V6, Service::default())?;
+    scene.set(VIP_V4, Service::new([backend_v4(2)]))?;
+    scene.set(VIP_V6, Service::default())?;
     // A service without backends at the task's own address resets the connections with the task.
     for address in ["10.0.0.1", "fd00::1"] {
         let applied = scene.set(address, Service::default())?;
-        assert!(applied.flows_forgotten >= 2, "{address}");
+        assert!(applied.flows_forgotten >= 2, "those to the VIP and to {address}");
     }
     for (to, mut conversation) in waiting {
         let read = uninterrupted(|| conversation.0.read(&mut [0])).expect_err(to);
@@ -225,8 +224,8 @@ fn service_without_backends_rejects_connections() -> Result<()> {
     let Some(mut scene) = Scene::new()? else {
         return Ok(());
     };
-    scene.set(V4, Service::default())?;
-    scene.set(V6, Service::new([v6(1).with_weight(0)]))?;
+    scene.set(VIP_V4, Service::default())?;
+    scene.set(VIP_V6, Service::new([backend_v6(1).with_weight(0)]))?;
     for (tcp, udp) in [("10.0.0.201:80", "10.0.0.201:9"), ("[fd00::c8]:80", "[fd00::c8]:9")] {
         let refused = scene.client.request(tcp).expect_err("no backend");
         assert_eq!(error_kind(&refused), Some(ErrorKind::ConnectionRefused));
@@ -234,7 +233,7 @@ fn service_without_backends_rejects_connections() -> Result<()> {
         let refused = request_udp(&scene.client.udp(udp)?).expect_err("no backend");
         assert_eq!(error_kind(&refused), Some(ErrorKind::PermissionDenied));
     }
-    scene.set(V4, Service::new([v4(2)]))?;
+    scene.set(VIP_V4, Service::new([backend_v4(2)]))?;
     assert_eq!(scene.client.request("10.0.0.201:80")?.0, "two");
     Ok(())
 }
@@ -244,8 +243,8 @@ fn sticky_clients_keep_their_backend() -> Result<()> {
     let Some(mut scene) = Scene::new()? else {
         return Ok(());
     };
-    scene.set(V4, Service::new([v4(1), v4(2), v4(3)]).sticky())?;
-    scene.set(V6, Service::new([v6(1), v6(2), v6(3)]).sticky())?;
+    scene.set(VIP_V4, Service::new([backend_v4(1), backend_v4(2), backend_v4(3)]).sticky())?;
+    scene.set(VIP_V6, Service::new([backend_v6(1), backend_v6(2), backend_v6(3)]).sticky())?;
     assert_eq!(scene.counts("10.0.0.201:80", 10)?.len(), 1);
     assert_eq!(scene.counts("[fd00::c8]:80", 10)?.len(), 1);
     // Other clients use other backends: change the address of this one.
@@ -264,7 +263,10 @@ fn connections_follow_weights() -> Result<()> {
     let Some(mut scene) = Scene::new()? else {
         return Ok(());
     };
-    scene.set(V4, Service::new([v4(1).with_weight(30), v4(2).with_weight(10)]))?;
+    scene.set(
+        VIP_V4,
+        Service::new([backend_v4(1).with_weight(30), backend_v4(2).with_weight(10)]),
+    )?;
     let counts = scene.counts("10.0.0.201:80", 40)?;
     assert_eq!(counts.get("one"), Some(&30), "{counts:?}");
     assert_eq!(counts.get("two"), Some(&10), "{counts:?}");
@@ -276,14 +278,14 @@ fn task_reaches_itself_through_the_vip() -> Result<()> {
     let Some(scene) = Scene::new()? else {
         return Ok(());
     };
-    let (one, _) = &scene.backends[0];
-    let mut own = Balancer::open(one.fd(), 2)?;
-    own.replace(Services::from([
-        (vip(V4), Service::new([v4(1)])),
-        (vip(V6), Service::new([v6(1)])),
+    let (task, _) = &scene.backends[0];
+    let mut balancer = Balancer::open(task.fd(), SEED)?;
+    balancer.replace(Services::from([
+        (vip(VIP_V4), Service::new([backend_v4(1)])),
+        (vip(VIP_V6), Service::new([backend_v6(1)])),
     ]))?;
-    assert_eq!(one.request("10.0.0.201:80")?, ("one".to_owned(), IpAddr::from([10, 0, 0, 1])));
-    assert_eq!(one.request("[fd00::c8]:80")?.0, "one");
+    assert_eq!(task.request("10.0.0.201:80")?, ("one".to_owned(), IpAddr::from([10, 0, 0, 1])));
+    assert_eq!(task.request("[fd00::c8]:80")?.0, "one");
     Ok(())
 }
 
@@ -292,9 +294,9 @@ fn backend_port_can_differ() -> Result<()> {
     let Some(mut scene) = Scene::new()? else {
         return Ok(());
     };
-    let address: IpAddr = V4.parse()?;
+    let address: IpAddr = VIP_V4.parse()?;
     let tcp = Frontend::port(address, Protocol::Tcp, 8080);
-    let service = Service::new([v4(3).with_port(80)]);
+    let service = Service::new([backend_v4(3).with_port(80)]);
     scene.balancer.change(BTreeMap::from([(tcp, Some(service))]))?;
     assert_eq!(scene.client.request("10.0.0.201:8080")?.0, "three");
     // The same port number of another protocol is not published.

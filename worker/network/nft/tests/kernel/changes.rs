@@ -10,8 +10,9 @@ use swarm_nft::{Backend, Balancer, Frontend, Protocol, Service, Services};
 use test_machine::network::Subnet;
 use test_machine::{Network, has_namespaces};
 
-use crate::lab::Namespace;
+use crate::lab::{Namespace, SEED};
 
+/// Number of the machine that sends, which determines its address.
 const CLIENT: u8 = 10;
 const PORT: u16 = 80;
 const FLOWS: u16 = 20_000;
@@ -20,12 +21,11 @@ fn own_address() -> Ipv4Addr {
     Subnet::NODES.address(CLIENT)
 }
 
-/// Three backends, of which the first `1 + round % 3` accept connections.
+/// Three backends, of which the first `1 + round % 3` have weight one, and the others zero.
 fn service(round: u8) -> Service {
     Service::new((0..3).map(|number| {
-        let mut backend = Backend::new(Subnet::NODES.address(1 + number).into());
-        backend.weight = u32::from(number <= round % 3);
-        backend
+        let weight = u32::from(number <= round % 3);
+        Backend::new(Subnet::NODES.address(1 + number).into()).with_weight(weight)
     }))
 }
 
@@ -74,7 +74,7 @@ fn no_connection_to_a_virtual_ip_misses_the_backends() -> Result<()> {
     }
     let network = Network::new()?;
     let client = Namespace::on(&network, CLIENT)?;
-    let mut balancer = Balancer::open(client.fd(), 1)?;
+    let mut balancer = Balancer::open(client.fd(), SEED)?;
     let frontend = Frontend::address(IpAddr::V4(own_address()));
     let missed = count_untranslated(&client, |service| {
         balancer.change(BTreeMap::from([(frontend, Some(service))]))?;
@@ -91,11 +91,11 @@ fn no_connection_to_a_published_port_misses_the_backends() -> Result<()> {
     }
     let network = Network::new()?;
     let node = Namespace::on(&network, CLIENT)?;
-    let mut rules = NodeNat::open(node.fd(), 1)?;
+    let mut rules = NodeNat::open(node.fd(), SEED)?;
     rules.replace(NodeBridges::default(), Services::new())?;
-    let [frontend, _] = Frontend::published(Protocol::Udp, PORT);
+    let [ipv4_port, _] = Frontend::published(Protocol::Udp, PORT);
     let missed = count_untranslated(&node, |service| {
-        rules.change(BTreeMap::from([(frontend, Some(service))]))?;
+        rules.change(BTreeMap::from([(ipv4_port, Some(service))]))?;
         Ok(())
     })?;
     assert_eq!(missed, 0);

@@ -121,7 +121,8 @@ fn run_steps(namespace: &Namespace, steps: Vec<Step>) -> Result<()> {
                 anyhow::ensure!(applied.changes == 0, "a restart changed {applied:?}");
             }
             Step::Damage(services) => {
-                let mut other = Balancer::open(namespace.fd(), SEED + 2)?;
+                let other_seed = SEED + 2;
+                let mut other = Balancer::open(namespace.fd(), other_seed)?;
                 other.replace(services)?;
                 balancer.repair()?;
             }
@@ -144,6 +145,7 @@ fn node_rules_match_after_random_changes() -> Result<()> {
     }
     let namespace = Namespace::new()?;
     let published = change().prop_map(|(mut frontend, service)| {
+        // A frontend of a node needs a port, so a bare address becomes a published port.
         if frontend.port.is_none() {
             let any: IpAddr = match frontend.address {
                 IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -154,7 +156,7 @@ fn node_rules_match_after_random_changes() -> Result<()> {
         (frontend, service)
     });
     let limited = (published, 0usize..3).prop_map(|((frontend, service), count)| {
-        let interfaces = ["eth0", "eth1"].map(str::to_owned)[..count.min(2)].to_vec();
+        let interfaces = ["eth0", "eth1"].map(str::to_owned)[..count].to_vec();
         let limit = |service| Service { interfaces, ..service };
         (frontend, service.map(limit))
     });
@@ -163,7 +165,7 @@ fn node_rules_match_after_random_changes() -> Result<()> {
     let changes = proptest::collection::vec(limited, 1..20);
     TestRunner::new(config).run(&changes, |changes| {
         let run = || -> Result<()> {
-            let mut node = NodeNat::open(namespace.fd(), 3)?;
+            let mut node = NodeNat::open(namespace.fd(), SEED)?;
             for (frontend, service) in changes {
                 node.change(BTreeMap::from([(frontend, service)]))?;
                 let difference = node.verify()?;
@@ -185,13 +187,13 @@ fn next_change_repairs_differences() -> Result<()> {
     let namespace = Namespace::new()?;
     let frontend = |last| Frontend::address([10, 96, 0, last].into());
     let service = || Service::new([Backend::new([10, 97, 0, 1].into())]);
-    let mut balancer = Balancer::open(namespace.fd(), 1)?;
+    let mut balancer = Balancer::open(namespace.fd(), SEED)?;
     balancer.replace(Services::from([(frontend(1), service()), (frontend(2), service())]))?;
     // Another process removes the tables.
-    Balancer::open(namespace.fd(), 1)?.clear()?;
+    Balancer::open(namespace.fd(), SEED)?.clear()?;
     assert!(!balancer.verify()?.is_empty());
     let applied = balancer.change(BTreeMap::from([(frontend(1), None)]))?;
-    assert!(applied.was_compared);
+    assert!(applied.was_compared, "the rejected change has led to reading the tables");
     assert!(balancer.verify()?.is_empty());
     assert_eq!(balancer.services().len(), 1);
     // Unchanged services cause no changes.
@@ -206,7 +208,7 @@ fn invalid_services_are_rejected() -> Result<()> {
         return Ok(());
     }
     let namespace = Namespace::new()?;
-    let mut balancer = Balancer::open(namespace.fd(), 1)?;
+    let mut balancer = Balancer::open(namespace.fd(), SEED)?;
     let vip = Frontend::address([10, 96, 0, 1].into());
     let other_family = Service::new([Backend::new(Ipv6Addr::LOCALHOST.into())]);
     let with_own_port = Service::new([Backend::new([10, 97, 0, 1].into()).with_port(80)]);
@@ -218,7 +220,7 @@ fn invalid_services_are_rejected() -> Result<()> {
     }
     let [published, _] = Frontend::published(Protocol::Tcp, 80);
     let services = Services::from([(published, Service::default())]);
-    assert!(balancer.replace(services).is_err());
+    assert!(balancer.replace(services).is_err(), "only a node has published ports");
     assert_eq!(balancer.size()?, swarm_nft::Size::default());
     Ok(())
 }

@@ -12,8 +12,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use test_machine::{Network, has_program, uninterrupted};
 
-/// Response size for requests with an exclamation mark.
+/// A request for a large response, and the size of that response.
+pub(crate) const BULK_REQUEST: &[u8] = b"!";
 pub(crate) const BULK_BYTES: usize = 300_000;
+
+/// Determines the order of backends, which no test depends on.
+pub(crate) const SEED: u64 = 1;
 
 /// Time limit for expected events.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,6 +35,7 @@ impl Deref for Namespace {
 }
 
 impl Namespace {
+    /// Creates a namespace whose IPv6 addresses are usable at once.
     pub(crate) fn new() -> Result<Self> {
         let namespace = Self(test_machine::Namespace::new()?);
         namespace.set("net/ipv6/conf/all/accept_dad", "0")?;
@@ -173,9 +178,10 @@ fn serve_tcp(listener: &TcpListener, label: &str, should_stop: &AtomicBool) {
             let _ = stream.set_nonblocking(true);
             open.push((stream, peer));
         }
+        // The closure returns whether the connection stays open.
         open.retain_mut(|(stream, peer)| match stream.read(&mut buffer) {
             Ok(0) => false,
-            Ok(read) if buffer[..read].starts_with(b"!") => {
+            Ok(read) if buffer[..read].starts_with(BULK_REQUEST) => {
                 // Enough data for many packets, then the connection closes.
                 let _ = stream.set_nonblocking(false);
                 let _ = stream.set_write_timeout(Some(TIMEOUT));

@@ -3,6 +3,7 @@
 //! nft 1.0.2 to 1.0.6 (Ubuntu 22.04, Debian 12) abort on expressions that newer versions print.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use anyhow::Result;
 use swarm_nft::host_firewall::{ClusterPorts, Forwarding, HostFirewall, HostPolicy};
@@ -10,62 +11,58 @@ use swarm_nft::mesh::{NodeBridges, NodeNat, Outbound, ReplyHook, ReturnPath, Sub
 use swarm_nft::plaintext_guard::{EncryptedNetworks, PlaintextGuard, TunnelDevice};
 use swarm_nft::source_guard::{PortPolicy, Sender, SourceGuard};
 use swarm_nft::{Backend, Balancer, Frontend, Protocol, Service, Services};
-use test_machine::{has_namespaces, has_program, missing};
+use test_machine::{has_namespaces, has_package};
 
-use crate::lab::Namespace;
+use crate::lab::{Namespace, SEED};
+
+#[derive(Clone, Copy)]
+enum Family {
+    V4,
+    V6,
+}
 
 /// Services of every kind in both families: without backends, single, round-robin and sticky.
-/// `frontends` receives the number of the service, and whether it is for IPv4.
-fn services(frontends: impl Fn(u8, bool) -> Frontend, port: Option<u16>) -> Services {
+/// `frontend` receives the number of the service.
+fn services(frontend: impl Fn(u8, Family) -> Frontend, backend_port: Option<u16>) -> Services {
     let mut services = Services::new();
-    for is_ipv4 in [true, false] {
-        let backends = |count: u8| {
-            (1..=count).map(move |last| Backend {
-                port,
-                ..Backend::new(if is_ipv4 {
-                    [10, 97, 0, last].into()
-                } else {
-                    [0xfd97, 0, 0, 0, 0, 0, 0, last.into()].into()
-                })
-            })
+    for family in [Family::V4, Family::V6] {
+        let backend = |last: u8| {
+            let address: IpAddr = match family {
+                Family::V4 => [10, 97, 0, last].into(),
+                Family::V6 => [0xfd97, 0, 0, 0, 0, 0, 0, u16::from(last)].into(),
+            };
+            Backend { port: backend_port, ..Backend::new(address) }
         };
-        for (number, service) in [
-            Service::new(backends(0)),
-            Service::new(backends(1)),
-            Service::new(backends(3)),
-            Service::new(backends(3)).sticky(),
-        ]
-        .into_iter()
-        .enumerate()
-        {
-            let number = u8::try_from(number).expect("four services");
-            services.insert(frontends(number, is_ipv4), service);
+        let with_backends = |count: u8| Service::new((1..=count).map(backend));
+        let kinds =
+            [with_backends(0), with_backends(1), with_backends(3), with_backends(3).sticky()];
+        for (service, number) in kinds.into_iter().zip(0..) {
+            services.insert(frontend(number, family), service);
         }
     }
     services
 }
 
-fn virtual_ip(number: u8, is_ipv4: bool) -> std::net::IpAddr {
-    if is_ipv4 {
-        [10, 96, 0, number].into()
-    } else {
-        [0xfd96, 0, 0, 0, 0, 0, 0, number.into()].into()
+fn virtual_ip(number: u8, family: Family) -> IpAddr {
+    match family {
+        Family::V4 => [10, 96, 0, number].into(),
+        Family::V6 => [0xfd96, 0, 0, 0, 0, 0, 0, u16::from(number)].into(),
     }
+}
+
+fn virtual_port(number: u8, family: Family) -> Frontend {
+    Frontend::port(virtual_ip(number, family), Protocol::Tcp, 80)
 }
 
 #[test]
 fn nft_lists_the_rules_of_a_task() -> Result<()> {
-    if !has_namespaces() {
-        return Ok(());
-    }
-    if !has_program("nft") {
-        missing("needs the nft program (package nftables)");
+    if !has_namespaces() || !has_package("nft", "nftables") {
         return Ok(());
     }
     let namespace = Namespace::new()?;
-    let mut all = services(|n, v4| Frontend::address(virtual_ip(n, v4)), None);
-    all.extend(services(|n, v4| Frontend::port(virtual_ip(n, v4), Protocol::Tcp, 80), Some(8080)));
-    Balancer::open(namespace.fd(), 1)?.replace(all)?;
+    let mut all = services(|number, family| Frontend::address(virtual_ip(number, family)), None);
+    all.extend(services(virtual_port, Some(8080)));
+    Balancer::open(namespace.fd(), SEED)?.replace(all)?;
     namespace.ip("link add ing0 type veth peer name ing1")?;
     let sends_from = ["172.30.0.2".parse()?, "fd30::2".parse()?];
     ReturnPath::open(namespace.fd())?.install("ing0", &sends_from, None, ReplyHook::Egress)?;
@@ -82,7 +79,7 @@ fn nft_lists_the_rules_of_a_task() -> Result<()> {
     Ok(())
 }
 
-/// A policy with an IPv4 sender, an IPv6 sender, a router and an ingress port.
+/// A policy with an IPv4 sender, an IPv6 sender, a router (without address) and an ingress port.
 fn port_policy() -> Result<PortPolicy> {
     let sender = |address| Sender {
         port: "sw-0abcdefghij".to_owned(),
@@ -117,22 +114,16 @@ fn host_policy() -> Result<HostPolicy> {
 
 #[test]
 fn nft_lists_the_rules_of_a_node() -> Result<()> {
-    if !has_namespaces() {
-        return Ok(());
-    }
-    if !has_program("nft") {
-        missing("needs the nft program (package nftables)");
+    if !has_namespaces() || !has_package("nft", "nftables") {
         return Ok(());
     }
     let namespace = Namespace::new()?;
-    let published = |number: u8, is_ipv4| {
+    let published = |number: u8, family: Family| {
         let [v4, v6] = Frontend::published(Protocol::Udp, 80 + u16::from(number));
-        if is_ipv4 { v4 } else { v6 }
+        if matches!(family, Family::V4) { v4 } else { v6 }
     };
     let mut ports = services(published, Some(8080));
-    for (frontend, service) in
-        services(|n, v4| Frontend::port(virtual_ip(n, v4), Protocol::Tcp, 80), Some(8080))
-    {
+    for (frontend, service) in services(virtual_port, Some(8080)) {
         let interfaces = vec!["eth0".to_owned()];
         let limited = Service { interfaces, ..service };
         ports.insert(frontend, limited);
@@ -152,7 +143,7 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
         }],
         internal: vec!["internal".to_owned()],
     };
-    NodeNat::open(namespace.fd(), 1)?.replace(bridges, ports)?;
+    NodeNat::open(namespace.fd(), SEED)?.replace(bridges, ports)?;
     PlaintextGuard::open(namespace.fd())?.replace(&EncryptedNetworks {
         networks: BTreeSet::from([4097, 70_000]),
         port: 4789,

@@ -2,7 +2,8 @@
 //! families.
 //!
 //! The nodes have 10.0.0.1 (fd00::1) and 10.0.0.3 (fd00::2), the client 10.0.0.101 (fd00::64). A
-//! request returns the label of the task, and the client's address as that task saw it.
+//! request returns the label of the task, and the client's address as that task saw it. Task 0 runs
+//! on node 1 (`nodes[0]`), and task 1 on node 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read, Write};
@@ -15,7 +16,9 @@ use swarm_nft::{Backend, Frontend, Protocol, Service, Services};
 use test_machine::network::Subnet;
 use test_machine::{Network, has_namespaces};
 
-use crate::lab::{Conversation, Namespace, Server, error_kind, request_udp};
+use crate::lab::{
+    BULK_BYTES, BULK_REQUEST, Conversation, Namespace, Server, error_kind, request_udp,
+};
 
 mod backends;
 mod clients;
@@ -58,54 +61,41 @@ fn published(tasks: &[u8]) -> Services {
     ports
 }
 
-fn bridges(index: u32) -> NodeBridges {
-    NodeBridges { ingress: Some("ingress".to_owned()), index, ..NodeBridges::default() }
+fn bridges(node: u32) -> NodeBridges {
+    NodeBridges { ingress: Some("ingress".to_owned()), index: node, ..NodeBridges::default() }
 }
 
 impl Mesh {
     /// Publishes port 8080 with these tasks (0, 1) as backends. `None` without namespaces.
-    fn new(tasks: &[u8]) -> Result<Option<Self>> {
+    fn new(backends: &[u8]) -> Result<Option<Self>> {
         if !has_namespaces() {
             return Ok(None);
         }
         let network = Network::new()?;
         let client = Namespace::on(&network, 100)?;
         let nodes = [Namespace::on(&network, 1)?, Namespace::on(&network, 2)?];
-        for (index, node) in nodes.iter().enumerate() {
-            ingress_network(node, index)?;
+        for (node, number) in nodes.iter().zip(1..) {
+            ingress_network(node, number)?;
         }
-        let sandboxes = [task(&nodes, 0)?, task(&nodes, 1)?];
-        let mut return_paths =
-            [ReturnPath::open(sandboxes[0].fd())?, ReturnPath::open(sandboxes[1].fd())?];
+        let tasks = [task(&nodes, 0)?, task(&nodes, 1)?];
+        let mut return_paths = [ReturnPath::open(tasks[0].fd())?, ReturnPath::open(tasks[1].fd())?];
+        let outbound_addresses: [IpAddr; 2] = ["172.30.0.2".parse()?, "fd30::2".parse()?];
         for return_path in &mut return_paths {
-            return_path.install(
-                "ing0",
-                &["172.30.0.2".parse()?, "fd30::2".parse()?],
-                None,
-                ReplyHook::Egress,
-            )?;
+            return_path.install("ing0", &outbound_addresses, None, ReplyHook::Egress)?;
         }
+        // The numbers are seeds, which determine the order of the backends.
         let mut rules = [NodeNat::open(nodes[0].fd(), 1)?, NodeNat::open(nodes[1].fd(), 2)?];
         for (rules, index) in rules.iter_mut().zip(1..) {
-            rules.replace(bridges(index), published(tasks))?;
+            rules.replace(bridges(index), published(backends))?;
         }
-        let servers = [sandboxes[0].serve("task0", 80)?, sandboxes[1].serve("task1", 80)?];
-        Ok(Some(Self {
-            client,
-            nodes,
-            rules,
-            tasks: sandboxes,
-            return_paths,
-            _servers: servers,
-            network,
-        }))
+        let servers = [tasks[0].serve("task0", 80)?, tasks[1].serve("task1", 80)?];
+        Ok(Some(Self { client, nodes, rules, tasks, return_paths, _servers: servers, network }))
     }
 }
 
-/// Creates a node's ingress bridge and its VXLAN device to the other node.
-fn ingress_network(node: &Namespace, index: usize) -> Result<()> {
-    let own = index + 1;
-    let other = 2 - index;
+/// Creates the ingress bridge of node `own` (1 or 2) and its VXLAN device to the other node.
+fn ingress_network(node: &Namespace, own: usize) -> Result<()> {
+    let other = if own == 1 { 2 } else { 1 };
     let local = node_address(own);
     node.set("net/ipv4/ip_forward", "1")?;
     node.set("net/ipv6/conf/all/forwarding", "1")?;
@@ -139,7 +129,7 @@ fn add_remote_mac(node: &Namespace, mac: &str, other: usize) -> Result<()> {
     Ok(())
 }
 
-/// Creates a task's namespace on node 0 or 1.
+/// Creates the namespace of task 0 or 1, on the node with the same position in `nodes`.
 fn task(nodes: &[Namespace; 2], index: u8) -> Result<Namespace> {
     let task = Namespace::new()?;
     let number = 5 + index;
@@ -269,7 +259,7 @@ fn path_mtu_to_the_client_is_discovered() -> Result<()> {
     let Some(mesh) = Mesh::new(&[0])? else {
         return Ok(());
     };
-    // A client behind a router with a smaller MTU, which neither end knows.
+    // A client behind a router (10.0.0.61, fd00::3c) with a smaller MTU, which neither end knows.
     let router = Namespace::on(&mesh.network, 60)?;
     let client = Namespace::new()?;
     let path = client.path();
@@ -298,13 +288,13 @@ fn path_mtu_to_the_client_is_discovered() -> Result<()> {
     }
     for to in ["10.0.0.1:8080", "10.0.0.3:8080", "[fd00::1]:8080", "[fd00::2]:8080"] {
         let mut conversation = client.connect(to)?;
-        conversation.0.write_all(b"!")?;
+        conversation.0.write_all(BULK_REQUEST)?;
         let mut received = Vec::new();
         conversation
             .0
             .read_to_end(&mut received)
             .with_context(|| format!("by {to}, after {} bytes", received.len()))?;
-        assert_eq!(received.len(), crate::lab::BULK_BYTES, "{to}");
+        assert_eq!(received.len(), BULK_BYTES, "{to}");
     }
     Ok(())
 }

@@ -21,20 +21,20 @@ fn packet(network: u32, mac: [u8; 6]) -> Vec<u8> {
 }
 
 /// Whether a VXLAN packet reaches the receiver.
-fn passes(from: &Namespace, to: &str, receiver: &UdpSocket, network: u32) -> Result<bool> {
-    arrives(from, to, receiver, &packet(network, MAC))
+fn passes(from: &Namespace, to: &str, socket: &UdpSocket, network: u32) -> Result<bool> {
+    arrives(from, to, socket, &packet(network, MAC))
 }
 
-fn arrives(from: &Namespace, to: &str, receiver: &UdpSocket, packet: &[u8]) -> Result<bool> {
+fn arrives(from: &Namespace, to: &str, socket: &UdpSocket, packet: &[u8]) -> Result<bool> {
     let any = if to.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" };
-    let sender = from.inside(|| Ok(UdpSocket::bind(any)?))?;
-    if sender.send_to(packet, to).is_err() {
+    let sending = from.inside(|| Ok(UdpSocket::bind(any)?))?;
+    if sending.send_to(packet, to).is_err() {
         return Ok(false);
     }
     let mut buffer = [0; 64];
-    match uninterrupted(|| receiver.recv(&mut buffer)) {
+    match uninterrupted(|| socket.recv(&mut buffer)) {
         Ok(read) => {
-            assert_eq!(buffer[..read], *packet, "another packet came");
+            assert_eq!(buffer[..read], *packet, "the packet that arrives is the one that was sent");
             Ok(true)
         }
         Err(_) => Ok(false),
@@ -43,15 +43,15 @@ fn arrives(from: &Namespace, to: &str, receiver: &UdpSocket, packet: &[u8]) -> R
 
 /// A sender and a receiver, with a second link that represents a tunnel.
 fn connected(network: &Network) -> Result<(Namespace, Namespace)> {
-    let here = Namespace::on(network, 1)?;
-    let there = Namespace::on(network, 2)?;
-    let path = there.path();
-    here.ip(&format!("link add wg0 type veth peer name wg0 netns {path}"))?;
-    for (end, number) in [(&here, 1), (&there, 2)] {
+    let sender = Namespace::on(network, 1)?;
+    let receiver = Namespace::on(network, 2)?;
+    let path = receiver.path();
+    sender.ip(&format!("link add wg0 type veth peer name wg0 netns {path}"))?;
+    for (end, number) in [(&sender, 1), (&receiver, 2)] {
         end.ip("link set wg0 up")?;
         end.ip(&format!("addr add 10.99.0.{number}/24 dev wg0"))?;
     }
-    Ok((here, there))
+    Ok((sender, receiver))
 }
 
 /// Two encrypted networks. Only on 4097 does the sending node have an endpoint, with [`MAC`].
@@ -72,33 +72,33 @@ fn packets_of_encrypted_networks_use_only_the_tunnel() -> Result<()> {
         return Ok(());
     }
     let network = Network::new()?;
-    let (here, there) = connected(&network)?;
-    let receiver = there.inside(|| Ok(UdpSocket::bind("[::]:4789")?))?;
-    receiver.set_read_timeout(Some(Duration::from_millis(200)))?;
+    let (sender, receiver) = connected(&network)?;
+    let socket = receiver.inside(|| Ok(UdpSocket::bind("[::]:4789")?))?;
+    socket.set_read_timeout(Some(Duration::from_millis(200)))?;
     let policy = encrypted();
     // The rules work on the sender and on the receiver independently.
-    for end in [&here, &there] {
+    for end in [&sender, &receiver] {
         let mut guard = PlaintextGuard::open(end.fd())?;
         for to in ["10.0.0.3:4789", "[fd00::2]:4789"] {
-            assert!(passes(&here, to, &receiver, 4097)?, "not encrypted yet");
+            assert!(passes(&sender, to, &socket, 4097)?, "not encrypted yet");
         }
         guard.replace(&policy)?;
         for to in ["10.0.0.3:4789", "[fd00::2]:4789"] {
-            assert!(!passes(&here, to, &receiver, 4097)?, "{to}");
-            assert!(!passes(&here, to, &receiver, 70_000)?, "{to}");
-            assert!(passes(&here, to, &receiver, 4096)?, "another network");
+            assert!(!passes(&sender, to, &socket, 4097)?, "{to}");
+            assert!(!passes(&sender, to, &socket, 70_000)?, "{to}");
+            assert!(passes(&sender, to, &socket, 4096)?, "another network");
         }
-        assert!(passes(&here, "10.99.0.2:4789", &receiver, 4097)?, "through the tunnel");
+        assert!(passes(&sender, "10.99.0.2:4789", &socket, 4097)?, "through the tunnel");
         assert!(guard.verify()?.is_empty());
         // Another process adopts the rules without a gap.
         let mut successor = PlaintextGuard::open(end.fd())?;
         assert_eq!(successor.replace(&policy)?.changes, 0);
         let fewer = EncryptedNetworks { networks: BTreeSet::from([70_000]), ..policy.clone() };
         successor.replace(&fewer)?;
-        assert!(passes(&here, "10.0.0.3:4789", &receiver, 4097)?);
-        assert!(!passes(&here, "10.0.0.3:4789", &receiver, 70_000)?);
+        assert!(passes(&sender, "10.0.0.3:4789", &socket, 4097)?);
+        assert!(!passes(&sender, "10.0.0.3:4789", &socket, 70_000)?);
         successor.clear()?;
-        assert!(passes(&here, "10.0.0.3:4789", &receiver, 70_000)?);
+        assert!(passes(&sender, "10.0.0.3:4789", &socket, 70_000)?);
     }
     Ok(())
 }
@@ -109,26 +109,26 @@ fn tunnel_carries_only_frames_of_known_endpoints() -> Result<()> {
         return Ok(());
     }
     let network = Network::new()?;
-    let (here, there) = connected(&network)?;
-    let bind = |port: u16| there.inside(|| Ok(UdpSocket::bind(("0.0.0.0", port))?));
+    let (sender, receiver) = connected(&network)?;
+    let bind = |port: u16| receiver.inside(|| Ok(UdpSocket::bind(("0.0.0.0", port))?));
     let vxlan = bind(4789)?;
     let other = bind(4790)?;
-    for receiver in [&vxlan, &other] {
-        receiver.set_read_timeout(Some(Duration::from_millis(200)))?;
+    for socket in [&vxlan, &other] {
+        socket.set_read_timeout(Some(Duration::from_millis(200)))?;
     }
     let to = "10.99.0.2:4789";
-    PlaintextGuard::open(there.fd())?.replace(&encrypted())?;
-    assert!(arrives(&here, to, &vxlan, &packet(4097, MAC))?);
-    assert!(!arrives(&here, to, &vxlan, &packet(4097, [2; 6]))?, "an endpoint of another node");
-    assert!(!arrives(&here, to, &vxlan, &packet(70_000, MAC))?, "not on this network");
-    assert!(!arrives(&here, to, &vxlan, &packet(4096, MAC))?, "not an encrypted network");
-    assert!(!arrives(&here, "10.99.0.2:4790", &other, b"another service")?);
+    PlaintextGuard::open(receiver.fd())?.replace(&encrypted())?;
+    assert!(arrives(&sender, to, &vxlan, &packet(4097, MAC))?);
+    assert!(!arrives(&sender, to, &vxlan, &packet(4097, [2; 6]))?, "an endpoint of another node");
+    assert!(!arrives(&sender, to, &vxlan, &packet(70_000, MAC))?, "not on this network");
+    assert!(!arrives(&sender, to, &vxlan, &packet(4096, MAC))?, "not an encrypted network");
+    assert!(!arrives(&sender, "10.99.0.2:4790", &other, b"another service")?);
 
     // A program on the sending node cannot use the tunnel for other packets either.
-    PlaintextGuard::open(there.fd())?.clear()?;
-    PlaintextGuard::open(here.fd())?.replace(&encrypted())?;
-    assert!(arrives(&here, to, &vxlan, &packet(4097, [2; 6]))?);
-    assert!(!arrives(&here, to, &vxlan, &packet(4096, MAC))?);
-    assert!(!arrives(&here, "10.99.0.2:4790", &other, b"another service")?);
+    PlaintextGuard::open(receiver.fd())?.clear()?;
+    PlaintextGuard::open(sender.fd())?.replace(&encrypted())?;
+    assert!(arrives(&sender, to, &vxlan, &packet(4097, [2; 6]))?, "only receivers check the MAC");
+    assert!(!arrives(&sender, to, &vxlan, &packet(4096, MAC))?);
+    assert!(!arrives(&sender, "10.99.0.2:4790", &other, b"another service")?);
     Ok(())
 }

@@ -11,7 +11,6 @@ use crate::{Keys, ProgramSource, Service, Status, Table};
 /// Longest time for which a call waits for the proxy process.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Settings of the client.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub program: ProgramSource,
@@ -19,7 +18,7 @@ pub struct Options {
     pub socket: PathBuf,
 }
 
-/// Why a change is not applied yet. The service keeps trying, and logs its failures.
+/// Why a change is not applied yet. The [`Service`] keeps trying, and logs its failures.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{0}")]
@@ -30,7 +29,7 @@ pub enum Error {
     Ended,
 }
 
-/// Handle of the [`Service`]. No call waits for more than a second.
+/// Handle of the [`Service`], the async task that manages the process. Calls wait at most 1 s.
 #[derive(Clone, Debug)]
 pub struct Proxy {
     desired: watch::Sender<Desired>,
@@ -47,6 +46,7 @@ pub(crate) struct Desired {
     pub(crate) is_known: bool,
     pub(crate) table: Option<Arc<Table>>,
     pub(crate) keys: Option<Arc<Keys>>,
+    /// The nodes that gossip reports as unreachable.
     pub(crate) lost: Arc<Vec<String>>,
 }
 
@@ -89,7 +89,10 @@ impl Proxy {
 
     /// `None` if no proxy is wanted. With an error, the counters may be the last known ones.
     pub async fn status(&self) -> Option<Status> {
-        self.desired.borrow().table.as_ref()?;
+        let is_wanted = self.desired.borrow().table.is_some();
+        if !is_wanted {
+            return None;
+        }
         let result = self.call(|desired| desired.status_call = desired.call).await;
         let mut status = self.outcome.borrow().status.clone();
         if let Err(error) = result {

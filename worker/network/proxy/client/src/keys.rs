@@ -15,7 +15,6 @@ pub struct Keys {
     pub certificates: Vec<Certificate>,
 }
 
-/// The certificate of a host.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub struct Certificate {
@@ -30,11 +29,11 @@ pub struct Certificate {
 impl Keys {
     /// A copy for a process that already has `known`: the PEMs of unchanged certificates are empty.
     pub(crate) fn without(&self, known: &Self) -> Self {
-        let known = known.certificates.iter();
-        let known: HashMap<_, _> = known.map(|known| (&known.host, &known.pem)).collect();
+        let known_pems: HashMap<_, _> =
+            known.certificates.iter().map(|old| (&old.host, &old.pem)).collect();
         let shorten = |Certificate { host, pem }: &Certificate| Certificate {
             host: host.clone(),
-            pem: if known.get(host) == Some(&pem) { Vec::new() } else { pem.clone() },
+            pem: if known_pems.get(host) == Some(&pem) { Vec::new() } else { pem.clone() },
         };
         Self {
             thumbprint: self.thumbprint.clone(),

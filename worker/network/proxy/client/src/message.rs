@@ -19,6 +19,7 @@ pub const WARNING_CHARS_MAX: usize = 400;
 /// Limit for messages with keys or a table.
 pub const LARGE_BYTES_MAX: usize = 256 << 20;
 
+/// Size of a [`Part`], well below the limit for one frame of the channel.
 const PART_BYTES: usize = MESSAGE_BYTES_MAX / 4;
 
 /// Changes and questions. An empty request only shows that the process lives.
@@ -51,7 +52,7 @@ pub struct Lost {
     pub nodes: Vec<String>,
 }
 
-/// Describes the descriptors of a request, which replace all listening sockets.
+/// Says for each descriptor of a request whether it is for TLS. They replace all listening sockets.
 #[derive(Clone, PartialEq, Message)]
 pub struct Listeners {
     #[prost(bool, repeated, tag = "1")]
@@ -61,7 +62,7 @@ pub struct Listeners {
 /// Confirms that a request was applied.
 #[derive(Clone, PartialEq, Message)]
 pub struct Response {
-    /// Digest of the program.
+    /// Digest of the program's file, which identifies its release.
     #[prost(string, tag = "1")]
     pub release: String,
     /// Errors since the previous response.
@@ -71,7 +72,7 @@ pub struct Response {
     pub status: Option<Status>,
     #[prost(message, optional, tag = "4")]
     pub keys: Option<Keys>,
-    /// Why the process cannot start.
+    /// Why the process cannot start; empty if it can.
     #[prost(string, tag = "5")]
     pub failure: String,
 }

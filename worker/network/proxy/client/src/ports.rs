@@ -32,7 +32,7 @@ impl Ports {
         }
     }
 
-    /// Binds the free ports of the table, and closes the sockets of ports that it no longer has.
+    /// Binds the free ports of the table, except port 0, and closes those that it no longer has.
     pub(crate) fn bind(&mut self, table: &Table) -> Result<(), String> {
         let wanted = [table.http_port, table.https_port];
         self.sockets.retain(|port, _| wanted.contains(port));
@@ -43,7 +43,7 @@ impl Ports {
                 continue;
             }
             match listen(port) {
-                Ok(socket) => drop(self.sockets.insert(port, socket)),
+                Ok(socket) => _ = self.sockets.insert(port, socket),
                 Err(error) if error.kind() == ErrorKind::AddrInUse => self.taken.push(port),
                 Err(error) => result = Err(format!("failed to listen on port {port}: {error}")),
             }

@@ -30,6 +30,7 @@ pub(crate) struct Process {
     channel: Channel,
     /// Missing if the process is in another PID namespace.
     pidfd: Option<OwnedFd>,
+    /// Digest of its program; empty before its first response.
     pub(crate) release: String,
     sent: Desired,
     /// Its ports, and whether each is for TLS.
@@ -93,7 +94,7 @@ impl Process {
             ..Request::default()
         };
         let (response, _) = self.request(request, &[]).await?;
-        Ok(response.status.filter(|_| wants_status))
+        Ok(if wants_status { response.status } else { None })
     }
 
     pub(crate) async fn listen(&mut self, ports: &Ports, table: &Table) -> io::Result<()> {
@@ -109,6 +110,7 @@ impl Process {
         Ok(())
     }
 
+    /// Makes the process stop accepting, and exit after its last connection.
     pub(crate) async fn retire(&mut self) -> io::Result<()> {
         let request = Request { retires: true, ..Request::default() };
         self.request(request, &[]).await.map(drop)

@@ -36,7 +36,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RESTART_MIN: Duration = Duration::from_millis(50);
 const RESTART_MAX: Duration = Duration::from_secs(2);
 
-/// The service behind the handles.
+/// The async task that applies the calls of all [`crate::Proxy`] handles.
 #[derive(Debug)]
 pub struct Service {
     options: Options,
@@ -49,8 +49,8 @@ pub struct Service {
     predecessor: Option<Process>,
     /// The keys of an earlier daemon, until this one has its own.
     inherited_keys: Option<Arc<Keys>>,
-    /// Counters that are not published yet.
-    counters: Option<Status>,
+    /// The latest status of the process, until it is published.
+    new_status: Option<Status>,
     /// Earliest time for the next start of a process.
     start_at: Instant,
     start_error: Option<String>,
@@ -72,7 +72,7 @@ impl Service {
             process: None,
             predecessor: None,
             inherited_keys: None,
-            counters: None,
+            new_status: None,
             start_at: Instant::now(),
             start_error: None,
             restart: Backoff::new(RESTART_MIN, RESTART_MAX),
@@ -121,7 +121,7 @@ impl Service {
 
     async fn reconcile(&mut self, desired: Desired) {
         let call = desired.call;
-        let mut error = String::new();
+        let mut error = String::new(); // In a status, an empty error means success.
         if let Some(table) = desired.table.clone() {
             error = self.apply(desired, &table).await.err().unwrap_or_default();
         } else if desired.is_known {
@@ -131,8 +131,8 @@ impl Service {
             if !error.is_empty() && error != outcome.status.error {
                 tracing::warn!(error, "proxy does not run");
             }
-            if let Some(counters) = self.counters.take() {
-                outcome.status = counters;
+            if let Some(status) = self.new_status.take() {
+                outcome.status = status;
             }
             outcome.call = call;
             outcome.status.error = error;
@@ -163,20 +163,19 @@ impl Service {
             process.listen(&self.ports, table).await.map(|()| status)
         };
         match update.await {
-            Ok(Some(status)) => self.counters = Some(status.checked(table)),
+            Ok(Some(status)) => self.new_status = Some(status.checked(table)),
             Ok(None) => {}
             Err(error) => {
                 end(&mut self.process).await;
                 return Err(format!("lost the proxy process: {error}"));
             }
         }
-        // The predecessor only receives changes: its counters are not requested.
+        // The predecessor only receives changes. Zero means that no call has asked for the status.
         desired.status_call = 0;
         if let Some(predecessor) = &mut self.predecessor
             && !matches!(timeout(WAIT_MAX, predecessor.configure(&desired)).await, Ok(Ok(_)))
         {
-            // After losing this connection, the predecessor becomes stale and refuses further
-            // requests.
+            // Without this connection its routes may be outdated, so it soon refuses requests.
             self.predecessor = None;
         }
         bind_result
@@ -259,7 +258,7 @@ impl Service {
         let _ = std::fs::remove_file(&self.options.socket);
         self.program = None;
         self.inherited_keys = None;
-        self.counters = Some(Status::default());
+        self.new_status = Some(Status::default());
         self.start_at = Instant::now();
     }
 }

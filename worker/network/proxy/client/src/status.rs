@@ -33,7 +33,7 @@ pub struct Status {
     pub routes: Vec<RouteCounts>,
 }
 
-/// Totals for one side of a route, since the process or the route began.
+/// Totals for one side of a route (its old or its new version), since the process or route began.
 #[derive(Clone, PartialEq, Message)]
 pub struct RouteCounts {
     /// ID of the service.
@@ -42,7 +42,7 @@ pub struct RouteCounts {
     /// Host and path.
     #[prost(string, tag = "2")]
     pub route: String,
-    /// Shadow copies count for the candidates.
+    /// Whether it counts the new version in a trial, which includes mirrored requests.
     #[prost(bool, tag = "3")]
     pub is_candidate: bool,
     /// By status class. A missing response counts as 5xx, a client's own failure never does.
@@ -67,21 +67,20 @@ impl Status {
         for service in &table.services {
             for route in &service.routes {
                 let name = format!("{}{}", route.host, route.path);
-                expected.extend([false, true].map(|side| (service.id.clone(), name.clone(), side)));
+                for is_candidate in [false, true] {
+                    expected.insert((service.id.clone(), name.clone(), is_candidate));
+                }
             }
         }
         self.routes.retain(|counts| {
+            let key = (counts.service.clone(), counts.route.clone(), counts.is_candidate);
             let mut numbers = counts.responses.iter().chain(&counts.duration_buckets);
             counts.responses.len() == STATUS_CLASSES
                 && counts.duration_buckets.len() == DURATION_BOUNDS.len() + 1
                 && counts.other_errors < COUNT_MAX
                 && numbers.all(|&count| count < COUNT_MAX)
                 && (0.0..COUNT_MAX as f64).contains(&counts.duration_sum)
-                && expected.remove(&(
-                    counts.service.clone(),
-                    counts.route.clone(),
-                    counts.is_candidate,
-                ))
+                && expected.remove(&key) // Each route and side is accepted only once.
         });
         Self {
             connections: self.connections.min(COUNT_MAX),

@@ -9,7 +9,7 @@ pub struct Table {
     pub http_port: u32,
     #[prost(uint32, tag = "2")]
     pub https_port: u32,
-    /// Networks in CIDR notation whose forwarding headers are kept.
+    /// Networks of load balancers in CIDR notation. Their forwarding headers are kept.
     #[prost(string, repeated, tag = "3")]
     pub trusted_proxies: Vec<String>,
     #[prost(message, repeated, tag = "4")]
@@ -31,7 +31,7 @@ pub struct RoutedService {
     /// Whether the client's address selects the task.
     #[prost(bool, tag = "5")]
     pub hashes_source: bool,
-    /// The running trial. Without one, `is_candidate` of the tasks is ignored.
+    /// The running canary or blue-green deployment. Without one, `is_candidate` is ignored.
     #[prost(message, optional, tag = "6")]
     pub trial: Option<Trial>,
 }
@@ -81,7 +81,7 @@ pub struct Route {
     pub timeout_ms: u64,
 }
 
-/// How requests are divided between stable tasks and candidates.
+/// How requests are divided between stable tasks and candidates, which run the new version.
 #[derive(Clone, PartialEq, Message)]
 pub struct Trial {
     /// Percentage for the candidates.

@@ -1,10 +1,11 @@
-//! The needs of real applications and their clients. A task's response shows the request that it
-//! received, and ends with "N bytes".
+//! The needs of real applications and their clients.
+//! `node!()` routes `a.test` and, with TLS, `s.test` to task 1; `change` edits the first service.
+//! `get` takes `[HOST]/PATH` and further headers. A response shows the request and ends in "bytes".
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::client::{get, has, header, read, send, write};
+use crate::client::{assert_has, get, header, read_all, read_until, send, write};
 use crate::node::{service, task};
 
 #[tokio::test]
@@ -12,10 +13,10 @@ async fn login_of_a_connection_stays_with_its_client() {
     let mut node = node!();
     node.table.trusted_proxies.push("127.0.0.1/32".into());
     node.change(|service| service.tasks.push(task(3))).await;
-    // The port from which the task sees a request.
+    // The proxy's source port as the task sees it, which identifies their connection.
     let port = async |client: &mut TcpStream, headers: &str| {
         write(client, &format!("GET / HTTP/1.1\nhost: a.test\n{headers}\n")).await;
-        header(&read(client, Some("bytes")).await, "peer").unwrap().to_owned()
+        header(&read_until(client, "bytes").await, "peer").unwrap().to_owned()
     };
     for scheme in ["NTLM", "negotiate"] {
         let mut user = send("").await;
@@ -33,20 +34,20 @@ async fn task_decides_about_an_upload() {
     let mut node = node!();
     let head = "PUT / HTTP/1.1\nhost: a.test\nexpect: 100-continue\ncontent-length: 2\n\n";
     let mut client = send(head).await;
-    has(&read(&mut client, Some("\r\n\r\n")).await, "1.1 100");
+    assert_has(&read_until(&mut client, "\r\n\r\n").await, "1.1 100");
     write(&mut client, "hi").await;
-    has(&read(&mut client, Some("bytes")).await, " 2 bytes");
+    assert_has(&read_until(&mut client, "bytes").await, " 2 bytes");
 
     // A task that refuses the upload: the client gets the 413 instead of `100 Continue`.
     let listener = TcpListener::bind("127.0.1.1:9").await.unwrap();
     node.change(|service| service.routes[0].port = 9).await;
     let refuse = async || {
         let mut stream = listener.accept().await.unwrap().0;
-        read(&mut stream, Some("\n")).await;
+        read_until(&mut stream, "\n").await;
         write(&mut stream, "HTTP/1.1 413 No\ncontent-length: 3\n\nend").await;
     };
     let mut client = send(head).await;
-    let (response, ()) = tokio::join!(read(&mut client, Some("end")), refuse());
+    let (response, ()) = tokio::join!(read_until(&mut client, "end"), refuse());
     assert!(response.starts_with("HTTP/1.1 413"), "{response}");
 
     // The 413 also arrives if the client sends a large body without waiting.
@@ -55,8 +56,8 @@ async fn task_decides_about_an_upload() {
         let mut client = send("PUT / HTTP/1.1\nhost: a.test\ncontent-length: 8388608\n\n").await;
         let (mut reader, mut writer) = client.split();
         let (response, ..) =
-            tokio::join!(read(&mut reader, Some("end")), refuse(), writer.write_all(&body));
-        has(&response, "1.1 413");
+            tokio::join!(read_until(&mut reader, "end"), refuse(), writer.write_all(&body));
+        assert_has(&response, "1.1 413");
     }
 }
 
@@ -66,7 +67,7 @@ async fn client_that_closes_its_sending_side_gets_its_response() {
     for rest in ["1.0\n\n", "1.1\nconnection: close\ncontent-length: 2\n\nhi"] {
         let mut client = send(&format!("POST http://a.test/ HTTP/{rest}")).await;
         client.shutdown().await.unwrap();
-        has(&read(&mut client, None).await, " 200 OK");
+        assert_has(&read_all(&mut client).await, " 200 OK");
     }
 }
 
@@ -80,7 +81,7 @@ async fn task_learns_the_prefix_and_the_port() {
     for part in
         ["\n/./x {", "x-forwarded-prefix: /app", "x-forwarded-port: 8000", "x-real-ip: 127.0.0.1"]
     {
-        has(&seen, part);
+        assert_has(&seen, part);
     }
     assert!(!get("/", "").await.contains("prefix"));
 }
@@ -91,9 +92,9 @@ async fn route_for_challenges_comes_before_the_proxy() {
     node.table.services.push(service("s.test", "/.well-known/acme-challenge", 2));
     node.apply().await;
     let target = "s.test/.well-known/acme-challenge/a";
-    has(&get(target, "").await, "task: 2");
+    assert_has(&get(target, "").await, "task: 2");
     node.table.services[2].tasks.clear();
     node.apply().await;
     // Without a task, the proxy answers with the token and the account's thumbprint, `print`.
-    has(&get(target, "").await, "\na.print");
+    assert_has(&get(target, "").await, "\na.print");
 }

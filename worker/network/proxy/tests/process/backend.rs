@@ -16,13 +16,14 @@ use hyper_util::server::conn::auto::Builder;
 use tokio::net::TcpListener;
 use tokio_util::task::TaskTracker;
 
-use crate::client::{Body, full};
+use crate::client::{Body, text_body};
 
 #[derive(Default)]
 pub(crate) struct Tasks {
     pub(crate) connections: TaskTracker,
     /// Number of requests that were left unanswered.
     pub(crate) hung: AtomicUsize,
+    /// Number of requests that the proxy has mirrored, which have the header `swarm-shadow`.
     pub(crate) copies: AtomicUsize,
 }
 
@@ -53,7 +54,9 @@ impl Tasks {
             .header("task", &task)
             .header("peer", peer.port())
             .header("cache-control", "public, max-age=9");
-        self.copies.fetch_add(request.headers().contains_key("swarm-shadow").into(), SeqCst);
+        if request.headers().contains_key("swarm-shadow") {
+            self.copies.fetch_add(1, SeqCst);
+        }
         let is_for_this_task = request.uri().query() == Some(&task);
         Ok(match request.uri().path() {
             "/hang" if is_for_this_task => {
@@ -61,13 +64,13 @@ impl Tasks {
                 std::future::pending().await
             }
             "/close" if is_for_this_task => anyhow::bail!("closing"),
-            "/refuse" => response.header("grpc-status", "13").body(full(""))?,
+            "/refuse" => response.header("grpc-status", "13").body(text_body(""))?,
             "/grpc" => {
                 let status = request.uri().query().unwrap_or_default().parse()?;
                 let trailers = [("grpc-status".parse()?, status)].into_iter().collect();
                 let ended = std::future::ready(Some(Ok(trailers)));
                 // `map_frame` hides the length of the body, which gRPC does not announce either.
-                let body = full("part").with_trailers(ended).map_frame(|frame| frame);
+                let body = text_body("part").with_trailers(ended).map_frame(|frame| frame);
                 response.body(body.boxed())?
             }
             // The body is shorter than announced.
@@ -80,7 +83,7 @@ impl Tasks {
                     }
                     None
                 };
-                let body = full("part").with_trailers(end).map_frame(|frame| frame);
+                let body = text_body("part").with_trailers(end).map_frame(|frame| frame);
                 response.header("content-length", 9).body(body.boxed())?
             }
             "/echo" => {
@@ -92,13 +95,13 @@ impl Tasks {
                     let (mut reader, mut writer) = tokio::io::split(TokioIo::new(upgrade.await?));
                     anyhow::Ok(tokio::io::copy(&mut reader, &mut writer).await?)
                 });
-                response.status(101).header("upgrade", "websocket").body(full(""))?
+                response.status(101).header("upgrade", "websocket").body(text_body(""))?
             }
             _ => {
                 let (head, body) = request.into_parts();
                 let length = body.collect().await?.to_bytes().len();
                 let text = format!("{} {:?} {length} bytes", head.uri, head.headers);
-                response.body(full(&text.replace('"', "")))?
+                response.body(text_body(&text.replace('"', "")))?
             }
         })
     }

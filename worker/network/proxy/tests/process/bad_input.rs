@@ -1,10 +1,12 @@
 //! Clients and tasks that break the rules.
+//! `node!()` routes `a.test` and, with TLS, `s.test` to task 1; `change` edits the first service.
+//! `get` takes `[HOST]/PATH` and further headers. A response shows the request and ends in "bytes".
 
 use test_machine::{short_or_long, until};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::client::{get, has, raw, read, send, write};
+use crate::client::{assert_has, exchange, get, read_all, read_until, send, write};
 
 /// Index of the 5xx class in the counts of responses.
 const SERVER_ERRORS: usize = 4;
@@ -21,16 +23,18 @@ async fn bad_framing_closes_the_connection() {
         ("transfer-encoding: chunked\n\n1\na\nzz\n", 400),
         (&format!("x: {}\n\n", "x".repeat(500_000)), 431),
     ] {
-        let response =
-            raw(&format!("POST / HTTP/1.1\nhost: a.test\n{rest}GET / HTTP/1.1\nhost: a.test\n\n"))
-                .await;
-        has(&response, &format!("1.1 {status}"));
+        let response = exchange(&format!(
+            "POST / HTTP/1.1\nhost: a.test\n{rest}GET / HTTP/1.1\nhost: a.test\n\n"
+        ))
+        .await;
+        assert_has(&response, &format!("1.1 {status}"));
         // The pipelined GET request has no response.
         assert_eq!(response.matches("HTTP/1.1").count(), 1);
     }
+    // An abandoned upload is not a server error either.
     drop(send("POST / HTTP/1.1\nhost: a.test\ncontent-length: 9\n\nabc").await);
-    has(&get("/", &format!("x: {}\n", "x".repeat(66_000))).await, "1.1 431");
-    has(&get("/", &format!("x: {}\n", "x".repeat(60_000))).await, "1.1 200");
+    assert_has(&get("/", &format!("x: {}\n", "x".repeat(66_000))).await, "1.1 431");
+    assert_has(&get("/", &format!("x: {}\n", "x".repeat(60_000))).await, "1.1 200");
     assert_eq!(node.stable_counts().await.responses[SERVER_ERRORS], 0);
 }
 
@@ -45,12 +49,15 @@ async fn ambiguous_targets_reach_no_task() {
         ("GET a.test", 400),
         ("CONNECT a.test:80", 405),
     ] {
-        has(&raw(&format!("{line} HTTP/1.0\nhost: a.test\n\n")).await, &format!(" {status} "));
+        assert_has(
+            &exchange(&format!("{line} HTTP/1.0\nhost: a.test\n\n")).await,
+            &format!(" {status} "),
+        );
     }
-    has(&get("/", "host: s.test\n").await, "1.1 400");
-    has(&get("other.test/", "").await, "1.1 404");
+    assert_has(&get("/", "host: s.test\n").await, "1.1 400");
+    assert_has(&get("other.test/", "").await, "1.1 404");
     assert!(node.tasks.connections.is_empty());
-    has(&raw("GET http://a.test?q HTTP/1.0\n\n").await, "\n/?q {");
+    assert_has(&exchange("GET http://a.test?q HTTP/1.0\n\n").await, "\n/?q {");
 }
 
 #[tokio::test]
@@ -61,13 +68,13 @@ async fn only_trusted_proxies_set_forwarding_headers() {
     for more in ["", "connection: upgrade, x-forwarded-for, host, hop\nupgrade: h2c\nhop: forged\n"]
     {
         let seen = get("/", &format!("{forged}{more}")).await;
-        has(&seen, "x-forwarded-for: 127.0.0.1");
+        assert_has(&seen, "x-forwarded-for: 127.0.0.1");
         assert!(!seen.contains("forged") && !seen.contains("h2c"), "{seen}");
     }
     node.table.trusted_proxies.push("127.0.0.0/24".into());
     node.apply().await;
     let seen = get("/", &forged).await;
-    has(&seen, "x-forwarded-for: forged, 127.0.0.1");
+    assert_has(&seen, "x-forwarded-for: forged, 127.0.0.1");
     // `x_real_ip` and `swarm-shadow` are removed even from the requests of trusted proxies.
     assert_eq!(seen.matches("forged").count(), 5);
 }
@@ -76,14 +83,14 @@ async fn only_trusted_proxies_set_forwarding_headers() {
 async fn slow_handshakes_and_headers_are_closed() {
     let _node = node!();
     let mut reused = send("GET / HTTP/1.1\nhost: a.test\n\n").await;
-    read(&mut reused, Some("bytes")).await;
+    read_until(&mut reused, "bytes").await;
     write(&mut reused, "GET /").await;
     let handshake = TcpStream::connect("127.0.0.1:443").await.unwrap();
     let slow =
         [reused, handshake, send("GET / HTTP/1.1\n").await, send("PRI * HTTP/2.0\n\nSM\n\n").await];
-    has(&get("/", "").await, "1.1 200");
+    assert_has(&get("/", "").await, "1.1 200");
     for mut stream in slow {
-        read(&mut stream, None).await;
+        read_all(&mut stream).await; // Fails unless the proxy closes the connection in time.
     }
 }
 
@@ -104,7 +111,7 @@ async fn floods_of_resets_and_handshakes_leave_nothing() {
         // The proxy may close it early.
         let _ = stream.write_all(&resets).await;
         node.tls(&rustls::version::TLS13).await.unwrap();
-        has(&get("/", "").await, "1.1 200");
+        assert_has(&get("/", "").await, "1.1 200");
     }
     until("no connection", async || node.proxy.status().await.unwrap().connections == 0).await;
     assert_eq!(node.stable_counts().await.responses[SERVER_ERRORS], 0);
@@ -117,7 +124,7 @@ async fn broken_tasks_cause_gateway_errors() {
     node.change(|service| service.routes[0].port = 9).await;
     let answer = async |text| {
         let mut stream = listener.accept().await.unwrap().0;
-        read(&mut stream, Some("\r\n\r\n")).await;
+        read_until(&mut stream, "\r\n\r\n").await;
         write(&mut stream, text).await;
     };
     for text in [
@@ -126,12 +133,12 @@ async fn broken_tasks_cause_gateway_errors() {
         "HTTP/1.1 101 OK\nupgrade: h2c\n\n",
         "HTTP/1.1 200 OK\ncontent-length: 1, 2\n\n",
     ] {
-        has(&tokio::join!(get("/", ""), answer(text)).0, "1.1 502");
+        assert_has(&tokio::join!(get("/", ""), answer(text)).0, "1.1 502");
     }
     let truncated = answer("HTTP/1.1 200 OK\ntransfer-encoding: chunked\n\n1\na\n");
     // A truncated response must not reach the client with the final chunk.
     assert!(!tokio::join!(get("/", ""), truncated).0.ends_with("\n0\r\n\r\n"));
     node.change(|service| service.routes[0].timeout_ms = 50).await;
-    has(&get("/", "").await, "1.1 504");
-    assert_eq!(node.stable_counts().await.responses[SERVER_ERRORS], 5);
+    assert_has(&get("/", "").await, "1.1 504");
+    assert_eq!(node.stable_counts().await.responses[SERVER_ERRORS], 5, "four 502, one 504");
 }

@@ -1,4 +1,6 @@
-//! The proxy behind the load balancer of a cloud, or a CDN.
+//! The proxy behind the load balancer of a cloud, or a CDN, which is called a trusted proxy.
+//! `node!()` routes `a.test` and, with TLS, `s.test` to task 1; `change` edits the first service.
+//! `get` takes `[HOST]/PATH` and further headers. A response shows the request and ends in "bytes".
 
 use std::collections::BTreeSet;
 
@@ -7,7 +9,7 @@ use proxy_client::Certificate;
 use rustls::version::TLS13;
 use tokio::io::AsyncWriteExt as _;
 
-use crate::client::{full, get, has, header, raw, read};
+use crate::client::{assert_has, exchange, get, header, read_all, text_body};
 use crate::node::{Node, service, task};
 
 /// A header of the PROXY protocol that names the client 192.0.2.7.
@@ -21,8 +23,8 @@ async fn trust_loopback(node: &mut Node) {
 #[tokio::test]
 async fn health_path_needs_no_host() {
     let _node = node!();
-    has(&get("10.0.0.1/.well-known/swarm-health", "").await, "1.1 200");
-    has(&raw("GET /.well-known/swarm-health HTTP/1.0\n\n").await, " 200 ");
+    assert_has(&get("10.0.0.1/.well-known/swarm-health", "").await, "1.1 200");
+    assert_has(&exchange("GET /.well-known/swarm-health HTTP/1.0\n\n").await, " 200 ");
 }
 
 #[tokio::test]
@@ -30,24 +32,24 @@ async fn https_that_ends_at_a_trusted_proxy_is_not_redirected() {
     let mut node = node!();
     let headers =
         "x-forwarded-proto: https\nx-forwarded-for: 192.0.2.7:5100\nx-real-ip: 192.0.2.66\n";
-    has(&get("s.test/", headers).await, "1.1 308");
+    assert_has(&get("s.test/", headers).await, "1.1 308");
     trust_loopback(&mut node).await;
     let seen = get("s.test/", headers).await;
     for part in ["proto: https", "x-forwarded-port: 443", "x-real-ip: 192.0.2.7"] {
-        has(&seen, part);
+        assert_has(&seen, part);
     }
-    has(&get("s.test/", "x-forwarded-proto: http\n").await, "1.1 308");
+    assert_has(&get("s.test/", "x-forwarded-proto: http\n").await, "1.1 308");
 }
 
 #[tokio::test]
 async fn only_trusted_proxies_name_the_client_before_its_bytes() {
     let mut node = node!();
     let request = "GET / HTTP/1.0\nhost: a.test\nx-forwarded-for: forged\n\n";
-    has(&raw(&format!("{PREAMBLE}{request}")).await, " 400 ");
+    assert_has(&exchange(&format!("{PREAMBLE}{request}")).await, " 400 ");
     trust_loopback(&mut node).await;
-    has(&raw(&format!("{PREAMBLE}{request}")).await, "x-forwarded-for: 192.0.2.7,");
-    assert!(!raw(&format!("{PREAMBLE}{request}")).await.contains("forged"));
-    assert_eq!(raw(&format!("PROXY nonsense\n{request}")).await, "");
+    assert_has(&exchange(&format!("{PREAMBLE}{request}")).await, "x-forwarded-for: 192.0.2.7,");
+    assert!(!exchange(&format!("{PREAMBLE}{request}")).await.contains("forged"));
+    assert_eq!(exchange(&format!("PROXY nonsense\n{request}")).await, "");
 }
 
 #[tokio::test]
@@ -62,7 +64,7 @@ async fn handshake_without_a_name_serves_the_hosts_with_tls() {
             .unwrap();
         let request = format!("GET / HTTP/1.0\r\nhost: {host}\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        has(&read(&mut stream, None).await, expected);
+        assert_has(&read_all(&mut stream).await, expected);
     }
 }
 
@@ -70,8 +72,8 @@ async fn handshake_without_a_name_serves_the_hosts_with_tls() {
 async fn connection_serves_all_hosts_of_its_certificate() {
     let mut node = node!();
     let other = rcgen::generate_simple_self_signed([]).unwrap();
-    let other = (other.cert.pem() + &other.signing_key.serialize_pem()).into();
-    for (host, pem) in [("t.test", node.keys.certificates[0].pem.clone()), ("u.test", other)] {
+    let other_pem = (other.cert.pem() + &other.signing_key.serialize_pem()).into();
+    for (host, pem) in [("t.test", node.keys.certificates[0].pem.clone()), ("u.test", other_pem)] {
         let mut routed = service(host, "", 1);
         routed.routes[0].tls = true;
         node.table.services.push(routed);
@@ -81,7 +83,7 @@ async fn connection_serves_all_hosts_of_its_certificate() {
     node.apply().await;
     let mut client = node.http2().await;
     for (url, status) in [("https://t.test/", 200), ("https://u.test/", 421)] {
-        let request = Request::get(url).body(full("")).unwrap();
+        let request = Request::get(url).body(text_body("")).unwrap();
         assert_eq!(client.send_request(request).await.unwrap().status(), status);
     }
 }

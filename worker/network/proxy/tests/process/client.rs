@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 pub(crate) type Body = BoxBody<Bytes, hyper::Error>;
 
-pub(crate) fn full(text: &str) -> Body {
+pub(crate) fn text_body(text: &str) -> Body {
     Full::from(text.to_owned()).map_err(|never| match never {}).boxed()
 }
 
@@ -23,8 +23,16 @@ pub(crate) async fn write(stream: &mut TcpStream, text: &str) {
     stream.write_all(text.replace('\n', "\r\n").as_bytes()).await.unwrap();
 }
 
+pub(crate) async fn read_until(stream: &mut (impl AsyncRead + Unpin), end: &str) -> String {
+    read(stream, Some(end)).await
+}
+
+pub(crate) async fn read_all(stream: &mut (impl AsyncRead + Unpin)) -> String {
+    read(stream, None).await
+}
+
 /// Reads until the text ends with `end`, or else until the connection closes.
-pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin), end: Option<&str>) -> String {
+async fn read(stream: &mut (impl AsyncRead + Unpin), end: Option<&str>) -> String {
     let mut bytes = Vec::new();
     while !end.is_some_and(|end| bytes.ends_with(end.as_bytes()))
         && let Ok(1..) = with_timeout(stream.read_buf(&mut bytes)).await
@@ -33,32 +41,32 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin), end: Option<&str
 }
 
 /// Sends text, and returns everything that arrives until the connection closes.
-pub(crate) async fn raw(text: &str) -> String {
-    read(&mut send(text).await, None).await
+pub(crate) async fn exchange(text: &str) -> String {
+    read_all(&mut send(text).await).await
 }
 
 /// The whole response for `HOST/PATH`. Without a host, it is `a.test`.
 pub(crate) async fn get(target: &str, headers: &str) -> String {
     let (host, path) = target.split_once('/').unwrap();
     let host = if host.is_empty() { "a.test" } else { host };
-    raw(&format!("GET /{path} HTTP/1.1\nhost: {host}\nconnection: close\n{headers}\n")).await
+    exchange(&format!("GET /{path} HTTP/1.1\nhost: {host}\nconnection: close\n{headers}\n")).await
 }
 
 pub(crate) async fn websocket() -> TcpStream {
     let mut stream =
         send("GET /socket HTTP/1.1\nhost: a.test\nconnection: upgrade\nupgrade: websocket\n\n")
             .await;
-    has(&read(&mut stream, Some("\r\n\r\n")).await, "1.1 101");
+    assert_has(&read_until(&mut stream, "\r\n\r\n").await, "1.1 101");
     stream
 }
 
-pub(crate) async fn echoes(stream: &mut TcpStream) {
+pub(crate) async fn assert_echoes(stream: &mut TcpStream) {
     write(stream, "ping").await;
-    has(&read(stream, Some("ping")).await, "ping");
+    assert_has(&read_until(stream, "ping").await, "ping");
 }
 
 #[track_caller]
-pub(crate) fn has(text: &str, part: &str) {
+pub(crate) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "no {part:?} in {text:?}");
 }
 

@@ -28,12 +28,13 @@ pub(crate) struct Node {
     pub(crate) table: Table,
     pub(crate) keys: Keys,
     pub(crate) tasks: Arc<Tasks>,
+    /// The server of the tasks, and the drivers of HTTP/2 clients.
     pub(crate) background: JoinSet<()>,
     daemon: JoinSet<()>,
     roots: RootCertStore,
 }
 
-/// Task N, at 127.0.1.N on the node `nN`. Only task 2 is a candidate.
+/// Task N, at 127.0.1.N on the node `nN`. Only task 2 belongs to the new version in a trial.
 pub(crate) fn task(number: u32) -> Backend {
     Backend {
         address: 0x7f00_0100 + number,
@@ -121,7 +122,7 @@ impl Node {
         self.apply().await;
     }
 
-    /// The counts of one side of `a.test`.
+    /// The counts of `a.test` for the new version of a trial, or else for the old one.
     async fn counts(&self, is_candidate: bool) -> proxy_client::RouteCounts {
         self.apply().await;
         let mut routes = self.proxy.status().await.unwrap().routes.into_iter();

@@ -8,7 +8,9 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use test_machine::{short_or_long, with_timeout};
 
-use crate::client::{echoes, full, has, read, send, websocket, write};
+use crate::client::{
+    assert_echoes, assert_has, read_all, read_until, send, text_body, websocket, write,
+};
 use crate::node::{service, task};
 
 #[tokio::test]
@@ -17,8 +19,8 @@ async fn events_pass_at_once_also_from_a_stopping_task() {
     let mut stream = send("GET /echo HTTP/1.1\nhost: a.test\ntransfer-encoding: chunked\n\n").await;
     for _ in 0..3 {
         write(&mut stream, "5\nevent\n").await;
-        has(&read(&mut stream, Some("event\r\n")).await, "event");
-        node.change(|service| service.tasks.clear()).await;
+        assert_has(&read_until(&mut stream, "event\r\n").await, "event");
+        node.change(|service| service.tasks.clear()).await; // The task leaves the routing table.
     }
 }
 
@@ -27,7 +29,7 @@ async fn both_directions_stream_with_trailers() {
     let mut node = node!();
     let mut client = node.http2().await;
     for (h2c, has_trailers) in [(true, true), (true, false), (false, true), (false, false)] {
-        node.table.services[1].routes[0].h2c = h2c;
+        node.table.services[1].routes[0].h2c = h2c; // The route of `s.test`.
         node.apply().await;
         let (mut frames, body) = futures::channel::mpsc::channel(1);
         let request = Request::post("https://s.test/echo")
@@ -43,11 +45,11 @@ async fn both_directions_stream_with_trailers() {
                 ["grpc-status", "x-real-ip"].map(|name| (name.parse().unwrap(), 0.into()));
             frames.send(Ok(Frame::trailers(HeaderMap::from_iter(trailers)))).await.unwrap();
         }
-        drop(frames);
+        drop(frames); // Ends the request's body.
         let rest = with_timeout(response.collect()).await.unwrap();
         // The proxy has removed `x-real-ip`, so only `grpc-status` returns.
         assert_eq!(rest.trailers().map(HeaderMap::len), has_trailers.then_some(1));
-        let large = Request::post("https://s.test/echo").body(full(&"x".repeat(3 << 20)));
+        let large = Request::post("https://s.test/echo").body(text_body(&"x".repeat(3 << 20)));
         let response = client.send_request(large.unwrap()).await.unwrap();
         assert_eq!(with_timeout(response.collect()).await.unwrap().to_bytes().len(), 3 << 20);
     }
@@ -65,7 +67,7 @@ async fn upload_outlasts_the_timeout() {
         pace.tick().await;
         write(&mut stream, "x").await;
     }
-    has(&read(&mut stream, None).await, &format!(" {length} bytes"));
+    assert_has(&read_all(&mut stream).await, &format!(" {length} bytes"));
 }
 
 #[tokio::test]
@@ -80,6 +82,6 @@ async fn thousand_websockets_survive_hundred_changes() {
         node.change(|service| service.tasks = vec![task(number)]).await;
     }
     for socket in &mut sockets {
-        echoes(socket).await;
+        assert_echoes(socket).await;
     }
 }

@@ -1,4 +1,5 @@
-//! Privileges, ports, crashes and upgrades.
+//! Privileges, ports, crashes and upgrades. `node!()` routes `a.test` and, with TLS, `s.test` to
+//! task 1. `get("/", "")` requests `a.test/` without further headers; responses end in "bytes".
 
 use std::cell::Cell;
 use std::net::TcpListener;
@@ -7,7 +8,9 @@ use futures::future::join_all;
 use rustix::process::Signal;
 use test_machine::until;
 
-use crate::client::{echoes, full, get, has, read, send, websocket, write};
+use crate::client::{
+    assert_echoes, assert_has, get, read_all, read_until, send, text_body, websocket, write,
+};
 use crate::node::{PROGRAM, task};
 
 const REQUEST: &str = "POST / HTTP/1.1\nhost: a.test\ncontent-length: 1\n\nx";
@@ -23,7 +26,7 @@ async fn no_thread_has_privileges() {
             "CapPrm:\t0000000000000000",
             "NoNewPrivs:\t1",
         ] {
-            has(&status, line);
+            assert_has(&status, line);
         }
     }
 }
@@ -35,7 +38,7 @@ async fn taken_port_is_reported_and_retried() {
     node.table.https_port = 444;
     node.apply().await;
     assert_eq!(node.proxy.status().await.unwrap().taken_ports, [444]);
-    has(&get("/", "").await, "1.1 200");
+    assert_has(&get("/", "").await, "1.1 200");
     drop(other);
     until("the port", async || node.tls(&rustls::version::TLS13).await.is_ok()).await;
 }
@@ -47,9 +50,9 @@ async fn process_outlives_the_daemon_until_it_is_unwanted() {
     // The running process stays, even if the new daemon's program is missing or fails.
     for program in [PROGRAM, "/missing", "/bin/false"] {
         node.restart_daemon(program).await;
-        has(&get("/", "").await, "1.1 200");
+        assert_has(&get("/", "").await, "1.1 200");
         node.apply().await;
-        node.http2().await;
+        node.http2().await; // The handshake fails if the process has lost its keys.
         assert_eq!(node.pids(), pids);
     }
     node.restart_daemon(PROGRAM).await;
@@ -75,7 +78,7 @@ async fn crash_under_load_refuses_no_connection() {
     }));
     // Only requests that the process had accepted can fail.
     assert!(load.await.iter().all(|&failures| failures <= 1));
-    node.http2().await;
+    node.http2().await; // The new process has received the keys.
 }
 
 #[tokio::test]
@@ -83,7 +86,7 @@ async fn stopped_process_is_replaced() {
     let node = node!();
     node.signal(Signal::STOP);
     until("an error", async || node.proxy.set_table(Some(node.table.clone())).await.is_err()).await;
-    has(&get("/", "").await, "1.1 200");
+    assert_has(&get("/", "").await, "1.1 200");
 }
 
 #[tokio::test]
@@ -97,17 +100,17 @@ async fn upgrade_under_load_fails_no_request() {
     let mut socket = websocket().await;
     let mut idle = send(REQUEST).await;
     let mut http2 = node.http2().await;
-    read(&mut idle, Some("bytes")).await;
+    read_until(&mut idle, "bytes").await;
     http2
-        .send_request(http::Request::get("https://s.test/").body(full("")).unwrap())
+        .send_request(http::Request::get("https://s.test/").body(text_body("")).unwrap())
         .await
         .unwrap();
     let load = join_all((0..4).map(async |_| {
         let mut stream = send("").await;
         while !is_done.get() {
             write(&mut stream, REQUEST).await;
-            let response = read(&mut stream, Some("bytes")).await;
-            has(&response, "1.1 200");
+            let response = read_until(&mut stream, "bytes").await;
+            assert_has(&response, "1.1 200");
             if response.contains("connection: close") {
                 stream = send("").await;
             }
@@ -119,13 +122,13 @@ async fn upgrade_under_load_fails_no_request() {
         node.change(|service| service.tasks = vec![task(2)]).await;
         // The old process still receives new tables, and serves its open connections.
         write(&mut idle, REQUEST).await;
-        has(&read(&mut idle, None).await, "task: 2");
+        assert_has(&read_all(&mut idle).await, "task: 2");
         until("GOAWAY", async || http2.is_closed()).await;
-        echoes(&mut socket).await;
+        assert_echoes(&mut socket).await;
         drop((socket, idle));
         until("the old process to end", async || !node.pids().contains(&old_pid)).await;
         is_done.set(true);
     };
     tokio::join!(load, upgrade);
-    node.http2().await;
+    node.http2().await; // The new process has received the keys.
 }

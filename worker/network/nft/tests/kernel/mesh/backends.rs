@@ -1,4 +1,5 @@
-//! Published ports whose backends change or are missing. The parent module describes the lab.
+//! Published ports whose backends change or are missing. `Mesh::new` and `published` take the tasks
+//! (0, 1) behind port 8080. `nodes[0]`, `rules[0]` and `bridges(1)` belong to node 1, at 10.0.0.1.
 
 use test_machine::{eventually, uninterrupted};
 
@@ -90,7 +91,7 @@ fn closed_connections_are_left_alone_and_their_ports_are_balanced_again() -> Res
             let mut conversation = Conversation(socket.into());
             let (task, _) = conversation.request()?;
             // The server closes first, after a bulk response, so the client can reuse its port.
-            conversation.0.write_all(b"!")?;
+            conversation.0.write_all(BULK_REQUEST)?;
             conversation.0.read_to_end(&mut Vec::new())?;
             Ok(task)
         })
@@ -131,6 +132,7 @@ fn verify_finds_no_differences() -> Result<()> {
     for rules in &mut mesh.rules {
         assert!(rules.verify()?.is_empty(), "{:?}", rules.verify()?);
     }
+    // Removing the rules and then their interface succeeds.
     mesh.return_paths[0].clear()?;
     mesh.tasks[0].ip("link del ing0")?;
     Ok(())

@@ -1,4 +1,5 @@
-//! The addresses and ports of clients in the mesh. The parent module describes the lab.
+//! The addresses and ports of clients in the mesh. `Mesh::new` takes the tasks (0, 1) behind port
+//! 8080 of the two nodes, which have 10.0.0.1 (fd00::1) and 10.0.0.3 (fd00::2).
 
 use super::*;
 
@@ -24,15 +25,17 @@ fn client_port_is_kept_through_several_nodes() -> Result<()> {
     let Some(mesh) = Mesh::new(&[0])? else {
         return Ok(());
     };
-    for (port, filters_bridged) in [(45000, "0"), (45002, "1")] {
+    // With the sysctl at 1, as on a node with Docker, conntrack also sees bridged packets.
+    for (port, sysctl_value) in [(45000, "0"), (45002, "1")] {
         for node in &mesh.nodes {
-            node.set("net/bridge/bridge-nf-call-iptables", filters_bridged)?;
+            node.set("net/bridge/bridge-nf-call-iptables", sysctl_value)?;
         }
         let from = format!("{CLIENT}:{port}");
         let mut connections = [
             connect_from(&mesh.client, &from, "10.0.0.1:8080")?,
             connect_from(&mesh.client, &from, "10.0.0.3:8080")?,
         ];
+        // The first connection still works after the second one was used.
         for index in [0, 1, 0] {
             assert_eq!(connections[index].seen_from()?, from.parse()?);
         }

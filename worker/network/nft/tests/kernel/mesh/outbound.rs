@@ -1,4 +1,5 @@
-//! Connections from and to containers behind an outbound bridge.
+//! Connections from and to containers behind an outbound bridge, which leads to external networks.
+//! Their node has 10.0.0.1 (fd00::1), an outside client 10.0.0.101 (fd00::64), task 0 10.255.0.5.
 
 use swarm_nft::mesh::{Outbound, Subnet};
 
@@ -39,7 +40,7 @@ fn containers_have_outbound_access_only() -> Result<()> {
     assert_eq!((label.as_str(), seen), ("outside", "10.0.0.1".parse()?));
     let (_, seen) = on_outbound.request("[fd00::64]:7000")?;
     assert_eq!(seen, "fd00::1".parse::<IpAddr>()?);
-    assert!(on_internal.request("10.0.0.101:7000").is_err(), "internal: no way out");
+    assert!(on_internal.request("10.0.0.101:7000").is_err(), "an internal bridge has no way out");
     // Inbound connections only reach published ports and keep the client's address, also from the
     // container itself.
     let (label, seen) = mesh.client.request("10.0.0.1:9100")?;

@@ -20,13 +20,14 @@ const POLL_PERIOD: Duration = Duration::from_millis(100);
 /// The nodes without a session, each with the time since which it has had none.
 pub(crate) struct Absences {
     store: Store,
-    answers: Answers,
+    /// Whether the machine of a node answers gossip; `None` if gossip has never reached it.
+    answers_gossip: Answers,
     since: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Absences {
-    pub(crate) fn new(store: Store, answers: Answers) -> Self {
-        Self { store, answers, since: Mutex::default() }
+    pub(crate) fn new(store: Store, answers_gossip: Answers) -> Self {
+        Self { store, answers_gossip, since: Mutex::default() }
     }
 
     pub(crate) fn begin(&self, node: NodeId, now: Instant) {
@@ -45,7 +46,7 @@ impl Absences {
         let now = Instant::now();
         let is_any_awaited = since.iter().any(|(node, absent_since)| {
             now < *absent_since + ABSENCE_MAX
-                && (self.answers)(*node) == Some(true)
+                && (self.answers_gossip)(*node) == Some(true)
                 && !endpoints::networks_of_node(&state, *node).is_disjoint(networks)
         });
         if !is_any_awaited {

@@ -84,8 +84,10 @@ impl Assignments {
             }
         }
         changes.extend(contents.removals);
-        (has_endpoints || !changes.is_empty())
-            .then(|| self.next_set(Kind::Incremental, state, changes))
+        if changes.is_empty() && !has_endpoints {
+            return None;
+        }
+        Some(self.next_set(Kind::Incremental, state, changes))
     }
 
     fn next_set(
@@ -102,17 +104,17 @@ impl Assignments {
             results_in: self.last_set_number,
             changes,
             version: state.version().index,
-            // Added when the set is sent.
+            // The session adds them when it sends the set.
             traces: BTreeMap::new(),
         }
     }
 }
 
 /// Whether a change from `old` to `new` may be relevant for the node.
-pub(crate) fn is_of_interest(old: &Task, new: &Task) -> bool {
+pub(crate) fn may_affect_node(old: &Task, new: &Task) -> bool {
     (old.status.state >= TaskState::Assigned) != (new.status.state >= TaskState::Assigned)
         || !is_same_assignment(old, new)
-        || content::is_of_interest(old, new)
+        || content::may_affect_contents(old, new)
 }
 
 /// Whether the node must receive this task. Tasks of local containers are not sent, because the

@@ -1,5 +1,5 @@
-//! The sessions on each network, so that a change of a network only visits the sessions that it
-//! affects.
+//! The audience of each network: the sessions whose nodes are on it. It is kept so that a change of
+//! a network only visits the sessions that it affects.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub(crate) struct Audiences(HashMap<NetworkId, BTreeMap<SessionKey, Arc<Mailbox>
 
 impl Audiences {
     /// Sets the networks of a session. The session must read the state afterwards: that state
-    /// contains all earlier commits, and later commits set marks in its mailbox.
+    /// contains all earlier commits, and its mailbox is notified of later ones.
     pub(crate) fn set(
         &mut self,
         key: SessionKey,

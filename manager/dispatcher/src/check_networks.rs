@@ -17,8 +17,8 @@ use crate::network_check::CheckResult;
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(20);
 
 impl Dispatcher {
-    /// Checks the networks of all nodes, and their machines if requested. Unresponsive nodes are
-    /// listed with the reason. `None` unless this manager is the leader until the end.
+    /// Checks the networks of all nodes, and with `with_hosts` also their machines. Unresponsive
+    /// nodes are listed with the reason. `None` unless this manager is the leader until the end.
     #[boxed::future]
     pub async fn check_networks(&self, with_hosts: bool) -> Option<Vec<NodeCheck>> {
         let leadership = self.leadership()?;
@@ -28,9 +28,9 @@ impl Dispatcher {
         for node in state.nodes() {
             let session = leadership.liveness().session(node.id).cloned();
             let response = match (session, node.status.state) {
-                (Some(session), _) => {
-                    session.check(with_hosts).ok_or("too many checks are waiting for this node")
-                }
+                (Some(session), _) => session
+                    .request_check(with_hosts)
+                    .ok_or("too many checks are waiting for this node"),
                 (None, NodeState::Down) => Err("the node is down"),
                 (None, NodeState::Disconnected) => {
                     Err("swarmd is not connected, but the machine answers")
@@ -53,7 +53,9 @@ impl Dispatcher {
         }
         // If this manager has lost its leadership meanwhile, all sessions have ended. The results
         // would then blame healthy nodes for lost connections, so they are discarded.
-        self.leadership().filter(|current| Arc::ptr_eq(current, &leadership))?;
+        if !Arc::ptr_eq(&self.leadership()?, &leadership) {
+            return None;
+        }
         if with_hosts {
             add_address_conflicts(&mut checks, &leadership.store.state());
         }

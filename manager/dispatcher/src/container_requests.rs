@@ -44,7 +44,7 @@ impl Leadership {
         })?;
         let random = u128::from_be_bytes(self.system.random().bytes());
         let id = format!("{random:032x}");
-        let is_queued = session.permit(wire::ContainerPermission {
+        let is_queued = session.queue_permission(wire::ContainerPermission {
             id: id.clone(),
             manager_id: manager.to_string(),
             request: Some(request.into()),

@@ -1,4 +1,4 @@
-//! Secrets and configs that a node must have, and their changes.
+//! The contents (secrets and configs) that a node must have, and their changes.
 
 use std::collections::BTreeSet;
 
@@ -20,6 +20,7 @@ pub(crate) struct Contents {
     sent: BTreeSet<ContentKey>,
     /// Tasks of the node that use secrets or configs.
     using_tasks: BTreeSet<TaskId>,
+    /// Calls of secret drivers, the programs that provide secrets which are not stored.
     fetches: Fetches,
 }
 
@@ -42,6 +43,7 @@ impl Contents {
     /// Returns all secrets and configs of the node.
     pub(crate) fn complete(&mut self, state: &State) -> Difference {
         self.sent.clear();
+        // Forgets all calls, so that the drivers provide their secrets again.
         self.fetches.retain(&BTreeSet::new());
         self.difference(state)
     }
@@ -67,8 +69,7 @@ impl Contents {
             for used in task.spec.container.contents() {
                 self.using_tasks.insert(task.id);
                 let key = key_for(state, task, used.key());
-                // Only the keys of secrets from a driver name a task, which needs them just to
-                // start.
+                // `key.task` marks a secret from a driver, which is only needed until the start.
                 if key.task.is_none() || task.status.state < TaskState::Running {
                     needed.insert(key);
                 }
@@ -113,15 +114,11 @@ impl Contents {
         let task = state.task(task)?;
         let seal_key = self.seal_key?;
         let service = state.service(task.service_id).map(|service| &**service);
+        let driver = secret.spec.driver.as_ref();
         self.fetches.begin(key, || Fetch {
             key,
             task: task.id,
-            driver: secret
-                .spec
-                .driver
-                .as_ref()
-                .map(|driver| driver.name.clone())
-                .unwrap_or_default(),
+            driver: driver.map(|driver| driver.name.clone()).unwrap_or_default(),
             request: Request::new(secret, service, task),
             seal_key,
         });
@@ -137,9 +134,10 @@ impl Contents {
         Some(wire::AssignmentChange { change: Some(Change::UpdateSecret(content)) })
     }
 
-    /// The change that sends a stored secret or config. `None` if it cannot be sent.
+    /// The change that sends a stored secret or config. `None` if it cannot be sent. `store_key`
+    /// decrypts the secrets in the store.
     fn stored_update(
-        &mut self,
+        &self,
         state: &State,
         store_key: Option<&StoreKey>,
         key: ContentKey,
@@ -201,7 +199,7 @@ fn key_for(state: &State, task: &Task, key: ContentKey) -> ContentKey {
 
 /// Whether a change from `old` to `new` may change the contents on the node: a secret or config is
 /// removed with the last task that uses it.
-pub(crate) fn is_of_interest(old: &Task, new: &Task) -> bool {
+pub(crate) fn may_affect_contents(old: &Task, new: &Task) -> bool {
     uses_contents(new) && needs_contents(old) != needs_contents(new)
 }
 

@@ -3,7 +3,7 @@
 //! Every manager keeps them, so that each can make a backup. Workers are added until [`COPIES`]
 //! nodes have a copy; drained nodes are selected last, and a node with [`NODE_COPIES_MAX`] copies
 //! gets no more. The plan follows from the specs and the descriptions of the nodes, so a new leader
-//! needs nothing from the previous one.
+//! needs nothing from the previous one. A *holder* has an image now; a *keeper* must have it.
 //!
 //! The target of a volume move also gets the images of the tasks that follow the volumes, even if a
 //! registry has these images.
@@ -40,7 +40,7 @@ pub(crate) struct CopyPlan {
 }
 
 impl CopyPlan {
-    /// Plans all copies. The `overdue` ones have not arrived for long, and no longer count.
+    /// Plans all copies. The `overdue` ones are late, so other nodes get a copy in addition.
     pub(crate) fn new(state: &State, previous: &Self, overdue: &BTreeSet<CopyKey>) -> Self {
         let mut plan = Self::default();
         let nodes = state.nodes().map(|node| &**node);
@@ -49,7 +49,7 @@ impl CopyPlan {
         for name in state.images_without_registry() {
             // Several specs can name one image. Removing its holders skips the repetitions.
             let Some((digest, holders)) =
-                name.digest().and_then(|key| all_holders.remove_entry(key))
+                name.digest().and_then(|digest| all_holders.remove_entry(digest))
             else {
                 continue;
             };
@@ -63,7 +63,7 @@ impl CopyPlan {
                 let copies = plan.copies.entry(node.id).or_default();
                 copies.push(copy);
                 if copies.len() == NODE_COPIES_MAX {
-                    candidates.remove(node);
+                    candidates.mark_full(node);
                 }
             }
             let earlier = previous.hostnames.get(digest).into_iter().flatten();
@@ -83,11 +83,11 @@ impl CopyPlan {
     /// Puts the images for moves of volumes first, because the moves wait for them.
     fn add_moves(&mut self, state: &State) {
         for moving in state.volume_moves() {
-            let is_needed =
-                moving.phase != MovePhase::Canceled && moving.pending.contains(&moving.to);
-            let Some(target) = state.node(moving.to).filter(|_| is_needed) else {
+            let has_target_finished = !moving.pending.contains(&moving.to);
+            if moving.phase == MovePhase::Canceled || has_target_finished {
                 continue;
-            };
+            }
+            let Some(target) = state.node(moving.to) else { continue };
             for name in state.images_of_move(moving) {
                 let holders = Holders::of(&name, state.nodes().map(|node| &**node));
                 let sources = sources(&holders, target);
@@ -144,7 +144,7 @@ impl<'a> Candidates<'a> {
         }
     }
 
-    fn remove(&mut self, node: &Node) {
+    fn mark_full(&mut self, node: &Node) {
         self.ring_of(node).remove(&hash(node.id));
         self.full.insert(node.id);
     }
@@ -227,11 +227,11 @@ fn sources(holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
     let own_signatures = holders.0.get(&node.id).map(|(_, image)| image.signatures);
     let mut others: Vec<_> = holders.0.values().copied().collect();
     others.retain(|(other, image)| {
-        let has_more = match own_signatures {
+        let is_useful = match own_signatures {
             Some(signatures) => image.signatures > signatures,
             None => has_same_platform(other, node),
         };
-        has_more && other.status.state == NodeState::Ready
+        is_useful && other.status.state == NodeState::Ready
     });
     others.sort_by_cached_key(|(other, image)| {
         (Reverse(image.signatures), hash((other.id, node.id)))
@@ -240,7 +240,7 @@ fn sources(holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
     sources.take(SOURCES_MAX).collect()
 }
 
-/// A position in an arbitrary order, which is the same for the next leader.
+/// A position in an arbitrary but fixed order, so that the next leader makes the same plan.
 fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);

@@ -1,4 +1,4 @@
-//! Checks how nodes describe themselves.
+//! Validates the descriptions that nodes send of themselves.
 
 use prost::Message as _;
 use tonic::Status;

@@ -20,17 +20,17 @@ use crate::leadership::Leadership;
 use crate::orphans::Orphans;
 use crate::writer::Writer;
 
-/// Interval for checking tasks on nodes that have been down for long.
+/// Interval for marking tasks as orphaned, if their node has been down for long.
 const ORPHANS_PERIOD: Duration = Duration::from_secs(60);
-/// Bounds of the exponential backoff between the attempts of [`inherit`].
+/// Bounds of the exponential backoff between the attempts of [`inherit_nodes`].
 const INHERIT_PAUSE_MIN: Duration = Duration::from_millis(50);
 const INHERIT_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Shortest time between two evaluations of the reports of dead peers. Each report triggers an
-/// evaluation, so a single node could otherwise keep the leader busy.
-const INVESTIGATION_INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// Shortest time between two evaluations of the reports in which nodes name dead peers. Each report
+/// triggers an evaluation, so a single node could otherwise keep the leader busy.
+const EVALUATION_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// If a timer fires at least this late, the process of this manager counts as suspended.
 const SUSPENSION_MIN: Duration = Duration::from_millis(200);
-/// Maximum interval for checking expiry times.
+/// Time for which [`lead`] sleeps if no expiry or evaluation is due.
 const IDLE_PERIOD: Duration = Duration::from_secs(3600);
 
 /// The dispatcher of a manager. Clones share all state. Unless this manager is the leader, it
@@ -66,7 +66,7 @@ impl Dispatcher {
         // The watch starts before the state is read, so that no change is missed.
         let watch = options.store.watch();
         let copy_watch = options.store.watch();
-        if shutdown.run_until_cancelled(inherit(&leadership)).await.is_some() {
+        if shutdown.run_until_cancelled(inherit_nodes(&leadership)).await.is_some() {
             // The plan for copies of images must exist before the first session. Nodes that
             // received an empty plan would release their copies for a moment.
             let mut copier = Copier::default();
@@ -96,7 +96,7 @@ impl Dispatcher {
         leadership.is_some_and(|leadership| leadership.liveness().session(node).is_some())
     }
 
-    /// The load that nodes have reported since the last call.
+    /// The processor use of tasks that nodes have reported since the last call.
     pub fn take_loads(&self) -> Vec<TaskLoad> {
         self.leadership().map_or(vec![], |leadership| leadership.loads.take())
     }
@@ -131,10 +131,10 @@ impl Drop for LeadershipGuard<'_> {
 }
 
 /// Marks the nodes of the previous leader as unknown before any of them registers.
-async fn inherit(leadership: &Leadership) {
+async fn inherit_nodes(leadership: &Leadership) {
     let mut backoff = Backoff::new(INHERIT_PAUSE_MIN, INHERIT_PAUSE_MAX);
     loop {
-        let actions = leadership.inherit(&leadership.store.state(), Instant::now());
+        let actions = leadership.inherit_nodes(&leadership.store.state(), Instant::now());
         if actions.is_empty() {
             return;
         }
@@ -150,23 +150,25 @@ async fn inherit(leadership: &Leadership) {
     }
 }
 
-/// Forwards commits to the sessions and expires nodes, until dropped.
+/// Forwards commits to the sessions and expires nodes, until dropped. `monitor` reports a step of
+/// this loop as long as the guard `step` lives.
 async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMonitor) {
     let mut orphans = Orphans::default();
     let mut look_for_orphans = tokio::time::interval(ORPHANS_PERIOD);
     look_for_orphans.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut version = leadership.store.state().version();
     leadership.resync(&leadership.store.state());
-    let mut investigate_at = Instant::now();
-    let mut may_investigate_at = investigate_at;
+    let mut evaluate_at = Instant::now();
+    let mut may_evaluate_at = evaluate_at;
     loop {
         let step = monitor.activity().begin();
-        // All changes up to `version` are marked in the sessions.
+        // The sessions have been notified of all changes up to `version`.
         monitor.record_run(leadership.system.now(), version, leadership.writer.queue_length());
-        if investigate_at <= Instant::now() {
-            let again_at = leadership.investigate(&leadership.store.state(), Instant::now());
-            investigate_at = again_at.unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
-            may_investigate_at = Instant::now() + INVESTIGATION_INTERVAL_MIN;
+        if evaluate_at <= Instant::now() {
+            let again_at =
+                leadership.evaluate_dead_peers(&leadership.store.state(), Instant::now());
+            evaluate_at = again_at.unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
+            may_evaluate_at = Instant::now() + EVALUATION_INTERVAL_MIN;
         }
         let expiry =
             leadership.liveness().next_expiry().unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
@@ -187,13 +189,13 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
                 continue;
             }
             () = leadership.expiry_changed.notified() => {
-                investigate_at = investigate_at.min(may_investigate_at);
+                evaluate_at = evaluate_at.min(may_evaluate_at);
                 continue;
             }
-            () = tokio::time::sleep_until(investigate_at) => {
-                // After a suspension of this manager, responses to its probes may be waiting to be
-                // read.
-                if investigate_at.elapsed() >= SUSPENSION_MIN {
+            () = tokio::time::sleep_until(evaluate_at) => {
+                // After a suspension of this manager, nodes that seem not to have responded may
+                // have a heartbeat waiting to be read.
+                if evaluate_at.elapsed() >= SUSPENSION_MIN {
                     leadership.failure_detector().postpone(Instant::now());
                 }
                 continue;
@@ -208,8 +210,8 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
         };
         if !actions.is_empty() {
             let _step = monitor.activity().begin();
-            // The result is not awaited: after a failed write, the same changes are due again a
-            // moment later.
+            // This only waits until the write is queued, and drops the receiver of its result:
+            // after a failed write, the same changes are due again a moment later.
             drop(leadership.writer.write(actions).await);
         }
     }

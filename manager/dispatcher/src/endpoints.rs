@@ -1,9 +1,9 @@
-//! Endpoint table of a node: derived from the store and sent incrementally.
+//! Endpoint table of a node: its records of networks, services, tasks and other nodes (peers).
 //!
 //! A node uses the networks of its tasks, and the ingress network as soon as a service publishes a
 //! port there. It receives these networks, the tasks and services on them, and the nodes of those
 //! tasks. For gossip, managers also receive all other nodes, and all nodes receive the managers.
-//! Each record is a function of the state; dirty marks only tell which records to derive again.
+//! Each record is a function of the state; a commit only marks which to derive again (dirty).
 //!
 //! ```text
 //! commit                task web.2 on the network "front" becomes running
@@ -34,9 +34,9 @@ use crate::outgoing::EncodedChange;
 /// Records to derive again.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DirtyEndpoints {
-    /// The networks of the node may have changed.
+    /// Whether the node may have joined or left a network.
     pub(crate) network_set: bool,
-    /// The network settings may have changed, which include the node's network index.
+    /// Whether the network settings may have changed, such as the gossip keys or the node's proxy.
     pub(crate) settings: bool,
     pub(crate) networks: BTreeSet<NetworkId>,
     pub(crate) services: BTreeSet<ServiceId>,
@@ -86,43 +86,40 @@ impl SentEndpoints {
     ) -> Vec<EncodedChange> {
         shared.reset_if_outdated(state);
         self.mark_joined_and_left(state, &own_networks, &mut dirty, shared);
+        let mut changes = vec![];
         if dirty.settings {
-            // The node may have become a manager, or a worker.
+            // A change of the node's role also marks the settings, and gives the node other peers.
             dirty.nodes.extend(self.nodes.keys());
             if derive::is_manager(state, node) {
                 dirty.nodes.extend(state.nodes().map(|other| other.id))
             } else {
                 dirty.nodes.extend(state.managers().map(|other| other.id))
             }
-        }
-        let own_networks = &own_networks;
-        let mut changes = vec![];
-        if dirty.settings {
             let settings = Change::NetworkSettings((&derive::settings(state, node)).into());
             let Record { fingerprint, encoded } = Record::new(settings);
             if self.settings.replace(fingerprint) != Some(fingerprint) {
                 changes.push(encoded);
             }
         }
-        let out = &mut changes;
+        let own_networks = &own_networks;
         let update = |id| {
             derive::network(state, id, own_networks)
                 .map(|network| Record::new(Change::UpdateNetwork(network)))
         };
         let remove = |id: NetworkId| Change::RemoveNetwork(id.to_string());
-        append_changes(&mut self.networks, dirty.networks, out, update, remove);
+        append_changes(&mut self.networks, dirty.networks, &mut changes, update, remove);
         let update = shared.peers(state, node, own_networks);
         let remove = |id: NodeId| Change::RemovePeer(id.to_string());
-        append_changes(&mut self.nodes, dirty.nodes, out, update, remove);
+        append_changes(&mut self.nodes, dirty.nodes, &mut changes, update, remove);
         let update = |id| shared.task(state, id, own_networks);
         let remove = |id: TaskId| Change::RemoveEndpoint(id.to_string());
-        append_changes(&mut self.tasks, dirty.tasks, out, update, remove);
+        append_changes(&mut self.tasks, dirty.tasks, &mut changes, update, remove);
         let update = |id| {
             let service = derive::service(state, id, own_networks)?;
             Some(Record::new(Change::UpdateService((&service).into())))
         };
         let remove = |id: ServiceId| Change::RemoveService(id.to_string());
-        append_changes(&mut self.services, dirty.services, out, update, remove);
+        append_changes(&mut self.services, dirty.services, &mut changes, update, remove);
         changes
     }
 

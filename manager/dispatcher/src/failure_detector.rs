@@ -8,7 +8,7 @@
 //! n2, n3 -> leader   DeadPeers: n1
 //! leader -> n1       Probe
 //! n1 responds        it stays ready, and is probed each second while it is reported
-//! n1 is silent       after a second it is lost, if most of its peers report it
+//! n1 is silent       after a second it is down, if most of its peers report it
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,16 +66,15 @@ pub(crate) trait NodeLookup {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Detection {
     pub(crate) to_probe: Vec<NodeId>,
-    /// Nodes that are down.
-    pub(crate) lost: Vec<NodeId>,
+    pub(crate) down: Vec<NodeId>,
     /// Time of the next evaluation.
     pub(crate) again_at: Option<Instant>,
 }
 
 impl FailureDetector {
     /// Replaces the dead peers that a node reports.
-    pub(crate) fn report(&mut self, reporter: NodeId, key: SessionKey, lost: BTreeSet<NodeId>) {
-        self.reports.insert(reporter, (key, lost));
+    pub(crate) fn report(&mut self, reporter: NodeId, key: SessionKey, dead: BTreeSet<NodeId>) {
+        self.reports.insert(reporter, (key, dead));
     }
 
     /// Removes the reports of an ended session.
@@ -91,7 +90,7 @@ impl FailureDetector {
         }
     }
 
-    /// Extends all probes after this manager was suspended.
+    /// Restarts the time limit of all probes, after this manager was suspended.
     pub(crate) fn postpone(&mut self, now: Instant) {
         for probe in self.probes.values_mut() {
             probe.sent_at = now;
@@ -101,7 +100,7 @@ impl FailureDetector {
     /// Decides which reported nodes must be probed now, and which are down.
     pub(crate) fn evaluate(&mut self, now: Instant, nodes: &impl NodeLookup) -> Detection {
         let mut detection = Detection::default();
-        let reported = self.reports.values().flat_map(|(_, lost)| lost).copied();
+        let reported = self.reports.values().flat_map(|(_, dead)| dead).copied();
         let suspects: BTreeSet<NodeId> = reported.filter(|node| nodes.is_in_use(*node)).collect();
         self.probes.retain(|node, _| suspects.contains(node));
         let mut silent = BTreeSet::new();
@@ -125,23 +124,23 @@ impl FailureDetector {
             let due = Some(probe.due());
             detection.again_at = [detection.again_at, due].into_iter().flatten().min();
         }
-        let lost = silent.iter().copied();
-        detection.lost = lost.filter(|node| self.is_lost(*node, &silent, nodes)).collect();
-        for node in &detection.lost {
+        let down = silent.iter().copied().filter(|node| self.is_down(*node, &silent, nodes));
+        detection.down = down.collect();
+        for node in &detection.down {
             self.probes.remove(node);
         }
         detection
     }
 
-    /// Whether most gossip peers of an unresponsive node report it. Peers that are unresponsive
-    /// themselves do not count.
-    fn is_lost(&self, node: NodeId, silent: &BTreeSet<NodeId>, nodes: &impl NodeLookup) -> bool {
+    /// Whether most gossip peers of a node report it. Peers that are `silent` themselves, because
+    /// they have no session or have not answered a probe, do not count.
+    fn is_down(&self, node: NodeId, silent: &BTreeSet<NodeId>, nodes: &impl NodeLookup) -> bool {
         let mut votes = 0;
         let mut peers = 0;
-        for (reporter, (_, lost)) in &self.reports {
+        for (reporter, (_, dead)) in &self.reports {
             if *reporter != node && !silent.contains(reporter) && nodes.is_peer(node, *reporter) {
                 peers += 1;
-                votes += usize::from(lost.contains(&node));
+                votes += usize::from(dead.contains(&node));
             }
         }
         votes * 2 > peers && (votes >= REPORTS_WITHOUT_SESSION_MIN || nodes.has_session(node))
@@ -157,11 +156,11 @@ mod tests {
         sessions: BTreeSet<u128>,
         down: BTreeSet<u128>,
         /// Nodes that have no peers, so that their reports do not count.
-        strangers: BTreeSet<u128>,
+        without_peers: BTreeSet<u128>,
     }
 
     fn number(node: NodeId) -> u128 {
-        (1..100).find(|one| NodeId::from_number(*one) == node).unwrap()
+        (1..100).find(|number| NodeId::from_number(*number) == node).unwrap()
     }
 
     impl NodeLookup for Cluster {
@@ -172,7 +171,7 @@ mod tests {
             self.sessions.contains(&number(node))
         }
         fn is_peer(&self, node: NodeId, reporter: NodeId) -> bool {
-            node != reporter && !self.strangers.contains(&number(reporter))
+            node != reporter && !self.without_peers.contains(&number(reporter))
         }
     }
 
@@ -180,7 +179,7 @@ mod tests {
         Cluster {
             sessions: (1..=size).collect(),
             down: BTreeSet::new(),
-            strangers: BTreeSet::new(),
+            without_peers: BTreeSet::new(),
         }
     }
 
@@ -196,8 +195,8 @@ mod tests {
 
     /// Each pair is a reporting node and the peers that it reports as dead.
     fn reports(detector: &mut FailureDetector, reports: &[(u128, &[u128])]) {
-        for (reporter, lost) in reports {
-            detector.report(id(*reporter), SESSION, ids(lost).into_iter().collect());
+        for (reporter, dead) in reports {
+            detector.report(id(*reporter), SESSION, ids(dead).into_iter().collect());
         }
     }
 
@@ -209,7 +208,7 @@ mod tests {
     fn unresponsive_node_reported_by_most_peers_is_down() {
         let start = Instant::now();
         let five = cluster(5);
-        for (reported, is_lost) in [
+        for (reported, is_down) in [
             (vec![(1, &[5][..]), (2, &[5]), (3, &[5]), (4, &[])], true),
             (vec![(1, &[5]), (2, &[5]), (3, &[]), (4, &[])], false),
             (vec![(1, &[5]), (2, &[]), (3, &[]), (4, &[])], false),
@@ -218,11 +217,11 @@ mod tests {
             let mut detector = FailureDetector::default();
             reports(&mut detector, &reported);
             let first = detector.evaluate(start, &five);
-            assert_eq!((first.to_probe, first.lost), (ids(&[5]), vec![]), "{reported:?}");
+            assert_eq!((first.to_probe, first.down), (ids(&[5]), vec![]), "{reported:?}");
             assert_eq!(first.again_at, Some(start + RESPONSE_TIME_MAX));
-            assert_eq!(detector.evaluate(later(start, 999), &five).lost, []);
+            assert_eq!(detector.evaluate(later(start, 999), &five).down, []);
             let found = detector.evaluate(later(start, 1000), &five);
-            assert_eq!(found.lost, ids(if is_lost { &[5] } else { &[] }), "{reported:?}");
+            assert_eq!(found.down, ids(if is_down { &[5] } else { &[] }), "{reported:?}");
             assert_eq!(found.to_probe, []);
         }
     }
@@ -236,7 +235,7 @@ mod tests {
         let mut probes = 0;
         for step in 0..200 {
             let found = detector.evaluate(later(start, step * 50), &five);
-            assert_eq!(found.lost, []);
+            assert_eq!(found.down, []);
             probes += found.to_probe.len();
             if !found.to_probe.is_empty() {
                 detector.responded(id(5));
@@ -246,7 +245,7 @@ mod tests {
         // After it stops responding, the next probe fails.
         let at = later(start, 10_000);
         assert_eq!(detector.evaluate(at, &five).to_probe, ids(&[5]));
-        assert_eq!(detector.evaluate(at + RESPONSE_TIME_MAX, &five).lost, ids(&[5]));
+        assert_eq!(detector.evaluate(at + RESPONSE_TIME_MAX, &five).down, ids(&[5]));
     }
 
     #[test]
@@ -258,18 +257,18 @@ mod tests {
         reports(&mut detector, &[(1, &[3, 4, 5]), (2, &[3, 4, 5]), (3, &[]), (4, &[]), (5, &[])]);
         assert_eq!(detector.evaluate(start, &five).to_probe, ids(&[3, 4, 5]));
         let found = detector.evaluate(start + RESPONSE_TIME_MAX, &five);
-        assert_eq!(found.lost, ids(&[3, 4, 5]));
+        assert_eq!(found.down, ids(&[3, 4, 5]));
     }
 
     #[test]
     fn only_reports_of_peers_count() {
         let start = Instant::now();
         let mut five = cluster(5);
-        five.strangers = [1, 2, 3].into();
+        five.without_peers = [1, 2, 3].into();
         let mut detector = FailureDetector::default();
         reports(&mut detector, &[(1, &[5]), (2, &[5]), (3, &[5]), (4, &[]), (5, &[5])]);
         detector.evaluate(start, &five);
-        assert_eq!(detector.evaluate(start + RESPONSE_TIME_MAX, &five).lost, []);
+        assert_eq!(detector.evaluate(start + RESPONSE_TIME_MAX, &five).down, []);
     }
 
     #[test]
@@ -281,7 +280,7 @@ mod tests {
         reports(&mut detector, &[(1, &[3])]);
         assert_eq!(detector.evaluate(start, &three), Detection::default());
         reports(&mut detector, &[(2, &[3])]);
-        assert_eq!(detector.evaluate(start, &three).lost, ids(&[3]), "at once");
+        assert_eq!(detector.evaluate(start, &three).down, ids(&[3]), "at once");
         // Once the store shows the node as down, it is not detected again.
         three.down.insert(3);
         assert_eq!(detector.evaluate(start, &three), Detection::default());
@@ -308,7 +307,7 @@ mod tests {
         detector.evaluate(start, &three);
         let late = later(start, 5000);
         detector.postpone(late);
-        assert_eq!(detector.evaluate(late, &three).lost, []);
-        assert_eq!(detector.evaluate(late + RESPONSE_TIME_MAX, &three).lost, ids(&[3]));
+        assert_eq!(detector.evaluate(late, &three).down, []);
+        assert_eq!(detector.evaluate(late + RESPONSE_TIME_MAX, &three).down, ids(&[3]));
     }
 }

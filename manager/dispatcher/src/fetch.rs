@@ -1,4 +1,4 @@
-//! Calls secret drivers for the tasks of a node, concurrently to its session.
+//! Calls secret drivers, the programs that provide secrets, without blocking a node's session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,15 +27,18 @@ pub(crate) struct Fetches {
     drivers: Arc<SecretDrivers>,
     mailbox: Arc<Mailbox>,
     results: Arc<Mutex<BTreeMap<ContentKey, FetchResult>>>,
+    /// Also contains finished calls, so that [`Self::begin`] does not repeat them.
     calls: BTreeMap<ContentKey, AbortHandle>,
     running: JoinSet<()>,
 }
 
+/// The call of a driver for one secret of one task.
 pub(crate) struct Fetch {
     pub(crate) key: ContentKey,
     pub(crate) task: TaskId,
     pub(crate) driver: String,
     pub(crate) request: Request,
+    /// Public key of the agent, with which the result is encrypted.
     pub(crate) seal_key: SealKey,
 }
 
@@ -55,8 +58,8 @@ impl Fetches {
         self.results.lock().remove(key)
     }
 
-    /// Calls the driver until it succeeds, unless that was already started for this key. Each
-    /// result marks the task as dirty, so that the session sends it.
+    /// Calls the driver until it succeeds, unless that was already started for this key. After each
+    /// result, the mailbox notifies the session, which then sends it.
     pub(crate) fn begin(&mut self, key: ContentKey, fetch: impl FnOnce() -> Fetch) {
         if self.calls.contains_key(&key) {
             return;
@@ -80,8 +83,7 @@ impl Fetches {
                 if let Err(problem) = &sealed {
                     tracing::warn!(task = %fetch.task, error = problem, "failed to fetch secret from driver");
                 }
-                results.lock()
-                    .insert(fetch.key, sealed);
+                results.lock().insert(fetch.key, sealed);
                 mailbox.mark(|dirty| {
                     dirty.tasks.insert(fetch.task);
                 });

@@ -1,4 +1,5 @@
-//! Keeps the plan for the copies of images current, and lets nodes read from their sources.
+//! Keeps the plan current that says which nodes keep copies of images that no registry has. A node
+//! that lacks a copy (the reader) gets permission to read it from nodes that have it (sources).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::leadership::Leadership;
 const PLAN_INTERVAL_MIN: Duration = Duration::from_millis(200);
 /// The pause after a plan is at least this multiple of its duration, which limits the CPU use.
 const PAUSE_FACTOR: u32 = 10;
-/// Interval between plans without changes while copies are missing.
+/// While copies are missing, the plan is made again after this time even if nothing changes.
 const PLAN_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Interval for sending a source the permission for a reader again: permissions expire, and the
 /// source loses them when it restarts.
@@ -27,8 +28,8 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(90);
 #[derive(Default)]
 pub(crate) struct Copier {
     /// When each missing copy was first planned.
-    ordered_at: BTreeMap<CopyKey, Instant>,
-    /// When each source has received the permission.
+    missing_since: BTreeMap<CopyKey, Instant>,
+    /// When a source (the `NodeId`) was last sent the permission for the reader of a copy.
     permitted_at: BTreeMap<(CopyKey, NodeId), Instant>,
 }
 
@@ -38,7 +39,7 @@ impl Copier {
         loop {
             tokio::select! {
                 () = wait_for_change(&mut watch) => {}
-                () = tokio::time::sleep(PLAN_INTERVAL_MAX), if !self.ordered_at.is_empty() => {}
+                () = tokio::time::sleep(PLAN_INTERVAL_MAX), if !self.missing_since.is_empty() => {}
             }
             // Discards the queued commits, because the plan reads the current state anyway.
             while watch.try_next().is_some() {}
@@ -52,11 +53,8 @@ impl Copier {
     pub(crate) fn plan(&mut self, leadership: &Leadership) {
         let state = leadership.store.state();
         let previous = leadership.copy_plan();
-        let orders = self.ordered_at.iter();
-        let overdue: BTreeSet<CopyKey> = orders
-            .filter(|(_, since)| since.elapsed() >= OVERDUE_AFTER)
-            .map(|(key, _)| key.clone())
-            .collect();
+        let late = self.missing_since.iter().filter(|(_, since)| since.elapsed() >= OVERDUE_AFTER);
+        let overdue: BTreeSet<CopyKey> = late.map(|(key, _)| key.clone()).collect();
         let image_count = state.images_without_registry().count();
         let plan =
             without_delaying_raft(image_count, || CopyPlan::new(&state, &previous, &overdue));
@@ -67,7 +65,7 @@ impl Copier {
             if plan.of(*node) != previous.of(*node)
                 && let Some(mailbox) = leadership.liveness().session(*node)
             {
-                mailbox.mark(|dirty| dirty.node = true);
+                mailbox.mark(|dirty| dirty.notice = true);
             }
         }
     }
@@ -82,14 +80,14 @@ impl Copier {
             for &(source, _) in &copy.sources {
                 let permission = (key.clone(), source);
                 let last = previous.permitted_at.get(&permission).copied();
-                let recent = last.filter(|time| time.elapsed() < PERMISSION_INTERVAL);
-                let permit = || leadership.permit_reader(state, source, digest, *reader);
-                if let Some(time) = recent.or_else(|| permit().map(|_| now)) {
+                if let Some(time) = last.filter(|time| time.elapsed() < PERMISSION_INTERVAL) {
                     self.permitted_at.insert(permission, time);
+                } else if leadership.permit_reader(state, source, digest, *reader).is_some() {
+                    self.permitted_at.insert(permission, now);
                 }
             }
-            let since = previous.ordered_at.get(&key).copied();
-            self.ordered_at.insert(key, since.unwrap_or(now));
+            let since = previous.missing_since.get(&key).copied();
+            self.missing_since.insert(key, since.unwrap_or(now));
         }
     }
 }

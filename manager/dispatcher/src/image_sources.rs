@@ -12,7 +12,7 @@ use types::NodeId;
 
 /// A node that already serves this many nodes is selected only if all other sources do, too.
 const CHILDREN_MAX: usize = 2;
-/// Duration after which a download without result no longer counts.
+/// Time after which a node that has neither finished nor failed is no longer used as a source.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// Downloads in progress, by image digest.
@@ -82,8 +82,8 @@ impl ImageSources {
     }
 }
 
-/// Number of nodes between `candidate` and the source of its data. `None` if `candidate` reads from `node`, which
-/// therefore cannot read from `candidate`.
+/// Number of nodes between `candidate` and the source of its data. `None` if `candidate` reads from
+/// `node`, which therefore cannot read from `candidate`.
 fn depth(downloads: &BTreeMap<NodeId, Download>, candidate: NodeId, node: NodeId) -> Option<usize> {
     let mut next = candidate;
     // Parents are selected before their children, so there is no cycle. The limit only protects
@@ -114,8 +114,8 @@ mod tests {
     fn one_node_uses_the_registry_and_the_others_form_a_tree() {
         let mut sources = ImageSources::default();
         let now = Instant::now();
-        let mut select =
-            |number| sources.select("web", node(number), &nodes(&[]), &nodes(&[]), now);
+        let none = nodes(&[]);
+        let mut select = |number| sources.select("web", node(number), &none, &none, now);
         let selected: Vec<Source> = (1..=7).map(&mut select).collect();
         let from = |number| Source::Node(node(number));
         assert_eq!(
@@ -145,12 +145,12 @@ mod tests {
         for number in 1..=3 {
             sources.select("web", node(number), &none, &none, now);
         }
-        // All others read from this node, directly or not.
+        // Node 1 requests a source again, but all others read from it, directly or not.
         let source = sources.select("web", node(1), &none, &none, now);
         assert_eq!(source, Source::Registry);
         sources.failed("web", node(1));
         let source = sources.select("web", node(2), &nodes(&[1]), &none, now);
-        assert_eq!(source, Source::Node(node(3)), "reads from node 1 until it fails");
+        assert_eq!(source, Source::Node(node(3)), "node 3 still downloads, and has not failed");
     }
 
     #[test]

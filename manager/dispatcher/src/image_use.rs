@@ -13,7 +13,7 @@ use types::image_copies::ImageCopy;
 use types::node::{NodeImage, NodeState};
 use types::{NodeId, Text};
 
-/// Indexes of the `images` that the node can remove. The `copies` planned for it are never removed.
+/// Positions of the `images` that the node can remove. `copies` are those that it must keep.
 pub(crate) fn removable(
     state: &State,
     node: NodeId,
@@ -26,7 +26,7 @@ pub(crate) fn removable(
             by_key.insert(key.as_str(), position);
         }
     }
-    let position = |name: &Text<ImageName>| by_key.get(key(name).as_str()).copied();
+    let position_of = |name: &Text<ImageName>| by_key.get(key(name).as_str()).copied();
     let mut is_needed = vec![false; images.len()];
     for digest in copies.iter().filter_map(|copy| copy.name.digest()) {
         if let Some(&position) = by_key.get(digest) {
@@ -34,23 +34,22 @@ pub(crate) fn removable(
         }
     }
     for task in state.tasks_on_node(node) {
-        let is_active = !task.status.state.is_terminal();
-        if let Some(position) = position(&task.spec.container.image).filter(|_| is_active) {
+        if let Some(position) = position_of(&task.spec.container.image)
+            && !task.status.state.is_terminal()
+        {
             is_needed[position] = true;
         }
     }
     for service in state.services() {
-        for position in state.images_of_service(service).filter_map(position) {
+        for position in state.images_of_service(service).filter_map(position_of) {
             let mut tasks = state.tasks_of_service(service.id);
             is_needed[position] = is_needed[position]
                 || tasks.any(|task| task.node_id == Some(node))
                 || keeps_last_copy(state, node, &images[position]);
         }
     }
-    (0..)
-        .zip(is_needed)
-        .filter_map(|(position, is_needed)| (!is_needed).then_some(position))
-        .collect()
+    let unneeded = (0..).zip(is_needed).filter(|(_, is_needed)| !is_needed);
+    unneeded.map(|(position, _)| position).collect()
 }
 
 /// The digest or complete name that identifies an image.

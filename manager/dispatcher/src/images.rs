@@ -21,9 +21,10 @@ use crate::leadership::Leadership;
 const SIGNATURE_SOURCES_MAX: usize = 4;
 
 impl Leadership {
-    /// Selects a source for the image of a task, and allows the node to read the image there. If
-    /// the node needs disk space first, selects the images that it can remove instead. `None` if
-    /// the node has no such task or needs no response.
+    /// Selects a source for the image of a task, and allows the node to read it there. A request
+    /// can instead list unused images to free disk space, report an abandoned download, or request
+    /// only signatures. `seal_key` is the agent's public key, for registry credentials. `None` if
+    /// the node has no such task, needs no response, or would need that key and has none.
     pub(crate) fn image_source(
         &self,
         node: NodeId,
@@ -38,13 +39,8 @@ impl Leadership {
         let mut source =
             wire::ImageSource { task_id: request.task_id.clone(), ..wire::ImageSource::default() };
         if !request.unused_images.is_empty() {
-            let images: Vec<NodeImage> = request
-                .unused_images
-                .iter()
-                .take(NODE_IMAGES_MAX)
-                .cloned()
-                .map(Into::into)
-                .collect();
+            let unused = request.unused_images.iter().take(NODE_IMAGES_MAX);
+            let images: Vec<NodeImage> = unused.cloned().map(Into::into).collect();
             let plan = self.copy_plan();
             source.removable_images = image_use::removable(&state, node, &images, plan.of(node));
             return Some(source);
@@ -78,6 +74,7 @@ impl Leadership {
             None => {
                 let credentials = credentials(&state, task, image, seal_key?);
                 source.credentials = credentials.unwrap_or_default();
+                // If no registry has the image either, the node learns where it used to be.
                 let pinned = task.spec.image_without_registry();
                 if let Some(digest) = pinned.and_then(Reference::digest) {
                     source.lost_on = self.former_holders(&state, digest);

@@ -1,4 +1,5 @@
-//! State of the dispatcher during one term as leader: sessions and the writer.
+//! State of the dispatcher during one term as leader. To *mark* something is to note in a session's
+//! mailbox that it has changed, so that the session reads it again and sends it to its node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ use crate::mailbox::Mailbox;
 use crate::writer::Writer;
 use crate::{Answers, Options, SecretDrivers, assignments, route_keys};
 
-/// Status of a node that is only disconnected.
+/// Status of a node whose daemon has no session, while its machine answers gossip.
 const DAEMON_LOST: &str =
     "no connection to swarmd, but the machine answers: its tasks keep running";
 
@@ -47,8 +48,9 @@ pub(crate) struct Leadership {
     pub(crate) secret_drivers: Arc<SecretDrivers>,
     pub(crate) system: System,
     pub(crate) loads: Loads,
+    /// Nodes that have just lost their session.
     pub(crate) absences: Arc<Absences>,
-    answers: Answers,
+    answers_gossip: Answers,
     pub(crate) sessions: TaskTracker,
     /// Notified when the next expiry time may be earlier.
     pub(crate) expiry_changed: Notify,
@@ -59,8 +61,9 @@ pub(crate) struct Leadership {
     failure_detector: Mutex<FailureDetector>,
     image_sources: Mutex<ImageSources>,
     copy_plan: Mutex<Arc<CopyPlan>>,
+    /// The sessions on each network.
     audiences: Mutex<Audiences>,
-    records: Mutex<SharedRecords>,
+    endpoint_records: Mutex<SharedRecords>,
 }
 
 impl Leadership {
@@ -75,7 +78,7 @@ impl Leadership {
             system: options.system.clone(),
             loads: Loads::default(),
             absences: Arc::new(Absences::new(options.store.clone(), options.answers.clone())),
-            answers: options.answers.clone(),
+            answers_gossip: options.answers.clone(),
             sessions: TaskTracker::new(),
             expiry_changed: Notify::new(),
             token: CancellationToken::new(),
@@ -84,7 +87,7 @@ impl Leadership {
             image_sources: Mutex::default(),
             copy_plan: Mutex::default(),
             audiences: Mutex::default(),
-            records: Mutex::default(),
+            endpoint_records: Mutex::default(),
         }
     }
 
@@ -113,8 +116,8 @@ impl Leadership {
         self.audiences.lock()
     }
 
-    pub(crate) fn records(&self) -> MutexGuard<'_, SharedRecords> {
-        self.records.lock()
+    pub(crate) fn endpoint_records(&self) -> MutexGuard<'_, SharedRecords> {
+        self.endpoint_records.lock()
     }
 
     /// The cluster's settings for unreachable nodes.
@@ -129,9 +132,9 @@ impl Leadership {
         }
     }
 
-    /// Expects the nodes of the previous leader to register, and returns the actions that mark the
+    /// Expects the nodes of the previous leader to register, and returns the actions that store the
     /// ready ones as unknown until then.
-    pub(crate) fn inherit(&self, state: &State, now: Instant) -> Vec<Action> {
+    pub(crate) fn inherit_nodes(&self, state: &State, now: Instant) -> Vec<Action> {
         let limits = self.limits();
         let mut actions = vec![];
         for node in state.nodes() {
@@ -151,8 +154,8 @@ impl Leadership {
 
     /// Marks dirty records in the sessions that a commit affects.
     pub(crate) fn mark_sessions(&self, commit: &Commit, now: Instant) {
-        if commit.changes.iter().any(|change| route_keys::is_of_interest(change, &commit.state)) {
-            commit.state.proxy_nodes().for_each(|node| self.mark_node(node, node));
+        if commit.changes.iter().any(|change| route_keys::may_affect_keys(change, &commit.state)) {
+            commit.state.proxy_nodes().for_each(|node| self.mark_notice(node.id));
         }
         for change in &commit.changes {
             for marked in endpoints::dirty_records(change, &commit.state) {
@@ -160,7 +163,7 @@ impl Leadership {
             }
             match (&change.old, &change.new) {
                 (Some(Object::Task(old)), Some(Object::Task(new))) => {
-                    if assignments::is_of_interest(old, new) {
+                    if assignments::may_affect_node(old, new) {
                         self.mark_task(old);
                         self.mark_task(new);
                     }
@@ -175,7 +178,7 @@ impl Leadership {
                     self.mark_moves(&old.volume_moves, &new.volume_moves);
                     if old.root_ca.bundle_pem() != new.root_ca.bundle_pem() || old.spec != new.spec
                     {
-                        self.mark_all_nodes();
+                        self.mark_all_notices();
                     }
                 }
                 // Autoscaling was switched on or off, so nodes start or stop measuring the tasks of
@@ -205,8 +208,8 @@ impl Leadership {
         }
     }
 
-    /// Extends the expiry times after this manager was suspended. Otherwise it would mark all nodes
-    /// as down, although their heartbeats are waiting to be read.
+    /// Extends the expiry times after this manager was suspended. Otherwise it would consider all
+    /// nodes down, although their heartbeats are waiting to be read.
     pub(crate) fn extend_after_pause(&self, late: Duration) {
         if late >= self.limits().heartbeat_period {
             tracing::warn!(?late, "manager was suspended, extending heartbeat deadlines");
@@ -214,13 +217,13 @@ impl Leadership {
         }
     }
 
-    /// Marks expired nodes as unreachable, as down, or as disconnected if only their daemon has
-    /// failed, and ends their sessions.
+    /// Ends the sessions of nodes whose heartbeats are overdue. Returns the actions that store them
+    /// as unreachable, as down, or as disconnected if only their daemon has failed.
     pub(crate) fn expire(&self, state: &State, now: Instant) -> Vec<Action> {
         let limits = self.limits();
-        let expired = self.liveness().expire(now, limits, &*self.answers);
+        let expired_nodes = self.liveness().expire(now, limits, &*self.answers_gossip);
         let mut actions = vec![];
-        for expired in expired {
+        for expired in expired_nodes {
             let (new_state, reason) = match expired.loss {
                 Loss::Contact => (NodeState::Unknown, CONTACT_LOST),
                 Loss::Daemon => (NodeState::Disconnected, DAEMON_LOST),
@@ -245,15 +248,15 @@ impl Leadership {
                 // The store already has the new state. A disconnected node is still checked,
                 // because its machine may fail later; other nodes need no further checks.
                 Some(_) if expired.loss == Loss::Daemon => {}
-                Some(_) | None => self.liveness().settled(expired.node),
+                Some(_) | None => self.liveness().stop_reporting(expired.node),
             }
         }
         actions
     }
 
     /// Evaluates what nodes report of each other: requests a heartbeat from reported nodes, and
-    /// expires unreachable ones after the grace. Returns when to evaluate again.
-    pub(crate) fn investigate(&self, state: &State, now: Instant) -> Option<Instant> {
+    /// expires unreachable ones after the grace period. Returns when to evaluate again.
+    pub(crate) fn evaluate_dead_peers(&self, state: &State, now: Instant) -> Option<Instant> {
         let nodes = NodeTable { leadership: self, state };
         let detection = self.failure_detector().evaluate(now, &nodes);
         let limits = self.limits();
@@ -263,7 +266,7 @@ impl Leadership {
                 mailbox.mark(|dirty| dirty.probe = true);
             }
         }
-        for node in &detection.lost {
+        for node in &detection.down {
             liveness.unreachable(*node, limits);
         }
         detection.again_at
@@ -293,24 +296,29 @@ impl Leadership {
 
     fn mark_node(&self, old: &Node, new: &Node) {
         if old.manager_status != new.manager_status {
-            self.mark_all_nodes();
-        } else if let Some(mailbox) = self.liveness().session(new.id) {
-            mailbox.mark(|dirty| dirty.node = true);
+            self.mark_all_notices();
+        } else {
+            self.mark_notice(new.id);
+        }
+    }
+
+    /// Marks the notice that a node receives about itself and the managers, and its route keys.
+    fn mark_notice(&self, node: NodeId) {
+        if let Some(mailbox) = self.liveness().session(node) {
+            mailbox.mark(|dirty| dirty.notice = true);
         }
     }
 
     /// Notifies the nodes that take part in a volume move, or have just finished their part.
     fn mark_moves(&self, old: &[VolumeMove], new: &[VolumeMove]) {
         for node in old.iter().chain(new).flat_map(|moving| &moving.pending) {
-            if let Some(mailbox) = self.liveness().session(*node) {
-                mailbox.mark(|dirty| dirty.node = true);
-            }
+            self.mark_notice(*node);
         }
     }
 
-    fn mark_all_nodes(&self) {
+    fn mark_all_notices(&self) {
         for mailbox in self.liveness().sessions() {
-            mailbox.mark(|dirty| dirty.node = true);
+            mailbox.mark(|dirty| dirty.notice = true);
         }
     }
 
@@ -322,14 +330,14 @@ impl Leadership {
             self.expiry_changed.notify_one();
         }
         if node.manager_status.is_some() {
-            self.mark_all_nodes();
+            self.mark_all_notices();
         }
     }
 
     fn handle_removed_node(&self, node: &Node) {
         self.end_session_of(node.id);
         if node.manager_status.is_some() {
-            self.mark_all_nodes();
+            self.mark_all_notices();
         }
     }
 

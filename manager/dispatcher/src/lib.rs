@@ -10,8 +10,8 @@
 //! | waits until nodes have removed stopping tasks | `stops` | with their confirmations, a time limit or the session |
 //! | one per session | `session` | with its stream, a newer session, expiry or `run` |
 //!
-//! Writes use a bounded queue. Sessions are notified through a mailbox that only contains dirty
-//! marks.
+//! Writes use a bounded queue. A commit only notes in the mailbox of a session which objects have
+//! changed; the session then reads their current state.
 
 mod absences;
 mod assignments;

@@ -10,7 +10,7 @@ use types::autoscale::TaskLoad;
 use types::route::RequestReport;
 use types::{NodeId, ServiceId, Task, TaskId, Timestamp};
 
-/// The last report of each task and the sums of each proxy, until the autoscaler takes them.
+/// The last load of each task and the request counts of each proxy, until they are taken.
 #[derive(Debug, Default)]
 pub(crate) struct Loads {
     tasks: Mutex<HashMap<TaskId, TaskLoad>>,
@@ -46,15 +46,15 @@ impl Loads {
         }
         let mut sums = self.requests.lock();
         for mut report in message.reports.into_iter().flat_map(RequestReport::try_from) {
-            // Skips reports from an earlier step of a trial, or that are no longer needed.
+            // `counted_since` identifies the step of a trial. Skips reports from an earlier step,
+            // and those of services whose requests are no longer counted.
             if state.service(report.service).and_then(|service| service.counted_since())
                 != Some(report.counted_since)
             {
                 continue;
             }
-            if let Some(sum) = sums
-                .get(&(node, report.service))
-                .filter(|sum| sum.counted_since == report.counted_since)
+            if let Some(sum) = sums.get(&(node, report.service))
+                && sum.counted_since == report.counted_since
             {
                 report.elapsed = report.elapsed.saturating_add(sum.elapsed);
                 report.counts = report.counts.zip(sum.counts, u64::saturating_add);
@@ -110,7 +110,7 @@ mod tests {
 
     use super::*;
 
-    /// A service with this autoscaling label, task 1 on node 1, and task 2 on node 2.
+    /// A service with this autoscaling label (empty for off), and a task N on node N for 1 and 2.
     fn state(autoscale: &str) -> State {
         let labels = [(AUTOSCALE.to_owned(), autoscale.to_owned())].into();
         let service = Service::new(
@@ -144,6 +144,6 @@ mod tests {
         loads.add(&wire::LoadReport { nano_cpus }, &measured, Timestamp(1));
         assert_eq!(loads.take().iter().map(|load| load.task).collect::<Vec<_>>(), [tasks[0]]);
         let request = measured.update(&state(""), node, Some(&dirty));
-        assert_eq!(request, Some(wire::MeasureTasks::default()));
+        assert_eq!(request, Some(wire::MeasureTasks::default()), "no task is measured now");
     }
 }

@@ -22,7 +22,7 @@ use types::{
 use crate::leadership::Leadership;
 use crate::mailbox::Mailbox;
 use crate::outgoing::Outgoing;
-use crate::writer::unwritten;
+use crate::writer::write_failure;
 
 /// Maximum number of containers of a node.
 const CONTAINERS_MAX: usize = 1000;
@@ -30,7 +30,7 @@ const CONTAINERS_MAX: usize = 1000;
 const NAMES_MAX: usize = 128;
 /// Longest name in DNS.
 const NAME_BYTES_MAX: usize = 253;
-/// Maximum number of attempts if others allocate the same addresses at the same time.
+/// Maximum number of plans for a container; another node can take its addresses meanwhile.
 const TRIES_MAX: usize = 16;
 
 /// Stores all local containers of a node that are on networks of the swarm, and sends the response.
@@ -66,7 +66,7 @@ async fn attach_all(
     remove_unlisted_tasks(leadership, node, &containers).await?;
     let mut attached = vec![];
     for (index, container) in containers.iter().enumerate() {
-        let result = match check(index, container) {
+        let result = match check_limits(index, container) {
             Ok(()) => attach(leadership, node, container).await?,
             Err(problem) => Err(problem),
         };
@@ -87,11 +87,11 @@ pub(crate) async fn remove_unlisted_tasks(
     node: NodeId,
     containers: &[ConnectedContainer],
 ) -> Result<(), Status> {
-    let known: BTreeSet<TaskId> = containers.iter().map(|container| container.id).collect();
+    let listed: BTreeSet<TaskId> = containers.iter().map(|container| container.id).collect();
     loop {
         let state = leadership.store.state();
         let tasks = state.tasks_on_node(node);
-        let mut ended = tasks.filter(|task| task.is_local() && !known.contains(&task.id));
+        let mut ended = tasks.filter(|task| task.is_local() && !listed.contains(&task.id));
         let Some(task) = ended.next() else {
             return Ok(());
         };
@@ -99,13 +99,13 @@ pub(crate) async fn remove_unlisted_tasks(
         match leadership.proposer.propose(vec![remove]).await {
             // A refusal means that the task was removed at the same time.
             Ok(_) | Err(ProposeError::Refused(_)) => {}
-            Err(error) => return Err(unwritten(error)),
+            Err(error) => return Err(write_failure(error)),
         }
     }
 }
 
 /// Limits what a node can store on every manager. `index` is the container's position in its list.
-fn check(index: usize, container: &ConnectedContainer) -> Result<(), String> {
+fn check_limits(index: usize, container: &ConnectedContainer) -> Result<(), String> {
     if index >= CONTAINERS_MAX {
         return Err(format!(
             "the node already has {CONTAINERS_MAX} containers on networks of the swarm"
@@ -145,10 +145,11 @@ async fn attach(
             Err(ProposeError::Refused(refusal)) => match refusal.reason {
                 // The state has changed since the plan, which is therefore made again.
                 RefusalReason::Stale => problem = refusal.to_string(),
+                // For a conflict, `object` is the complete message for the user.
                 RefusalReason::Conflict => return Ok(Err(refusal.object)),
                 _ => return Ok(Err(refusal.to_string())),
             },
-            Err(error) => return Err(unwritten(error)),
+            Err(error) => return Err(write_failure(error)),
         }
     }
     Ok(Err(problem))
@@ -157,7 +158,7 @@ async fn attach(
 /// The next step for a container.
 #[derive(Debug, PartialEq)]
 enum Plan {
-    /// Nothing: these are its attachments, in the order of the request.
+    /// It is already stored, with these attachments, in the order of the request.
     Attached(Vec<NetworkAttachment>),
     Change(Vec<Action>),
 }
@@ -184,10 +185,9 @@ fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<P
     let mut new = vec![];
     for requested in &container.networks {
         let network = find_network(state, &requested.network)?;
-        let fulfills = |existing: &&NetworkAttachment| fulfills(existing, network.id, requested);
-        match existing_attachments.iter().find(fulfills) {
+        match existing_attachments.iter().find(|old| fulfills(old, network.id, requested)) {
             Some(attachment) => kept.push(attachment.clone()),
-            None => new.push(attachment(state, network, id, requested)?),
+            None => new.push(new_attachment(state, network, id, requested)?),
         }
     }
     let obsolete = existing_attachments.iter().filter(|existing| !kept.contains(existing));
@@ -206,7 +206,7 @@ fn fulfills(existing: &NetworkAttachment, network: NetworkId, requested: &Networ
         && requested.ips.iter().copied().all(has)
 }
 
-fn attachment(
+fn new_attachment(
     state: &State,
     network: &Network,
     id: TaskId,
@@ -248,8 +248,8 @@ fn find_network<'a>(state: &'a State, key: &str) -> Result<&'a Network, String> 
     }
 }
 
-/// The action that raises the feature level of the cluster, if that is necessary. Managers of
-/// earlier versions would remove tasks without a service.
+/// The action that raises the feature level of the cluster, if that is necessary. Managers with an
+/// older daemon would remove tasks without a service.
 fn raise_level(state: &State) -> Result<Option<Action>, String> {
     let cluster = state.cluster();
     let cluster = cluster.filter(|cluster| cluster.feature_level < LOCAL_CONTAINER_LEVEL);
@@ -273,6 +273,7 @@ fn task(node: NodeId, container: &ConnectedContainer) -> Task {
     Task {
         id: container.id,
         meta: Meta::default(),
+        // This ID means that the task has no service.
         service_id: ServiceId::MIN,
         service_name: container.name.clone(),
         service_labels: Labels::new(),

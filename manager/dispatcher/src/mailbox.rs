@@ -16,11 +16,12 @@ use crate::stops::Hold;
 /// Maximum number of permissions that wait for the connection to the node.
 const PERMISSIONS_MAX: usize = 1000;
 
+/// The marks and requests that have accumulated. A mark names something that may have changed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dirty {
     pub(crate) tasks: BTreeSet<TaskId>,
-    /// The node object, its copies of images, the keys of its proxy, the managers or the root CAs.
-    pub(crate) node: bool,
+    /// The notice for the node (its object, image copies, managers, root CAs), or its route keys.
+    pub(crate) notice: bool,
     /// A network check was requested.
     pub(crate) check: bool,
     /// The complete state, because commits were missed.
@@ -44,12 +45,12 @@ pub(crate) struct Dirty {
 pub(crate) struct Mailbox {
     dirty: Mutex<Dirty>,
     wake: Notify,
-    ended: Mutex<Option<tonic::Status>>,
+    end_status: Mutex<Option<tonic::Status>>,
     token: CancellationToken,
     /// Networks of the node, as last read by its session.
     own_networks: Mutex<BTreeSet<NetworkId>>,
     /// Callers that wait for a network check.
-    checks: Mutex<Vec<network_check::Waiting>>,
+    checks: Mutex<Vec<network_check::Caller>>,
 }
 
 impl Mailbox {
@@ -58,7 +59,7 @@ impl Mailbox {
         Self {
             dirty: Mutex::default(),
             wake: Notify::new(),
-            ended: Mutex::default(),
+            end_status: Mutex::default(),
             token: leadership.child_token(),
             own_networks: Mutex::default(),
             checks: Mutex::default(),
@@ -72,7 +73,7 @@ impl Mailbox {
     }
 
     /// Queues a permission for the node. Returns false if too many are waiting.
-    pub(crate) fn permit(&self, permission: ContainerPermission) -> bool {
+    pub(crate) fn queue_permission(&self, permission: ContainerPermission) -> bool {
         let mut is_queued = false;
         self.mark(|dirty| {
             is_queued = dirty.permissions.len() < PERMISSIONS_MAX;
@@ -83,8 +84,8 @@ impl Mailbox {
         is_queued
     }
 
-    /// Requests a network check; `None` if too many are waiting.
-    pub(crate) fn check(
+    /// Requests a network check, `with_host` also of the machine. `None` if too many are waiting.
+    pub(crate) fn request_check(
         &self,
         with_host: bool,
     ) -> Option<oneshot::Receiver<network_check::CheckResult>> {
@@ -94,13 +95,13 @@ impl Mailbox {
             if checks.len() >= network_check::WAITING_MAX {
                 return None;
             }
-            checks.push(network_check::Waiting { reply, with_host });
+            checks.push(network_check::Caller { reply, with_host });
         }
         self.mark(|dirty| dirty.check = true);
         Some(response)
     }
 
-    pub(crate) fn take_checks(&self) -> Vec<network_check::Waiting> {
+    pub(crate) fn take_checks(&self) -> Vec<network_check::Caller> {
         std::mem::take(&mut *self.checks.lock())
     }
 
@@ -116,10 +117,7 @@ impl Mailbox {
     /// Waits for marks and returns all of them. Cancel safe.
     pub(crate) async fn next(&self) -> Dirty {
         loop {
-            let dirty = {
-                let mut dirty = self.dirty.lock();
-                std::mem::take(&mut *dirty)
-            };
+            let dirty = std::mem::take(&mut *self.dirty.lock());
             if dirty != Dirty::default() {
                 return dirty;
             }
@@ -127,17 +125,17 @@ impl Mailbox {
         }
     }
 
-    /// Ends the session. The agent receives the status `status`.
+    /// Ends the session. The agent receives the `status` of the first call.
     pub(crate) fn end(&self, status: tonic::Status) {
-        let mut ended = self.ended.lock();
-        ended.get_or_insert(status);
+        let mut end_status = self.end_status.lock();
+        end_status.get_or_insert(status);
         self.token.cancel();
     }
 
     /// Waits for the end of the session. Cancel safe.
     pub(crate) async fn ended(&self) -> tonic::Status {
         self.token.cancelled().await;
-        let ended = self.ended.lock();
-        ended.clone().unwrap_or_else(|| tonic::Status::unavailable("the manager lost leadership"))
+        let end_status = self.end_status.lock().clone();
+        end_status.unwrap_or_else(|| tonic::Status::unavailable("the manager lost leadership"))
     }
 }

@@ -1,9 +1,10 @@
 //! Network checks: compares the networks of a node with its endpoint table, and the endpoint table
 //! with the store.
 //!
-//! A session first audits its node's endpoint table. Recent commits may still be in transit, so a
-//! difference only counts if a second audit finds it again. Then the node compares its networks.
-//! Its response contains a fingerprint of its records, which must match those that were sent.
+//! A session first audits the table: it derives all records again, and compares them with the sent
+//! ones. Recent commits may still be in transit, so a difference only counts if a second audit
+//! finds it again. Then the node compares its networks. Its response contains a fingerprint of its
+//! records, which must match those that were sent.
 //!
 //! ```text
 //! Idle      a caller waits: audit       no difference: Sent; otherwise Audited
@@ -33,13 +34,14 @@ pub(crate) const WAITING_MAX: usize = 16;
 
 /// A caller that waits for the result of a node.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct Caller {
     pub(crate) reply: oneshot::Sender<CheckResult>,
     /// Whether to check the machine, too.
     pub(crate) with_host: bool,
 }
 
-/// Result of the check of one node. [`NodeCheck`] describes the fields.
+/// A [`NodeCheck`] without the node's ID and hostname. `problem` is empty on success, and `stale`
+/// describes the records that had to be sent again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CheckResult {
     problem: String,
@@ -72,7 +74,7 @@ impl CheckResult {
 /// Network checks of a session.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    waiting: Vec<Waiting>,
+    waiting: Vec<Caller>,
     stage: Stage,
     last_id: u64,
 }
@@ -83,8 +85,8 @@ enum Stage {
     Idle,
     /// Some records differ: the second audit follows at this time.
     Audited { again_at: Instant, first_audit: Stale },
-    /// The check was sent for `waiting[..callers]`.
-    Sent { id: u64, callers: usize, result: CheckResult },
+    /// The check was sent for `waiting[..caller_count]`; later callers wait for the next one.
+    Sent { id: u64, caller_count: usize, result: CheckResult },
 }
 
 #[derive(Debug)]
@@ -100,7 +102,7 @@ pub(crate) enum Next {
 }
 
 impl Checks {
-    pub(crate) fn wait_for(&mut self, callers: Vec<Waiting>) {
+    pub(crate) fn wait_for(&mut self, callers: Vec<Caller>) {
         self.waiting.extend(callers);
     }
 
@@ -113,7 +115,7 @@ impl Checks {
         }
     }
 
-    /// Audits the endpoint table.
+    /// Audits the endpoint table, and returns what the session must do next.
     pub(crate) fn evaluate(&mut self, sent: &SentEndpoints, state: &State, node: NodeId) -> Next {
         let found = Stale::find(sent, state, node);
         match std::mem::take(&mut self.stage) {
@@ -141,11 +143,11 @@ impl Checks {
 
     /// Creates the check, after missed records were sent.
     pub(crate) fn start_check(&mut self, missed: Stale, sent: &SentEndpoints) -> Next {
-        let (records, fingerprint) = sent.sum();
+        let (records, fingerprint) = sent.count_and_checksum();
         self.last_id += 1;
         self.stage = Stage::Sent {
             id: self.last_id,
-            callers: self.waiting.len(),
+            caller_count: self.waiting.len(),
             result: CheckResult {
                 stale: missed.texts(),
                 records,
@@ -162,8 +164,8 @@ impl Checks {
     /// Passes the node's response to the callers. Returns false if its records differ from the sent
     /// ones, so that the session must send all of them again.
     pub(crate) fn on_response(&mut self, response: wire::NetworksChecked, now: Timestamp) -> bool {
-        let (callers, mut result) = match std::mem::take(&mut self.stage) {
-            Stage::Sent { id, callers, result } if id == response.id => (callers, result),
+        let (caller_count, mut result) = match std::mem::take(&mut self.stage) {
+            Stage::Sent { id, caller_count, result } if id == response.id => (caller_count, result),
             // A response to no current check is ignored.
             other => {
                 self.stage = other;
@@ -188,7 +190,7 @@ impl Checks {
             Some(Err(error)) => result.problem = format!("invalid response from the node: {error}"),
             None => {}
         }
-        for caller in self.waiting.drain(..callers) {
+        for caller in self.waiting.drain(..caller_count) {
             // The caller may have dropped the receiver.
             drop(caller.reply.send(result.clone()));
         }
@@ -196,7 +198,7 @@ impl Checks {
     }
 }
 
-/// Difference between the clock of a node and that of this manager.
+/// Milliseconds by which the clock of a node is ahead of that of this manager.
 fn offset_ms(node: Timestamp, now: Timestamp) -> i64 {
     let ms =
         |late: Timestamp, early| i64::try_from(late.since(early).as_millis()).unwrap_or(i64::MAX);

@@ -1,4 +1,4 @@
-//! Events that nodes report: limits and completes them before they are stored.
+//! Events that nodes report: limits their size and rate, and adds the node before they are stored.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use types::docker_names::TASK_ID_LABEL;
 use types::{Event, EventKind, NodeId};
 
 use crate::leadership::Leadership;
-use crate::writer::unwritten;
+use crate::writer::write_failure;
 
 /// Maximum size of an event. Larger ones lose their labels.
 const EVENT_BYTES_MAX: usize = 8 << 10;
@@ -22,7 +22,7 @@ const ESSENTIAL_ATTRIBUTES: [&str; 5] = ["name", "image", "user", "exitCode", TA
 
 /// Events that are being stored.
 pub(crate) struct PendingEvents {
-    /// Number of their message.
+    /// Sequence number of their message, which the acknowledgment repeats.
     sequence: u64,
     written: Written,
     /// Time at which the node may send the next ones.
@@ -46,6 +46,7 @@ impl Leadership {
             .filter_map(|event| Event::try_from(event).ok())
             .filter_map(|event| sanitize_event(event, node, &hostname))
             .collect();
+        // A node repeats the events that the previous leader has not acknowledged.
         self.events.retain_new(node, &mut events);
         PendingEvents {
             sequence: message.sequence,
@@ -67,7 +68,7 @@ pub(crate) async fn stored(events: &mut Option<PendingEvents>) -> Result<u64, St
     *events = None;
     match written {
         Ok(Ok(())) => Ok(sequence),
-        Ok(Err(error)) => Err(unwritten(error)),
+        Ok(Err(error)) => Err(write_failure(error)),
         Err(_) => Err(Status::unavailable("the manager lost leadership")),
     }
 }
@@ -92,11 +93,10 @@ fn sanitize_event(mut event: Event, node: NodeId, hostname: &str) -> Option<Even
     if event.bytes() > EVENT_BYTES_MAX {
         event.attributes.retain(|name, _| ESSENTIAL_ATTRIBUTES.contains(&&**name));
     }
-    (event.bytes() <= EVENT_BYTES_MAX).then(|| Event {
-        is_local: true,
-        node: Some(node),
-        ..event.with("node.name", hostname)
-    })
+    if event.bytes() > EVENT_BYTES_MAX {
+        return None;
+    }
+    Some(Event { is_local: true, node: Some(node), ..event.with("node.name", hostname) })
 }
 
 #[cfg(test)]
@@ -111,13 +111,13 @@ mod tests {
         let event = |kind| Event::of_cluster(Timestamp(1), kind, "update", "x").with("name", "web");
         let sanitize = |event| sanitize_event(event, node, "n3");
         assert_eq!(sanitize(event(EventKind::Service)), None);
-        let start = sanitize(event(EventKind::Container).with("node.name", "n1")).unwrap();
-        assert_eq!((start.node, start.scope()), (Some(node), "local"));
-        assert_eq!(start.attribute("node.name"), "n3");
-        let labels = event(EventKind::Container).with("label", "x".repeat(EVENT_BYTES_MAX));
-        let labels = sanitize(labels).unwrap();
-        assert_eq!((labels.attribute("name"), labels.attribute("label")), ("web", ""));
-        let name = event(EventKind::Container).with("name", "x".repeat(EVENT_BYTES_MAX));
-        assert_eq!(sanitize(name), None);
+        let forged = sanitize(event(EventKind::Container).with("node.name", "n1")).unwrap();
+        assert_eq!((forged.node, forged.scope()), (Some(node), "local"));
+        assert_eq!(forged.attribute("node.name"), "n3", "the name of the reporter is used");
+        let long_label = event(EventKind::Container).with("label", "x".repeat(EVENT_BYTES_MAX));
+        let shortened = sanitize(long_label).unwrap();
+        assert_eq!((shortened.attribute("name"), shortened.attribute("label")), ("web", ""));
+        let long_name = event(EventKind::Container).with("name", "x".repeat(EVENT_BYTES_MAX));
+        assert_eq!(sanitize(long_name), None);
     }
 }

@@ -63,6 +63,7 @@ mod tests {
             let version = Version { index };
             state.apply(version, &Transaction { now, actions }).unwrap();
         };
+        // Node 1 is down with a running and a failed task; task 3 runs on node 2.
         let create = vec![
             Action::Create(Object::from(node(1, NodeState::Down))),
             Action::Create(Object::from(node(2, NodeState::Ready))),
@@ -83,6 +84,6 @@ mod tests {
         };
         assert_eq!((*task, status.state), (TaskId::from_number(1), TaskState::Orphaned));
         apply(&mut state, 3, hours(24), actions.clone());
-        assert!(orphans.plan(&state, hours(25)).is_empty(), "once");
+        assert!(orphans.plan(&state, hours(25)).is_empty(), "a task is only orphaned once");
     }
 }

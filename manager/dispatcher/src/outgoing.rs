@@ -39,8 +39,7 @@ impl From<Change> for EncodedChange {
 
 impl From<Message> for Outgoing {
     fn from(message: Message) -> Self {
-        let endpoints = vec![];
-        Self { message, endpoints }
+        Self { message, endpoints: vec![] }
     }
 }
 
@@ -74,10 +73,9 @@ mod tests {
         }
     }
 
-    /// Encodes like the server.
-    struct Manager;
+    struct ServerEncoder;
 
-    impl Encoder for Manager {
+    impl Encoder for ServerEncoder {
         type Item = Outgoing;
         type Error = Status;
 
@@ -87,10 +85,9 @@ mod tests {
         }
     }
 
-    /// Decodes like an agent.
-    struct Agent;
+    struct AgentDecoder;
 
-    impl Decoder for Agent {
+    impl Decoder for AgentDecoder {
         type Item = Message;
         type Error = Status;
 
@@ -111,13 +108,14 @@ mod tests {
                 ..wire::Assignments::default()
             })
         };
+        // However many of the changes are encoded in advance, the agent receives the same set.
         for encoded_count in [0, 1, 100] {
             let sent = tokio_stream::once(Ok(Outgoing {
                 message: set(&changes[encoded_count..]),
                 endpoints: changes[..encoded_count].to_vec(),
             }));
-            let body = EncodeBody::new_client(Manager, sent, None, None);
-            let mut received = Streaming::new_request(Agent, body, None, None);
+            let body = EncodeBody::new_client(ServerEncoder, sent, None, None);
+            let mut received = Streaming::new_request(AgentDecoder, body, None, None);
             assert_eq!(received.message().await.unwrap(), Some(set(&changes)));
         }
     }

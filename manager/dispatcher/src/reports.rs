@@ -1,4 +1,4 @@
-//! Validates the reports of an agent.
+//! Validates the status reports of an agent about its tasks.
 
 use proto::dispatcher as wire;
 use store::{Action, State};
@@ -69,6 +69,7 @@ pub(crate) fn check(
             },
             ..status
         };
+        // The state of a task only advances, so a report of an earlier state is outdated.
         if status.state >= task.status.state && status != task.status {
             actions.push(Action::TaskStatus { task: id, status });
         }

@@ -1,4 +1,5 @@
-//! The certificates and keys of routes, which only nodes with a proxy receive.
+//! The certificates and keys of routes, which only nodes with a proxy receive. A *chain* is the
+//! certificate chain of a host together with its private key, stored encrypted.
 
 use std::collections::BTreeMap;
 
@@ -24,22 +25,25 @@ pub(crate) struct SentRouteKeys {
 }
 
 impl SentRouteKeys {
-    /// Returns the messages with the changes for a node. The last one carries the thumbprint.
+    /// Returns the changes for a node, encrypted with its agent's `seal_key`. The last message
+    /// carries the thumbprint, which is empty without a proxy or an account.
     pub(crate) fn update(
         &mut self,
         state: &State,
         node: NodeId,
         seal_key: Option<&SealKey>,
     ) -> Vec<wire::RouteKeys> {
-        let Some((cluster, seal_key)) =
-            state.cluster().filter(|cluster| cluster.feature_level >= ROUTE_LEVEL).zip(seal_key)
-        else {
+        let cluster = state.cluster().filter(|cluster| cluster.feature_level >= ROUTE_LEVEL);
+        let (Some(cluster), Some(seal_key)) = (cluster, seal_key) else {
             return vec![];
         };
         let has_proxy = state.node(node).is_some_and(|node| cluster.has_proxy(node));
-        let routes = state.routes().take_while(|_| has_proxy);
-        let chains: BTreeMap<_, _> =
-            routes.filter_map(|(route, _)| Some((&route.host, state.chain(route)?))).collect();
+        let chains: BTreeMap<_, _> = if has_proxy {
+            let routes = state.routes();
+            routes.filter_map(|(route, _)| Some((&route.host, state.chain(route)?))).collect()
+        } else {
+            BTreeMap::new()
+        };
         let removed = self.hosts.extract_if(.., |host, _| !chains.contains_key(host));
         // An empty certificate removes the host.
         let mut changes: Vec<_> = removed.map(|(host, _)| (host, vec![])).collect();
@@ -57,7 +61,7 @@ impl SentRouteKeys {
             }
             self.hosts.insert(host.clone(), source);
         }
-        let account = cluster.acme_account.as_ref().filter(|_| has_proxy);
+        let account = if has_proxy { cluster.acme_account.as_ref() } else { None };
         let thumbprint = account.map(|account| account.thumbprint.clone()).unwrap_or_default();
         if changes.is_empty() && self.thumbprint.as_ref() == Some(&thumbprint) {
             return vec![];
@@ -73,7 +77,7 @@ impl SentRouteKeys {
 }
 
 /// Whether a change can affect the keys of all proxies.
-pub(crate) fn is_of_interest(change: &Change, state: &State) -> bool {
+pub(crate) fn may_affect_keys(change: &Change, state: &State) -> bool {
     match change.object() {
         Object::Certificate(_) | Object::Cluster(_) => true,
         Object::Secret(secret) => state.routes_with(secret.id.into()).next().is_some(),

@@ -1,11 +1,11 @@
 //! Secret drivers: programs on the managers that provide the content of secrets.
 //!
 //! Drivers are configured in the daemon's options, so users can only choose from those that the
-//! operators permit. A driver runs once per task: it reads a JSON object from standard input and
+//! operators permit. A driver runs for each task: it reads a JSON object from standard input and
 //! writes one to standard output.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -54,6 +54,7 @@ pub(crate) struct Request {
 struct Response {
     /// Content in base64.
     value: String,
+    /// Empty on success.
     err: String,
 }
 
@@ -93,7 +94,7 @@ pub(crate) async fn call(
     parse_response(&response).map_err(|problem| format!("secret driver {driver}: {problem}"))
 }
 
-async fn run(program: &PathBuf, request: &Request) -> Result<Plain, String> {
+async fn run(program: &Path, request: &Request) -> Result<Plain, String> {
     let mut child = Command::new(program)
         .env_clear()
         .env("PATH", PATH)
@@ -116,6 +117,7 @@ async fn run(program: &PathBuf, request: &Request) -> Result<Plain, String> {
         drop(stdin);
     };
     // Allocated with the final size, because growing would leave copies of the secret in memory.
+    // The extra byte reveals a response that is too long.
     let mut response = Zeroizing::new(vec![0; RESPONSE_BYTES_MAX + 1]);
     let read_response = async {
         let mut length = 0;

@@ -26,7 +26,7 @@ use crate::liveness::{Registered, TooManyRegistrations};
 use crate::mailbox::Mailbox;
 use crate::session::Session;
 use crate::wireguard_keys;
-use crate::writer::unwritten;
+use crate::writer::write_failure;
 
 /// Largest message from an agent: a full batch of reports with long texts.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
@@ -76,7 +76,7 @@ impl Rpc for Dispatcher {
         if let Err(status) =
             mark_ready(&leadership, node, addr, &own_addresses, description, &registered).await
         {
-            leadership.liveness().broken(node, key, Instant::now(), leadership.limits());
+            leadership.liveness().connection_lost(node, key, Instant::now(), leadership.limits());
             leadership.expiry_changed.notify_one();
             return Err(status);
         }
@@ -110,7 +110,7 @@ impl Rpc for Dispatcher {
 /// The first message of an agent.
 struct Registration {
     description: NodeDescription,
-    /// An agent without a key receives no secrets.
+    /// Public key with which secrets are encrypted for the agent; without one it receives none.
     seal_key: Option<SealKey>,
     /// The addresses from which the machine can connect.
     own_addresses: Vec<IpAddr>,
@@ -198,17 +198,20 @@ async fn mark_ready(
     let addr = address(stored, source_addr).map(|addr| {
         let managers = state.managers().filter_map(|manager| advertised_ip(manager));
         let is_translated = is_translated(addr, own_addresses, stored, managers);
-        let data_path = description.network.data_path.first();
-        data_path.filter(|_| is_translated).map_or(addr, |address| *address)
+        match description.network.data_path.first() {
+            Some(reported) if is_translated => *reported,
+            Some(_) | None => addr,
+        }
     });
     let is_already_stored = registered.is_resumed
         && stored.status.state == NodeState::Ready
         && stored.status.addr == addr
         && stored.description.as_ref() == Some(&description);
-    let status = NodeStatus { state: NodeState::Ready, addr, ..NodeStatus::default() };
-    let action = Action::NodeStatus { node, status, description: Some(description) };
-    actions.extend((!is_already_stored).then_some(action));
-    leadership.writer.commit(actions).await.map_err(unwritten)
+    if !is_already_stored {
+        let status = NodeStatus { state: NodeState::Ready, addr, ..NodeStatus::default() };
+        actions.push(Action::NodeStatus { node, status, description: Some(description) });
+    }
+    leadership.writer.commit(actions).await.map_err(write_failure)
 }
 
 fn advertised_ip(node: &Node) -> Option<IpAddr> {
@@ -217,9 +220,9 @@ fn advertised_ip(node: &Node) -> Option<IpAddr> {
 }
 
 /// Whether the source address belongs to a load balancer or NAT in front of a manager, so that the
-/// address that the node reports is stored instead. For a worker, this only applies to the
-/// advertised address of a manager: it could otherwise claim any address, and so match placement
-/// constraints.
+/// address that the node reports is stored instead. For a worker, the source must also be the
+/// advertised address of a manager: a worker could otherwise claim any address, and so match
+/// placement constraints.
 fn is_translated(
     addr: IpAddr,
     own_addresses: &[IpAddr],
@@ -227,7 +230,7 @@ fn is_translated(
     mut managers: impl Iterator<Item = IpAddr>,
 ) -> bool {
     let is_foreign =
-        !(own_addresses.is_empty() || addr.is_loopback() || own_addresses.contains(&addr));
+        !own_addresses.is_empty() && !addr.is_loopback() && !own_addresses.contains(&addr);
     is_foreign
         && (node.spec.role == types::NodeRole::Manager || managers.any(|known| known == addr))
 }

@@ -1,9 +1,10 @@
 //! Session of an agent: stores its reports and sends its assignments.
 //!
 //! `service` accepts the registration and starts one task for the session. The leader does not
-//! queue changes for it: it sets marks in the mailbox, and the session sends the difference between
-//! the current state and what it has sent before. The agent has at most one batch of statuses and
-//! one of events in transit, and each is acknowledged when it is stored.
+//! queue changes for it: it notes in the mailbox which objects have changed (*dirty* marks), and
+//! the session sends the difference between the current state and what it has sent before. The
+//! agent has at most one batch of statuses and one of events in transit, and each is acknowledged
+//! when it is stored.
 //!
 //! ```text
 //! agent  -> leader   Register(description, key for secrets)
@@ -49,7 +50,7 @@ use crate::route_keys::SentRouteKeys;
 use crate::stops::{self, Confirmations, HeldStops};
 use crate::traces;
 use crate::wireguard_keys;
-use crate::writer::{Written, unwritten};
+use crate::writer::{Written, write_failure};
 
 /// Minimum average interval between the descriptions of a node, because each is written to every
 /// manager's log.
@@ -66,16 +67,19 @@ pub(crate) struct Session {
     outgoing: mpsc::Sender<Result<Outgoing, Status>>,
     assignments: Assignments,
     endpoints: SentEndpoints,
+    /// The secrets and configs that were sent.
     contents: Contents,
-    checks: Checks,
+    network_checks: Checks,
+    /// Stops of this node's tasks, held back until other nodes no longer send clients to them.
     stops: HeldStops,
+    /// Stops that wait until this node confirms that it has applied its endpoint table.
     confirmations: Confirmations,
     sent_notice: SentNotice,
     route_keys: SentRouteKeys,
-    measured: MeasuredTasks,
+    measured_tasks: MeasuredTasks,
     /// The sequence number of the statuses that are being stored, and the result of the write.
     batch: Option<(u64, Written)>,
-    /// Attaches the latest local containers.
+    /// Connects the node's latest list of local containers to networks of the swarm.
     attaching: JoinSet<()>,
     /// The events that are being stored, with the number of their message.
     events: Option<PendingEvents>,
@@ -87,10 +91,10 @@ pub(crate) struct Session {
 
 /// Reason for the end of a session.
 enum End {
-    /// The agent stops, possibly permanently.
+    /// The daemon of the node stops; with `leaving`, the node also leaves the swarm.
     Disconnected { leaving: bool },
-    /// The connection is lost.
-    Gone,
+    /// The stream has ended without a `Disconnect` message.
+    ConnectionLost,
     /// The dispatcher ended the session.
     Closed(Status),
 }
@@ -123,11 +127,11 @@ impl Session {
             assignments,
             endpoints: SentEndpoints::default(),
             contents: Contents::new(node, seal_key, fetches),
-            checks: Checks::default(),
+            network_checks: Checks::default(),
             stops: HeldStops::default(),
             confirmations: Confirmations::default(),
             sent_notice,
-            measured: MeasuredTasks::default(),
+            measured_tasks: MeasuredTasks::default(),
             route_keys: SentRouteKeys::default(),
             batch: None,
             attaching: JoinSet::new(),
@@ -157,16 +161,16 @@ impl Session {
                     drop(remove_unlisted_tasks(&self.leadership, self.node, &[]).await);
                     self.leadership.liveness().left(self.node, self.key, now);
                 } else {
-                    self.leadership.liveness().disconnected(self.node, self.key, now, limits);
+                    self.leadership.liveness().daemon_stopped(self.node, self.key, now, limits);
                 }
             }
-            End::Gone => {
+            End::ConnectionLost => {
                 tracing::info!(node = %self.node, "connection to node lost");
-                self.leadership.liveness().broken(self.node, self.key, now, limits);
+                self.leadership.liveness().connection_lost(self.node, self.key, now, limits);
             }
             End::Closed(status) => {
                 tracing::info!(node = %self.node, reason = status.message(), "session ended");
-                self.leadership.liveness().broken(self.node, self.key, now, limits);
+                self.leadership.liveness().connection_lost(self.node, self.key, now, limits);
                 // If the queue is full, the agent gets no reason and only sees the stream end.
                 drop(self.outgoing.try_send(Err(status)));
             }
@@ -188,14 +192,14 @@ impl Session {
             let result = tokio::select! {
                 message = incoming.message() => match message {
                     Ok(Some(message)) => self.handle_message(message).await,
-                    Ok(None) | Err(_) => Err(End::Gone),
+                    Ok(None) | Err(_) => Err(End::ConnectionLost),
                 },
                 dirty = mailbox.next() => self.send_changes(dirty).await,
                 released = self.stops.released() => {
                     self.send_changes(Dirty { released, ..Dirty::default() }).await
                 }
-                () = self.checks.due() => self.continue_check().await,
-                ack = stored(&mut self.batch) => self.acknowledge(ack).await,
+                () = self.network_checks.due() => self.continue_check().await,
+                ack = stored(&mut self.batch) => self.acknowledge_statuses(ack).await,
                 ack = node_events::stored(&mut self.events) => self.acknowledge_events(ack).await,
             };
             if let Err(end) = result {
@@ -208,10 +212,10 @@ impl Session {
         let started = wire::SessionStarted {
             session_id: session_id(&mut self.leadership.system.random()),
             heartbeat_period: nanos(self.leadership.limits().heartbeat_period),
+            // Zero if the cluster was never recovered from a backup or a loss of quorum.
             recovered_at: {
                 let state = self.leadership.store.state();
-                let cluster = state.cluster();
-                cluster.map_or(0, |cluster| cluster.access.recovered_at.0)
+                state.cluster().map_or(0, |cluster| cluster.access.recovered_at.0)
             },
         };
         self.send(manager_message::Message::Started(started)).await?;
@@ -220,14 +224,14 @@ impl Session {
 
     async fn continue_check(&mut self) -> Result<(), End> {
         let state = self.leadership.store.state();
-        let next = match self.checks.evaluate(&self.endpoints, &state, self.node) {
+        let next = match self.network_checks.evaluate(&self.endpoints, &state, self.node) {
             Next::SendMissed(missed) => {
                 let texts = missed.texts();
                 tracing::error!(node = %self.node, ?texts, "node missed network updates, resending");
                 let mut dirty = Dirty::default();
                 missed.mark(&mut dirty.endpoints);
                 self.send_changes(dirty).await?;
-                self.checks.start_check(missed, &self.endpoints)
+                self.network_checks.start_check(missed, &self.endpoints)
             }
             next => next,
         };
@@ -242,7 +246,8 @@ impl Session {
     }
 
     async fn handle_check_response(&mut self, response: wire::NetworksChecked) -> Result<(), End> {
-        if self.checks.on_response(response, self.leadership.system.now()) {
+        let records_match = self.network_checks.on_response(response, self.leadership.system.now());
+        if records_match {
             return Ok(());
         }
         tracing::error!(node = %self.node, "node network records do not match, resending all records");
@@ -263,16 +268,14 @@ impl Session {
             self.send(manager_message::Message::ContainerPermission(permission)).await?;
         }
         if dirty.check {
-            self.checks.wait_for(self.mailbox.take_checks());
+            self.network_checks.wait_for(self.mailbox.take_checks());
         }
         let state = self.leadership.store.state();
         let plan = self.leadership.copy_plan();
-        if (dirty.node || dirty.all)
-            && let Some(notice) = self.sent_notice.update(&state, self.node, plan.of(self.node))
-        {
-            self.send(manager_message::Message::Node(notice)).await?;
-        }
-        if dirty.node || dirty.all {
+        if dirty.notice || dirty.all {
+            if let Some(notice) = self.sent_notice.update(&state, self.node, plan.of(self.node)) {
+                self.send(manager_message::Message::Node(notice)).await?;
+            }
             for keys in self.route_keys.update(&state, self.node, self.contents.seal_key()) {
                 self.send(manager_message::Message::RouteKeys(keys)).await?;
             }
@@ -293,7 +296,7 @@ impl Session {
             self.send(Outgoing { message, endpoints }).await?;
         }
         let changed = (!dirty.all).then_some(&dirty.tasks);
-        if let Some(request) = self.measured.update(&state, self.node, changed) {
+        if let Some(request) = self.measured_tasks.update(&state, self.node, changed) {
             self.send(manager_message::Message::Measure(request)).await?;
         }
         self.confirmations.add(dirty.holds, Instant::now());
@@ -315,7 +318,9 @@ impl Session {
                 Some((sent, current)) if stops::must_wait(sent, current) => {
                     stopping.push(current.as_ref())
                 }
-                Some(_) | None => tasks.extend([*id]),
+                Some(_) | None => {
+                    tasks.insert(*id);
+                }
             }
         }
         if !stopping.is_empty() {
@@ -325,8 +330,8 @@ impl Session {
         tasks
     }
 
-    /// Holds back recent stops that must wait for absent nodes. Returns these tasks as they were
-    /// before the stop, for the complete set.
+    /// Holds back recent stops that must wait for nodes that have just lost their session. Returns
+    /// these tasks as they were before the stop, for the complete set.
     fn hold_recent_stops(&mut self, state: &State) -> Vec<Task> {
         let absences = self.leadership.absences.clone();
         let now = self.leadership.system.now();
@@ -358,14 +363,14 @@ impl Session {
             // The state must be read after the networks are set: earlier commits on a new network
             // have set no marks in this session.
             let state = self.leadership.store.state();
-            let shared = &mut self.leadership.records();
+            let shared = &mut self.leadership.endpoint_records();
             if is_complete {
                 return self.endpoints.complete(&state, self.node, own_networks, shared);
             }
             return self.endpoints.incremental(&state, self.node, own_networks, dirty, shared);
         }
         let own_networks = self.endpoints.own_networks().clone();
-        let shared = &mut self.leadership.records();
+        let shared = &mut self.leadership.endpoint_records();
         self.endpoints.incremental(earlier_state, self.node, own_networks, dirty, shared)
     }
 
@@ -415,7 +420,7 @@ impl Session {
             }
             Some(agent_message::Message::Load(report)) => {
                 let now = self.leadership.system.now();
-                self.leadership.loads.add(&report, &self.measured, now);
+                self.leadership.loads.add(&report, &self.measured_tasks, now);
                 Ok(())
             }
             Some(agent_message::Message::Requests(reports)) => {
@@ -426,7 +431,7 @@ impl Session {
             Some(agent_message::Message::Register(_)) => {
                 Err(Status::invalid_argument("the session is already registered").into())
             }
-            // A message of a newer release.
+            // A message of a newer daemon.
             None => Ok(()),
         }
     }
@@ -468,7 +473,7 @@ impl Session {
             reports::check(&self.leadership.store.state(), self.node, batch.reports)?;
         self.count_foreign(foreign);
         if actions.is_empty() {
-            return self.acknowledge(Ok(batch.sequence)).await;
+            return self.acknowledge_statuses(Ok(batch.sequence)).await;
         }
         self.batch = Some((batch.sequence, self.leadership.writer.write(actions).await));
         Ok(())
@@ -488,7 +493,7 @@ impl Session {
         }
     }
 
-    async fn acknowledge(&mut self, ack: Result<u64, Status>) -> Result<(), End> {
+    async fn acknowledge_statuses(&mut self, ack: Result<u64, Status>) -> Result<(), End> {
         let sequence = ack?;
         self.send(manager_message::Message::Ack(wire::StatusAck { sequence })).await
     }
@@ -533,7 +538,7 @@ impl Session {
     /// node with a stuck connection expires.
     async fn send(&self, message: impl Into<Outgoing>) -> Result<(), End> {
         let message = message.into();
-        self.outgoing.send(Ok(message)).await.map_err(|_| End::Gone)
+        self.outgoing.send(Ok(message)).await.map_err(|_| End::ConnectionLost)
     }
 }
 
@@ -547,7 +552,7 @@ async fn stored(batch: &mut Option<(u64, Written)>) -> Result<u64, Status> {
     *batch = None;
     match result {
         Ok(Ok(())) => Ok(sequence),
-        Ok(Err(error)) => Err(unwritten(error)),
+        Ok(Err(error)) => Err(write_failure(error)),
         Err(_) => Err(Status::unavailable("the manager lost leadership")),
     }
 }

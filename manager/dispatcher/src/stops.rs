@@ -3,7 +3,8 @@
 //!
 //! The session of the task puts a [`Hold`] into the mailbox of each session on the task's networks.
 //! These drop their hold when their node has confirmed the new endpoint table. The stop is sent
-//! when all holds are dropped and no absent node is awaited, or after [`CONFIRMATION_TIMEOUT`].
+//! when all holds are dropped and no node that has just lost its session (an *absent* node) is
+//! expected back, or after [`CONFIRMATION_TIMEOUT`].
 //!
 //! ```text
 //! commit          web.1 on n1 gets the desired state shutdown
@@ -58,8 +59,8 @@ pub(crate) fn before_recent_stop(task: &Task, absences: &Absences, now: Timestam
         return None;
     }
     let before = Task { desired_state: TaskState::Running, ..task.clone() };
-    (must_wait(&before, task) && absences.delay_stops_on(&networks_of(task).collect()))
-        .then_some(before)
+    let is_held = must_wait(&before, task) && absences.delay_stops_on(&networks_of(task).collect());
+    is_held.then_some(before)
 }
 
 fn networks_of(task: &Task) -> impl Iterator<Item = NetworkId> {
@@ -90,7 +91,7 @@ impl HeldStops {
         for task in &stopping {
             let attachments = task.attachments.iter();
             for mailbox in attachments.flat_map(|attachment| audiences.of(attachment.network)) {
-                // The commit may not have marked the task in this mailbox yet. Marking it here
+                // That session may not have been notified of the task's change yet. Doing it here
                 // ensures that the node receives the new endpoint before it confirms.
                 mailbox.mark(|dirty| {
                     dirty.endpoints.tasks.insert(task.id);
@@ -107,6 +108,7 @@ impl HeldStops {
                 released.cancelled().await;
                 absences.wait(&networks).await;
             };
+            // The tasks are also released if the time limit is reached.
             let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, removed).await;
             tasks
         });
@@ -126,8 +128,9 @@ impl HeldStops {
 /// confirmation is outstanding; later holds are queued for the next.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
-    /// Set by the first confirmation. Agents of earlier releases never confirm, and delay no stop.
+    /// Set by the first confirmation. Older daemons never confirm, and delay no stop.
     is_supported: bool,
+    /// The time of the outstanding request, and the holds that its confirmation drops.
     requested: Option<(Instant, Vec<Hold>)>,
     queued: Vec<Hold>,
 }
@@ -136,8 +139,8 @@ impl Confirmations {
     /// Queues holds whose endpoint changes were sent. While a confirmation of the node is overdue,
     /// new holds are dropped, so that it delays no further stops.
     pub(crate) fn add(&mut self, holds: Vec<Hold>, now: Instant) {
-        let mut requested = self.requested.iter();
-        let is_late = requested.any(|(since, _)| now >= *since + CONFIRMATION_TIMEOUT);
+        let requested = self.requested.as_ref();
+        let is_late = requested.is_some_and(|(since, _)| now >= *since + CONFIRMATION_TIMEOUT);
         if self.is_supported && !is_late {
             self.queued.extend(holds);
         }

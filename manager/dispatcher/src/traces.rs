@@ -1,4 +1,4 @@
-//! Traces of assignments: nodes continue them when they prepare and start the tasks.
+//! OpenTelemetry traces of assignments: nodes continue them when they prepare and start the tasks.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use store::State;
 use trace::Span;
 use types::{Task, TaskState, Timestamp};
 
-/// Records a span for each new task in the set. Returns the encoded span contexts by task ID, which
-/// the node uses as the parents of its own spans.
+/// Records a span for each new task in the set. Returns the encoded positions (span contexts) by
+/// task ID, which the node uses as the parents of its own spans.
 pub(crate) fn record(
     set: &Assignments,
     state: &State,

@@ -6,7 +6,7 @@ use store::State;
 use types::NodeId;
 use types::node::NodeDescription;
 
-/// Maximum number of keys per node. A rotation needs several: the current, previous and next key.
+/// Maximum number of keys per node. A rotation needs at least the current, previous and next key.
 const KEYS_MAX: usize = 4;
 
 /// Removes keys that belong to other nodes, because peers would attribute their packets to this
@@ -16,6 +16,7 @@ pub(crate) fn keep_own(description: &mut NodeDescription, node: NodeId, state: &
         .node(node)
         .and_then(|node| node.description.as_ref())
         .map_or(&[][..], |description| &description.network.wireguard_keys);
+    // The stored keys were already checked.
     if description.network.wireguard_keys == stored {
         return 0;
     }
@@ -50,6 +51,7 @@ mod tests {
             (vec![key(4), key(5)], vec![key(4), key(5)]),
             (vec![key(4), key(2)], vec![key(4)]),
             (vec![key(3), key(1)], vec![]),
+            // Only the first `KEYS_MAX` keys are kept.
             ((4..14).map(key).collect(), (4..8).map(key).collect()),
         ] {
             let mut keys = reported.clone();

@@ -31,7 +31,7 @@ pub(crate) struct Writer {
 
 pub(crate) struct Queue(mpsc::Receiver<Write>);
 
-/// Result of a write.
+/// Receives the result of a write.
 pub(crate) type Written = oneshot::Receiver<Result<(), ProposeError>>;
 
 impl Writer {
@@ -55,7 +55,8 @@ impl Writer {
     /// Queues actions and waits for their commit. Without actions, this still confirms that the
     /// store contains everything that was committed before the call.
     pub(crate) async fn commit(&self, actions: Vec<Action>) -> Result<(), ProposeError> {
-        self.write(actions).await.await.unwrap_or(Err(ProposeError::Shutdown))
+        let written = self.write(actions).await;
+        written.await.unwrap_or(Err(ProposeError::Shutdown))
     }
 }
 
@@ -90,7 +91,7 @@ impl Queue {
 }
 
 /// Status for an agent whose report could not be stored: it registers again.
-pub(crate) fn unwritten(error: ProposeError) -> Status {
+pub(crate) fn write_failure(error: ProposeError) -> Status {
     Status::unavailable(error.to_string())
 }
 
@@ -113,7 +114,7 @@ async fn propose(proposer: &dyn Propose, actions: Vec<Action>) -> Result<(), Pro
     Ok(())
 }
 
-/// How many of the actions of a transaction this action counts for.
+/// How much this action counts toward [`TRANSACTION_ACTIONS_MAX`].
 fn weight(action: &Action) -> usize {
     match action {
         Action::NodeStatus { description: Some(_), .. } => DESCRIPTION_WEIGHT,

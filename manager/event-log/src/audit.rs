@@ -7,8 +7,8 @@ use types::{Author, Event, EventKind, Timestamp};
 
 use crate::changes::action;
 
-/// Maximum number of fields in an event.
-const FIELDS_MAX: usize = 20;
+/// Maximum number of fields or volumes that one attribute of an event lists.
+const LISTED_MAX: usize = 20;
 
 /// The audit event of a change that a user has requested. It contains names of fields, but no
 /// values: an environment variable can be a password.
@@ -44,7 +44,7 @@ fn abandoned_volumes(change: &Change) -> Vec<String> {
     };
     let given_up = old.lost_volumes.iter().filter(|lost| !new.lost_volumes.contains(lost));
     let names = given_up.map(|lost| format!("{}:{}", lost.hostname, lost.name));
-    names.take(FIELDS_MAX).collect()
+    names.take(LISTED_MAX).collect()
 }
 
 /// The volumes whose move a change starts, as `VOLUME:TARGET`.
@@ -53,10 +53,11 @@ fn moved_volumes(change: &Change) -> Vec<String> {
     else {
         return vec![];
     };
+    // A new move is appended to the list.
     let started = new.volume_moves.iter().skip(old.volume_moves.len());
     let names = started
         .flat_map(|moving| moving.volumes.iter().map(move |name| format!("{name}:{}", moving.to)));
-    names.take(FIELDS_MAX).collect()
+    names.take(LISTED_MAX).collect()
 }
 
 fn name(object: &Object) -> String {
@@ -93,7 +94,7 @@ fn spec(object: &Object) -> Value {
 fn changed_fields(old: &Value, new: &Value) -> Vec<String> {
     let mut fields = vec![];
     collect_differences("", old, new, &mut fields);
-    fields.truncate(FIELDS_MAX);
+    fields.truncate(LISTED_MAX);
     fields
 }
 
@@ -111,10 +112,9 @@ fn collect_differences(path: &str, old: &Value, new: &Value, fields: &mut Vec<St
             "" => name.clone(),
             path => format!("{path}.{name}"),
         };
-        let value = |object: &serde_json::Map<String, Value>| object.get(name).cloned();
-        let old = value(old);
-        let new = value(new);
-        collect_differences(&path, &old.unwrap_or_default(), &new.unwrap_or_default(), fields);
+        let old_value = old.get(name).unwrap_or(&Value::Null);
+        let new_value = new.get(name).unwrap_or(&Value::Null);
+        collect_differences(&path, old_value, new_value, fields);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Events of cluster objects, with the attributes of Docker.
+//! Events of cluster objects, with Docker's attributes. `Event::with` omits an empty value.
 
 use serde::Serialize;
 use store::{Change, Object, State};
@@ -9,24 +9,25 @@ use types::{Certificate, Event, EventKind, Node, Service, Task, TaskState, Times
 pub(crate) fn event(change: &Change, state: &State, now: Timestamp) -> Option<Event> {
     let id = change.object().id();
     let action = action(change);
+    let is_update = change.old.is_some() && change.new.is_some();
     let new_event = |kind, name: &str| {
         let event = Event::of_cluster(now, kind, action, id.text());
         event.with("name", name)
     };
     match (&change.old, change.object()) {
-        (Some(Object::Service(old)), Object::Service(service)) if action == "update" => {
+        (Some(Object::Service(old)), Object::Service(service)) if is_update => {
             let event = new_event(EventKind::Service, &service.spec.name);
             service_update(event, old, service)
         }
         (_, Object::Service(service)) => Some(new_event(EventKind::Service, &service.spec.name)),
-        (Some(Object::Node(old)), Object::Node(node)) if action == "update" => {
+        (Some(Object::Node(old)), Object::Node(node)) if is_update => {
             node_update(new_event(EventKind::Node, &node.hostname()), old, node)
         }
         (_, Object::Node(node)) => Some(new_event(EventKind::Node, &node.hostname())),
         (_, Object::Secret(secret)) => Some(new_event(EventKind::Secret, &secret.spec.name)),
         (_, Object::Config(config)) => Some(new_event(EventKind::Config, &config.spec.name)),
         (_, Object::Network(network)) => Some(new_event(EventKind::Network, &network.spec.name)),
-        (Some(Object::Task(old)), Object::Task(task)) if action == "update" => {
+        (Some(Object::Task(old)), Object::Task(task)) if is_update => {
             task_update(new_event(EventKind::Task, &task.name()), old, task, state)
         }
         (old, Object::Certificate(_)) => certificate_update(
@@ -49,7 +50,7 @@ pub(crate) fn action(change: &Change) -> &'static str {
 }
 
 fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
-    let state = |service: &Service| {
+    let update_state = |service: &Service| {
         let status = service.update_status.as_ref();
         status.map(|status| docker_name(&status.state)).unwrap_or_default()
     };
@@ -59,21 +60,22 @@ fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
     };
     let image = |service: &Service| service.spec.task.container.image.to_string();
     let changes = [
-        ("updatestate", state(old), state(new)),
+        ("updatestate", update_state(old), update_state(new)),
         ("replicas", replicas(old), replicas(new)),
         ("image", image(old), image(new)),
     ];
-    let old_attributes = release_attributes(old);
-    let new_attributes = release_attributes(new);
-    let is_visible =
-        old.spec != new.spec || state(old) != state(new) || old_attributes != new_attributes;
+    let old_attributes = progress_attributes(old);
+    let new_attributes = progress_attributes(new);
+    let is_visible = old.spec != new.spec
+        || update_state(old) != update_state(new)
+        || old_attributes != new_attributes;
     let event =
         new_attributes.into_iter().fold(event, |event, (name, value)| event.with(name, value));
     is_visible.then(|| with_changes(event, changes))
 }
 
-/// The state of a service's trial, autoscaling and rebalancing, as far as it has them.
-fn release_attributes(service: &Service) -> Vec<(&'static str, String)> {
+/// The state of a service's trial, autoscaling and rebalancing, as attributes of an event.
+fn progress_attributes(service: &Service) -> Vec<(&'static str, String)> {
     let mut attributes = vec![];
     if let Some(trial) = service.trial {
         attributes.push(("trial.state", docker_name(&trial.state)));
@@ -111,13 +113,14 @@ fn certificate_update(
     // That change gets no event, because an event without an error would look like a new
     // certificate.
     let is_retry = new.failures.count > 0 && new.failures.error.is_empty();
-    (!is_retry && old.map(visible).unwrap_or_default() != visible(new)).then(|| {
-        Event::of_cluster(now, EventKind::Service, "certificate", service.id)
-            .with("name", &service.spec.name)
-            .with("host", &new.host)
-            .with("expires", expiry(new).unwrap_or_default())
-            .with("error", &new.failures.error)
-    })
+    if is_retry || old.map(visible).unwrap_or_default() == visible(new) {
+        return None;
+    }
+    let event = Event::of_cluster(now, EventKind::Service, "certificate", service.id)
+        .with("name", &service.spec.name)
+        .with("host", &new.host)
+        .with("expires", expiry(new).unwrap_or_default());
+    Some(event.with("error", &new.failures.error))
 }
 
 fn node_update(event: Event, old: &Node, new: &Node) -> Option<Event> {
@@ -182,6 +185,7 @@ mod tests {
         Change { old: Some(old.into()), new: Some(new.into()) }
     }
 
+    /// The text of the event for a change; empty if there is no event.
     fn described(change: &Change) -> String {
         let event = event(change, &State::default(), Timestamp(1));
         event.map_or_else(String::new, |event| event.to_string())
@@ -200,9 +204,9 @@ mod tests {
         };
         let service = |spec| Service::new(ServiceId::from_number(1), spec);
         let old = service(spec(1, "nginx:1"));
-        let mut moved = old.clone();
-        moved.endpoint.virtual_ips.clear();
-        assert_eq!(described(&change(old.clone(), moved)), "", "internal changes are hidden");
+        let mut touched = old.clone();
+        touched.meta.updated_at = Timestamp(2);
+        assert_eq!(described(&change(old.clone(), touched)), "", "internal changes are hidden");
         let mut new = service(spec(3, "nginx:2"));
         new.update_status =
             Some(UpdateStatus { state: UpdateState::RollbackStarted, ..UpdateStatus::default() });

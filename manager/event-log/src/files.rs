@@ -1,7 +1,8 @@
 //! Events on the disk of a manager, encrypted like its Raft log.
 //!
-//! Each file consists of blocks: the length in four bytes, and an encrypted `WatchResponse`. Audit
-//! events have their own files, so that busy containers do not displace them.
+//! Each file consists of blocks: the length in four bytes, and an encrypted list of events
+//! (`WatchResponse`). Audit events and ordinary events each have their own *series* of files, so
+//! that busy containers do not displace the audit log.
 
 use std::fs::File;
 use std::io;
@@ -19,7 +20,7 @@ use seal::{StoreKey, Zeroizing};
 use types::{Event, EventIndex, EventQuery, Timestamp};
 
 use crate::segments::Series;
-use crate::unwritten::{Unwritten, missed, missed_before, series_of};
+use crate::unwritten::{Unwritten, loss_reports, loss_reports_before, series_of};
 
 /// Version of the files.
 const FORMAT: u32 = 1;
@@ -75,7 +76,7 @@ struct State {
     /// The ordinary events and the audit log, in the order of [`series_of`].
     series: [Series; 2],
     /// Index of the last event on disk or in `unwritten`.
-    written: EventIndex,
+    last_appended: EventIndex,
     unwritten: Unwritten,
 }
 
@@ -95,34 +96,32 @@ impl Files {
         let open = |name, limit| Series::open(&dir, name, limit).map_err(failed_to("read", &dir));
         let mut series = [open(EVENTS, options.events)?, open(AUDIT, options.audit)?];
         let keys = Arc::new(store_keys(&options.keys));
-        let mut written = EventIndex::default();
+        let mut last_appended = EventIndex::default();
         for series in &mut series {
-            written = written.max(last_index(series, &keys).map_err(failed_to("repair", &dir))?);
+            let last = last_index(series, &keys).map_err(failed_to("repair", &dir))?;
+            last_appended = last_appended.max(last);
         }
-        let state = State { keys, series, written, unwritten: Unwritten::default() };
+        let state = State { keys, series, last_appended, unwritten: Unwritten::default() };
         Ok(Self { dir, state: Mutex::new(state) })
     }
 
-    /// Index of the last event that was appended.
-    pub(crate) fn written(&self) -> EventIndex {
-        self.state.lock().written
+    pub(crate) fn last_appended(&self) -> EventIndex {
+        self.state.lock().last_appended
     }
 
     /// Appends events. They remain in memory until [`Self::flush`] succeeds.
     pub(crate) fn append(&self, batch: Batch) {
         let mut state = self.state.lock();
-        let previous_end = state.written;
-        let loss_reports = batch
-            .events
-            .first()
-            .filter(|_| batch.missed > 0)
-            .map(|first| missed_before(first.index, first.time, TOO_SLOW))
-            .into_iter()
-            .flatten()
-            .map(recorded);
-        state.written =
+        let previous_end = state.last_appended;
+        let mut reports = vec![];
+        if let Some(first) = batch.events.first()
+            && batch.missed > 0
+        {
+            reports.extend(loss_reports_before(first.index, first.time, TOO_SLOW).map(recorded));
+        }
+        state.last_appended =
             batch.events.last().map_or(previous_end, |last| last.index.max(previous_end));
-        let events = loss_reports.chain(batch.events);
+        let events = reports.into_iter().chain(batch.events);
         state.unwritten.extend(events.filter(|event| event.index > previous_end));
     }
 
@@ -148,14 +147,14 @@ impl Files {
     /// Reads the next events after an index that match a query. Blocks.
     pub(crate) fn read(&self, after: EventIndex, query: &EventQuery) -> Chunk {
         let state = self.state.lock();
-        let mut reached = state.written.max(after);
+        let mut reached = state.last_appended.max(after);
         let mut files = vec![];
-        for (number, series) in state.series.iter().enumerate() {
+        for (series_index, series) in state.series.iter().enumerate() {
             if (series.name != AUDIT || query.with_audit)
                 && let Some((path, end)) = series.next_after(after)
             {
                 reached = end.map_or(reached, |end| reached.min(end));
-                files.push((path, number));
+                files.push((path, series_index));
             }
         }
         let keys = Arc::clone(&state.keys);
@@ -165,7 +164,7 @@ impl Files {
         let unwritten = state.unwritten.events().iter();
         let mut events: Vec<_> = unwritten.filter(|event| is_next(event)).cloned().collect();
         drop(state);
-        for (path, series) in files {
+        for (path, series_index) in files {
             if query.since.is_some_and(|since| ends_before(&path, since)) {
                 continue;
             }
@@ -175,8 +174,9 @@ impl Files {
                     return vec![];
                 }
                 tracing::warn!(path = %path.display(), %error, "failed to read stored events");
+                // The report of the damage gets a time that the query selects.
                 let time = query.since.or(query.until).unwrap_or_default();
-                vec![recorded(missed(reached, time, DAMAGED)[series].clone())]
+                vec![recorded(loss_reports(reached, time, DAMAGED)[series_index].clone())]
             });
             events.extend(found.into_iter().filter(|event| is_next(event)));
         }
@@ -225,13 +225,8 @@ impl State {
 
     /// Writes those of the first `count` unwritten events that belong to a series.
     fn write_block(&mut self, series: usize, count: usize) -> io::Result<()> {
-        let mut events = self
-            .unwritten
-            .events()
-            .iter()
-            .take(count)
-            .filter(|event| series_of(event) == series)
-            .peekable();
+        let next = self.unwritten.events().iter().take(count);
+        let mut events = next.filter(|event| series_of(event) == series).peekable();
         let Some(first) = events.peek().map(|event| event.index) else {
             return Ok(());
         };
@@ -314,16 +309,14 @@ fn read(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Arc<Recorded>>> {
     let mut all = vec![];
     for block in blocks(path, keys)? {
         let message = WatchResponse::decode(&block[..])?;
-        let events: Vec<Event> = message
-            .events
-            .iter()
-            .map(|event| decode_event(event))
-            .collect::<Result<_, _>>()
-            .map_err(io::Error::other)?;
-        // Earlier versions have only stored the number of lost events, of both series together.
-        if let Some(first) = events.first().filter(|_| message.missed > 0) {
-            let loss_reports = missed(first.index, first.time, NOT_STORED);
-            all.extend(loss_reports.map(|note| recorded(note.with("events", message.missed))));
+        let decoded = message.events.iter().map(|event| decode_event(event));
+        let events: Vec<Event> = decoded.collect::<Result<_, _>>().map_err(io::Error::other)?;
+        // Older daemons have only stored the number of lost events, of both series together.
+        if let Some(first) = events.first()
+            && message.missed > 0
+        {
+            let reports = loss_reports(first.index, first.time, NOT_STORED);
+            all.extend(reports.map(|report| recorded(report.with("events", message.missed))));
         }
         all.extend(events.into_iter().map(recorded));
     }

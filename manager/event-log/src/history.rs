@@ -1,4 +1,4 @@
-//! Reads old events from disk, until it reaches those that the journal still has in memory.
+//! Reads old events from disk, until it reaches those that the `Journal` still has in memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,8 @@ pub(crate) fn read(
         let query = query.clone();
         move |after| journal.follow_after(after).map(|reader| reader.matching(query.clone(), now))
     };
-    // The state is the index reached on disk, and `None` once the journal has taken over.
+    // Each step yields a stream: one chunk from disk, or at last all events from the journal. The
+    // state is the index reached on disk, and `None` after that last step.
     let history = futures::stream::unfold(Some(after), move |after| {
         let files = Arc::clone(&files);
         let follow_in_memory = follow_in_memory.clone();
@@ -36,15 +37,12 @@ pub(crate) fn read(
             if let Ok(events) = follow_in_memory(after) {
                 return Some((events.boxed(), None));
             }
-            let files_to_read = Arc::clone(&files);
-            let chunk = blocking(move || files_to_read.read(after, &query)).await;
+            let chunk = blocking(move || files.read(after, &query)).await;
             if chunk.reached == after {
                 tokio::time::sleep(WRITE_PAUSE).await;
             }
-            let batch = Some(chunk.batch);
-            let batch = batch.filter(|batch| !batch.events.is_empty());
-            let batch = futures::stream::iter(batch);
-            Some((batch.boxed(), Some(chunk.reached)))
+            let batch = if chunk.batch.events.is_empty() { None } else { Some(chunk.batch) };
+            Some((futures::stream::iter(batch).boxed(), Some(chunk.reached)))
         }
     });
     history.flatten()

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use types::{Event, EventIndex, EventQuery, NodeId, Timestamp, Version};
 
 use crate::files::{DiskOptions, Files};
-use crate::unwritten::missed_before;
+use crate::unwritten::loss_reports_before;
 use crate::{audit, changes, history};
 
 /// Pause between two writes to disk. Events that a crash prevents from being written are recorded
@@ -34,17 +34,19 @@ pub struct Entry<'a> {
     /// State after the entry.
     pub state: &'a State,
     pub changes: &'a [Change],
+    /// The events that the entry carries, and the user who has requested its changes.
     pub record: EventRecord,
 }
 
 /// The events of the cluster. Clones share them.
 #[derive(Clone)]
 pub struct EventLog {
+    /// The recent events, in memory.
     journal: Journal,
     /// `None` in simulations.
     files: Option<Arc<Files>>,
-    /// The last event of each node, with the index that the node has given it.
-    nodes: Arc<Mutex<BTreeMap<NodeId, EventIndex>>>,
+    /// The index that each node has given its last recorded event.
+    last_of_nodes: Arc<Mutex<BTreeMap<NodeId, EventIndex>>>,
     /// Whether entries are missing before the next one.
     has_gap: Arc<AtomicBool>,
     /// Canceled when the manager stops, so that readers end and continue on another manager.
@@ -59,17 +61,17 @@ impl Default for EventLog {
 
 impl EventLog {
     fn new(files: Option<Files>) -> Self {
-        let last = files.as_ref().map(Files::written);
+        let last = files.as_ref().map(Files::last_appended);
         Self {
             journal: Journal::after(last.unwrap_or_default()),
             files: files.map(Arc::new),
-            nodes: Arc::default(),
+            last_of_nodes: Arc::default(),
             has_gap: Arc::default(),
             end: CancellationToken::new(),
         }
     }
 
-    /// Opens the events of an earlier process. Blocks.
+    /// Opens the directory, with the events that earlier processes have stored. Blocks.
     pub fn open(options: DiskOptions) -> Result<Self, FileError> {
         Files::open(options).map(|files| Self::new(Some(files)))
     }
@@ -86,7 +88,7 @@ impl EventLog {
         }
         for event in entry.record.events {
             if let Some(node) = event.node {
-                self.nodes.lock().insert(node, event.index);
+                self.last_of_nodes.lock().insert(node, event.index);
             }
             events.push(event);
         }
@@ -96,7 +98,7 @@ impl EventLog {
         });
         if self.has_gap.swap(false, Ordering::Relaxed) {
             let first = EventIndex { entry: entry.version.index, number: 0 };
-            self.journal.record(missed_before(first, now, SKIPPED));
+            self.journal.record(loss_reports_before(first, now, SKIPPED));
         }
         self.journal.record(events);
     }
@@ -110,9 +112,9 @@ impl EventLog {
     /// Removes the events that were already recorded: a node repeats those for which the previous
     /// leader has sent no confirmation.
     pub fn retain_new(&self, node: NodeId, events: &mut Vec<Event>) {
-        let last = self.nodes.lock().get(&node).copied().unwrap_or_default();
-        // Indexes are only compared within one run of the daemon, which `entry` identifies: after a
-        // restart, the clock of the node may have been set back.
+        let last = self.last_of_nodes.lock().get(&node).copied().unwrap_or_default();
+        // In an index from a node, `entry` is the start time of its daemon. Indexes of different
+        // runs are not compared, because the node's clock may have been set back in between.
         events.retain(|event| event.index.entry != last.entry || event.index > last);
     }
 

@@ -1,5 +1,5 @@
-//! A series of files, for either the ordinary events or the audit log. The oldest files are deleted
-//! when the series exceeds its size or age limit.
+//! A series of files (*segments*), for either the ordinary events or the audit log. The oldest
+//! files are deleted when the series exceeds its size or age limit.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -15,7 +15,7 @@ use crate::Limit;
 /// A new file begins when the last one has reached the size limit divided by this number.
 const SEGMENTS: u32 = 16;
 
-/// The files `NAME-NUMBER-INDEX`, each with the index of its first event.
+/// The files `NAME-NUMBER-INDEX`, where `INDEX` is that of the first event in the file.
 pub(crate) struct Series {
     pub(crate) name: &'static str,
     dir: PathBuf,
@@ -61,8 +61,8 @@ impl Series {
         segments.map(|(number, segment)| self.path(*number, segment.first)).collect()
     }
 
-    /// The file that contains the next event after this one, and the last index that it can
-    /// contain, unless it is the last file.
+    /// The file with the first event after `after`, and the highest index that it can contain. That
+    /// index is `None` for the last file, which still grows.
     pub(crate) fn next_after(&self, after: EventIndex) -> Option<(PathBuf, Option<EventIndex>)> {
         let ends =
             self.segments.values().skip(1).map(|next| Some(next.first.previous())).chain([None]);
@@ -84,7 +84,7 @@ impl Series {
         let (mut number, segment) =
             last.map_or((0, None), |(number, segment)| (*number, Some(*segment)));
         let needs_new_file = segment.is_none_or(|segment| {
-            let is_missing = || self.age(&self.path(number, segment.first)).is_none();
+            let is_missing = || age(&self.path(number, segment.first)).is_none();
             segment.bytes >= self.limit.bytes / u64::from(SEGMENTS) || is_missing()
         });
         let file = match &mut self.current {
@@ -144,7 +144,9 @@ impl Series {
 
     /// Writes everything to disk.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
-        if let Some(file) = self.current.as_ref().filter(|_| self.is_dirty) {
+        if let Some(file) = &self.current
+            && self.is_dirty
+        {
             file.sync_data()?;
         }
         self.is_dirty = false;
@@ -160,8 +162,8 @@ impl Series {
                 return Ok(());
             };
             let path = self.path(number, segment.first);
-            let is_old = self.age(&path).is_none_or(|age| age > self.limit.age);
-            if self.segments.len() == 1 || total <= self.limit.bytes && !is_old {
+            let is_old = age(&path).is_none_or(|age| age > self.limit.age);
+            if self.segments.len() == 1 || (total <= self.limit.bytes && !is_old) {
                 return Ok(());
             }
             match std::fs::remove_file(&path) {
@@ -171,11 +173,11 @@ impl Series {
             self.segments.remove(&number);
         }
     }
+}
 
-    /// Time since the last event in a file. `None` if there is no such file.
-    fn age(&self, path: &Path) -> Option<Duration> {
-        let modified = std::fs::metadata(path).and_then(|file| file.modified());
-        // If the clock was set back, the file counts as new.
-        Some(modified.ok()?.elapsed().unwrap_or_default())
-    }
+/// Time since the last event in a file. `None` if there is no such file.
+fn age(path: &Path) -> Option<Duration> {
+    let modified = std::fs::metadata(path).and_then(|file| file.modified());
+    // If the clock was set back, the file counts as new.
+    Some(modified.ok()?.elapsed().unwrap_or_default())
 }

@@ -74,6 +74,7 @@ async fn read(log: &EventLog, after: &str, audit: Audit) -> (Vec<EventIndex>, u6
     (events, missed)
 }
 
+/// The indexes with these numbers in these entries. `0..1` is only the image event of each entry.
 fn indexes(entries: std::ops::Range<u64>, numbers: std::ops::Range<u32>) -> Vec<EventIndex> {
     let numbers = |entry| numbers.clone().map(move |number| EventIndex { entry, number });
     entries.flat_map(numbers).collect()
@@ -100,13 +101,11 @@ async fn events_survive_restarts_and_key_rotations() {
     let files = std::fs::read_dir(dir.path().join("events")).unwrap();
     for file in files {
         let content = std::fs::read(file.unwrap().path()).unwrap();
-        assert!(!content.windows(5).any(|text| text == b"image"), "readable");
+        assert!(!content.windows(5).any(|text| text == b"image"), "the files are encrypted");
     }
-    let wrong = EventLog::open(options(dir.path(), &[1])).unwrap();
-    assert!(
-        read(&wrong, "0.0", Audit::Included).await.1 > 0,
-        "the reader learns that events are missing"
-    );
+    let with_old_key = EventLog::open(options(dir.path(), &[1])).unwrap();
+    let (_, loss_reports) = read(&with_old_key, "0.0", Audit::Included).await;
+    assert!(loss_reports > 0, "the reader learns that events are missing");
 }
 
 #[tokio::test]
@@ -117,6 +116,7 @@ async fn incomplete_writes_of_a_crash_are_skipped() {
     write(&log).await;
     for file in std::fs::read_dir(dir.path().join("events")).unwrap() {
         let path = file.unwrap().path();
+        // This file only contains the version of the format.
         if path.ends_with("format") {
             continue;
         }
@@ -134,7 +134,7 @@ async fn incomplete_writes_of_a_crash_are_skipped() {
 
 #[tokio::test]
 async fn zeros_of_a_power_loss_only_end_a_file() {
-    // The zeros follow the last block, or begin inside of it.
+    // The zeros follow the last block, or begin inside of it, so that entry 2 is lost.
     for (zeroed_bytes, end_entry) in [(0, 3), (20, 2)] {
         let dir = tempfile::tempdir().unwrap();
         let log = EventLog::open(options(dir.path(), &[1])).unwrap();
@@ -185,7 +185,7 @@ async fn old_events_are_deleted_but_not_the_audit_log() {
     let (audit, others): (Vec<_>, Vec<_>) =
         events.partition(|event| event.kind == EventKind::Audit);
     assert_eq!(audit.len(), 199);
-    assert!((10..150).contains(&others.len()), "{}", others.len());
+    assert!((10..150).contains(&others.len()), "only some are kept: {}", others.len());
 }
 
 /// Makes the creation of a file of events fail, with a directory of its name. Returns that path.
@@ -197,6 +197,7 @@ fn obstruct(dir: &Path, name: &str) -> std::path::PathBuf {
 
 #[tokio::test]
 async fn failed_writes_are_repeated_also_after_a_restart() {
+    // The first file of each kind; a name ends with the index of its first event.
     let files = ["audit-00000000-1.1", "events-00000000-1.0"];
     for (file, is_restarted) in files.into_iter().flat_map(|file| [(file, false), (file, true)]) {
         let dir = tempfile::tempdir().unwrap();
@@ -207,7 +208,7 @@ async fn failed_writes_are_repeated_also_after_a_restart() {
         write(&log).await;
         std::fs::remove_dir(obstacle).unwrap();
         if is_restarted {
-            // Earlier versions leave empty files on a full disk.
+            // Older daemons leave empty files on a full disk.
             std::fs::write(dir.path().join("events/audit-00000000-3.1"), "").unwrap();
             log = open();
         }
@@ -246,6 +247,7 @@ async fn entries_that_a_snapshot_replaces_are_reported() {
     record(&log, 1..2);
     log.skip();
     record(&log, 9..11);
+    // There is one report of the gap among the ordinary events, and one in the audit log.
     assert_eq!(read(&log, "1.1", Audit::Included).await, (indexes(9..11, 0..2), 2));
 }
 

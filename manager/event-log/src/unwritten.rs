@@ -6,9 +6,13 @@ use std::sync::Arc;
 use events::Recorded;
 use types::{Event, EventIndex, EventKind, Timestamp};
 
-/// Approximate maximum size of the waiting events, for each series (see [`series_of`]).
+/// Ordinary events and the audit log each have a series of files. These are their array indexes.
+const ORDINARY_SERIES: usize = 0;
+const AUDIT_SERIES: usize = 1;
+/// Approximate maximum size of the waiting events, for each series.
 const BYTES_MAX: usize = 4 << 20;
 
+/// The action of a loss report, and its cause if the waiting events exceed their limit.
 const MISSED: &str = "missed";
 const DISK_FAILED: &str = "this manager could not write them to its disk";
 
@@ -45,18 +49,18 @@ impl Unwritten {
     fn count_lost(&mut self, first: &Event, count: usize) {
         let series = series_of(first);
         let last = self.events.iter_mut().rfind(|event| series_of(event) == series);
-        let mut note = missed(first.index, first.time, DISK_FAILED)[series].clone();
+        let mut report = loss_reports(first.index, first.time, DISK_FAILED)[series].clone();
         match last.filter(|last| last.node.is_none() && last.attribute("cause") == DISK_FAILED) {
             Some(last) => {
                 let earlier: usize = last.attribute("events").parse().unwrap_or_default();
-                note.index = last.index;
-                *last = Arc::new(Recorded::new(note.with("events", earlier + count)));
+                report.index = last.index;
+                *last = Arc::new(Recorded::new(report.with("events", earlier + count)));
             }
             None => {
-                let note = note.with("events", count);
-                self.bytes[series] += note.bytes();
-                let position = self.events.partition_point(|event| event.index < note.index);
-                self.events.insert(position, Arc::new(Recorded::new(note)));
+                let report = report.with("events", count);
+                self.bytes[series] += report.bytes();
+                let position = self.events.partition_point(|event| event.index < report.index);
+                self.events.insert(position, Arc::new(Recorded::new(report)));
             }
         }
     }
@@ -74,22 +78,21 @@ impl Unwritten {
     }
 }
 
-/// The series of files for an event: 0 for ordinary events, 1 for the audit log.
 pub(crate) fn series_of(event: &Event) -> usize {
-    usize::from(event.kind == EventKind::Audit)
+    if event.kind == EventKind::Audit { AUDIT_SERIES } else { ORDINARY_SERIES }
 }
 
 /// The events that report lost ones, for each series.
-pub(crate) fn missed(index: EventIndex, time: Timestamp, cause: &str) -> [Event; 2] {
+pub(crate) fn loss_reports(index: EventIndex, time: Timestamp, cause: &str) -> [Event; 2] {
     [EventKind::Daemon, EventKind::Audit].map(|kind| Event {
         index,
         ..Event::of_cluster(time, kind, MISSED, "").with("cause", cause)
     })
 }
 
-/// Like [`missed`], but the two reports get the two indexes that precede `index`.
-pub(crate) fn missed_before(index: EventIndex, time: Timestamp, cause: &str) -> [Event; 2] {
-    let mut events = missed(index.previous(), time, cause);
-    events[0].index = events[1].index.previous();
+/// Like [`loss_reports`], but the two reports get the two indexes that precede `index`.
+pub(crate) fn loss_reports_before(index: EventIndex, time: Timestamp, cause: &str) -> [Event; 2] {
+    let mut events = loss_reports(index.previous(), time, cause);
+    events[ORDINARY_SERIES].index = events[AUDIT_SERIES].index.previous();
     events
 }

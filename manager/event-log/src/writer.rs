@@ -1,4 +1,4 @@
-//! Proposes events that do not follow from changes, in batches.
+//! Proposes the events that no change of the store implies, such as those of nodes, in batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ const WRITES_MAX: usize = 256;
 /// Queued writes are combined until their events reach this size.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Approximate maximum size of the events in one log entry; larger batches are divided.
-const PART_BYTES_MAX: usize = 1 << 20;
+const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// Pause between two batches, so that events leave room in the Raft log for changes of the store.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -21,7 +21,7 @@ struct Write {
     done: oneshot::Sender<Result<(), ProposeError>>,
 }
 
-/// Result of a write. It fails if there is no writer any longer.
+/// Receives the result of a write. Receiving fails if the future that writes was dropped.
 pub type Written = oneshot::Receiver<Result<(), ProposeError>>;
 
 /// A handle for writing events.
@@ -72,8 +72,9 @@ async fn propose(proposer: &dyn Propose, events: Vec<Event>) -> Result<(), Propo
     while rest.peek().is_some() {
         let mut events = vec![];
         let mut bytes = 0;
+        // The first event is always taken, even if it exceeds the limit alone.
         while let Some(event) =
-            rest.next_if(|event| bytes == 0 || bytes + event.bytes() < PART_BYTES_MAX)
+            rest.next_if(|event| bytes == 0 || bytes + event.bytes() < ENTRY_BYTES_MAX)
         {
             bytes += event.bytes();
             events.push(event);

@@ -35,7 +35,9 @@ pub enum Error {
 #[derive(Clone)]
 pub struct LogBroker {
     pub(crate) options: Arc<Options>,
+    /// The streams of the nodes and the subscriptions of the readers.
     pub(crate) hub: Arc<Hub>,
+    /// The spawned tasks that serve those streams.
     pub(crate) streams: TaskTracker,
 }
 
@@ -62,7 +64,7 @@ impl LogBroker {
                     Event::Commit(commit) => {
                         for change in &commit.changes {
                             if let Some(Object::Task(task)) = &change.new {
-                                self.hub.lock().task_assigned(task);
+                                self.hub.lock().follow_if_assigned(task);
                             }
                         }
                         version = commit.version;
@@ -70,7 +72,7 @@ impl LogBroker {
                     Event::Resync => {
                         version = store.last_change();
                         for task in store.state().tasks() {
-                            self.hub.lock().task_assigned(task);
+                            self.hub.lock().follow_if_assigned(task);
                         }
                     }
                 }

@@ -1,4 +1,4 @@
-//! State of publishers and subscriptions behind one lock. No I/O.
+//! State of publishers (the streams of nodes) and subscriptions behind one lock. No I/O.
 //!
 //! A subscription has a source for each node with selected tasks. A node spends credit with each
 //! line, and receives it back after the reader has taken the line. If the stream of a node breaks,
@@ -59,6 +59,7 @@ pub(crate) struct Hub {
 #[derive(Debug, Default)]
 pub(crate) struct Inner {
     is_open: bool,
+    /// The last number that was used as the key of a stream or the ID of a subscription.
     last_key: u64,
     publishers: Publishers,
     subscriptions: BTreeMap<u64, Subscriber>,
@@ -90,11 +91,9 @@ impl Inner {
     pub(crate) fn close(&mut self) {
         self.is_open = false;
         for (_, publisher) in std::mem::take(&mut self.publishers) {
-            drop(
-                publisher
-                    .messages
-                    .try_send(Err(Status::unavailable("the manager lost leadership"))),
-            );
+            let status = Status::unavailable("the manager lost leadership");
+            // If the queue is full, the node only sees the stream end.
+            drop(publisher.messages.try_send(Err(status)));
         }
         for subscriber in self.subscriptions.values_mut() {
             subscriber.incomplete.push("the manager lost leadership".to_owned());
@@ -109,7 +108,7 @@ impl Inner {
     /// Adds the stream of a node, closes its previous one, and requests logs for open
     /// subscriptions.
     ///
-    /// `alive` is canceled when the stream must end.
+    /// Returns the key of the stream. `alive` is canceled when the stream must end.
     pub(crate) fn add_publisher(
         &mut self,
         node: NodeId,
@@ -143,6 +142,7 @@ impl Inner {
                 continue;
             };
             source.requested_on = None;
+            // The lines of the other nodes no longer wait for the existing lines of this one.
             source.has_caught_up = true;
             source.tail_length = 0;
             subscriber.wake.notify_one();
@@ -202,7 +202,7 @@ impl Inner {
     }
 
     /// Requests the logs of a newly assigned task for the subscriptions that follow it.
-    pub(crate) fn task_assigned(&mut self, task: &Task) {
+    pub(crate) fn follow_if_assigned(&mut self, task: &Task) {
         let Some(node) = task.node_id else { return };
         if task.status.state < TaskState::Assigned {
             return;
@@ -242,7 +242,7 @@ impl Inner {
         subscriber.finish_if_done();
     }
 
-    /// Stops waiting for nodes that send nothing.
+    /// Stops holding back the lines of a subscription for nodes that send nothing.
     pub(crate) fn skip_silent(&mut self, id: u64) {
         if let Some(subscriber) = self.subscriptions.get_mut(&id) {
             let sources = subscriber.nodes.values_mut();
@@ -257,7 +257,7 @@ impl Inner {
         node: NodeId,
         message: wire::PublishMessage,
     ) -> Result<(), Status> {
-        let id = message.subscription_id.parse().unwrap_or(0);
+        let Ok(id) = message.subscription_id.parse::<u64>() else { return Ok(()) };
         // The subscription may have been closed while the message was in transit.
         let Some(subscriber) = self.subscriptions.get_mut(&id) else {
             return Ok(());
@@ -340,7 +340,7 @@ pub(crate) enum ReadResult {
     End,
 }
 
-/// Options for resuming after a broken stream.
+/// Options for resuming after a broken stream, one nanosecond after the node's latest line.
 fn resume_options(options: LogOptions, source: &Source) -> LogOptions {
     if source.latest.is_set() {
         LogOptions { tail: None, since: Timestamp(source.latest.0 + 1), ..options }

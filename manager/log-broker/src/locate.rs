@@ -1,4 +1,4 @@
-//! Nodes that have the selected logs.
+//! Finds the nodes that have the logs of the selected tasks.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use store::State;
 use types::logs::LogSelector;
 use types::{NodeId, TaskId, TaskState};
 
-/// Returns the nodes with selected tasks, and the selected tasks without a node.
+/// Returns the nodes with selected tasks, and the selected tasks that still wait for a node.
 pub(crate) fn locate(selector: &LogSelector, state: &State) -> (BTreeSet<NodeId>, Vec<TaskId>) {
     let mut nodes = BTreeSet::new();
     let mut unscheduled = vec![];
@@ -18,7 +18,7 @@ pub(crate) fn locate(selector: &LogSelector, state: &State) -> (BTreeSet<NodeId>
             Some(node) if task.status.state >= TaskState::Assigned => {
                 nodes.insert(node);
             }
-            // A task that ended without a node has no output.
+            // A task that ended without a node has no output, and waits for none.
             Some(_) | None if task.status.state.is_terminal() => {}
             Some(_) | None => unscheduled.push(task.id),
         }

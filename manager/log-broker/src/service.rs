@@ -48,6 +48,7 @@ impl LogBroker {
             let received = self.hub.lock().receive(&state, node, message);
             if let Err(status) = received {
                 tracing::warn!(%node, reason = status.message(), "log stream closed");
+                // If the queue is full, the node only sees the stream end.
                 drop(messages.try_send(Err(status)));
                 break;
             }

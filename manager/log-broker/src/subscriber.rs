@@ -13,6 +13,7 @@ const BATCH_LINES_MAX: usize = 256;
 /// Maximum size of a batch in bytes, except for a single longer line.
 const BATCH_BYTES_MAX: usize = 32 << 10;
 
+/// The broker's state of one subscription.
 #[derive(Debug)]
 pub(crate) struct Subscriber {
     pub(crate) selector: LogSelector,
@@ -34,11 +35,11 @@ pub(crate) struct Source {
     pub(crate) is_done: bool,
     /// Whether the node has sent its existing lines, or the merge no longer waits for them.
     pub(crate) has_caught_up: bool,
-    /// Number of unread lines that belong to the node's tail.
+    /// Number of unread lines in the node's tail, the last lines that `options.tail` requests.
     pub(crate) tail_length: u64,
     /// Bytes that the node may still send.
     pub(crate) credit: u64,
-    /// Bytes read but not yet granted again.
+    /// Credit of the lines that the reader has taken, which the node has not received back yet.
     pub(crate) to_grant: u64,
     /// Time of the latest line, for resuming after a broken stream.
     pub(crate) latest: Timestamp,
@@ -54,8 +55,8 @@ impl Subscriber {
         }
     }
 
-    /// Returns the next lines. Lines from before the subscription are merged by time, so nothing is
-    /// returned while a node that has not caught up has no unread line.
+    /// Returns the next lines. Existing lines, those from before the subscription, are merged by
+    /// time, so nothing is returned while a node that has not caught up has no unread line.
     pub(crate) fn next(&mut self) -> Vec<TaskLogLine> {
         let mut heads = BinaryHeap::new();
         for (node, source) in &self.nodes {
@@ -67,7 +68,6 @@ impl Subscriber {
         }
         // Each node has sent the last lines of its own tasks. Of all these, only the last `tail`
         // are returned.
-        let tail = self.options.tail.unwrap_or(u64::MAX);
         let mut unread_tail_lines: u64 = self.nodes.values().map(|source| source.tail_length).sum();
         let mut lines = Vec::new();
         let mut bytes = 0;
@@ -77,7 +77,8 @@ impl Subscriber {
             && let Some(source) = self.nodes.get_mut(&node)
             && let Some(line) = source.pop()
         {
-            if source.tail_length == 0 || unread_tail_lines <= tail {
+            let exceeds_tail = self.options.tail.is_some_and(|tail| unread_tail_lines > tail);
+            if source.tail_length == 0 || !exceeds_tail {
                 bytes += line.line.text.len();
                 lines.push(line);
             }

@@ -9,7 +9,7 @@ use types::logs::LogBatch;
 
 use crate::hub::{Hub, ReadResult};
 
-/// Time for a node to open its stream.
+/// Time for a node to open its stream to the broker, before its logs count as missing.
 const ABSENT_GRACE: Duration = Duration::from_secs(1);
 
 /// Time for which a node that sends nothing can hold back the lines of the other nodes.
@@ -30,8 +30,8 @@ impl Subscription {
         Self { hub, id, wake, absent_until: Some(Instant::now() + ABSENT_GRACE) }
     }
 
-    /// Returns the next lines. The last batch lists missing output, then `None` follows. Cancel
-    /// safe.
+    /// Returns the next lines. If output is missing, the last batch gives the reasons. Then `None`
+    /// follows. Cancel safe.
     #[boxed::future]
     pub async fn next(&mut self) -> Option<LogBatch> {
         let mut silent_until = Some(Instant::now() + SILENT_GRACE);

@@ -1,5 +1,5 @@
-//! The broker over in-memory gRPC connections, with scripted nodes. An expected line such as `(1,
-//! "a")` is the number of its node and its text.
+//! The broker over in-memory gRPC connections, with scripted nodes. An expected line is a pair of
+//! the number of its node and its text.
 
 use std::time::Duration;
 
@@ -122,11 +122,11 @@ impl Node {
         self.outgoing.send(message).await.unwrap();
     }
 
-    async fn done(&self, id: &str, err: &str) {
+    async fn done(&self, id: &str, error: Option<&str>) {
         let message = wire::PublishMessage {
             subscription_id: id.to_owned(),
             done: true,
-            error: err.to_owned(),
+            error: error.unwrap_or_default().to_owned(),
             ..Default::default()
         };
         self.outgoing.send(message).await.unwrap();
@@ -199,9 +199,9 @@ async fn logs_of_all_nodes_are_combined() {
     // A task of another node, and one that does not exist.
     first.send(&opened.id, 2, &["forged"]).await;
     first.send(&opened.id, 7, &["forged"]).await;
-    first.done(&opened.id, "").await;
+    first.done(&opened.id, None).await;
     let opened = second.opened().await;
-    second.done(&opened.id, "task x: no log").await;
+    second.done(&opened.id, Some("task x: no log")).await;
     let node = NodeId::from_number(2);
     let (received, missing) = read_all(subscription).await;
     assert_eq!(received, lines(&[(1, "a"), (1, "b")]));
@@ -219,10 +219,10 @@ async fn existing_lines_are_in_the_order_of_time() {
     for (tail, follow) in [(None, false), (Some(4), false), (Some(4), true)] {
         let mut subscription =
             fixture.subscribe(LogOptions { tail, follow, ..LogOptions::default() });
-        let one = first.opened().await;
-        let two = second.opened().await;
+        let on_first = first.opened().await;
+        let on_second = second.opened().await;
         // Each node sends the tail of its own lines.
-        for (node, id, length) in [(&first, &one.id, 2), (&second, &two.id, 4)] {
+        for (node, id, length) in [(&first, &on_first.id, 2), (&second, &on_second.id, 4)] {
             let message = wire::PublishMessage {
                 subscription_id: id.clone(),
                 tail_length: tail.map_or(0, |_| length),
@@ -230,30 +230,30 @@ async fn existing_lines_are_in_the_order_of_time() {
             };
             node.outgoing.send(message).await.unwrap();
         }
-        first.send_at(&one.id, 1, &[(2, "b"), (5, "e")]).await;
-        second.send_at(&two.id, 2, &[(1, "a"), (3, "c")]).await;
-        second.send_at(&two.id, 3, &[(4, "d"), (6, "f")]).await;
-        let expected = &sorted[sorted.len() - tail.unwrap_or(6) as usize..];
+        first.send_at(&on_first.id, 1, &[(2, "b"), (5, "e")]).await;
+        second.send_at(&on_second.id, 2, &[(1, "a"), (3, "c")]).await;
+        second.send_at(&on_second.id, 3, &[(4, "d"), (6, "f")]).await;
+        let expected = &sorted[sorted.len() - tail.map_or(sorted.len(), |tail| tail as usize)..];
         if !follow {
-            first.done(&one.id, "").await;
-            second.done(&two.id, "").await;
+            first.done(&on_first.id, None).await;
+            second.done(&on_second.id, None).await;
             assert_eq!(read_all(subscription).await.0, lines(expected));
             continue;
         }
-        first.caught_up(&one.id).await;
-        second.caught_up(&two.id).await;
+        first.caught_up(&on_first.id).await;
+        second.caught_up(&on_second.id).await;
         let mut received = vec![];
         while received.len() < expected.len() {
             received.extend(read_lines(&mut subscription).await);
         }
         assert_eq!(received, lines(expected));
         // New lines do not wait for a silent node.
-        first.send_at(&one.id, 1, &[(9, "new")]).await;
+        first.send_at(&on_first.id, 1, &[(9, "new")]).await;
         assert_eq!(read_lines(&mut subscription).await, lines(&[(1, "new")]));
     }
 }
 
-/// A node of an earlier version is silent, because it does not report that it has caught up.
+/// A node with an older daemon is silent, because it does not report that it has caught up.
 #[tokio::test(start_paused = true)]
 async fn silent_node_does_not_hide_the_lines_of_others() {
     let tasks = [task(1, Some(1)), task(2, Some(2))];
@@ -297,7 +297,7 @@ async fn late_node_receives_subscription() {
     let subscription = fixture.subscribe(LogOptions::default());
     let mut node = fixture.node(1).await;
     let opened = node.opened().await;
-    node.done(&opened.id, "").await;
+    node.done(&opened.id, None).await;
     assert_eq!(read_all(subscription).await, (vec![], vec![]));
 }
 
@@ -322,7 +322,7 @@ async fn follow_includes_new_nodes_and_survives_broken_streams() {
     until(|| fixture.broker.hub.lock().publishers_count() == 1).await;
     let mut first = fixture.node(1).await;
     let resumed = first.opened().await.options.unwrap();
-    assert_eq!((resumed.since, resumed.tail), (102, None), "from the last line");
+    assert_eq!((resumed.since, resumed.tail), (102, None), "after the last line, at 101");
 
     drop(subscription);
     assert!(matches!(second.receive().await.unwrap(), Message::Close(id) if id == on_second.id));
@@ -348,6 +348,7 @@ async fn credit_is_granted_as_lines_are_read() {
     node.send(&other.id, 1, &["b"]).await;
     assert_eq!(read_lines(&mut quick).await, lines(&[(1, "b")]));
 
+    // Each read takes one line, so two of them free half of the credit.
     read(&mut slow).await;
     read(&mut slow).await;
     match node.receive().await.unwrap() {
@@ -359,11 +360,8 @@ async fn credit_is_granted_as_lines_are_read() {
     for _ in 0..3 {
         node.send(&opened.id, 1, &[&line]).await;
     }
-    assert_eq!(
-        node.receive().await.unwrap_err().code(),
-        Code::ResourceExhausted,
-        "one above the limit"
-    );
+    let code = node.receive().await.unwrap_err().code();
+    assert_eq!(code, Code::ResourceExhausted, "the credit covers only two of these lines");
 }
 
 #[tokio::test]

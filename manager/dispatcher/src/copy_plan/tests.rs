@@ -15,7 +15,7 @@ fn digest() -> String {
 }
 
 /// A ready worker, except for the properties in `words`: `has` means that it has the image,
-/// `signed` that it also has a signature, and `old` that its version cannot keep copies.
+/// `signed` that it also has a signature, and `old` that its daemon is too old to keep copies.
 fn node(number: u8, words: &str) -> Node {
     let mut node = testing::node(number.into());
     node.status.addr = Some(Ipv4Addr::new(192, 0, 2, number).into());
@@ -60,14 +60,14 @@ fn state(service: Service, nodes: &[&str]) -> State {
 }
 
 /// One character per node: it keeps its copy (`k`), downloads one (`d`), or needs none (`-`).
-fn orders(state: &State, overdue: &BTreeSet<CopyKey>) -> String {
+fn plan_text(state: &State, overdue: &BTreeSet<CopyKey>) -> String {
     let plan = CopyPlan::new(state, &CopyPlan::default(), overdue);
-    let orders = state.nodes().map(|node| match plan.of(node.id).first() {
+    let characters = state.nodes().map(|node| match plan.of(node.id).first() {
         Some(copy) if copy.sources.is_empty() => 'k',
         Some(_) => 'd',
         None => '-',
     });
-    orders.collect()
+    characters.collect()
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn managers_and_enough_workers_keep_an_image() {
         (&["manager has", "signed", "has"], "dkd"),
     ];
     for (nodes, expected) in cases {
-        let found = orders(&state(service(), nodes), &BTreeSet::new());
+        let found = plan_text(&state(service(), nodes), &BTreeSet::new());
         assert_eq!(found, expected, "{nodes:?}");
     }
 }
@@ -97,9 +97,9 @@ fn managers_and_enough_workers_keep_an_image() {
 #[test]
 fn another_node_replaces_an_overdue_copy() {
     let state = state(service(), &["manager has", "manager", "has", ""]);
-    assert_eq!(orders(&state, &BTreeSet::new()), "kdk-");
+    assert_eq!(plan_text(&state, &BTreeSet::new()), "kdk-");
     let overdue = BTreeSet::from([(NodeId::from_number(2), digest())]);
-    assert_eq!(orders(&state, &overdue), "kdkd");
+    assert_eq!(plan_text(&state, &overdue), "kdkd");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn images_of_rollbacks_are_copied() {
     let mut updated = testing::service(1);
     updated.previous_spec = Some(service().spec);
     let state = state(updated, &["manager", "has"]);
-    assert_eq!(orders(&state, &BTreeSet::new()), "dk");
+    assert_eq!(plan_text(&state, &BTreeSet::new()), "dk");
 }
 
 #[test]
@@ -117,15 +117,15 @@ fn images_of_registries_are_not_copied() {
     // A spec with platforms counts as resolved by a registry.
     task.placement.platforms = vec![Platform::new("linux", "amd64")];
     let state = state(service, &["manager", "has"]);
-    assert_eq!(orders(&state, &BTreeSet::new()), "--");
+    assert_eq!(plan_text(&state, &BTreeSet::new()), "--");
 }
 
 #[test]
 fn removed_holders_are_remembered() {
-    let none = BTreeSet::new();
-    let before = state(service(), &["manager", "has down"]);
-    let before = CopyPlan::new(&before, &CopyPlan::default(), &none);
-    let after = CopyPlan::new(&state(service(), &["manager"]), &before, &none);
+    let no_overdue = BTreeSet::new();
+    let with_holder = state(service(), &["manager", "has down"]);
+    let before = CopyPlan::new(&with_holder, &CopyPlan::default(), &no_overdue);
+    let after = CopyPlan::new(&state(service(), &["manager"]), &before, &no_overdue);
     assert_eq!(after.hostnames[&digest()], BTreeSet::from(["n2".to_owned()]));
 }
 
@@ -134,17 +134,14 @@ fn workers_take_the_copies_for_which_a_manager_has_no_room() {
     let mut state = state(service(), &["manager has", "", "", ""]);
     let mut manager = Node::clone(state.node(NodeId::from_number(1)).unwrap());
     let mut actions = vec![];
+    // Adds as many services as a node can keep copies, each with an image that the manager has.
     for number in (2_u128..).take(NODE_COPIES_MAX) {
         let digest = Digest::of(&number.to_be_bytes()).to_string();
         let mut service = testing::service_on(number, &[], &[]);
         Arc::make_mut(&mut service.spec.task).container.image = format!("web@{digest}").into();
         actions.push(Action::Create(service.into()));
-        manager
-            .description
-            .as_mut()
-            .unwrap()
-            .images
-            .push(NodeImage { digests: vec![digest], ..NodeImage::default() });
+        let images = &mut manager.description.as_mut().unwrap().images;
+        images.push(NodeImage { digests: vec![digest], ..NodeImage::default() });
     }
     actions.push(Action::Update(manager.into()));
     for (index, action) in (2..).zip(actions) {
@@ -164,7 +161,7 @@ fn workers_take_the_copies_for_which_a_manager_has_no_room() {
 fn target_of_a_move_gets_the_image_of_its_tasks() {
     let mut service = service();
     let task = Arc::make_mut(&mut service.spec.task);
-    // A registry has the image, so that no other node needs a copy.
+    // With platforms, the image counts as one of a registry, so only the move needs a copy.
     task.placement.platforms = vec![Platform::new("linux", "amd64")];
     task.container.mounts = vec![types::container_spec::Mount {
         kind: types::container_spec::MountKind::Volume,
@@ -196,6 +193,6 @@ fn target_of_a_move_gets_the_image_of_its_tasks() {
             actions: vec![Action::Create(cluster.into())],
         };
         state.apply(Version { index: 2 }, &transaction).unwrap();
-        assert_eq!(orders(&state, &BTreeSet::new()), expected, "{target} {phase:?}");
+        assert_eq!(plan_text(&state, &BTreeSet::new()), expected, "{target} {phase:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! Audit of the endpoint table: derives all records again and compares them with what was sent.
+//! Audit of a node's endpoint table: derives its records of networks, services, tasks and nodes
+//! again, and compares their fingerprints with those that were sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,18 +8,20 @@ use types::NodeId;
 
 use super::{DirtyEndpoints, SentEndpoints, SharedRecords, networks_of_node};
 
-/// Records that differ from the store, with their correct fingerprints; `None` if the node should
-/// not have the record.
+/// The fingerprint of a record; `None` if the node should not have the record.
+type Fingerprint = Option<u64>;
+
+/// Records that differ from the store, with their correct fingerprints.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stale {
     /// Whether the session has an outdated set of networks for its node.
     network_set: bool,
-    /// `Some` if the network settings differ.
-    settings: Option<Option<u64>>,
-    networks: BTreeMap<types::NetworkId, Option<u64>>,
-    services: BTreeMap<types::ServiceId, Option<u64>>,
-    tasks: BTreeMap<types::TaskId, Option<u64>>,
-    nodes: BTreeMap<NodeId, Option<u64>>,
+    /// The correct fingerprint of the network settings, if the sent one differs.
+    settings: Option<Fingerprint>,
+    networks: BTreeMap<types::NetworkId, Fingerprint>,
+    services: BTreeMap<types::ServiceId, Fingerprint>,
+    tasks: BTreeMap<types::TaskId, Fingerprint>,
+    nodes: BTreeMap<NodeId, Fingerprint>,
 }
 
 impl Stale {
@@ -27,6 +30,7 @@ impl Stale {
     pub(crate) fn find(sent: &SentEndpoints, state: &State, node: NodeId) -> Self {
         let mut fresh = SentEndpoints::default();
         let unshared = &mut SharedRecords::default();
+        // This fills `fresh` with the fingerprints; the encoded records are not needed.
         drop(fresh.complete(state, node, networks_of_node(state, node), unshared));
         Self {
             network_set: sent.own_networks != fresh.own_networks,
@@ -47,7 +51,7 @@ impl Stale {
     pub(crate) fn persisting(&self, earlier: &Self) -> Self {
         Self {
             network_set: self.network_set && earlier.network_set,
-            settings: self.settings.filter(|_| self.settings == earlier.settings),
+            settings: if self.settings == earlier.settings { self.settings } else { None },
             networks: entries_in_both(&self.networks, &earlier.networks),
             services: entries_in_both(&self.services, &earlier.services),
             tasks: entries_in_both(&self.tasks, &earlier.tasks),
@@ -84,7 +88,7 @@ impl Stale {
 
 impl SentEndpoints {
     /// Number of sent records, and the sum of their fingerprints.
-    pub(crate) fn sum(&self) -> (u64, u64) {
+    pub(crate) fn count_and_checksum(&self) -> (u64, u64) {
         let fingerprints = self
             .settings
             .iter()
@@ -100,16 +104,16 @@ impl SentEndpoints {
 fn differing<I: Ord + Copy>(
     sent: &BTreeMap<I, u64>,
     fresh: &BTreeMap<I, u64>,
-) -> BTreeMap<I, Option<u64>> {
+) -> BTreeMap<I, Fingerprint> {
     let ids: BTreeSet<&I> = sent.keys().chain(fresh.keys()).collect();
     let differing = ids.into_iter().filter(|id| sent.get(id) != fresh.get(id));
     differing.map(|id| (*id, fresh.get(id).copied())).collect()
 }
 
 fn entries_in_both<I: Ord + Copy>(
-    current: &BTreeMap<I, Option<u64>>,
-    earlier: &BTreeMap<I, Option<u64>>,
-) -> BTreeMap<I, Option<u64>> {
+    current: &BTreeMap<I, Fingerprint>,
+    earlier: &BTreeMap<I, Fingerprint>,
+) -> BTreeMap<I, Fingerprint> {
     let both = current.iter().filter(|(id, fingerprint)| earlier.get(id) == Some(fingerprint));
     both.map(|(id, fingerprint)| (*id, *fingerprint)).collect()
 }

@@ -1,4 +1,5 @@
-//! Derives the records of an endpoint table from the state and the networks of a node.
+//! Derives the records of a node's endpoint table. `own_networks` are the networks of that node; a
+//! function returns `None` if the node must not have the record.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +12,8 @@ use types::node::{NodeDescription, NodeState};
 use types::trial::{Side, TrialState};
 use types::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
-/// Returns the networks of a node: those of its tasks with their configuration networks, and the
-/// ingress network while it is in use.
+/// Returns the networks of a node: those of its tasks with the networks from which these copy their
+/// configuration, and the ingress network while it is in use.
 pub(crate) fn networks_of_node(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
     let tasks = state.tasks_on_node(node).filter(|task| is_attached(task));
     let attached = tasks.flat_map(|task| &task.attachments);
@@ -23,14 +24,14 @@ pub(crate) fn networks_of_node(state: &State, node: NodeId) -> BTreeSet<NetworkI
         .filter_map(|name| Some(state.network_by_name(name)?.id))
         .collect();
     networks.extend(config_networks);
-    networks
-        .extend(state.ingress().map(|network| network.id).filter(|id| is_published(state, *id)));
+    let ingress = state.ingress().map(|network| network.id);
+    networks.extend(ingress.filter(|id| is_ingress_used(state, *id)));
     networks
 }
 
 /// Whether the ingress network is in use: a service publishes a port there, or a task of such a
 /// service is still stopping, and its open connections still pass through all nodes.
-pub(super) fn is_published(state: &State, ingress: NetworkId) -> bool {
+pub(super) fn is_ingress_used(state: &State, ingress: NetworkId) -> bool {
     state.allocations().addresses(ingress).next().is_some()
 }
 
@@ -74,7 +75,10 @@ pub(super) fn network(
     id: NetworkId,
     own_networks: &BTreeSet<NetworkId>,
 ) -> Option<objects::Network> {
-    let network = state.network(id).filter(|_| own_networks.contains(&id))?;
+    if !own_networks.contains(&id) {
+        return None;
+    }
+    let network = state.network(id)?;
     // Without the metadata, a new version of an otherwise unchanged network is not sent again.
     let network = Network { meta: Meta::default(), ..Network::clone(network) };
     Some((&network).into())
@@ -108,7 +112,9 @@ pub(super) fn endpoint(
         name: task.name(),
         hostname: hostname(task, state.node(node).map(|node| &**node)),
         attachments,
+        // A withdrawn task is a candidate of a spec that is no longer tried.
         serving: side != Side::Withdrawn && is_serving(task, state.node(node).map(|node| &**node)),
+        // During a trial, nodes compute other weights from the share of the candidates.
         weight: 1,
         is_candidate: side == Side::Candidate
             && service.is_some_and(|service| service.candidate_share().is_some()),
@@ -236,8 +242,8 @@ pub(crate) fn is_peer(
 
 pub(super) fn peer(state: &State, id: NodeId) -> Option<Peer> {
     let node = state.node(id)?;
-    let reported =
-        node.description.as_ref().map(|reported| reported.network.clone()).unwrap_or_default();
+    let description = node.description.as_ref();
+    let reported = description.map(|description| description.network.clone()).unwrap_or_default();
     Some(Peer {
         node: id,
         index: node.network_index,

@@ -1,4 +1,5 @@
-//! Encoded records that sessions share: on a network of 1,000 nodes, each one is sent 1,000 times.
+//! Encoded records of endpoint tables, which sessions share: on a network of 1,000 nodes, each one
+//! is sent 1,000 times but encoded once.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -34,9 +35,11 @@ pub(crate) struct SharedRecords {
 struct TaskRecord {
     /// Each network of the task, and whether the recipients are on it.
     audience: Vec<(NetworkId, bool)>,
+    /// `None` if these recipients get no record of the task.
     record: Option<Record>,
 }
 
+/// The record of a node, with the facts that decide which other nodes have it as a peer.
 struct PeerRecord {
     is_manager: bool,
     networks: BTreeSet<NetworkId>,

@@ -62,7 +62,7 @@ struct Session {
     /// Networks of the node, which a real session keeps in its mailbox.
     own_networks: BTreeSet<NetworkId>,
     dirty: DirtyEndpoints,
-    known: ReceivedTable,
+    table: ReceivedTable,
 }
 
 /// The store and the sessions of all nodes.
@@ -73,9 +73,10 @@ struct World {
     random: u64,
 }
 
-/// Nodes and overlay networks are numbered from 1 up to these counts.
+/// Nodes, overlay networks and services are numbered from 1 up to these counts.
 const NODES: u128 = 5;
 const NETWORKS: u128 = 4;
+const SERVICES: u128 = 6;
 /// Number of the ingress network.
 const INGRESS: u128 = 9;
 
@@ -110,8 +111,8 @@ impl World {
     fn commit(&mut self, actions: Vec<Action>) {
         let version = Version { index: self.state.version().index + 1 };
         let now = Timestamp::from_secs(1);
-        let changes = self.state.apply(version, &Transaction { now, actions });
-        for marked in changes.unwrap().iter().flat_map(|c| dirty_records(c, &self.state)) {
+        let changes = self.state.apply(version, &Transaction { now, actions }).unwrap();
+        for marked in changes.iter().flat_map(|change| dirty_records(change, &self.state)) {
             for (id, session) in &mut self.sessions {
                 let is_affected = match marked.node {
                     Some(node) => node == *id,
@@ -124,6 +125,7 @@ impl World {
         }
     }
 
+    /// Sends the dirty records of a session to its agent.
     fn update(&mut self, node: NodeId) {
         let session = self.sessions.get_mut(&node).unwrap();
         let dirty = std::mem::take(&mut session.dirty);
@@ -133,17 +135,17 @@ impl World {
         let own_networks = session.own_networks.clone();
         let changes =
             session.sent.incremental(&self.state, node, own_networks, dirty, &mut self.shared);
-        session.known.apply_changes(changes);
+        session.table.apply_changes(changes);
     }
 
     /// A random number below `end`.
-    fn random_below(&mut self, end: u64) -> u128 {
+    fn random_below(&mut self, end: u128) -> u128 {
         // SplitMix64.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.random;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        u128::from((z ^ (z >> 31)) % end)
+        u128::from(z ^ (z >> 31)) % end
     }
 }
 
@@ -210,8 +212,7 @@ fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
 /// The virtual IPs and ports that the allocator would give to a service.
 fn allocate(service: &Service) -> Endpoint {
     let networks = networks(service);
-    let number = service.id.as_str().trim_start_matches('0').to_owned();
-    let number = u128::from_str_radix(&number, 36).unwrap_or(0);
+    let number = number_of(service.id.as_str());
     let vip = |network: &u128| VirtualIp {
         network: NetworkId::from_number(*network),
         address: format!("10.{network}.1.{}/16", number + 2).parse().unwrap(),
@@ -223,13 +224,17 @@ fn allocate(service: &Service) -> Endpoint {
     }
 }
 
-/// Numbers of the networks of a service. An ID from `from_number` is the number in base 36.
+/// The number from which `from_number` has made this ID, by writing it in base 36.
+fn number_of(id: &str) -> u128 {
+    u128::from_str_radix(id.trim_start_matches('0'), 36).unwrap()
+}
+
+/// Numbers of the networks of a service.
 fn networks(service: &Service) -> Vec<u128> {
-    let number_of = |text: &str| u128::from_str_radix(text.trim_start_matches('0'), 36).unwrap();
     let requested = service.spec.task.networks.iter();
     let requested = requested.map(|requested| number_of(&requested.target.to_string()));
-    let ports = service.spec.endpoint.ports.first();
-    requested.chain(ports.map(|_| INGRESS)).collect()
+    let publishes = !service.spec.endpoint.ports.is_empty();
+    requested.chain(publishes.then_some(INGRESS)).collect()
 }
 
 fn task(number: u128, service: &Service, node: NodeId) -> Task {
@@ -251,11 +256,11 @@ fn task(number: u128, service: &Service, node: NodeId) -> Task {
 impl World {
     /// Applies a random change to the cluster. A new task gets this `number`.
     fn churn(&mut self, number: u128) {
-        let node_id = NodeId::from_number(1 + self.random_below(NODES as u64));
-        let service_id = ServiceId::from_number(1 + self.random_below(6));
+        let node_id = NodeId::from_number(1 + self.random_below(NODES));
+        let service_id = ServiceId::from_number(1 + self.random_below(SERVICES));
         let stored = self.state.service(service_id).cloned();
         let tasks: Vec<_> = self.state.tasks().map(|task| task.id).collect();
-        let random_task = self.random_below(tasks.len().max(1) as u64);
+        let random_task = self.random_below(tasks.len().max(1) as u128);
         let random_task = tasks.get(usize::try_from(random_task).unwrap()).copied();
         let status = |task, state| Action::TaskStatus {
             task,
@@ -263,12 +268,12 @@ impl World {
         };
         let actions = match (self.random_below(13), stored, random_task) {
             (0 | 1, None, _) => {
-                let first = 1 + self.random_below(NETWORKS as u64);
-                let second = 1 + self.random_below(NETWORKS as u64);
+                let first = 1 + self.random_below(NETWORKS);
+                let second = 1 + self.random_below(NETWORKS);
                 let networks: BTreeSet<u128> = [first, second].into();
                 let publishes = self.random_below(3) == 0;
                 let networks: Vec<u128> = networks.into_iter().collect();
-                let number = 1 + (first + second * 7) % 6;
+                let number = 1 + (first + second * 7) % SERVICES;
                 if self.state.service(ServiceId::from_number(number)).is_some() {
                     return;
                 }
@@ -285,10 +290,10 @@ impl World {
             (9, _, Some(task)) => vec![status(task, TaskState::Failed)],
             (10, _, Some(task)) => vec![Action::Remove { id: ObjectId::Task(task), version: None }],
             (11, Some(stored), _) => match self.random_below(4) {
-                3 => vec![self.toggle_manager(node_id)],
                 0 => vec![Action::Remove { id: ObjectId::Service(stored.id), version: None }],
                 1 => vec![self.change_node_status(node_id)],
-                _ => self.rotate_gossip_keys(),
+                2 => self.rotate_gossip_keys(),
+                _ => vec![self.toggle_manager(node_id)],
             },
             (12, Some(stored), _) => vec![self.change_trial(&stored)],
             (_, _, _) => return,
@@ -296,9 +301,13 @@ impl World {
         self.commit(actions);
     }
 
+    /// Advances or ends the trial of a service, or starts one by deploying a change in steps.
     fn change_trial(&mut self, stored: &Service) -> Action {
         let mut changed = stored.clone();
-        if let Some(trial) = changed.trial.as_mut().filter(|_| self.random_below(2) == 0) {
+        if let Some(trial) = &mut changed.trial
+            && self.random_below(2) == 0
+        {
+            // Gives the candidates another share of the traffic.
             trial.share = (trial.share + 50) % 150;
         } else if self.random_below(3) == 0 {
             changed.trial = None;
@@ -348,7 +357,7 @@ fn nodes_have_exactly_the_records_of_their_networks() {
             world.churn(1000 + step);
             // Sessions are updated late and in any order, after several commits.
             for _ in 0..world.random_below(3) {
-                let node = NodeId::from_number(1 + world.random_below(NODES as u64));
+                let node = NodeId::from_number(1 + world.random_below(NODES));
                 world.update(node);
             }
         }
@@ -367,59 +376,47 @@ fn nodes_have_exactly_the_records_of_their_networks() {
                 let is_sent = fresh.peers.contains_key(&other.id.to_string());
                 assert_eq!(is_sent, is_peer(&world.state, other.id, node, &own_networks));
             }
-            let known = &world.sessions[&node].known;
-            assert_eq!(*known, fresh, "seed {seed}, node {node}");
+            let table = &world.sessions[&node].table;
+            assert_eq!(*table, fresh, "seed {seed}, node {node}");
             let stale = Stale::find(&world.sessions[&node].sent, &world.state, node);
             assert_eq!(stale.texts(), [] as [String; 0], "seed {seed}, node {node}");
             assert_table(&world.state, node, &own_networks, &fresh);
             records += fresh.tasks.len();
         }
     }
-    assert!(records > 100, "too few records were changed: {records}");
+    assert!(records > 100, "the runs must leave many task records to compare: {records}");
 }
 
 /// Checks the endpoint table of a node against an independent definition.
-fn assert_table(state: &State, node: NodeId, joined: &BTreeSet<NetworkId>, known: &ReceivedTable) {
+fn assert_table(state: &State, node: NodeId, joined: &BTreeSet<NetworkId>, table: &ReceivedTable) {
     let live =
         |task: &&Arc<Task>| (TaskState::Assigned..TaskState::Complete).contains(&task.status.state);
-    let here = state.tasks().filter(live).filter(|task| task.node_id == Some(node));
-    let mut networks: BTreeSet<NetworkId> = here
-        .flat_map(|task| task.attachments.iter().map(|attachment| attachment.network))
-        .collect();
-    let vips = state.services().flat_map(|s| &s.endpoint.virtual_ips).map(|vip| vip.network);
-    let of_unfinished_tasks = state
-        .tasks()
-        .filter(|task| !task.status.state.is_terminal())
-        .flat_map(|task| task.attachments.iter().map(|attachment| attachment.network));
+    let on_node = state.tasks().filter(live).filter(|task| task.node_id == Some(node));
+    let attachments = on_node.flat_map(|task| &task.attachments);
+    let mut networks: BTreeSet<_> = attachments.map(|attachment| attachment.network).collect();
+    let vips = state.services().flat_map(|service| &service.endpoint.virtual_ips);
+    let unfinished = state.tasks().filter(|task| !task.status.state.is_terminal());
+    let of_tasks = unfinished.flat_map(|task| &task.attachments).map(|attached| attached.network);
     let ingress = NetworkId::from_number(INGRESS);
-    if vips.chain(of_unfinished_tasks).any(|network| network == ingress) {
+    if vips.map(|vip| vip.network).chain(of_tasks).any(|network| network == ingress) {
         networks.insert(ingress);
     }
     assert_eq!(*joined, networks);
-    let names = |ids: Vec<String>| ids.into_iter().collect::<BTreeSet<_>>();
-    assert_eq!(
-        names(known.networks.keys().cloned().collect()),
-        names(networks.iter().map(ToString::to_string).collect())
-    );
-    let tasks: Vec<_> = state
-        .tasks()
-        .filter(live)
-        .filter(|task| {
-            let mut attached = task.attachments.iter();
-            attached.any(|attachment| networks.contains(&attachment.network))
-        })
-        .collect();
-    assert_eq!(
-        names(known.tasks.keys().cloned().collect()),
-        names(tasks.iter().map(|task| task.id.to_string()).collect())
-    );
+    let network_ids: BTreeSet<String> = networks.iter().map(ToString::to_string).collect();
+    assert_eq!(table.networks.keys().cloned().collect::<BTreeSet<_>>(), network_ids);
+    let shares_network = |task: &&Arc<Task>| {
+        task.attachments.iter().any(|attachment| networks.contains(&attachment.network))
+    };
+    let tasks: Vec<_> = state.tasks().filter(live).filter(shares_network).collect();
+    let task_ids: BTreeSet<String> = tasks.iter().map(|task| task.id.to_string()).collect();
+    assert_eq!(table.tasks.keys().cloned().collect::<BTreeSet<_>>(), task_ids);
     let is_manager = |node: NodeId| state.node(node).unwrap().manager_status.is_some();
     let others = state.nodes().map(|other| other.id);
     for other in others.filter(|other| *other != node && (is_manager(node) || is_manager(*other))) {
-        assert!(known.peers.contains_key(other.as_str()), "gossip with managers");
+        assert!(table.peers.contains_key(other.as_str()), "managers are peers of all nodes");
     }
     for task in tasks {
-        let received = &known.tasks[task.id.as_str()];
+        let received = &table.tasks[task.id.as_str()];
         let node = state.node(task.node_id.unwrap()).unwrap();
         let side = state.service(task.service_id).map(|service| service.side(task));
         let serves = task.status.state == TaskState::Running
@@ -427,8 +424,7 @@ fn assert_table(state: &State, node: NodeId, joined: &BTreeSet<NetworkId>, known
             && task.desired_state == TaskState::Running
             && node.status.state != NodeState::Down;
         assert_eq!(received.serving, serves, "{task:?}");
-        let attached = received.attachments.iter();
-        for attachment in attached {
+        for attachment in &received.attachments {
             assert!(networks.contains(&attachment.network_id.parse().unwrap()));
         }
     }

@@ -3,11 +3,7 @@
 use std::sync::Arc;
 
 use store::{Action, Object, Transaction};
-use types::network::Endpoint;
-use types::{
-    Meta, SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskSpec, TaskState, Timestamp,
-    Version,
-};
+use types::{Service, ServiceId, ServiceSpec, Task, TaskSpec, TaskState, Timestamp, Version};
 
 use super::*;
 use crate::tests::fixture::{node, task};
@@ -29,39 +25,25 @@ fn pinned(name: &str) -> String {
     format!("{name}:1@{}", digest(name))
 }
 
+/// A service that runs `image`, and can be rolled back to the image `previous`.
 fn service(number: u128, image: &str, previous: Option<&str>) -> Service {
     let spec = |image: &str| {
         let mut task = TaskSpec::default();
         task.container.image = image.into();
         ServiceSpec { name: format!("s{number}"), task: Arc::new(task), ..ServiceSpec::default() }
     };
-    Service {
-        spec: spec(image),
-        previous_spec: previous.map(spec),
-        id: ServiceId::from_number(number),
-        meta: Meta::default(),
-        spec_version: Version::default(),
-        update_status: None,
-        rollout: None,
-        job_status: None,
-        endpoint: Endpoint::default(),
-        registry_auth: SecretBytes::default(),
-        trace: None,
-        deployment: None,
-        trial: None,
-        scaling: None,
-        rebalancing: Default::default(),
-    }
+    let service = Service::new(ServiceId::from_number(number), spec(image));
+    Service { previous_spec: previous.map(spec), ..service }
 }
 
-/// A task with this `number`, which belongs to the service with the number `service`.
-fn task_of(service: u128, number: u128, node_number: u128, image: &str, state: TaskState) -> Task {
-    let mut task = task(number, node_number, state);
+/// A task on node 1, which has the same `number` as its service.
+fn task_of(number: u128, image: &str, state: TaskState) -> Task {
+    let mut task = task(number, 1, state);
     Arc::make_mut(&mut task.spec).container.image = image.into();
-    Task { service_id: ServiceId::from_number(service), ..task }
+    Task { service_id: ServiceId::from_number(number), ..task }
 }
 
-/// Nodes 1 and 2 have `shared` images.
+/// A state with the `objects`, and with the nodes 1 and 2, which both have the `shared` images.
 fn state(shared: &[NodeImage], objects: Vec<Object>) -> State {
     let mut state = State::default();
     let nodes = [1, 2].map(|number| {
@@ -86,7 +68,7 @@ fn images_of_tasks_and_rollbacks_are_kept() {
         (
             vec![
                 service(1, &current, Some(&pinned("previous"))).into(),
-                task_of(1, 1, 1, &current, TaskState::Running).into(),
+                task_of(1, &current, TaskState::Running).into(),
             ],
             vec![2, 3],
             "the service can be rolled back",
@@ -94,7 +76,7 @@ fn images_of_tasks_and_rollbacks_are_kept() {
         (
             vec![
                 service(1, &current, None).into(),
-                task_of(1, 1, 1, &pinned("old"), TaskState::Running).into(),
+                task_of(1, &pinned("old"), TaskState::Running).into(),
             ],
             vec![1, 3],
             "the task runs an older image until it is updated",
@@ -102,9 +84,9 @@ fn images_of_tasks_and_rollbacks_are_kept() {
         (
             vec![
                 service(1, "current:1", None).into(),
-                task_of(1, 1, 1, "current:1", TaskState::Failed).into(),
+                task_of(1, "current:1", TaskState::Failed).into(),
                 service(2, &digest("other config"), None).into(),
-                task_of(2, 2, 1, &digest("other config"), TaskState::Preparing).into(),
+                task_of(2, &digest("other config"), TaskState::Preparing).into(),
             ],
             vec![1, 2],
             "services can refer to names and IDs",
@@ -128,7 +110,7 @@ fn one_node_keeps_the_images_of_services_without_tasks() {
     let on_first = removable_on(&shared, 1);
     let on_second = removable_on(&shared, 2);
     for image in 0..8 {
-        assert_ne!(on_first.contains(&image), on_second.contains(&image), "image {image}");
+        assert_ne!(on_first.contains(&image), on_second.contains(&image), "one node keeps {image}");
     }
     assert!(!on_first.is_empty() && !on_second.is_empty(), "both nodes keep some");
     // If no other node has the images, the node must keep all of them.

@@ -25,8 +25,8 @@ impl Liveness<&'static str> {
     }
 }
 
-fn expired(liveness: &mut Liveness<&'static str>, at: Instant) -> Vec<(NodeId, Reason)> {
-    liveness.expired(at).into_iter().map(|e| (e.node, e.reason)).collect()
+fn reasons(liveness: &mut Liveness<&'static str>, at: Instant) -> Vec<(NodeId, Reason)> {
+    liveness.expired(at).into_iter().map(|expired| (expired.node, expired.reason)).collect()
 }
 
 #[test]
@@ -40,8 +40,8 @@ fn node_expires_after_three_missed_heartbeats() {
     let due = liveness.expired(secs(start, 4.0));
     assert_eq!((due[0].reason, due[0].session), (Reason::Heartbeat, Some("a")));
     assert!(!liveness.heartbeat(node(1), registered.key, secs(start, 4.1), LIMITS));
-    assert_eq!(expired(&mut liveness, secs(start, 5.0)).len(), 1, "reported until it is settled");
-    liveness.settled(node(1));
+    assert_eq!(reasons(&mut liveness, secs(start, 5.0)).len(), 1, "it is reported again");
+    liveness.stop_reporting(node(1));
     assert_eq!(liveness.next_expiry(), None);
 }
 
@@ -61,15 +61,15 @@ fn node_can_reconnect_within_grace_period() {
     let mut liveness = Liveness::new();
     let first = liveness.register(node(1), "a", start, LIMITS).unwrap();
     assert!(!first.is_resumed);
-    liveness.broken(node(1), first.key, start, LIMITS);
+    liveness.connection_lost(node(1), first.key, start, LIMITS);
     let second = liveness.register(node(1), "b", secs(start, 1.4), LIMITS).unwrap();
     assert!(second.is_resumed && second.superseded.is_none());
     // The end of the old session does not affect the new one.
-    liveness.broken(node(1), first.key, secs(start, 1.4), LIMITS);
-    liveness.disconnected(node(1), first.key, secs(start, 1.4), LIMITS);
+    liveness.connection_lost(node(1), first.key, secs(start, 1.4), LIMITS);
+    liveness.daemon_stopped(node(1), first.key, secs(start, 1.4), LIMITS);
     assert!(liveness.expired(secs(start, 4.0)).is_empty());
-    liveness.broken(node(1), second.key, secs(start, 2.0), LIMITS);
-    assert_eq!(expired(&mut liveness, secs(start, 3.5)), [(node(1), Reason::Broken)]);
+    liveness.connection_lost(node(1), second.key, secs(start, 2.0), LIMITS);
+    assert_eq!(reasons(&mut liveness, secs(start, 3.5)), [(node(1), Reason::ConnectionLost)]);
     let third = liveness.register(node(1), "c", secs(start, 3.6), LIMITS).unwrap();
     assert!(!third.is_resumed, "it was down in the meantime");
 }
@@ -102,14 +102,14 @@ fn down_after(silence: Silence, grace: f64, period: f64) -> f64 {
         match silence {
             Silence::Heartbeats | Silence::NewLeader => {}
             Silence::ConnectionLost { after } => {
-                liveness.broken(node, key, secs(start, after), limits);
+                liveness.connection_lost(node, key, secs(start, after), limits);
             }
             Silence::Unreachable => liveness.unreachable(node, limits),
             Silence::UnreachableWithoutSession => {
-                liveness.disconnected(node, key, start, limits);
+                liveness.daemon_stopped(node, key, start, limits);
                 liveness.unreachable(node, limits);
             }
-            Silence::DaemonStopped => liveness.disconnected(node, key, start, limits),
+            Silence::DaemonStopped => liveness.daemon_stopped(node, key, start, limits),
         }
     }
     let mut at = start;
@@ -163,7 +163,7 @@ fn unreachable_node_expires_once_unless_it_responds() {
     assert_eq!((due[0].reason, due[0].session), (reason, Some("a")));
     assert_eq!(due.len(), 1, "the other node is unknown");
     liveness.unreachable(node(1), LIMITS);
-    assert!(liveness.expired(secs(start, 3.0)).is_empty());
+    assert!(liveness.expired(secs(start, 3.0)).is_empty(), "it does not expire twice");
     assert!(!liveness.heartbeat(node(1), registered.key, secs(start, 3.1), LIMITS));
     let again = liveness.register(node(1), "b", secs(start, 3.2), LIMITS);
     assert!(!again.unwrap().is_resumed, "it was down in the meantime");
@@ -174,11 +174,11 @@ fn planned_disconnect_leaves_time_to_replace_daemon() {
     let start = Instant::now();
     let mut liveness = Liveness::new();
     let session = liveness.register(node(1), "a", start, LIMITS).unwrap();
-    liveness.disconnected(node(1), session.key, start, LIMITS);
+    liveness.daemon_stopped(node(1), session.key, start, LIMITS);
     // The stream ends right after the disconnect message.
-    liveness.broken(node(1), session.key, start, LIMITS);
+    liveness.connection_lost(node(1), session.key, start, LIMITS);
     assert!(liveness.expired(secs(start, 14.9)).is_empty());
-    assert_eq!(expired(&mut liveness, secs(start, 15.0)), [(node(1), Reason::Disconnected)]);
+    assert_eq!(reasons(&mut liveness, secs(start, 15.0)), [(node(1), Reason::DaemonStopped)]);
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn leaving_node_expires_immediately() {
     let mut liveness = Liveness::new();
     let session = liveness.register(node(1), "a", start, LIMITS).unwrap();
     liveness.left(node(1), session.key, start);
-    assert_eq!(expired(&mut liveness, start), [(node(1), Reason::Left)]);
+    assert_eq!(reasons(&mut liveness, start), [(node(1), Reason::Left)]);
 }
 
 #[test]
@@ -217,6 +217,7 @@ fn nodes_must_register_with_new_leader() {
     }
     let registered = liveness.register(node(1), "a", secs(start, 5.0), LIMITS).unwrap();
     assert!(!registered.is_resumed, "the stored state is unknown and must change to ready");
+    // Expecting a node that has already registered changes nothing.
     liveness.expect(node(1), secs(start, 5.5), LIMITS);
     let expire_at = |liveness: &mut Liveness<_>, at, answers| {
         let expired = liveness.expire(secs(start, at), LIMITS, |_| answers).into_iter();
@@ -224,15 +225,15 @@ fn nodes_must_register_with_new_leader() {
     };
     let due = [(node(2), Reason::Unregistered)];
     assert_eq!(expire_at(&mut liveness, 6.0, Some(false)), due, "its machine failed");
-    let mut other = Liveness::<&str>::new();
-    other.expect(node(2), start, LIMITS);
+    let mut without_gossip = Liveness::<&str>::new();
+    without_gossip.expect(node(2), start, LIMITS);
     for at in [6.0, 9.9] {
-        let expired_nodes = expire_at(&mut other, at, None);
+        let expired_nodes = expire_at(&mut without_gossip, at, None);
         assert_eq!(expired_nodes, [], "its agent may still wait for its next attempt");
     }
-    assert_eq!(expire_at(&mut other, 10.0, None), due);
+    assert_eq!(expire_at(&mut without_gossip, 10.0, None), due);
     assert_eq!(liveness.remove(node(1)), Some("a"));
-    assert!(liveness.expired(secs(start, 60.0)).iter().all(|e| e.node != node(1)));
+    assert!(liveness.expired(secs(start, 60.0)).iter().all(|expired| expired.node != node(1)));
 }
 
 /// Losses of a node whose daemon fails after a heartbeat at zero seconds, with the time in seconds.
@@ -247,19 +248,21 @@ fn losses(outages: &[std::ops::Range<f64>], until: f64) -> Vec<(f64, Loss)> {
     let node = node(1);
     let mut liveness = Liveness::new();
     let key = liveness.register(node, "a", start, limits).unwrap().key;
-    liveness.broken(node, key, start, limits);
+    liveness.connection_lost(node, key, start, limits);
     let mut at = start;
     let mut found = vec![];
-    while let Some(next) = liveness.next_expiry().filter(|_| at < secs(start, until)) {
+    while let Some(next) = liveness.next_expiry()
+        && at < secs(start, until)
+    {
         at = next;
         let now = at.duration_since(start).as_secs_f64();
-        let is_cut = outages.iter().any(|cut| cut.contains(&(now - 1.0)));
-        for expired in liveness.expire(at, limits, |_| Some(!is_cut)) {
+        let is_silent = outages.iter().any(|outage| outage.contains(&(now - 1.0)));
+        for expired in liveness.expire(at, limits, |_| Some(!is_silent)) {
             if !expired.is_repeated {
                 found.push((now.round(), expired.loss));
             }
             if expired.loss == Loss::Machine {
-                liveness.settled(node);
+                liveness.stop_reporting(node);
             }
         }
     }
@@ -271,8 +274,8 @@ fn only_silent_machines_are_lost() {
     use Loss::{Daemon, Machine};
     assert_eq!(losses(&[], 600.0), [(10.0, Daemon)], "the machine runs");
     assert_eq!(losses(&[0.0..600.0], 600.0), [(10.0, Machine)], "both fail");
-    let short_cuts = [8.0..16.0, 50.0..58.0, 100.0..101.0];
-    assert_eq!(losses(&short_cuts, 600.0), [(17.0, Daemon)]);
+    let outages = [8.0..16.0, 50.0..58.0, 100.0..101.0];
+    assert_eq!(losses(&outages, 600.0), [(17.0, Daemon)], "each is shorter than the grace");
     assert_eq!(
         losses(&[60.0..600.0], 600.0),
         [(10.0, Daemon), (71.0, Machine)],
@@ -286,7 +289,7 @@ fn short_grace_does_not_delay_the_detection_of_failed_machines() {
     let start = Instant::now();
     let mut liveness = Liveness::new();
     let session = liveness.register(node(1), "a", start, LIMITS).unwrap();
-    liveness.broken(node(1), session.key, start, LIMITS);
+    liveness.connection_lost(node(1), session.key, start, LIMITS);
     let mut at = start;
     let expired = loop {
         let answers = Some(at < secs(start, 1.8));
@@ -308,7 +311,7 @@ fn first_check_of_a_lost_node_is_not_late() {
     let session = liveness.register(node(1), "a", start, LIMITS).unwrap();
     let now = secs(start, 60.0);
     liveness.heartbeat(node(1), session.key, now, LIMITS);
-    liveness.broken(node(1), session.key, now, LIMITS);
+    liveness.connection_lost(node(1), session.key, now, LIMITS);
     assert!(liveness.next_expiry().unwrap() > now);
 }
 
@@ -319,7 +322,7 @@ fn suspended_manager_extends_expiry_times() {
     liveness.register(node(1), "a", start, LIMITS).unwrap();
     liveness.postpone(Duration::from_secs(7));
     assert!(liveness.expired(secs(start, 9.9)).is_empty());
-    assert_eq!(expired(&mut liveness, secs(start, 10.0)), [(node(1), Reason::Heartbeat)]);
+    assert_eq!(reasons(&mut liveness, secs(start, 10.0)), [(node(1), Reason::Heartbeat)]);
 }
 
 #[test]
@@ -329,8 +332,8 @@ fn replacements_start_when_heartbeats_and_gossip_are_missing() {
         replace_after: Some(Duration::from_secs(2)),
         ..LIMITS
     };
-    // The time at which gossip notices the failure, and the losses with their times in whole
-    // seconds.
+    // The second at which gossip notices the failure (`None`: it has never reached the machine),
+    // and the losses with their times in whole seconds.
     let table: [(_, &[(u64, Loss)]); 4] = [
         (Some(1), &[(2, Loss::Contact), (10, Loss::Machine)]),
         (Some(60), &[(10, Loss::Daemon), (61, Loss::Contact), (69, Loss::Machine)]),

@@ -10,6 +10,10 @@ use types::{NetworkSpec, Timestamp};
 use super::*;
 use crate::tests::fixture::{node, task as service_task};
 
+/// Numbers of the only node, and of a task on it that belongs to a service.
+const NODE: u128 = 1;
+const SERVICE_TASK: u128 = 9;
+
 struct Fixture {
     state: State,
     index: u64,
@@ -32,18 +36,17 @@ impl Fixture {
             Cluster { feature_level: LOCAL_CONTAINER_LEVEL - 1, ..types::testing::cluster() };
         fixture.apply(vec![
             Action::Create(Object::from(cluster)),
-            Action::Create(Object::from(node(1, NodeState::Ready))),
+            Action::Create(Object::from(node(NODE, NodeState::Ready))),
             Action::Create(Object::from(network(1, "front", true))),
             Action::Create(Object::from(network(2, "back", true))),
             Action::Create(Object::from(network(3, "closed", false))),
-            Action::Create(Object::from(service_task(9, 1, TaskState::Running))),
+            Action::Create(Object::from(service_task(SERVICE_TASK, NODE, TaskState::Running))),
         ]);
         fixture
     }
 
     fn apply(&mut self, actions: Vec<Action>) {
-        let result = self.try_apply(actions);
-        assert_eq!(result, Ok(()));
+        self.try_apply(actions).unwrap();
     }
 
     fn try_apply(&mut self, actions: Vec<Action>) -> Result<(), String> {
@@ -54,20 +57,17 @@ impl Fixture {
         applied.map(drop).map_err(|refusal| refusal.object)
     }
 
-    /// Attaches a container, and returns its addresses by network, or the problem.
+    /// Attaches the container `number` to `networks` (see [`container`]). Returns its addresses.
     fn attach(&mut self, number: u128, networks: &[(&str, &str)]) -> Result<String, String> {
         let container = container(number, "db", networks);
-        let node = NodeId::from_number(1);
+        let node = NodeId::from_number(NODE);
         loop {
             match plan(&self.state, node, &container)? {
                 Plan::Change(actions) => self.try_apply(actions)?,
                 Plan::Attached(attachments) => {
-                    let addresses: Vec<_> = attachments
-                        .iter()
-                        .flat_map(|attachment| &attachment.addresses)
-                        .map(|address| address.addr().to_string())
-                        .collect();
-                    return Ok(addresses.join(" "));
+                    let addresses = attachments.iter().flat_map(|attached| &attached.addresses);
+                    let ips: Vec<_> = addresses.map(|address| address.addr().to_string()).collect();
+                    return Ok(ips.join(" "));
                 }
             }
         }
@@ -103,8 +103,7 @@ fn containers_receive_addresses_on_attachable_networks() {
         (3, &[("front", "10.0.2.7")], Err("10.0.2.7 is not in a subnet of network front")),
         (3, &[("closed", "")], Err("network closed is not attachable: create it with")),
         (3, &[("front", ""), ("missing", "")], Err("network missing not found")),
-        // The fixture has a task of a service with this number.
-        (9, &[("front", "")], Err("belongs to another task")),
+        (SERVICE_TASK, &[("front", "")], Err("belongs to another task")),
     ] {
         let attached = fixture.attach(number, networks);
         match (&attached, expected) {
@@ -114,7 +113,7 @@ fn containers_receive_addresses_on_attachable_networks() {
         }
     }
     let level = fixture.state.cluster().unwrap().feature_level;
-    assert_eq!(level, LOCAL_CONTAINER_LEVEL);
+    assert_eq!(level, LOCAL_CONTAINER_LEVEL, "the first container raises the feature level");
     let tasks = fixture.state.tasks().filter(|task| task.is_local());
     let names: BTreeMap<_, _> = tasks.map(|task| (task.id, task.name())).collect();
     assert_eq!(names.len(), 2, "refused containers leave nothing: {names:?}");
@@ -141,9 +140,9 @@ fn names_are_limited() {
     let mut many = container(1, "db", &[("front", "")]);
     many.networks[0].aliases = vec!["a".to_owned(); NAMES_MAX + 1];
     let plain = container(1, "db", &[("front", "")]);
-    assert_eq!(check(0, &plain), Ok(()));
-    assert!(check(CONTAINERS_MAX, &plain).is_err());
+    assert_eq!(check_limits(0, &plain), Ok(()));
+    assert!(check_limits(CONTAINERS_MAX, &plain).is_err());
     for invalid in [long, many, container(1, "d\nb", &[])] {
-        assert!(check(0, &invalid).is_err(), "{invalid:?}");
+        assert!(check_limits(0, &invalid).is_err(), "{invalid:?}");
     }
 }

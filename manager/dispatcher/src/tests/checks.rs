@@ -1,4 +1,4 @@
-//! Checks of all nodes for a user.
+//! Network checks of all nodes. `Fixture::leading` takes the number and state of each node.
 
 use store::Action;
 use types::network::AddressPool;
@@ -7,6 +7,7 @@ use types::{Meta, Network, NetworkId, NetworkSpec, NodeId};
 
 use super::fixture::Fixture;
 
+/// Argument of `check_networks`: checks only the networks, and not the machines.
 const WITHOUT_HOSTS: bool = false;
 
 #[tokio::test]
@@ -15,6 +16,7 @@ async fn nodes_without_a_session_are_listed_with_the_reason() {
     let fixture = Fixture::leading(&nodes).await;
     let checks = fixture.dispatcher.check_networks(WITHOUT_HOSTS).await.unwrap();
     let problems: Vec<&str> = checks.iter().map(|check| check.problem.as_str()).collect();
+    // A new leader sets the state of a ready node to unknown, until it connects.
     let expected = [
         "the node is down",
         "swarmd is not connected, but the machine answers",
@@ -46,6 +48,7 @@ async fn address_conflicts_belong_to_the_machine() {
         subnets: vec![],
     };
     let mut description = NodeDescription::default();
+    // The machine of node 1 already uses the subnet of the network.
     description.network.machine_subnets = vec![subnet];
     let described = Action::NodeStatus {
         node: NodeId::from_number(1),

@@ -20,11 +20,14 @@ fn request(task: u128) -> ContainerRequest {
 
 #[tokio::test(start_paused = true)]
 async fn permissions_reach_the_node_of_the_task_only() {
+    const TASK: u128 = 7;
+    const NODE: u128 = 2;
     let nodes = [1, 2, 3].map(|number| (number, NodeState::Ready));
     let mut fixture = Fixture::leading(&nodes).await;
-    let task = Task { node_id: Some(NodeId::from_number(2)), ..types::testing::task(7) };
+    let task = Task { node_id: Some(NodeId::from_number(NODE)), ..types::testing::task(TASK) };
     fixture.propose(vec![Action::Create(Object::from(task))]).await;
-    let mut agent = fixture.register(2).await.unwrap();
+    let mut agent = fixture.register(NODE as u8).await.unwrap();
+    // Node 1 is the manager that requests the permissions.
     let leader = DispatcherClient::new(fixture.connect(1));
     let permit = async |node: u128, task| {
         let message = wire::PermitContainerRequest {
@@ -34,13 +37,11 @@ async fn permissions_reach_the_node_of_the_task_only() {
         let response = leader.permit_container(message).await;
         response.map(|response| response.permission_id)
     };
-    let id = permit(2, 7).await.unwrap();
+    let id = permit(NODE, TASK).await.unwrap();
     // Refused: a node that does not have the task, an unknown task, and an unknown node.
-    for (node, task, expected) in
-        [(3, 7, Code::NotFound), (2, 8, Code::NotFound), (9, 7, Code::NotFound)]
-    {
+    for (node, task) in [(3, TASK), (NODE, 8), (9, TASK)] {
         let refused = permit(node, task).await.unwrap_err();
-        assert_eq!(refused.code(), expected, "{refused}");
+        assert_eq!(refused.code(), Code::NotFound, "{refused}");
     }
     let permission = loop {
         if let Some(manager_message::Message::ContainerPermission(permission)) =
@@ -52,14 +53,14 @@ async fn permissions_reach_the_node_of_the_task_only() {
     let expected = wire::ContainerPermission {
         id,
         manager_id: NodeId::from_number(1).to_string(),
-        request: Some((&request(7)).into()),
+        request: Some((&request(TASK)).into()),
     };
     assert_eq!(permission, expected);
     // A node without a session cannot receive a permission.
     drop(agent);
-    let is_gone = |fixture: &Fixture| !fixture.dispatcher.has_session(NodeId::from_number(2));
+    let is_gone = |fixture: &Fixture| !fixture.dispatcher.has_session(NodeId::from_number(NODE));
     fixture.until(is_gone).await;
-    let refused = permit(2, 7).await.unwrap_err();
+    let refused = permit(NODE, TASK).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
 }
 
@@ -70,7 +71,7 @@ async fn events_are_acknowledged() {
     let events = vec![proto::events::Event::default(); 3];
     let message = wire::NodeEvents { sequence: 5, events };
     agent.send(agent_message::Message::Events(message)).await;
-    while agent.receive().await.unwrap()
-        != Some(manager_message::Message::EventsAck(wire::NodeEventsAck { sequence: 5 }))
-    {}
+    let ack = manager_message::Message::EventsAck(wire::NodeEventsAck { sequence: 5 });
+    // Skips other messages. `receive` panics if the acknowledgment never arrives.
+    while agent.receive().await.unwrap().as_ref() != Some(&ack) {}
 }

@@ -1,5 +1,5 @@
-//! Contents are sent only to nodes with a task that uses them, before the task, and removed with
-//! the last one.
+//! Secrets and configs are sent only to nodes with a task that uses them, before the task, and
+//! removed with the last one. `task` takes the numbers of the task and of its node.
 
 use std::sync::Arc;
 
@@ -21,13 +21,11 @@ use super::fixture::{Agent, Fixture, status, task};
 /// Changes of a set in order: `+secret DATA` and `+config DATA` are updates, `-secret VERSION` and
 /// `-config VERSION` removals; `task` and `-task` update and remove a task.
 fn words(agent: &Agent, set: &wire::Assignments) -> Vec<String> {
-    let key = |key: &Option<wire::ContentKey>| key.clone().unwrap().version;
     let word = |change: &wire::AssignmentChange| match change.change.as_ref().unwrap() {
         Change::UpdateTask(_) => "task".to_owned(),
         Change::RemoveTask(_) => "-task".to_owned(),
         Change::UpdateSecret(content) => {
-            let number = key(&content.key);
-            let context = secret_key(number).context();
+            let context = secret_version_key(content.key.as_ref().unwrap().version).context();
             let opened = agent.key.open(&context, &content.data).unwrap();
             format!("+secret {}", String::from_utf8_lossy(&opened))
         }
@@ -39,14 +37,13 @@ fn words(agent: &Agent, set: &wire::Assignments) -> Vec<String> {
         other => panic!("unexpected {other:?}"),
     };
     // Every complete set starts with the network settings.
-    let others = set
-        .changes
-        .iter()
-        .filter(|change| !matches!(change.change, Some(Change::NetworkSettings(_))));
+    let changes = set.changes.iter();
+    let others =
+        changes.filter(|change| !matches!(change.change, Some(Change::NetworkSettings(_))));
     others.map(word).collect()
 }
 
-fn secret_key(version: u64) -> ContentKey {
+fn secret_version_key(version: u64) -> ContentKey {
     ContentKey { id: ContentId::Secret(SecretId::from_number(1)), version, task: None }
 }
 
@@ -60,7 +57,7 @@ async fn create_contents(fixture: &Fixture) {
     let key = StoreKey::try_from(&bytes[..]).unwrap();
     let sealed = |number: u64| {
         let plain = Plain::new(format!("v{number}").into_bytes());
-        version(number, key.seal(&secret_key(number).context(), plain).unwrap())
+        version(number, key.seal(&secret_version_key(number).context(), plain).unwrap())
     };
     let state = fixture.store.state();
     let cluster = Cluster {
@@ -87,21 +84,24 @@ async fn create_contents(fixture: &Fixture) {
     fixture.propose(actions).await;
 }
 
-/// Lets a task use a version of the secret `db`, and the config `app` if `uses_config`.
-fn using(mut task: Task, secret_version: Option<u64>, uses_config: bool) -> Task {
-    let container = &mut Arc::make_mut(&mut task.spec).container;
-    container.secrets.extend(secret_version.map(|version| SecretReference {
+/// Lets a task use this version of the secret `db`.
+fn with_secret(version: u64, mut task: Task) -> Task {
+    Arc::make_mut(&mut task.spec).container.secrets.push(SecretReference {
         secret_id: SecretId::from_number(1),
         secret_name: "db".into(),
         version,
         target: ReferenceTarget::Env("DB".into()),
-    }));
-    container.configs.extend(uses_config.then(|| ConfigReference {
+    });
+    task
+}
+
+fn with_config(mut task: Task) -> Task {
+    Arc::make_mut(&mut task.spec).container.configs.push(ConfigReference {
         config_id: ConfigId::from_number(1),
         config_name: "app".into(),
         version: 1,
         target: ReferenceTarget::Env("APP".into()),
-    }));
+    });
     task
 }
 
@@ -119,36 +119,37 @@ async fn content_is_sent_with_first_task_and_removed_with_last() {
     create_contents(&fixture).await;
     fixture
         .propose(vec![
-            create(using(task(1, 1, TaskState::Assigned), Some(1), true)),
-            create(using(task(2, 1, TaskState::Pending), Some(2), false)),
-            create(using(task(3, 1, TaskState::Failed), Some(2), false)),
+            create(with_config(with_secret(1, task(1, 1, TaskState::Assigned)))),
+            create(with_secret(2, task(2, 1, TaskState::Pending))),
+            create(with_secret(2, task(3, 1, TaskState::Failed))),
             create(task(4, 2, TaskState::Assigned)),
         ])
         .await;
-    let mut one = fixture.register(1).await.unwrap();
-    let mut two = fixture.register(2).await.unwrap();
-    let set = one.assignments().await;
-    assert_eq!(words(&one, &set), ["+secret v1", "+config c1", "task", "task"]);
-    let set = two.assignments().await;
-    assert_eq!(words(&two, &set), ["task"], "no content of other nodes");
+    let mut agent_1 = fixture.register(1).await.unwrap();
+    let mut agent_2 = fixture.register(2).await.unwrap();
+    // The pending task 2 is not sent yet, and the failed task 3 needs no secret.
+    let set = agent_1.assignments().await;
+    assert_eq!(words(&agent_1, &set), ["+secret v1", "+config c1", "task", "task"]);
+    let set = agent_2.assignments().await;
+    assert_eq!(words(&agent_2, &set), ["task"], "no content of other nodes");
 
     // Another task with the same version needs no further content; another version precedes its
     // task.
     let more = [
-        create(using(task(5, 1, TaskState::Assigned), Some(1), false)),
-        create(using(task(6, 1, TaskState::Assigned), Some(2), false)),
+        create(with_secret(1, task(5, 1, TaskState::Assigned))),
+        create(with_secret(2, task(6, 1, TaskState::Assigned))),
     ];
     fixture.propose(more.to_vec()).await;
-    let set = one.assignments().await;
-    assert_eq!(words(&one, &set), ["+secret v2", "task", "task"]);
+    let set = agent_1.assignments().await;
+    assert_eq!(words(&agent_1, &set), ["+secret v2", "task", "task"]);
 
     // Version 1 is still in use, the config is not.
     fixture.propose(vec![set_state(1, TaskState::Shutdown)]).await;
-    let set = one.assignments().await;
-    assert_eq!(words(&one, &set), ["-config 1"]);
+    let set = agent_1.assignments().await;
+    assert_eq!(words(&agent_1, &set), ["-config 1"]);
     fixture.propose(vec![set_state(5, TaskState::Failed)]).await;
-    let set = one.assignments().await;
-    assert_eq!(words(&one, &set), ["-secret 1"]);
+    let set = agent_1.assignments().await;
+    assert_eq!(words(&agent_1, &set), ["-secret 1"]);
 
     // A new session starts with a complete set.
     let mut reconnected = fixture.register(1).await.unwrap();

@@ -1,4 +1,4 @@
-//! A dispatcher with a store without Raft, and scripted agents.
+//! A dispatcher with a store without Raft, and scripted agents. Nodes and tasks have numbers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -125,8 +125,10 @@ impl Fixture {
 }
 
 pub(super) struct Agent {
+    /// `None` after [`Self::disconnect`].
     outgoing: Option<mpsc::Sender<wire::AgentMessage>>,
     incoming: Streaming<wire::ManagerMessage>,
+    /// Decrypts the secrets that the agent receives.
     pub(super) key: seal::OpenKey,
 }
 
@@ -153,10 +155,10 @@ impl Agent {
     }
 
     pub(super) async fn send(&self, message: agent_message::Message) {
-        send(self.outgoing.as_ref().expect("not hung up"), message).await;
+        send(self.outgoing.as_ref().expect("the agent is still connected"), message).await;
     }
 
-    pub(super) async fn beat(&self) {
+    pub(super) async fn heartbeat(&self) {
         self.send(agent_message::Message::Heartbeat(wire::Heartbeat {})).await;
     }
 
@@ -179,7 +181,7 @@ impl Agent {
         let message = tokio::time::timeout(LONG, self.incoming.message())
             .await
             .expect("the dispatcher sends a message");
-        Ok(message?.map(|m| m.message.expect("no empty messages")))
+        Ok(message?.map(|message| message.message.expect("the message is not empty")))
     }
 
     /// Returns the next assignment set; skips other messages.
@@ -215,7 +217,7 @@ impl Agent {
         }
     }
 
-    /// Returns the end of the session; skips other messages.
+    /// Skips all messages until the session ends. Returns the error with which it ended, if any.
     pub(super) async fn end(&mut self) -> Result<(), Status> {
         while self.receive().await?.is_some() {}
         Ok(())
@@ -266,7 +268,7 @@ pub(super) fn status(state: TaskState) -> TaskStatus {
     TaskStatus { state, message: state.to_string(), ..TaskStatus::default() }
 }
 
-/// A task on a node.
+/// The task with this `number`, on the node with the number `node`.
 pub(crate) fn task(number: u128, node: u128, state: TaskState) -> Task {
     Task {
         node_id: Some(NodeId::from_number(node)),

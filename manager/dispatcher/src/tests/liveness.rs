@@ -1,5 +1,6 @@
 //! Node states over time, with a paused clock. Unless a test changes them, the heartbeat period is
-//! 1 s and the grace period 10 s.
+//! 1 s and the grace period 10 s. Nodes have numbers, and node N connects from 10.0.0.N. An agent
+//! keeps its session until it is dropped.
 
 use std::time::Duration;
 
@@ -24,9 +25,8 @@ async fn nodes_are_unknown_to_new_leader_until_they_register() {
     let state = fixture.store.state();
     assert_eq!(state.node(types::NodeId::from_number(1)).unwrap().hostname(), "host");
     let first = agent.receive().await.unwrap().unwrap();
-    assert!(
-        matches!(first, manager_message::Message::Started(s) if s.heartbeat_period == 1_000_000_000)
-    );
+    let manager_message::Message::Started(started) = first else { panic!("{first:?}") };
+    assert_eq!(Duration::from_nanos(started.heartbeat_period), Duration::from_secs(1));
 
     let began = tokio::time::Instant::now();
     fixture.until(|f| f.node_state(2) == NodeState::Down).await;
@@ -40,7 +40,7 @@ async fn missing_heartbeats_end_session_and_mark_node_as_down() {
     let mut agent = fixture.register(1).await.unwrap();
     for _ in 0..10 {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        agent.beat().await;
+        agent.heartbeat().await;
     }
     assert_eq!(fixture.node_state(1), NodeState::Ready, "heartbeats keep the node ready");
     let began = tokio::time::Instant::now();
@@ -123,18 +123,15 @@ async fn changed_heartbeat_period_is_sent_with_next_response() {
     let mut cluster = types::Cluster::clone(fixture.store.state().cluster().unwrap());
     cluster.spec.heartbeat_period = Duration::from_secs(5);
     fixture.propose(vec![store::Action::Update(cluster.into())]).await;
-    agent.beat().await;
-    loop {
-        match agent.receive().await.unwrap().unwrap() {
-            manager_message::Message::Heartbeat(ack) => {
-                assert_eq!(ack.heartbeat_period, 5_000_000_000);
-                break;
-            }
-            _ => continue,
+    agent.heartbeat().await;
+    let ack = loop {
+        if let manager_message::Message::Heartbeat(ack) = agent.receive().await.unwrap().unwrap() {
+            break ack;
         }
-    }
+    };
+    assert_eq!(Duration::from_nanos(ack.heartbeat_period), Duration::from_secs(5));
     tokio::time::sleep(Duration::from_secs(14)).await;
-    assert_eq!(fixture.node_state(1), NodeState::Ready, "three of the new periods");
+    assert_eq!(fixture.node_state(1), NodeState::Ready, "it may miss three of the new periods");
 }
 
 #[tokio::test(start_paused = true)]
@@ -152,21 +149,12 @@ async fn registrations_are_rate_limited() {
     assert_eq!(fixture.node_state(1), NodeState::Ready, "the last valid session continues");
 }
 
-/// Adds these nodes to one network, each with a task.
+/// Makes these nodes gossip peers, by giving each a task on the same network.
 async fn on_one_network(fixture: &Fixture, nodes: &[u128]) {
     let network = types::NetworkId::from_number(1);
-    let mut actions = vec![store::Action::Create(
-        types::Network {
-            id: network,
-            meta: types::Meta::default(),
-            spec: types::network::NetworkSpec {
-                name: "web".to_owned(),
-                ..types::network::NetworkSpec::default()
-            },
-            subnets: vec![],
-        }
-        .into(),
-    )];
+    let spec = types::NetworkSpec { name: "web".to_owned(), ..types::NetworkSpec::default() };
+    let web = types::Network { id: network, meta: types::Meta::default(), spec, subnets: vec![] };
+    let mut actions = vec![store::Action::Create(web.into())];
     for number in nodes {
         let mut task = super::fixture::task(*number, *number, types::TaskState::Assigned);
         task.attachments = vec![types::network::NetworkAttachment {
@@ -194,7 +182,7 @@ async fn wait_for_probe(agent: &mut super::fixture::Agent) {
 async fn unreachable_node_is_down_after_grace_period() {
     let nodes = [1, 2, 3].map(|number| (number, NodeState::Unknown));
     let mut fixture = Fixture::leading(&nodes).await;
-    // Shorter than the missed heartbeats, longer than the response time.
+    // Shorter than three missed heartbeats, and longer than the second for answering a probe.
     let grace = Duration::from_secs(2);
     let mut cluster = types::Cluster::clone(fixture.store.state().cluster().unwrap());
     cluster.spec.disconnect_grace = grace;
@@ -204,21 +192,23 @@ async fn unreachable_node_is_down_after_grace_period() {
     let first = fixture.register(1).await.unwrap();
     let second = fixture.register(2).await.unwrap();
     let mut third = fixture.register(3).await.unwrap();
+    // Only nodes that have sent a report count as voters, so both first report no dead peers.
     for agent in [&first, &second] {
         agent.send(dead_peers(&[])).await;
     }
     // A single report only causes a probe, which the node answers.
     first.send(dead_peers(&[3])).await;
     wait_for_probe(&mut third).await;
-    third.beat().await;
+    third.heartbeat().await;
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_secs(1)).await;
         for agent in [&first, &second, &third] {
-            agent.beat().await;
+            agent.heartbeat().await;
         }
     }
     assert_eq!(fixture.node_state(3), NodeState::Ready);
     let began = tokio::time::Instant::now();
+    // Now most peers report node 3, and it no longer answers probes.
     second.send(dead_peers(&[3])).await;
     fixture.until(|f| f.node_state(3) == NodeState::Down).await;
     let took = began.elapsed();
@@ -230,7 +220,7 @@ async fn unreachable_node_is_down_after_grace_period() {
     let mut third = fixture.register(3).await.unwrap();
     assert_eq!(fixture.node_state(3), NodeState::Ready);
     wait_for_probe(&mut third).await;
-    third.beat().await;
+    third.heartbeat().await;
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert_eq!(fixture.node_state(3), NodeState::Ready);
 }
@@ -243,17 +233,18 @@ async fn false_reports_of_one_worker_are_ignored() {
     let mut false_reporter = fixture.register(1).await.unwrap();
     let mut second = fixture.register(2).await.unwrap();
     let third = fixture.register(3).await.unwrap();
+    // Node 77 does not exist. Node 3 shares no network with node 2, so its report does not count.
     false_reporter.send(dead_peers(&[2, 3, 77])).await;
     third.send(dead_peers(&[2])).await;
     wait_for_probe(&mut second).await;
-    second.beat().await;
+    second.heartbeat().await;
     // A single report is not enough, even for a node without a session.
     second.disconnect();
     second.end().await.unwrap();
     tokio::time::sleep(Duration::from_millis(1_400)).await;
     assert_eq!(fixture.node_state(2), NodeState::Ready, "within its grace period");
     let second = fixture.register(2).await.unwrap();
-    second.beat().await;
+    second.heartbeat().await;
     // An invalid ID, or more than `PEERS_MAX` IDs, ends the session of the reporter.
     for garbage in [vec!["?".to_owned()], vec![String::new(); 5000]] {
         false_reporter

@@ -1,4 +1,5 @@
-//! Reports of agents and their effects.
+//! Reports of agents and their effects. `Agent::report` takes a sequence number, which the
+//! acknowledgment repeats, and pairs of a task number and a state.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ async fn with_tasks() -> Fixture {
         task(2, 1, TaskState::Running),
         task(3, 2, TaskState::Assigned),
     ];
-    fixture.propose(tasks.map(|t| Action::Create(t.into())).to_vec()).await;
+    fixture.propose(tasks.map(|task| Action::Create(task.into())).to_vec()).await;
     fixture
 }
 
@@ -33,7 +34,7 @@ fn state_of(fixture: &Fixture, number: u128) -> TaskState {
 async fn reports_are_stored_before_they_are_acknowledged() {
     let mut fixture = with_tasks().await;
     let mut agent = fixture.register(1).await.unwrap();
-    // The third task was deleted while the report was in transit.
+    // Task 99 stands for one that was deleted while the report was in transit.
     agent
         .report(7, &[(1, TaskState::Running), (2, TaskState::Starting), (99, TaskState::Failed)])
         .await;
@@ -73,14 +74,12 @@ async fn ended_task_keeps_its_end() {
 
 #[tokio::test]
 async fn nodes_report_only_their_tasks_and_agent_states() {
-    for (report, code) in [
-        ((1, TaskState::Orphaned), Code::InvalidArgument),
-        ((1, TaskState::Assigned), Code::InvalidArgument),
-    ] {
+    // Only managers can set these states.
+    for state in [TaskState::Orphaned, TaskState::Assigned] {
         let mut fixture = with_tasks().await;
         let mut agent = fixture.register(1).await.unwrap();
-        agent.report(1, &[(1, TaskState::Accepted), report]).await;
-        assert_eq!(agent.end().await.unwrap_err().code(), code, "{report:?}");
+        agent.report(1, &[(1, TaskState::Accepted), (1, state)]).await;
+        assert_eq!(agent.end().await.unwrap_err().code(), Code::InvalidArgument, "{state:?}");
         assert_eq!(state_of(&fixture, 3), TaskState::Assigned);
         assert_eq!(state_of(&fixture, 1), TaskState::Assigned, "the whole batch is rejected");
     }
@@ -128,6 +127,7 @@ async fn reports_received_during_a_transaction_are_combined() {
         |n| Action::TaskDesired { task: TaskId::from_number(n), desired: TaskState::Remove };
     let requesting = async {
         let mut written = vec![writer.write(vec![action(0)]).await];
+        // Waits until the first transaction is blocked at the gate.
         while proposer.sizes.lock().is_empty() {
             tokio::task::yield_now().await;
         }
@@ -141,6 +141,8 @@ async fn reports_received_during_a_transaction_are_combined() {
         drop(writer);
     };
     tokio::join!(writing, requesting);
+    // After the first write, 7 writes of 30 actions exceed the limit of 200 per transaction and are
+    // split. The other 3 form the last transaction.
     assert_eq!(*proposer.sizes.lock(), [1, 200, 10, 90]);
 }
 
@@ -163,7 +165,8 @@ async fn many_node_descriptions_are_split_into_transactions() {
     queue.commit_all(proposer.clone(), System::host(), LoopMonitor::default()).await;
     written.await.unwrap().unwrap();
     let sizes = proposer.sizes.lock().clone();
-    assert_eq!(sizes, [10; 5]);
+    assert_eq!(sizes, [10; 5], "a description counts as 20 of the 200 actions");
+    // Even the largest descriptions leave an eighth of a transaction for other data.
     assert!(sizes[0] * largest < store::TRANSACTION_BYTES_MAX / 8 * 7);
 }
 

@@ -19,20 +19,21 @@ use crate::route_keys::SentRouteKeys;
 
 const HOST: &str = "shop.example.com";
 
-/// The nodes n1 and n2, of which `hostname` has a proxy, and a route with a certificate.
+/// The nodes n1 and n2, of which `hostname` has a proxy, and a service with a route and its
+/// certificate. The service scales by its requests, so that proxies must count them.
 async fn with_proxy_on(hostname: &str) -> Store {
     let mut cluster = testing::cluster();
     let mut service = testing::service(1);
-    cluster.content_key = SecretBytes::new(vec![7; 32]);
+    let content_key = [7_u8; 32];
+    cluster.content_key = SecretBytes::new(content_key.to_vec());
     cluster.spec.routes = Some(RouteSettings {
         constraints: vec![format!("node.hostname=={hostname}").into()],
         ..RouteSettings::default()
     });
     service.spec.labels =
         [(ROUTE.into(), HOST.into()), (AUTOSCALE.into(), "max=9,rps=1".into())].into();
-    let pem = StoreKey::try_from(&[7; 32][..])
-        .unwrap()
-        .seal(&key_context(HOST), Plain::new(b"key".to_vec()));
+    let store_key = StoreKey::try_from(&content_key[..]).unwrap();
+    let pem = store_key.seal(&key_context(HOST), Plain::new(b"key".to_vec()));
     let meta = Meta::default();
     let time = Timestamp::default();
     let certificate = Certificate {
@@ -76,17 +77,14 @@ async fn only_nodes_with_a_proxy_receive_keys() {
     let key = OpenKey::generate().unwrap();
     let mut sent = SentRouteKeys::default();
     let mut sent_keys = async |proxy_host| {
-        let messages = sent.update(
-            &with_proxy_on(proxy_host).await.state(),
-            NodeId::from_number(1),
-            Some(&key.seal_key()),
-        );
+        let state = with_proxy_on(proxy_host).await.state();
+        let messages = sent.update(&state, NodeId::from_number(1), Some(&key.seal_key()));
         messages.into_iter().flat_map(|message| message.certificates).collect::<Vec<_>>()
     };
-    // Node 1 receives the key once while it has the proxy, and an empty one when it loses the
-    // proxy.
+    // Node 1 receives the key once while it has the proxy, and an empty one when it loses it.
     assert_eq!(sent_keys("n2").await, []);
-    assert_eq!(*key.open(&key_context(HOST), &sent_keys("n1").await[0].1).unwrap(), b"key");
+    let (_host, sealed) = sent_keys("n1").await.remove(0);
+    assert_eq!(*key.open(&key_context(HOST), &sealed).unwrap(), b"key");
     assert_eq!(sent_keys("n1").await, []);
     assert_eq!(sent_keys("n2").await, [(HOST.to_owned(), vec![])]);
 }
@@ -95,7 +93,8 @@ async fn only_nodes_with_a_proxy_receive_keys() {
 async fn only_requests_of_proxies_in_the_present_step_count() {
     let state = with_proxy_on("n1").await.state();
     let loads = Loads::default();
-    // Only the first and last report count: node 2 has no proxy, and the current step began at 0.
+    // Only the first and last report count: node 2 has no proxy, and a service without a trial
+    // expects reports with `counted_since` 0.
     for (node, since) in [(1, 0), (2, 0), (1, 5), (1, 0)] {
         let report = RequestReport {
             service: ServiceId::from_number(1),
@@ -103,16 +102,10 @@ async fn only_requests_of_proxies_in_the_present_step_count() {
             elapsed: Duration::from_secs(1),
             counts: RequestCounts { stable: 10, ..RequestCounts::default() },
         };
-        loads.add_requests(
-            &state,
-            NodeId::from_number(node),
-            wire::RequestReports { reports: vec![(&report).into()] },
-        );
+        let message = wire::RequestReports { reports: vec![(&report).into()] };
+        loads.add_requests(&state, NodeId::from_number(node), message);
     }
-    let sums: Vec<_> = loads
-        .take_requests()
-        .iter()
-        .map(|(node, request)| (*node, request.counts.stable))
-        .collect();
+    let reports = loads.take_requests();
+    let sums: Vec<_> = reports.iter().map(|(node, report)| (*node, report.counts.stable)).collect();
     assert_eq!(sums, [(NodeId::from_number(1), 20)]);
 }

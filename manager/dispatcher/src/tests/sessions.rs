@@ -1,4 +1,4 @@
-//! Messages of a session to its agent.
+//! Messages of a session to its agent. `task` takes the numbers of the task and of its node.
 
 use proto::dispatcher::assignment_change::Change;
 use proto::dispatcher::{self as wire, assignments::Kind};
@@ -26,6 +26,7 @@ fn changes(set: &wire::Assignments) -> Vec<(u128, Option<u32>)> {
 /// Desired states, as numbered in the wire format.
 const RUNNING: Option<u32> = Some(512);
 const SHUTDOWN: Option<u32> = Some(640);
+const REMOVED: Option<u32> = None;
 
 #[tokio::test]
 async fn first_assignment_set_is_complete_and_later_ones_incremental() {
@@ -36,11 +37,11 @@ async fn first_assignment_set_is_complete_and_later_ones_incremental() {
         task(3, 1, TaskState::Pending),
         task(4, 2, TaskState::Assigned),
     ];
-    fixture.propose(tasks.map(|t| Action::Create(t.into())).to_vec()).await;
+    fixture.propose(tasks.map(|task| Action::Create(task.into())).to_vec()).await;
     let mut agent = fixture.register(1).await.unwrap();
     let set = agent.assignments().await;
     assert_eq!((set.kind(), set.applies_to, set.results_in), (Kind::Complete, 0, 1));
-    assert_eq!(changes(&set), [(1, RUNNING), (2, RUNNING)], "its own tasks from state assigned on");
+    assert_eq!(changes(&set), [(1, RUNNING), (2, RUNNING)], "only its own, assigned tasks");
 
     // The agent's own reports are not sent back; changes of the desired state are.
     let running =
@@ -68,7 +69,7 @@ async fn first_assignment_set_is_complete_and_later_ones_incremental() {
         .await;
     let set = agent.assignments().await;
     assert_eq!((set.applies_to, set.results_in), (2, 3));
-    assert_eq!(changes(&set), [(2, None), (3, RUNNING)]);
+    assert_eq!(changes(&set), [(2, REMOVED), (3, RUNNING)]);
 }
 
 #[tokio::test]
@@ -114,6 +115,7 @@ async fn nodes_with_outdated_certificate_are_told_to_renew_it() {
 
     let mut renewed = node_1(&fixture);
     renewed.certificate.keys = vec![types::node::KeyDigest([1; 32])];
+    // New keys alone cause no notice, but a new label does.
     renewed.spec.labels.insert("a".to_owned(), "b".to_owned());
     fixture.propose(vec![Action::Update(renewed.into())]).await;
     assert!(!must_renew(agent.notice().await));
@@ -152,6 +154,7 @@ async fn unknown_nodes_are_rejected() {
 async fn session_accepted_while_losing_leadership_ends() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let leadership = fixture.dispatcher.leadership().unwrap();
+    // A session begins with its mailbox, which must end with the leadership that it belongs to.
     let mailbox = crate::mailbox::Mailbox::new(&leadership.token);
     fixture.stop_leading();
     fixture.until(|f| f.dispatcher.leadership().is_none()).await;

@@ -15,8 +15,9 @@ use crate::stops::CONFIRMATION_TIMEOUT;
 
 const NETWORK: NetworkId = NetworkId::MIN;
 
-/// Node 1 has the tasks 1 to 3, node 2 has task 4, all on one network. Returns the agents of both
-/// nodes. The dispatcher only waits for an agent after its first [`confirm`].
+/// Node 1 has the tasks 1 to 3, node 2 has task 4, all on one network. Returns the agents of node 1
+/// (`owner`) and node 2 (`other`), after their first assignments. The dispatcher only waits for an
+/// agent after its first [`confirm`].
 async fn two_nodes() -> (Fixture, Agent, Agent) {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown), (2, NodeState::Unknown)]).await;
     let network = Network {
@@ -47,12 +48,11 @@ async fn two_nodes() -> (Fixture, Agent, Agent) {
     (fixture, owner, other)
 }
 
-/// Confirms the endpoint table. The response to a heartbeat shows that the dispatcher has read
-/// that.
+/// Confirms the endpoint table. The response to a later heartbeat shows that it has arrived.
 async fn confirm(agent: &mut Agent) {
     let applied = agent_message::Message::EndpointsApplied(wire::EndpointsApplied {});
     agent.send(applied).await;
-    agent.beat().await;
+    agent.heartbeat().await;
     while !matches!(agent.receive().await.unwrap().unwrap(), manager_message::Message::Heartbeat(_))
     {
     }
@@ -100,7 +100,7 @@ async fn node_that_does_not_confirm_delays_one_stop() {
     let (fixture, mut owner, mut other) = two_nodes().await;
     stop(&fixture, 1).await;
     let waited = time_until_stop(&mut owner).await;
-    assert_eq!(waited.as_secs(), 0, "an earlier release never confirms");
+    assert_eq!(waited.as_secs(), 0, "it may be an older daemon, which never confirms");
     confirm(&mut other).await;
     // The first unconfirmed stop waits until the time limit; the next one no longer waits.
     for (number, expected) in [(2, CONFIRMATION_TIMEOUT.as_secs()), (3, 0)] {
@@ -115,6 +115,7 @@ async fn stop_does_not_wait_for_a_machine_that_is_gone() {
     let (fixture, mut owner, mut other) = two_nodes().await;
     confirm(&mut other).await;
     stop(&fixture, 1).await;
+    // The node receives the changed endpoint, and disconnects instead of confirming it.
     other.assignments().await;
     other.disconnect();
     assert_eq!(time_until_stop(&mut owner).await.as_secs(), 0);
@@ -125,6 +126,7 @@ async fn stop_waits_for_the_restart_of_a_daemon_also_in_a_new_session() {
     let (mut fixture, _owner, mut other) = two_nodes().await;
     fixture.set_answers(2, true);
     other.disconnect();
+    // Waits for the end of its session, with any status.
     drop(other.end().await);
     stop(&fixture, 1).await;
     let mut owner = fixture.register(1).await.unwrap();

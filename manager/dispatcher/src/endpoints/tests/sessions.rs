@@ -1,11 +1,14 @@
-//! Records of a single session. `service` takes a number, the numbers of its networks, and whether
-//! it publishes a port; `task` takes a number, its service and its node.
+//! The endpoint table of one node, which `World::update` sends. `service` takes a number, the
+//! numbers of its networks, and whether it publishes a port; `task` a number, service and node.
 
 use super::*;
 
+/// These tests make no random changes, so any seed works.
+const SEED: u64 = 1;
+
 #[test]
 fn single_node_receives_no_peers() {
-    let mut world = World::new(1);
+    let mut world = World::new(SEED);
     let alone = service(1, &[1], false);
     let other = service(2, &[2], false);
     world.commit(vec![
@@ -16,18 +19,18 @@ fn single_node_receives_no_peers() {
     ]);
     let node = NodeId::from_number(1);
     world.update(node);
-    let known = &world.sessions[&node].known;
+    let table = &world.sessions[&node].table;
     let task = TaskId::from_number(1).to_string();
-    assert_eq!(known.tasks.keys().collect::<Vec<_>>(), [&task]);
-    assert_eq!((known.services.len(), known.networks.len()), (1, 1));
-    assert!(known.peers.is_empty());
-    assert_eq!(known.settings.as_ref().unwrap().index, 1);
-    assert!(!known.tasks[&task].serving);
+    assert_eq!(table.tasks.keys().collect::<Vec<_>>(), [&task]);
+    assert_eq!((table.services.len(), table.networks.len()), (1, 1));
+    assert!(table.peers.is_empty());
+    assert_eq!(table.settings.as_ref().unwrap().index, 1, "the first node has network index 1");
+    assert!(!table.tasks[&task].serving, "the task is not running yet");
 }
 
 #[test]
 fn endpoints_contain_the_expanded_hostname() {
-    let mut world = World::new(1);
+    let mut world = World::new(SEED);
     let node = NodeId::from_number(1);
     for (number, hostname, expected) in [
         (1, "rq-{{.Task.Slot}}", "rq-1"),
@@ -46,14 +49,14 @@ fn endpoints_contain_the_expanded_hostname() {
         ]);
         world.update(node);
         let id = TaskId::from_number(number).to_string();
-        let known = &world.sessions[&node].known.tasks[&id];
-        assert_eq!(known.hostname, expected, "{hostname}");
+        let endpoint = &world.sessions[&node].table.tasks[&id];
+        assert_eq!(endpoint.hostname, expected, "{hostname}");
     }
 }
 
 #[test]
 fn unchanged_records_are_not_sent_again() {
-    let mut world = World::new(1);
+    let mut world = World::new(SEED);
     let web = service(1, &[1], true);
     world.commit(vec![
         Action::Create(web.clone().into()),
@@ -78,7 +81,7 @@ fn unchanged_records_are_not_sent_again() {
 
 #[test]
 fn audit_finds_and_sends_missed_records() {
-    let mut world = World::new(1);
+    let mut world = World::new(SEED);
     let web = service(1, &[1], true);
     let node = NodeId::from_number(1);
     world.commit(vec![
@@ -89,7 +92,7 @@ fn audit_finds_and_sends_missed_records() {
     world.commit(vec![Action::Create(task(2, &web, NodeId::from_number(2)).into())]);
     let state = world.state.clone();
     let session = world.sessions.get_mut(&node).unwrap();
-    // Simulates a missing dirty mark.
+    // Simulates a bug: the session is not notified that the record of task 2 has changed.
     session.dirty = DirtyEndpoints::default();
     let first_audit = Stale::find(&session.sent, &state, node);
     let texts = first_audit.texts();
@@ -102,9 +105,9 @@ fn audit_finds_and_sends_missed_records() {
     let mut dirty = DirtyEndpoints::default();
     let own_networks = session.own_networks.clone();
     missed.mark(&mut dirty);
-    let sum_before = session.sent.sum();
+    let checksum_before = session.sent.count_and_checksum();
     let changes = session.sent.incremental(&state, node, own_networks, dirty, &mut world.shared);
     assert_eq!(changes.len(), texts.len());
     assert!(Stale::find(&session.sent, &state, node).is_empty());
-    assert_ne!(session.sent.sum(), sum_before);
+    assert_ne!(session.sent.count_and_checksum(), checksum_before);
 }

@@ -20,6 +20,7 @@ use types::{SecretBytes, System, Timestamp};
 
 use crate::{Error, Internet, internet};
 
+/// Binds the encrypted key of the account to its purpose.
 const ACCOUNT_CONTEXT: &[u8] = b"ACME account";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const URL_BYTES_MAX: usize = 2048;
@@ -46,7 +47,7 @@ pub fn check_settings(settings: &RouteSettings) -> Result<(), Error> {
 }
 
 /// Registers the `existing` account or a new one, and so accepts the terms of service. Returns the
-/// account and the URL of the terms.
+/// account and the URL of the terms, which is empty if the authority names none.
 #[boxed::future]
 pub async fn register(
     internet: Arc<dyn Internet>,
@@ -76,8 +77,10 @@ pub(crate) struct Authority {
     internet: Arc<dyn Internet>,
     system: System,
     directory: String,
+    /// The PEM certificates to trust; empty for those of the system.
     root: String,
-    key: Arc<Plain>,
+    account_key: Arc<Plain>,
+    /// The [`Timestamp`] from the last `Retry-After`, in nanoseconds; 0 if there was none.
     retry_after: Arc<AtomicU64>,
 }
 
@@ -94,14 +97,14 @@ impl Authority {
             system,
             directory: settings.acme_directory.clone(),
             root: settings.acme_root.clone(),
-            key: Arc::new(store_key.open(ACCOUNT_CONTEXT, key.bytes())?),
+            account_key: Arc::new(store_key.open(ACCOUNT_CONTEXT, key.bytes())?),
             retry_after: Arc::default(),
         })
     }
 
     /// Finds the account by its key. An authority that has lost it registers it again.
     pub(crate) async fn account(&self) -> Result<Account, Error> {
-        let der = PrivatePkcs8KeyDer::from(self.key.as_slice());
+        let der = PrivatePkcs8KeyDer::from(self.account_key.as_slice());
         let key = (Key::from_pkcs8_der(der.clone_key())?, der.clone_key().into());
         let builder = Account::builder_with_http(Box::new(self.clone()));
         let (account, _) = builder.create_from_key(key, self.directory.clone()).await?;
@@ -111,9 +114,9 @@ impl Authority {
     /// A client for the requests that need no account.
     pub(crate) async fn anonymous(&self) -> Result<Account, Error> {
         let builder = Account::builder_with_http(Box::new(self.clone()));
-        Ok(builder
-            .from_parts(String::new(), self.key.as_slice().into(), self.directory.clone())
-            .await?)
+        let no_account_id = String::new();
+        let key = self.account_key.as_slice().into();
+        Ok(builder.from_parts(no_account_id, key, self.directory.clone()).await?)
     }
 
     /// The time that `Retry-After` in the last response names; not set if it had none.
@@ -170,11 +173,9 @@ impl HttpClient for Authority {
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let Ok(body) = body.collect().await;
-            let response = this.send(Request::from_parts(head, body.to_bytes())).await;
-            Ok(response
-                .map_err(|error| instant_acme::Error::Other(error.into()))?
-                .map(Full::new)
-                .into())
+            let sent = this.send(Request::from_parts(head, body.to_bytes())).await;
+            let response = sent.map_err(|error| instant_acme::Error::Other(error.into()))?;
+            Ok(response.map(Full::new).into())
         })
     }
 }

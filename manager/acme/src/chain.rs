@@ -29,8 +29,8 @@ impl Chain {
         }
         // Chain and key are in one file. The first argument names that file in error messages.
         let file = PemFile::new("the same file", pem);
-        let key = tls_client::certified_key(&file, &file);
-        let leaf = key.map_err(|error| Error::Invalid(error.reason))?.cert.swap_remove(0);
+        let certified = tls_client::certified_key(&file, &file);
+        let leaf = certified.map_err(|error| Error::Invalid(error.reason))?.cert.swap_remove(0);
         let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).map_err(Error::invalid)?;
         let extension = parsed.subject_alternative_name().map_err(Error::invalid)?;
         let names: Vec<String> = extension

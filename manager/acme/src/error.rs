@@ -7,10 +7,10 @@ const DETAIL_CHARS_MAX: usize = 500;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Repeating the request would not help.
+    /// The authority has refused a request, and repeating it would not help.
     #[error("{0}")]
     Refused(String),
-    /// The same order can continue later.
+    /// A temporary failure: the same certificate order can continue later.
     #[error("{0}")]
     Unavailable(String),
     /// A setting, certificate or key cannot be used.

@@ -72,11 +72,14 @@ impl Internet for HostInternet {
     }
 
     async fn resolve(&self, host: String) -> BTreeSet<IpAddr> {
-        let found = tokio::time::timeout(RESOLVE_TIMEOUT, lookup_host((host, 0))).await;
-        found.into_iter().flatten().flatten().map(|address| address.ip()).collect()
+        match tokio::time::timeout(RESOLVE_TIMEOUT, lookup_host((host, 0))).await {
+            Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect(),
+            Ok(Err(_)) | Err(_) => BTreeSet::new(),
+        }
     }
 }
 
+/// The PEM certificates in `root`, or those of the system if it is empty.
 pub(crate) fn trust_anchors(root: &str) -> Result<TrustedCertificates, PemFileError> {
     if root.is_empty() {
         return Ok(tls_client::system_certificates());
@@ -90,7 +93,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Sends one HTTP/1 request over the stream. The authority of its URL moves to the `Host` header.
+/// Sends one HTTP/1 request over the stream. Host and port of its URL move to the `Host` header.
 async fn exchange(
     stream: Box<dyn Stream>,
     mut request: Request<Bytes>,
@@ -106,11 +109,8 @@ async fn exchange(
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
     let response = async move {
-        let (head, body) = sender
-            .send_request(request.map(Full::new))
-            .await
-            .map_err(io::Error::other)?
-            .into_parts();
+        let sent = sender.send_request(request.map(Full::new)).await;
+        let (head, body) = sent.map_err(io::Error::other)?.into_parts();
         let body =
             Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?;
         Ok(Response::from_parts(head, body.to_bytes()))

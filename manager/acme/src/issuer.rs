@@ -1,4 +1,5 @@
-//! The leader's loop: orders, renews and removes certificates, with one job for each due host.
+//! The leader's loop: orders, renews and removes certificates. Each host name that is due gets a
+//! *job*, which is one attempt to do this work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use types::{Certificate, System, Timestamp, Version};
 use crate::job::Job;
 use crate::{Error, Internet, schedule};
 
-/// Maximum number of hosts that are served at the same time.
+/// Maximum number of jobs that run at the same time.
 const JOBS_MAX: usize = 4;
 /// Minimum time between two jobs for a host, unless the cluster or the certificate has changed.
 const COOLDOWN: Duration = Duration::from_mins(1);
@@ -30,7 +31,7 @@ pub struct Issuer {
     pub system: System,
 }
 
-/// The versions of the cluster and of a host's certificate.
+/// The store versions of the cluster object and of a host's certificate, if they exist.
 type Versions = [Option<Version>; 2];
 
 impl Issuer {
@@ -102,6 +103,7 @@ impl Issuer {
                 break;
             }
         }
+        // The next plan reads the current state, so the remaining events are not needed.
         while watch.try_next().is_some() {}
     }
 
@@ -139,7 +141,7 @@ fn kept_until(certificate: &Certificate) -> Timestamp {
     expiry.max(certificate.meta.updated_at.plus(Duration::from_hours(7 * 24)))
 }
 
-/// The time from which each host needs a job.
+/// The time from which each host needs a job. It is zero, so at once, without a certificate.
 fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
     let unused = state.certificates().filter(|certificate| !is_needed(state, &certificate.host));
     let mut times: BTreeMap<_, _> =

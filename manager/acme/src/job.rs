@@ -59,6 +59,7 @@ pub(crate) struct Job<'a> {
     issuer: &'a Issuer,
     authority: Authority,
     store_key: StoreKey,
+    /// The hash of the account's key, with which every answer to a challenge ends.
     thumbprint: String,
     http_port: u16,
     /// The certificate object with the changes of this job.
@@ -113,7 +114,7 @@ impl<'a> Job<'a> {
     }
 
     pub(crate) async fn run(mut self) -> Result<(), Error> {
-        if self.current().is_some_and(|issued| issued.renew_at > self.now()) {
+        if self.issued().is_some_and(|issued| issued.renew_at > self.now()) {
             self.request_window().await;
         } else if self.resolve().await && self.certificate.failures.next_at <= self.now() {
             let ordered = timeout(ATTEMPT_TIMEOUT, Box::pin(self.order())).await;
@@ -133,36 +134,30 @@ impl<'a> Job<'a> {
     }
 
     /// The issued certificate, unless it is from another authority than the configured one.
-    fn current(&self) -> Option<&Issued> {
+    fn issued(&self) -> Option<&Issued> {
         self.certificate
             .issued
             .as_ref()
             .filter(|issued| issued.directory == self.certificate.directory)
     }
 
-    /// The identifier of the present certificate, for requests about its renewal (RFC 9773).
+    /// The identifier of the issued certificate, for requests about its renewal (RFC 9773).
     fn identifier(&self) -> Option<CertificateIdentifier<'static>> {
         let chain =
-            Chain::check(&self.unseal(&self.current()?.pem).ok()?, &self.certificate.host).ok()?;
+            Chain::check(&self.unseal(&self.issued()?.pem).ok()?, &self.certificate.host).ok()?;
         CertificateIdentifier::try_from(&chain.leaf).ok()
     }
 
     /// Requests the window in which the authority suggests a renewal. Without an answer, the time
     /// of the renewal stays.
     async fn request_window(&mut self) {
-        let window = async {
-            let (info, _) = self
-                .authority
-                .anonymous()
-                .await
-                .ok()?
-                .renewal_info(&self.identifier()?)
-                .await
-                .ok()?;
+        let request = async {
+            let client = self.authority.anonymous().await.ok()?;
+            let (info, _) = client.renewal_info(&self.identifier()?).await.ok()?;
             let window = info.suggested_window;
             Some(from_unix(window.start.unix_timestamp())..from_unix(window.end.unix_timestamp()))
         };
-        let window = window.await;
+        let window = request.await;
         let now = self.now();
         if let Some(issued) = &mut self.certificate.issued {
             schedule::record_window(
@@ -175,8 +170,8 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Looks up the host in DNS, and returns whether it has an address. New addresses advance the
-    /// next attempt, because they may have solved the problem.
+    /// Looks up the host in DNS, and returns whether it has an address. New addresses bring the
+    /// next attempt forward, because they may have solved the problem.
     async fn resolve(&mut self) -> bool {
         let Certificate { host, addresses, failures, .. } = &mut self.certificate;
         let found = self.issuer.internet.resolve(host.clone()).await;
@@ -250,24 +245,24 @@ impl<'a> Job<'a> {
 
     /// Advances an order from any status until it is valid, and returns its certificate chain.
     async fn await_chain(&self, order: &mut Order, key: &[u8]) -> Result<String, Error> {
-        let mut handled = None;
+        let mut acted_on = None;
         let mut pause = POLL_MIN;
         loop {
             let status = order.state().status;
             let step = match status {
                 OrderStatus::Valid => return Ok(order.certificate().await?.unwrap_or_default()),
                 OrderStatus::Invalid => return Err(Error::Refused(failure_reason(order).await)),
-                OrderStatus::Pending if handled != Some(status) => {
+                OrderStatus::Pending if acted_on != Some(status) => {
                     self.accept_challenges(order).await
                 }
-                OrderStatus::Ready if handled != Some(status) => self.finalize(order, key).await,
+                OrderStatus::Ready if acted_on != Some(status) => self.finalize(order, key).await,
                 _ => Ok(()),
             };
             if let Err(error @ Error::Unavailable(_)) = step {
                 return Err(error);
             }
             sleep(self.authority.retry_after().since(self.now()).max(pause)).await;
-            handled = Some(status);
+            acted_on = Some(status);
             pause = POLL_MAX.min(2 * pause);
             // The error of a step only counts if the status stays: the authority also refuses a
             // step that the previous leader has just taken.
@@ -279,7 +274,7 @@ impl<'a> Job<'a> {
 
     async fn accept_challenges(&self, order: &mut Order) -> Result<(), Error> {
         // The order continues after the timeout: the authority only contacts the proxies that DNS
-        // names, and the silent one may not be among them.
+        // names, and a proxy that has not answered may not be among them.
         drop(timeout(PROXIES_TIMEOUT, self.until_proxies_answer()).await);
         if !is_needed(&self.issuer.store.state(), &self.certificate.host) {
             return Err(Error::Unavailable("the route was removed during the order".to_owned()));
@@ -317,20 +312,19 @@ impl<'a> Job<'a> {
     /// Whether a proxy answers challenges for the host. A timeout also counts, because a firewall
     /// between the nodes can hide the answer.
     async fn probe_proxy(&self, proxy: SocketAddr) -> bool {
-        let Ok(request) = http::Request::get(format!(
-            "http://{proxy}/.well-known/acme-challenge/check-of-the-swarm-leader"
-        ))
-        .header(HOST, &self.certificate.host)
-        .body(Bytes::new()) else {
+        let url = format!("http://{proxy}/.well-known/acme-challenge/check-of-the-swarm-leader");
+        let builder = http::Request::get(url).header(HOST, &self.certificate.host);
+        let Ok(request) = builder.body(Bytes::new()) else {
+            // Waiting would not make the request valid.
             return true;
         };
         let response =
             timeout(PROXY_TIMEOUT, self.issuer.internet.request(request, String::new())).await;
-        response.ok().is_none_or(|result| {
-            result.is_ok_and(|response| {
-                response.body().trim_ascii().ends_with(self.thumbprint.as_bytes())
-            })
-        })
+        match response {
+            Ok(Ok(response)) => response.body().trim_ascii().ends_with(self.thumbprint.as_bytes()),
+            Ok(Err(_)) => false,
+            Err(_timed_out) => true,
+        }
     }
 
     async fn finalize(&self, order: &mut Order, key: &[u8]) -> Result<(), Error> {

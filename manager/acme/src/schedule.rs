@@ -1,5 +1,6 @@
 //! When certificates are ordered. The limits are below those of Let's Encrypt: five failures of a
-//! name in an hour, and 1,152 in a row, of which one is forgiven each day.
+//! name in an hour, and 1,152 in a row, of which one is forgiven each day. An authority is
+//! identified by the URL of its `directory`, and the time zero means "at once".
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,20 +13,17 @@ const DAY: Duration = Duration::from_hours(24);
 const FAILURES_PER_HOUR: usize = 4;
 /// Number of failures after which new DNS addresses no longer bring the next attempt forward,
 /// because the addresses of a CDN change all the time.
-const ADVANCED_FAILURES_MAX: u32 = 50;
+const EARLY_RETRIES_FAILURES_MAX: u32 = 50;
 
 /// The time of the next order at this authority.
 #[must_use]
 pub fn order_at(certificate: &Certificate, directory: &str) -> Timestamp {
     let issued = certificate.issued.as_ref().filter(|issued| issued.directory == directory);
-    let failures = Some(&certificate.failures).filter(|_| certificate.directory == directory);
-    issued
-        .map(|issued| issued.renew_at)
-        .max(failures.map(|failures| failures.next_at))
-        .unwrap_or_default()
+    let retry_at = (certificate.directory == directory).then_some(certificate.failures.next_at);
+    issued.map(|issued| issued.renew_at).max(retry_at).unwrap_or_default()
 }
 
-/// The time from which the host needs a job. Without a certificate from this authority it always
+/// The time from which the host needs work. Without a certificate from this authority it always
 /// does, so that its DNS addresses are watched between failed orders.
 pub(crate) fn due_at(certificate: &Certificate, directory: &str) -> Timestamp {
     let issued = certificate
@@ -42,8 +40,8 @@ pub(crate) fn record_failure(
     retry_after: Timestamp,
     now: Timestamp,
 ) {
-    // The delay shrinks with the lifetime, because a private authority can issue certificates for a
-    // day, which must not expire between two attempts.
+    // The delay is 1/48 of the lifetime, within limits, because a private authority can issue
+    // certificates for a day, which must not expire between two attempts.
     let lifetime =
         certificate.issued.as_ref().map(|issued| issued.not_after.since(issued.not_before));
     let long_delay = lifetime.map_or(6 * HOUR, |time| (time / 48).clamp(HOUR / 4, 6 * HOUR));
@@ -76,7 +74,7 @@ pub fn earliest(failures: &Failures) -> Timestamp {
 
 /// Brings the next attempt forward, because new DNS addresses may have solved the problem.
 pub(crate) fn record_new_addresses(failures: &mut Failures) {
-    if failures.count < ADVANCED_FAILURES_MAX {
+    if failures.count < EARLY_RETRIES_FAILURES_MAX {
         failures.next_at = earliest(failures);
     }
 }

@@ -83,11 +83,8 @@ impl World {
     }
 
     async fn remove_service(&self) {
-        self.apply(Action::Remove {
-            id: ObjectId::Service(ServiceId::from_number(1)),
-            version: None,
-        })
-        .await;
+        let id = ObjectId::Service(ServiceId::from_number(1));
+        self.apply(Action::Remove { id, version: None }).await;
     }
 
     /// Runs a new leader for this time.
@@ -101,12 +98,9 @@ impl World {
 
     /// The times of all orders since the start, in whole multiples of `unit`.
     fn order_times(&self, unit: Duration) -> Vec<u64> {
-        self.authority
-            .records()
-            .orders
-            .iter()
-            .map(|order| order.at.since(self.start).as_secs() / unit.as_secs())
-            .collect()
+        let records = self.authority.records();
+        let times = records.orders.iter().map(|order| order.at.since(self.start));
+        times.map(|time| time.as_secs() / unit.as_secs()).collect()
     }
 }
 
@@ -122,26 +116,12 @@ async fn leader_lost_at_any_request_leaves_one_certificate() {
         let world = World::new().await;
         let until = world.start.plus(at.since(undisturbed.start) + LATENCY / 2);
         world.run_leader(until.since(world.issuer.system.now())).await;
-        assert!(
-            world
-                .issuer
-                .store
-                .state()
-                .certificates()
-                .all(|certificate| certificate.issued.is_none())
-        );
+        let state = world.issuer.store.state();
+        assert!(state.certificates().all(|certificate| certificate.issued.is_none()));
         world.run_leader(MINUTE / 2).await;
         assert!(world.certificate().issued.is_some());
-        assert_eq!(
-            world
-                .authority
-                .records()
-                .orders
-                .iter()
-                .filter(|order| order.status != "pending")
-                .count(),
-            1
-        );
+        let records = world.authority.records();
+        assert_eq!(records.orders.iter().filter(|order| order.status != "pending").count(), 1);
     }
 }
 
@@ -149,11 +129,12 @@ async fn leader_lost_at_any_request_leaves_one_certificate() {
 async fn month_of_failures_stays_within_the_limits_and_ends_alone() {
     let world = World::new().await;
     world.authority.records().fails_validation = true;
+    // Thirty days, with a new leader every 10 hours.
     for _ in 0..72 {
         world.run_leader(10 * HOUR).await;
     }
     let times = world.order_times(MINUTE);
-    let minutes_between: Vec<u64> = times.windows(2).map(|two| two[1] - two[0]).collect();
+    let minutes_between: Vec<u64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
     // After four short delays, attempts come every 6 hours for a week, and then daily.
     let expected = [1, 5, 15, 60].into_iter().chain([360; 28]).chain([1440; 22]);
     assert_eq!(minutes_between.len(), 54, "{minutes_between:?}");
@@ -170,6 +151,7 @@ async fn month_of_failures_stays_within_the_limits_and_ends_alone() {
 #[tokio::test(start_paused = true)]
 async fn changed_addresses_advance_four_attempts_in_an_hour() {
     let world = World::new().await;
+    // In the first hour, the host has no address in DNS, so nothing is ordered.
     world.authority.records().addresses.clear();
     world.run_leader(HOUR).await;
     assert_eq!(world.authority.records().requests, []);
@@ -197,7 +179,7 @@ async fn outage_keeps_the_expired_certificate_and_respects_retry_after() {
     }
     world.authority.records().outage = None;
     world.run_leader(HOUR).await;
-    assert_eq!(world.order_times(DAY), [0, 107]);
+    assert_eq!(world.order_times(DAY), [0, 107], "100 days of sleep, and a week of outage");
 }
 
 #[tokio::test(start_paused = true)]
@@ -211,7 +193,7 @@ async fn renewal_is_in_the_window_of_the_authority_or_after_two_thirds() {
     assert_eq!(world.order_times(DAY), [0, 60, 63]);
     let replaces: Vec<_> =
         world.authority.records().orders.iter().map(|order| order.replaces.is_string()).collect();
-    assert_eq!(replaces, [false, false, true]);
+    assert_eq!(replaces, [false, false, true], "`replaces` needs renewal information");
 }
 
 #[tokio::test(start_paused = true)]
@@ -234,7 +216,7 @@ async fn four_orders_are_open_and_another_authority_replaces_all() {
     world.remove_service().await;
     world.deploy("a.test a.test/path b.test c.test d.test e.test f.test,tls=off").await;
     world.run_leader(Duration::from_secs(5)).await;
-    assert_eq!(world.order_times(DAY).len(), 4);
+    assert_eq!(world.order_times(DAY).len(), 4, "at most four hosts are served at a time");
     world.run_leader(MINUTE).await;
     let mut cluster = Cluster::clone(world.issuer.store.state().cluster().unwrap());
     cluster.spec.routes.as_mut().unwrap().acme_directory += "/other";
@@ -245,16 +227,16 @@ async fn four_orders_are_open_and_another_authority_replaces_all() {
 
 #[test]
 fn own_certificate_needs_its_key_and_the_host() {
-    let new = || rcgen::generate_simple_self_signed(["*.Example.com".to_owned()]).unwrap();
-    let own = new();
-    let other_key = new().signing_key.serialize_pem();
+    let generate = || rcgen::generate_simple_self_signed(["*.Example.com".to_owned()]).unwrap();
+    let own = generate();
+    let other_key = generate().signing_key.serialize_pem();
     let chain = own.cert.pem();
     let key = own.signing_key.serialize_pem();
     let saved_on_windows = format!("\u{feff}{}{chain}", key.trim()).replace('\n', "\r\n");
     for (pem, host, problem) in [
         (saved_on_windows, HOST, None),
         ((chain.clone() + &key).replace('\n', "\n  \t"), HOST, None),
-        (new().cert.pem() + &chain + &key, HOST, None),
+        (generate().cert.pem() + &chain + &key, HOST, None),
         (chain.clone() + &key[..100], HOST, Some("-----END is missing")),
         (
             chain.clone() + &key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1),

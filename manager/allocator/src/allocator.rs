@@ -66,7 +66,7 @@ impl Planner for Allocator {
         self.is_ingress_dirty = true;
     }
 
-    /// Keys stay marked until the state shows that their plan was applied. Therefore a failed
+    /// Objects stay marked until the state shows that their plan was applied. Therefore a failed
     /// allocation is retried after each commit, which may have released resources.
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut pass = AllocationPass::new(context.state, context.now);
@@ -77,7 +77,10 @@ impl Planner for Allocator {
             without_delaying_raft(self.tasks.len(), || pass.allocate_tasks(&mut self.tasks));
         plan.add_independent(services);
         plan.add_independent(tasks);
-        self.is_ingress_dirty = self.is_ingress_dirty && !pass.move_ingress(&mut plan);
+        if self.is_ingress_dirty {
+            let is_settled = pass.move_ingress(&mut plan);
+            self.is_ingress_dirty = !is_settled;
+        }
         plan
     }
 }
@@ -92,8 +95,6 @@ pub(crate) struct AllocationPass<'a> {
     now: Timestamp,
     pub(crate) allocations: Allocations,
     pub(crate) ingress: Option<&'a Network>,
-    /// Networks whose subnets were allocated in this pass.
-    new_networks: BTreeSet<NetworkId>,
     /// Networks and services for which the allocation failed, with the reason.
     exhausted_networks: BTreeMap<NetworkId, String>,
     failed_services: BTreeMap<ServiceId, AllocationError>,
@@ -115,7 +116,6 @@ impl<'a> AllocationPass<'a> {
             now,
             allocations: state.allocations().clone(),
             ingress: state.ingress().map(|network| &**network),
-            new_networks: BTreeSet::new(),
             exhausted_networks: BTreeMap::new(),
             failed_services: BTreeMap::new(),
         }
@@ -134,7 +134,6 @@ impl<'a> AllocationPass<'a> {
             match subnet_allocator.choose(network) {
                 Ok(subnets) => {
                     let network = Network { subnets, ..Network::clone(network) };
-                    self.new_networks.insert(network.id);
                     plan.transactions.push(vec![Action::Update(Object::from(network))]);
                 }
                 Err(error) => {
@@ -178,11 +177,10 @@ impl<'a> AllocationPass<'a> {
     }
 
     fn allocate_task(&mut self, task: &Task) -> Option<Action> {
-        let service = self.state.service(task.service_id);
-        // A task that will not run needs no resources, and only has to reach a final state.
-        let service = service.filter(|_| task.is_runnable());
-        let Some(service) = service else {
-            return Some(task::allocated(task, vec![], vec![], self.now));
+        let service = match self.state.service(task.service_id) {
+            Some(service) if task.is_runnable() => service,
+            // A task that will not run needs no resources, and only has to reach a final state.
+            _ => return Some(task::allocated(task, vec![], vec![], self.now)),
         };
         let error = match self.failed_services.get(&service.id).cloned() {
             Some(error) => error,
@@ -213,7 +211,7 @@ impl<'a> AllocationPass<'a> {
     }
 
     /// Allocates addresses of a network, one per address family. All of them are from the same
-    /// segment, which consists of the subnets with the same VNI.
+    /// segment, which consists of the subnets with the same VXLAN ID (VNI).
     pub(crate) fn allocate(
         &mut self,
         network: &Network,

@@ -88,7 +88,8 @@ impl World {
     /// Creates a NEW task with the current spec of its service.
     pub(crate) fn create_task(&mut self, id: u128, service: u128) {
         let service = self.state.service(ServiceId::from_number(service)).unwrap();
-        let task = Task::new(TaskId::from_number(id), service, 1);
+        let slot = 1;
+        let task = Task::new(TaskId::from_number(id), service, slot);
         self.create(task);
     }
 
@@ -100,11 +101,8 @@ impl World {
     }
 
     pub(crate) fn plan(&mut self) -> Plan {
-        self.allocator.plan(&mut PlanContext {
-            state: &self.state,
-            now: Timestamp::from_secs(1),
-            ids: &mut OsRandom,
-        })
+        let now = Timestamp::from_secs(1);
+        self.allocator.plan(&mut PlanContext { state: &self.state, now, ids: &mut OsRandom })
     }
 
     /// Plans and applies until there are no more changes.
@@ -157,6 +155,6 @@ impl World {
     pub(crate) fn subnets(&self, id: u128) -> Vec<String> {
         let network = self.state.network(NetworkId::from_number(id)).unwrap();
         let subnets = network.subnets.iter();
-        subnets.map(|s| format!("{} {} {}", s.subnet, s.gateway, s.vni)).collect()
+        subnets.map(|entry| format!("{} {} {}", entry.subnet, entry.gateway, entry.vni)).collect()
     }
 }

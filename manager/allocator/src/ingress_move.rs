@@ -35,14 +35,14 @@ impl AllocationPass<'_> {
             !address_conflict::is_class_e(&subnet.subnet)
                 && address_conflict::conflict(&[subnet.subnet], nodes).is_some()
         };
-        // The subnets of a segment move together, because each task has one address in each of
-        // them.
+        // The subnets with one VXLAN ID (VNI) form a segment. They move together, because each task
+        // has one address in each of them.
         let conflicting_vnis: BTreeSet<u32> =
             ingress.subnets.iter().filter(conflicts).map(|subnet| subnet.vni).collect();
-        let Some(current) = ingress.subnets.first().filter(|_| !conflicting_vnis.is_empty()) else {
+        if conflicting_vnis.is_empty() {
             return true;
-        };
-        if conflicting_vnis.contains(&current.vni) {
+        }
+        if ingress.subnets.first().is_some_and(|first| conflicting_vnis.contains(&first.vni)) {
             let Some(mut subnets) = self.replacement_subnets(ingress) else {
                 return true;
             };
@@ -160,6 +160,7 @@ mod tests {
 
     #[test]
     fn services_and_tasks_move_to_another_subnet() {
+        // Network 9 is the ingress network. Tasks 1 and 2 of service 1 run on nodes 1 and 2.
         let mut world = World::new();
         world.create(ingress(9));
         world.create(service(1, &[], &[port(80, 80, PublishMode::Ingress)]));
@@ -178,6 +179,7 @@ mod tests {
         // Node 3 conflicts with the ingress subnet. Task 2 keeps its address, and with it the old
         // subnet, because its node has a lower feature level.
         world.create(node(3, ADDRESS_CHANGE_LEVEL, "10.255.0.128/25"));
+        // Three plans are enough for all possible steps.
         for _ in 0..3 {
             for transaction in world.plan().transactions {
                 world.apply(transaction);
@@ -200,6 +202,6 @@ mod tests {
 
         world.create(node(4, ADDRESS_CHANGE_LEVEL, "241.0.0.0/16"));
         world.settle();
-        assert_eq!(world.subnets(9), [new], "a malicious node could move it");
+        assert_eq!(world.subnets(9), [new], "a subnet in 240.0.0.0/4 stays despite a conflict");
     }
 }

@@ -1,4 +1,4 @@
-//! Allocation of network resources: addresses, ports, subnets, VNIs and gossip keys.
+//! Allocation of network resources: addresses, ports, subnets, VXLAN IDs and gossip keys.
 //!
 //! [`Allocator`] allocates subnets for networks, virtual IPs and ports for services, and addresses
 //! for NEW tasks, which become PENDING in the same action. [`GossipKeys`] rotates the gossip keys.

@@ -18,9 +18,9 @@ pub(crate) fn has_endpoint(service: &Service, ingress: Option<&Network>) -> bool
     }
     let held: BTreeSet<NetworkId> = endpoint.virtual_ips.iter().map(|vip| vip.network).collect();
     // Node-local networks get no virtual IPs, but cannot be recognized by their IDs. A service with
-    // one therefore fails this check, and the allocator compares its complete endpoint.
+    // one therefore fails this check, and the caller must compare the result of `endpoint`.
     let mut wanted: BTreeSet<NetworkId> = match service.spec.endpoint.mode {
-        EndpointMode::Vip => networks(service).collect(),
+        EndpointMode::Vip => network_ids(service).collect(),
         EndpointMode::Dnsrr => BTreeSet::new(),
     };
     if service.spec.needs_ingress() {
@@ -29,7 +29,7 @@ pub(crate) fn has_endpoint(service: &Service, ingress: Option<&Network>) -> bool
     held == wanted
 }
 
-fn networks(service: &Service) -> impl Iterator<Item = NetworkId> {
+fn network_ids(service: &Service) -> impl Iterator<Item = NetworkId> {
     let networks = service.spec.task.networks.iter();
     networks.filter_map(|attachment| attachment.target.id())
 }
@@ -39,16 +39,16 @@ pub(crate) fn endpoint(
     pass: &mut AllocationPass<'_>,
     service: &Service,
 ) -> Result<Endpoint, AllocationError> {
-    let mut wanted = vec![];
+    let mut networks = vec![];
     if service.spec.endpoint.mode == EndpointMode::Vip {
         for attachment in &service.spec.task.networks {
             let network = pass.network(&attachment.target)?;
-            wanted.extend(network.filter(|network| network.spec.driver.is_global()));
+            networks.extend(network.filter(|network| network.spec.driver.is_global()));
         }
     }
-    wanted.extend(pass.ingress_of(service)?);
+    networks.extend(pass.ingress_of(service)?);
     let mut virtual_ips = vec![];
-    for network in wanted {
+    for network in networks {
         let held: Vec<_> =
             service.endpoint.virtual_ips.iter().filter(|vip| vip.network == network.id).collect();
         if held.is_empty() {

@@ -106,8 +106,7 @@ impl Autoscaler {
         if let Some((demands, service)) =
             self.services.get_mut(&report.service).zip(state.service(report.service))
         {
-            // In a shadow step, candidates only receive copies of requests that are counted
-            // already.
+            // In a shadow step of a trial, the new tasks (candidates) only get copies of requests.
             let candidate = if service.shadow_share() == 0 { report.counts.candidate } else { 0 };
             demands.rates.add(
                 node,
@@ -146,25 +145,28 @@ fn scale(
     let settings = service.spec.autoscale()?;
     let stored_scaling = service.scaling.as_ref()?;
     let current = service.spec.mode.replicas()?;
-    let (load, problem) = cpu_load(state, service, &settings, measured, now);
+    let (cpu, cpu_problem) = cpu_load(state, service, &settings, measured, now);
     let (rate, proxy_problem) =
         demands.rates.sum(proxies, current.saturating_mul(settings.nano_rps), now);
-    let problem = problem.or(proxy_problem.filter(|_| settings.nano_rps > 0));
+    let problem = if settings.nano_rps > 0 { cpu_problem.or(proxy_problem) } else { cpu_problem };
     let may_shrink = !service.is_changing();
-    let mut decisions = vec![];
-    for (demand, load, nanos, unit) in [
-        (&mut demands.cpu, load, settings.nano_cpus, "CPUs in use"),
+    let mut per_target = vec![];
+    for (demand, load, target, unit) in [
+        (&mut demands.cpu, cpu, settings.nano_cpus, "CPUs in use"),
         (&mut demands.requests, rate, settings.nano_rps, "requests per second"),
     ] {
-        if nanos == 0 {
+        // A target of 0 is not set.
+        if target == 0 {
             *demand = Demand::default();
             continue;
         }
         demand.add(load, settings.cooldown, now);
-        decisions.push(demand.decide(&settings, Target { nanos, unit }, current, may_shrink, now));
+        let target = Target { nanos: target, unit };
+        per_target.push(demand.decide(&settings, target, current, may_shrink, now));
     }
     // There is no decision until the measurements of every target cover the window.
-    let decision = decisions.into_iter().reduce(|a, b| Some(a?.larger(b?, current)))??;
+    let decisions = per_target.into_iter().collect::<Option<Vec<_>>>()?;
+    let decision = decisions.into_iter().reduce(|cpu, rate| cpu.larger(rate, current))?;
     let limit_problem = decision
         .is_limited
         .then(|| format!("the load needs more tasks than the maximum of {}", settings.max));
@@ -200,8 +202,8 @@ fn cpu_load(
         let Some(MeasuredTask { running_since, last_load }) = recent else {
             // Without a recent report, the task can be anywhere between idle and its target.
             load.add(0, settings.nano_cpus);
-            let node = task.node_id.and_then(|id| state.node(id));
-            if let Some(node) = node.filter(|_| now.since(task.status.applied_at) > WINDOW) {
+            let is_overdue = now.since(task.status.applied_at) > WINDOW;
+            if is_overdue && let Some(node) = task.node_id.and_then(|id| state.node(id)) {
                 problem.get_or_insert_with(|| format!("node {} reports no load", node.hostname()));
             }
             continue;
@@ -216,7 +218,7 @@ fn cpu_load(
     (load, problem)
 }
 
-/// Whether the side of a task receives any connections.
+/// Whether a task receives connections. A trial gives a percentage of them to the new version.
 fn has_share(service: &Service, task: &Task) -> bool {
     match service.side(task) {
         Side::Stable => service.candidate_share() != Some(100),

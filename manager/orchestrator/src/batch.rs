@@ -36,6 +36,7 @@ pub(crate) fn pack(groups: Vec<Vec<Action>>) -> Vec<Vec<Action>> {
 /// share it.
 #[derive(Default)]
 struct SizeEstimator {
+    /// The address of the spec, which is only compared, and its size in bytes.
     last_spec: Option<(*const types::TaskSpec, usize)>,
 }
 
@@ -95,7 +96,8 @@ mod tests {
         };
         let transactions = pack((0..30).map(|n| vec![create(n)]).collect());
         assert_eq!(transactions.iter().map(Vec::len).sum::<usize>(), 30);
-        assert!(transactions.iter().all(|t| t.len() <= 15), "15 × 100 kB fit into 1.5 MiB");
+        let largest = transactions.iter().map(Vec::len).max().unwrap();
+        assert!(largest <= 15, "15 × 100 kB fit into 1.5 MiB");
         assert_eq!(transactions.len(), 2);
     }
 }

@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn daylight_saving_time_skips_and_repeats_no_run() {
-        // Berlin has no 2:30 on 2026-03-29, and two on 2026-10-25. Rows list the next three runs.
+        // Berlin has no 2:30 on 2026-03-29, and two on 2026-10-25. Each row has an expression, a
+        // start time and the next three runs, in UTC.
         let table: [(&str, &str, [&str; 3]); 5] = [
             (
                 "30 2 * * *",
@@ -153,7 +154,7 @@ mod tests {
 
     #[test]
     fn invalid_schedules_name_the_field() {
-        for (expression, timezone, field, words) in [
+        for (expression, timezone, field, problem_part) in [
             ("", "", "Expression", "0 3 * * *"),
             ("60 3 * * *", "", "Expression", "out of bounds"),
             ("0 3 * * * *", "", "Expression", "5 fields"),
@@ -162,7 +163,7 @@ mod tests {
         ] {
             let error = Calendar::new(&schedule(expression, timezone)).unwrap_err();
             assert_eq!(error.field, field, "{expression}");
-            assert!(error.problem.contains(words), "{}", error.problem);
+            assert!(error.problem.contains(problem_part), "{}", error.problem);
         }
         for (expression, timezone) in [
             ("@daily", ""),

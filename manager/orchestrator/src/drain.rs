@@ -17,7 +17,7 @@ const REPLACEMENT_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// Starts a replacement beside `old`, or stops `old` if the restart policy allows no further one.
 pub(crate) fn begin(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     key: SlotKey,
     slot: &Slot<'_>,
     old: &Task,
@@ -26,15 +26,15 @@ pub(crate) fn begin(
     let action = if restart::has_given_up_replacing(slot, old) {
         desire(old, TaskState::Shutdown)
     } else {
-        let template = view.template_like(old);
-        plan.create(view.service, key, template, TaskState::Running, view.now)
+        let template = context.template_like(old);
+        plan.create(context.service, key, template, TaskState::Running, context.now)
     };
     plan.add(vec![action]);
 }
 
 /// Stops `old` if its replacement runs, finds no node or is overdue. Otherwise waits.
 pub(crate) fn finish(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     key: SlotKey,
     slot: &Slot<'_>,
     old: &Task,
@@ -47,7 +47,7 @@ pub(crate) fn finish(
         .find(|task| task.spec.is_same_work(&replacement.spec))
         .unwrap_or(replacement);
     let deadline = first_replacement.meta.created_at.plus(REPLACEMENT_WAIT_MAX);
-    if view.runs(replacement) || has_no_node(replacement) || view.now >= deadline {
+    if context.runs(replacement) || has_no_node(replacement) || context.now >= deadline {
         return Some(desire(old, TaskState::Shutdown));
     }
     plan.wake_slot(key, deadline);
@@ -62,7 +62,7 @@ mod tests {
 
     use crate::fixture::{Fixture, TaskBuilder, slot};
 
-    /// A service whose first task runs on the drained node 1.
+    /// One replica and three nodes. Task 1 runs on the drained node 1; `replacements` follow it.
     fn drained(replacements: impl IntoIterator<Item = TaskBuilder>) -> Fixture {
         drained_with(Any, replacements)
     }

@@ -32,6 +32,7 @@ impl Planner for Enforcer {
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut actions = Vec::new();
+        // Counts nodes and tasks, to limit the work of one plan.
         let mut checked = 0;
         while checked < TASKS_PER_PLAN
             && let Some(id) = self.dirty.pop_first()
@@ -94,10 +95,11 @@ fn meets_constraints(state: &State, task: &Task, node: &Node) -> bool {
         // The orchestrator moves tasks of global services itself. A rejection would count as a
         // failure.
         Some(service) if service.spec.mode.is_global() => return true,
-        // The constraints of a deployment do not apply to the tasks that it has not replaced.
+        // The constraints of a deployment do not apply to the tasks that it has not replaced yet:
+        // those keep the constraints of the last version that worked.
         Some(service) if service.side(task) == Side::Stable => {
             let is_old = task.spec != service.spec.task;
-            let working_spec = service.fallback().filter(|_| is_old);
+            let working_spec = if is_old { service.fallback() } else { None };
             &working_spec.unwrap_or(service.stable_spec()).task.placement
         }
         Some(service) => &service.spec.task.placement,

@@ -1,4 +1,5 @@
-//! A control loop that adds up the requests of each step of a trial, for the orchestrator to judge.
+//! A control loop that adds up the requests and errors in each step of a trial (a canary or
+//! blue-green deployment). The orchestrator fails the trial if the stored error rate is too high.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use types::route::{RequestCounts, RequestReport};
 use types::trial::{Trial, Verdict};
 use types::{Service, ServiceId, Timestamp};
 
-/// Interval at which the sums are judged.
+/// Interval at which the sums get a verdict: whether their error rate is within the limit.
 const PERIOD: Duration = Duration::from_millis(500);
 
 /// Adds up the request counts that proxies report. The sums are only stored when their verdict
@@ -31,6 +32,7 @@ impl ErrorRates {
 
     /// Starts a new sum when the trial of a service has reached a step whose error rate counts.
     fn track_step(&mut self, service: &Service) {
+        // The time is not set if requests are only counted for the autoscaler.
         if let Some(start) = service.counted_since().filter(|start| start.is_set())
             && self.steps.get(&service.id).is_none_or(|(tracked_start, _)| *tracked_start != start)
         {
@@ -59,9 +61,9 @@ impl Planner for ErrorRates {
             else {
                 return false;
             };
-            plan.transactions.extend(
-                with_verdict(service, *sum).map(|changed| vec![Action::Update(changed.into())]),
-            );
+            if let Some(changed) = with_new_verdict(service, *sum) {
+                plan.transactions.push(vec![Action::Update(changed.into())]);
+            }
             plan.wake_at_latest(context.now.plus(PERIOD));
             true
         });
@@ -71,7 +73,7 @@ impl Planner for ErrorRates {
 
 /// The service with `requests` stored in its trial. `None` if they are too few for a verdict, or
 /// have the same verdict as the stored counts.
-fn with_verdict(service: &Service, requests: RequestCounts) -> Option<Service> {
+fn with_new_verdict(service: &Service, requests: RequestCounts) -> Option<Service> {
     let trial = service.trial?;
     let limit = service.spec.max_error_rate()?;
     let verdict = requests.verdict(limit);

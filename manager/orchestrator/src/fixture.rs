@@ -15,7 +15,7 @@ use types::{
 
 pub(crate) const SERVICE: ServiceId = ServiceId::MAX;
 
-/// Start time of tests in seconds.
+/// Start time of tests in seconds since the epoch.
 pub(crate) const START: u64 = 1000;
 
 /// A test state and its current time.
@@ -49,6 +49,7 @@ pub(crate) struct TaskBuilder {
     desired: TaskState,
     created: u64,
     reached: u64,
+    /// The spec version and the spec; `None` uses those of the service.
     version: Option<u64>,
     spec: Option<TaskSpec>,
 }
@@ -104,21 +105,21 @@ impl TaskBuilder {
 impl Fixture {
     /// A service with this number of replicas, and `nodes` ready nodes with numbers from 1.
     pub(crate) fn replicated(replicas: u64, nodes: u128) -> Self {
-        Self::of(ServiceMode::Replicated { replicas }, nodes)
+        Self::with_mode(ServiceMode::Replicated { replicas }, nodes)
     }
 
     pub(crate) fn global(nodes: u128) -> Self {
-        Self::of(ServiceMode::Global {}, nodes)
+        Self::with_mode(ServiceMode::Global {}, nodes)
     }
 
-    pub(crate) fn of(mode: ServiceMode, nodes: u128) -> Self {
+    pub(crate) fn with_mode(mode: ServiceMode, nodes: u128) -> Self {
         let mut fixture = Self { state: State::default(), now: at(0), task_count: 0 };
         for number in 1..=nodes {
             fixture.apply(at(0), vec![Action::Create(types::testing::node(number).into())]);
         }
         let spec = ServiceSpec { name: "web".into(), mode, ..ServiceSpec::default() };
         let service = Service::new(SERVICE, spec);
-        // Differs from the versions of older tasks.
+        // This becomes the spec version of the service, so outdated tasks can use lower ones.
         let index = Version { index: 100 };
         let transaction = Transaction { now: at(0), actions: vec![Action::Create(service.into())] };
         fixture.state.apply(index, &transaction).unwrap();
@@ -224,7 +225,7 @@ impl Fixture {
         planner.resync(&self.state);
         let plan = self.plan_with(&mut planner);
         let lines = plan.transactions.iter().flatten().map(describe).collect();
-        (lines, plan.wake_at.map(|at| at.0 / 1_000_000_000 - START))
+        (lines, plan.wake_at.map(|time| time.0 / 1_000_000_000 - START))
     }
 
     pub(crate) fn actions_of(&self, planner: impl Planner) -> Vec<String> {

@@ -6,30 +6,31 @@ use types::constraint::all_match;
 use types::node::{Availability, NodeState};
 use types::{Node, Service};
 
-use crate::held::Views;
+use crate::held::Contexts;
 use crate::replicated::{fill, remove};
 use crate::service_context::{ServiceContext, SlotState, can_keep_tasks};
 use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::Slot;
 use crate::supervise::{Replacement, supervise};
 
+/// Fills, keeps or stops the slot of each node, and then plans the update of the filled slots.
 pub(crate) fn plan(
-    views: Views<'_, '_>,
+    contexts: Contexts<'_, '_>,
     mut slots: BTreeMap<SlotKey, Slot<'_>>,
     plan: &mut ServicePlan<'_>,
 ) {
-    let view = views.deployed;
+    let context = contexts.deployed;
     let mut updatable = BTreeMap::new();
-    for node in view.state.nodes() {
+    for node in context.state.nodes() {
         let key = SlotKey::Node(node.id);
         let slot = slots.remove(&key).unwrap_or_default();
-        match eligibility(view, node) {
-            Eligibility::Unfit => stop(view, &slot, plan),
+        match eligibility(context, node) {
+            Eligibility::Unfit => stop(context, &slot, plan),
             Eligibility::Paused => {
-                supervise(views.for_slot(&slot), key, &slot, Replacement::Forbidden, plan)
+                supervise(contexts.for_slot(&slot), key, &slot, Replacement::Forbidden, plan)
             }
-            Eligibility::Fit if view.slot_state(&slot) == SlotState::Vacant => {
-                fill(views.for_slot(&slot), key, &slot, plan);
+            Eligibility::Fit if context.slot_state(&slot) == SlotState::Vacant => {
+                fill(contexts.for_slot(&slot), key, &slot, plan);
             }
             Eligibility::Fit => {
                 updatable.insert(key, slot);
@@ -39,19 +40,19 @@ pub(crate) fn plan(
     for (key, slot) in &slots {
         match key {
             // The remaining slots belong to removed nodes. Their history is deleted, as in Swarm.
-            SlotKey::Node(node) if view.state.node(*node).is_none() => plan.add(remove(slot)),
+            SlotKey::Node(node) if context.state.node(*node).is_none() => plan.add(remove(slot)),
             SlotKey::Node(_) | SlotKey::Number(_) => {}
         }
     }
 
-    views.plan(&updatable, plan);
+    contexts.plan(&updatable, plan);
 }
 
 /// Eligibility of a node for the service's tasks, as in Swarm.
 pub(crate) enum Eligibility {
     /// The node runs a task and participates in updates.
     Fit,
-    /// The node keeps an existing task, but gets no new one.
+    /// The node is paused or its daemon is disconnected: it keeps its task, but gets no new one.
     Paused,
     /// The node must not run a task.
     Unfit,
@@ -64,8 +65,8 @@ pub fn has_slot_on(service: &Service, node: &Node) -> bool {
     can_keep_tasks(node) && all_match(&service.spec.task.placement.constraints, node)
 }
 
-pub(crate) fn eligibility(view: &ServiceContext<'_>, node: &Node) -> Eligibility {
-    if !has_slot_on(view.service, node) {
+pub(crate) fn eligibility(context: &ServiceContext<'_>, node: &Node) -> Eligibility {
+    if !has_slot_on(context.service, node) {
         return Eligibility::Unfit;
     }
     match node.spec.availability {
@@ -78,8 +79,8 @@ pub(crate) fn eligibility(view: &ServiceContext<'_>, node: &Node) -> Eligibility
 }
 
 /// Stops the tasks of a slot whose node must not run one.
-pub(crate) fn stop(view: &ServiceContext<'_>, slot: &Slot<'_>, plan: &mut ServicePlan<'_>) {
-    plan.add(slot.live().map(|task| view.cancel(slot, task)).collect());
+pub(crate) fn stop(context: &ServiceContext<'_>, slot: &Slot<'_>, plan: &mut ServicePlan<'_>) {
+    plan.add(slot.live().map(|task| context.cancel(slot, task)).collect());
 }
 
 #[cfg(test)]

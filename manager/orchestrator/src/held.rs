@@ -1,9 +1,10 @@
-//! Slots that no update replaces now: those of a paused deployment, and both sides of a trial.
+//! Held slots, which no update replaces now: those of a paused deployment, and those of a trial (a
+//! canary or blue-green deployment, which runs the old and the new version side by side).
 //!
-//! New tasks in these slots get the spec that is known to work. For that, [`working_side`] makes a
-//! copy of the service with this spec, which is planned like any other service. Forced restarts and
-//! new versions of secrets still replace their tasks, with the parallelism of that spec and until a
-//! task fails.
+//! New tasks in these slots get the *working* spec, which is the last one known to work. For that,
+//! [`working_side`] makes a copy of the service with this spec, which is planned like any service.
+//! Forced restarts and new versions of secrets still replace tasks, within the parallelism of that
+//! spec and until a task fails. Such a replacement is called a *refresh*.
 //!
 //! ```text
 //! web.1  web:1 runs      the update to web:2 is paused, so the task stays
@@ -65,23 +66,23 @@ pub(crate) fn has_started_on_data(task: &Task) -> bool {
     has_started(task) && task.spec.lasting_data().is_some()
 }
 
-/// Two views of a service: `deployed` has its stored spec, and `held` the spec for new tasks. They
-/// only differ while a deployment is paused.
+/// Two contexts of a service: `deployed` has its stored spec, and `held` the working spec, for new
+/// tasks. They only differ while a deployment is paused.
 #[derive(Clone, Copy)]
-pub(crate) struct Views<'v, 's> {
+pub(crate) struct Contexts<'v, 's> {
     pub(crate) deployed: &'v ServiceContext<'s>,
     pub(crate) held: &'v ServiceContext<'s>,
     pub(crate) running_since: &'v RunningSince,
 }
 
-impl<'v, 's> Views<'v, 's> {
-    pub(crate) fn single(view: &'v ServiceContext<'s>, running_since: &'v RunningSince) -> Self {
-        Self { deployed: view, held: view, running_since }
+impl<'v, 's> Contexts<'v, 's> {
+    pub(crate) fn single(context: &'v ServiceContext<'s>, running_since: &'v RunningSince) -> Self {
+        Self { deployed: context, held: context, running_since }
     }
 
-    /// The view with which a slot is planned. A slot keeps the deployed version once that version
-    /// has run on its lasting data, which the earlier version may no longer understand. Only a
-    /// rollback returns such a slot to the earlier version.
+    /// The context with which a slot is planned. A slot keeps the deployed version once that has
+    /// run on its volumes or bind mounts, whose data the working version may no longer understand.
+    /// Only a rollback returns such a slot to the working version.
     pub(crate) fn for_slot(self, slot: &Slot<'_>) -> &'v ServiceContext<'s> {
         let is_other_version = |task: &Task| self.held.is_other_version(task);
         let has_written = match slot.tasks.iter().rfind(|task| has_started(task)) {
@@ -101,43 +102,43 @@ impl<'v, 's> Views<'v, 's> {
         }
     }
 
-    /// Keeps these slots running without an update, but with refreshes (see `needs_refresh`).
+    /// Keeps these slots running without an update, but with refreshes.
     pub(crate) fn maintain(self, slots: &BTreeMap<SlotKey, Slot<'_>>, plan: &mut ServicePlan<'_>) {
         let refreshed = self.slots_to_refresh(slots, plan);
         let postponed = update::postponed_stops(self.held, slots);
         for (key, slot) in slots {
-            let view = self.for_slot(slot);
+            let context = self.for_slot(slot);
             // A task of the failed version that has not started yet must not start.
             let is_unwanted = |task: &Task| {
-                view.working == Working::Spec
+                context.working == Working::Spec
                     && task.status.state < TaskState::Starting
-                    && view.is_other_version(task)
+                    && context.is_other_version(task)
             };
             // If the failed version is not restarted, the slot still gets the version that works.
             let is_given_up = |task: &Task| {
-                view.working == Working::Spec
+                context.working == Working::Spec
                     && has_ended_badly(task)
-                    && view.is_other_version(task)
+                    && context.is_other_version(task)
             };
             let returns_to_working_spec = match slot.live().next() {
                 Some(_) => slot.live().all(is_unwanted),
                 None => slot.newest().is_some_and(is_given_up),
             };
             if refreshed.contains(key) || returns_to_working_spec {
-                update::replace(view, *key, slot, plan);
+                update::replace(context, *key, slot, plan);
             } else if !postponed.contains(key) {
-                supervise(view, *key, slot, Replacement::Allowed, plan);
+                supervise(context, *key, slot, Replacement::Allowed, plan);
             }
         }
     }
 
-    /// Whether a task predates a forced restart or a new version of a secret, or lacks the ingress
-    /// network. Its replacement for one of these reasons is called a refresh.
+    /// Whether a task predates a forced restart, a new secret or the need for the ingress network.
     fn needs_refresh(self, task: &Task) -> bool {
-        let is_behind = |view: &ServiceContext<'_>| task.spec.is_behind(&view.service.spec.task);
+        let is_behind =
+            |context: &ServiceContext<'_>| task.spec.is_behind(&context.service.spec.task);
         self.held.revision.lacks_ingress(task)
             || is_behind(self.held)
-            || is_behind(self.deployed) && self.held.is_other_version(task)
+            || (is_behind(self.deployed) && self.held.is_other_version(task))
     }
 
     /// The slots whose tasks are refreshed now, within the parallelism of the spec that works.
@@ -147,10 +148,10 @@ impl<'v, 's> Views<'v, 's> {
         plan: &mut ServicePlan<'_>,
     ) -> BTreeSet<SlotKey> {
         let is_due = |slot: &Slot<'_>| {
-            let view = self.for_slot(slot);
+            let context = self.for_slot(slot);
             let mut live = slot.live().peekable();
             live.peek().is_some()
-                && live.all(|task| self.needs_refresh(task) && view.is_outdated(task))
+                && live.all(|task| self.needs_refresh(task) && context.is_outdated(task))
         };
         // If a paused update has no working version, old tasks wait for it and are not refreshed.
         let is_held = self.held.working == Working::Spec || self.held.service.trial.is_some();
@@ -158,36 +159,37 @@ impl<'v, 's> Views<'v, 's> {
             return BTreeSet::new();
         }
         let mut due = vec![];
-        let mut busy = 0;
+        let mut busy_slots = 0;
         for (key, slot) in slots {
-            let view = self.for_slot(slot);
+            let context = self.for_slot(slot);
             // After the failure of a refreshed task, no further slot is refreshed until its
             // successor has run for the monitoring period.
             let has_failed = |task: &&Task| {
-                !view.is_outdated(task) && update::has_failed(view, task, self.running_since)
+                !context.is_outdated(task) && update::has_failed(context, task, self.running_since)
             };
             if slot.tasks.iter().any(has_failed) {
-                let Some(at) = update::monitoring_ends_at(view, slot, self.running_since) else {
+                let Some(at) = update::monitoring_ends_at(context, slot, self.running_since) else {
                     return BTreeSet::new();
                 };
-                if at > view.now {
+                if at > context.now {
                     plan.wake(at);
                     return BTreeSet::new();
                 }
             }
             if is_due(slot) {
-                due.push((slot.live().any(|task| view.runs(task)), *key));
+                let is_running = slot.live().any(|task| context.runs(task));
+                due.push((is_running, *key));
             } else {
                 // A task that finds no node only counts as busy if it is part of a refresh.
                 // Otherwise no running task was stopped for it.
                 let refreshes = slot.tasks.iter().any(|task| self.needs_refresh(task));
-                let starts = |task: &Task| !view.runs(task) && (refreshes || !has_no_node(task));
-                busy += usize::from(slot.live().any(starts));
+                let starts = |task: &Task| !context.runs(task) && (refreshes || !has_no_node(task));
+                busy_slots += usize::from(slot.live().any(starts));
             }
         }
         // Slots without a running task come first.
         due.sort_unstable();
-        let free_parallelism = self.held.parallelism().saturating_sub(busy);
+        let free_parallelism = self.held.parallelism().saturating_sub(busy_slots);
         due.into_iter().take(free_parallelism).map(|(_, key)| key).collect()
     }
 }

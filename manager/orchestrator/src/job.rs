@@ -1,7 +1,7 @@
 //! Jobs: each slot runs a task until one has completed.
 //!
-//! A run has its own tasks. The next one waits until those of its predecessor have stopped, unless
-//! the schedule of the job allows both at the same time.
+//! A *run* is one execution of the job, and has its own tasks; `job_iteration` is its number. The
+//! next run waits until those tasks have stopped, unless the schedule allows runs to overlap.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,14 +56,15 @@ pub(crate) fn plan(
         return;
     }
     for run in runs(service, tasks) {
-        let view = ServiceContext::new(state, &run.service, &run.tasks, now);
+        let context = ServiceContext::new(state, &run.service, &run.tasks, now);
         let slots = slot::group(&run.tasks);
         let is_last = run.service.job_iteration() == service.job_iteration();
+        let empty_slots = if is_last { EmptySlots::Fill } else { EmptySlots::Skip };
         match service.spec.mode {
             ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-                plan_replicated(&view, max_concurrent, total_completions, slots, plan)
+                plan_replicated(&context, max_concurrent, total_completions, slots, plan)
             }
-            ServiceMode::GlobalJob {} => plan_global(&view, is_last, slots, plan),
+            ServiceMode::GlobalJob {} => plan_global(&context, empty_slots, slots, plan),
             ServiceMode::Replicated { .. } | ServiceMode::Global {} => {}
         }
     }
@@ -111,7 +112,7 @@ pub fn has_failed(state: &State, service: &Service) -> bool {
 }
 
 fn is_active(state: &State, run: &Run<'_>, now: Timestamp) -> bool {
-    let view = ServiceContext::new(state, &run.service, &run.tasks, now);
+    let context = ServiceContext::new(state, &run.service, &run.tasks, now);
     // Tasks of the previous run remain until the orchestrator has planned the new run.
     let mut tasks = run.tasks.clone();
     tasks.retain(|task| task.job_iteration == run.service.job_iteration());
@@ -123,7 +124,7 @@ fn is_active(state: &State, run: &Run<'_>, now: Timestamp) -> bool {
         }
         _ => state.nodes().any(|node| {
             let key = SlotKey::Node(node.id);
-            matches!(eligibility(&view, node), Eligibility::Fit) && is_unfinished(key)
+            matches!(eligibility(&context, node), Eligibility::Fit) && is_unfinished(key)
         }),
     }
 }
@@ -136,7 +137,7 @@ fn has_settled(slot: &Slot<'_>) -> bool {
 
 /// Plans a job with a number of tasks, of which some run at the same time.
 fn plan_replicated(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     max_concurrent: u64,
     total_completions: u64,
     mut slots: BTreeMap<SlotKey, Slot<'_>>,
@@ -146,56 +147,63 @@ fn plan_replicated(
     for slot in slots.split_off(&SlotKey::Number(total_completions.saturating_add(1))).values() {
         plan.add(remove(slot));
     }
-    let mut active = 0;
+    let mut busy_slots = 0;
     let mut stopping_keys = BTreeSet::new();
     for (key, slot) in &mut slots {
-        if stop_earlier_runs(view, slot, plan) {
+        if stop_earlier_runs(context, slot, plan) {
             stopping_keys.insert(*key);
-        } else if view.slot_state(slot) == SlotState::Live {
-            supervise(view, *key, slot, Replacement::Allowed, plan);
-            active += u64::from(!has_settled(slot));
+        } else if context.slot_state(slot) == SlotState::Live {
+            supervise(context, *key, slot, Replacement::Allowed, plan);
+            busy_slots += u64::from(!has_settled(slot));
         }
     }
     let vacant = (1..=total_completions).map(SlotKey::Number).filter(|key| {
         let slot = slots.get(key);
-        let is_vacant = slot.is_none_or(|slot| view.slot_state(slot) == SlotState::Vacant);
+        let is_vacant = slot.is_none_or(|slot| context.slot_state(slot) == SlotState::Vacant);
         is_vacant && !stopping_keys.contains(key)
     });
-    let openings = usize::try_from(max_concurrent.saturating_sub(active)).unwrap_or(usize::MAX);
+    let openings = usize::try_from(max_concurrent.saturating_sub(busy_slots)).unwrap_or(usize::MAX);
     let keys_to_fill: Vec<SlotKey> = vacant.take(openings.min(NEW_TASKS_MAX)).collect();
     if keys_to_fill.len() == NEW_TASKS_MAX {
         // New tasks only trigger plans of their own slots, so the remaining slots need a timer.
-        plan.wake(view.now);
+        plan.wake(context.now);
     }
     for key in keys_to_fill {
         let slot = slots.remove(&key).unwrap_or_default();
-        fill(view, key, &slot, plan);
+        fill(context, key, &slot, plan);
     }
 }
 
-/// Plans a job that runs once on each node. Only the last run includes nodes that join later.
+/// Whether nodes without a task get one. Only the last run includes nodes that join later.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EmptySlots {
+    Fill,
+    Skip,
+}
+
+/// Plans a job that runs once on each node.
 fn plan_global(
-    view: &ServiceContext<'_>,
-    is_last: bool,
+    context: &ServiceContext<'_>,
+    empty_slots: EmptySlots,
     mut slots: BTreeMap<SlotKey, Slot<'_>>,
     plan: &mut ServicePlan<'_>,
 ) {
-    for node in view.state.nodes() {
+    for node in context.state.nodes() {
         let key = SlotKey::Node(node.id);
         let mut slot = slots.remove(&key).unwrap_or_default();
-        if slot.tasks.is_empty() && !is_last {
+        if slot.tasks.is_empty() && empty_slots == EmptySlots::Skip {
             continue;
         }
-        if stop_earlier_runs(view, &mut slot, plan) {
+        if stop_earlier_runs(context, &mut slot, plan) {
             continue;
         }
-        match eligibility(view, node) {
-            Eligibility::Unfit => stop(view, &slot, plan),
-            Eligibility::Paused => supervise(view, key, &slot, Replacement::Forbidden, plan),
-            Eligibility::Fit if view.slot_state(&slot) == SlotState::Vacant => {
-                fill(view, key, &slot, plan);
+        match eligibility(context, node) {
+            Eligibility::Unfit => stop(context, &slot, plan),
+            Eligibility::Paused => supervise(context, key, &slot, Replacement::Forbidden, plan),
+            Eligibility::Fit if context.slot_state(&slot) == SlotState::Vacant => {
+                fill(context, key, &slot, plan);
             }
-            Eligibility::Fit => supervise(view, key, &slot, Replacement::Allowed, plan),
+            Eligibility::Fit => supervise(context, key, &slot, Replacement::Allowed, plan),
         }
     }
     // The remaining slots belong to removed nodes.
@@ -208,18 +216,18 @@ fn plan_global(
 /// only lists the tasks of the current run, and earlier ones that were already stopping, for which
 /// a new task must wait. The other tasks remain in the store as history.
 fn stop_earlier_runs(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     slot: &mut Slot<'_>,
     plan: &mut ServicePlan<'_>,
 ) -> bool {
-    let current = view.service.job_iteration();
+    let current = context.service.job_iteration();
     let is_earlier = |task: &Task| task.job_iteration != current && !has_ended(task);
     let running = slot.live().filter(|task| is_earlier(task));
     let stopped: Vec<_> = running.map(|task| desire(task, TaskState::Shutdown)).collect();
     let has_stopped = !stopped.is_empty();
     plan.add(stopped);
-    slot.tasks
-        .retain(|task| task.job_iteration == current || is_earlier(task) && !task.is_runnable());
+    let is_stopping = |task: &Task| is_earlier(task) && !task.is_runnable();
+    slot.tasks.retain(|task| task.job_iteration == current || is_stopping(task));
     has_stopped
 }
 

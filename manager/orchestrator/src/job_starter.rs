@@ -12,6 +12,7 @@ use types::{Service, ServiceId, Timestamp};
 use crate::calendar::Calendar;
 use crate::job;
 
+/// Starts the runs of scheduled jobs when they are due.
 #[derive(Debug, Default)]
 pub struct JobStarter {
     /// Jobs whose schedule must be evaluated.
@@ -109,6 +110,7 @@ fn nanos(duration: std::time::Duration) -> u64 {
 mod tests {
     use std::time::Duration;
 
+    use types::TaskState::{Complete, Failed};
     use types::schedule::{Overlap, Schedule};
     use types::service::{JobIteration, ServiceMode};
 
@@ -118,7 +120,7 @@ mod tests {
     /// A job that is due every hour, may start 600 s late, and has run once, at `START`.
     fn hourly(overlap: Overlap) -> Fixture {
         let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
-        Fixture::of(mode, 1).restart_delay_secs(0).service(|service| {
+        Fixture::with_mode(mode, 1).restart_delay_secs(0).service(|service| {
             service.spec.schedule = Some(Schedule {
                 expression: "0 * * * *".to_owned(),
                 overlap,
@@ -151,8 +153,8 @@ mod tests {
 
     #[test]
     fn runs_start_on_time_or_within_the_window() {
-        let fixture = || hourly(Overlap::Forbid).task(slot(1).is(types::TaskState::Complete));
-        // The input counts from `START`, which is 1000, so 2600 is the first full hour.
+        let fixture = || hourly(Overlap::Forbid).task(slot(1).is(Complete));
+        // `now` counts from `START`, which is 1000, so 2600 is the first full hour.
         let table = [
             ("before", 2599, (None, Some(3600))),
             ("on time", 2600, (Some((1, 0, 3600)), None)),
@@ -186,8 +188,8 @@ mod tests {
         };
         let fixture = hourly(Overlap::Allow).task(slot(1)).service(second_run);
         assert_eq!(fixture.actions(), ["create 1 running"]);
-        let failed =
-            hourly(Overlap::Allow).task(slot(1).is(types::TaskState::Failed)).service(second_run);
+        let failed = hourly(Overlap::Allow).task(slot(1).is(Failed)).service(second_run);
+        // The first run replaces its failed task 1, and the second run also fills slot 1.
         let repeated = ["1 shutdown", "create 1 running", "create 1 running"];
         assert_eq!(failed.actions(), repeated);
     }

@@ -4,12 +4,12 @@
 //! Each of its control loops is a [`store::Planner`]:
 //!
 //! * [`Orchestrator`] is the only component that creates tasks and sets their desired state. It
-//!   plans one service at a time ([`reconcile`](orchestrator)). First it determines the slots
-//!   (`replicated`, `global`, `job`). Then it processes each slot, either as part of an update
-//!   (`update`) or by checking its current task (`supervise`). The slots of a paused update, and
-//!   both sides of a `trial`, are only kept running (`held`).
+//!   plans one service at a time. First it determines the slots (`replicated`, `global`, `job`).
+//!   Then it processes each slot, either as part of an update (`update`) or by checking its current
+//!   task (`supervise`). During a paused update, or a canary or blue-green deployment (`trial`),
+//!   slots are only kept running (`held`).
 //! * [`Results`] stores the results of deployments that no rolling update monitors.
-//! * [`ErrorRates`] adds up the requests and errors of the candidates of a trial.
+//! * [`ErrorRates`] adds up the requests and errors of the new version in a trial.
 //! * [`Autoscaler`] sets the number of replicas from the load that nodes report.
 //! * [`JobStarter`] starts the runs of scheduled jobs.
 //! * [`Enforcer`] rejects tasks whose node no longer meets their requirements.

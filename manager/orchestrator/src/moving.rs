@@ -1,4 +1,5 @@
-//! Moves that the rebalancer has started: the old task stays until its replacement can take over.
+//! Moves of tasks to another node, which the rebalancer has started to even out the load. The old
+//! task stays until its replacement can take over.
 //!
 //! When the rebalancer gives up a move, the replacement is a superfluous task, which `supervise`
 //! removes.
@@ -12,16 +13,16 @@ use crate::unreachable::needs_stand_in;
 
 /// Continues the move of a slot. Returns false if it has none, or if its task must be replaced
 /// anyway.
-pub(crate) fn plan(
-    view: &ServiceContext<'_>,
+pub(crate) fn continue_move(
+    context: &ServiceContext<'_>,
     key: SlotKey,
     slot: &Slot<'_>,
     plan: &mut ServicePlan<'_>,
 ) -> bool {
     let is_usable = |task: &Task| {
-        view.can_continue(task) && !view.is_outdated(task) && !needs_stand_in(view, task)
+        context.can_continue(task) && !context.is_outdated(task) && !needs_stand_in(context, task)
     };
-    let current_move = view.service.rebalancing.moves.iter().find_map(|moving| {
+    let current_move = context.service.rebalancing.moves.iter().find_map(|moving| {
         let old = slot.live().find(|task| task.id == moving.task && is_usable(task))?;
         Some((old, moving.to))
     });
@@ -30,16 +31,17 @@ pub(crate) fn plan(
     };
     // The old task stops when its replacement has this state. With stop-first, READY ensures that
     // the new node has the image before the interruption begins.
-    let takeover = if view.starts_new_first() { TaskState::Running } else { TaskState::Ready };
+    let takeover = if context.starts_new_first() { TaskState::Running } else { TaskState::Ready };
     match slot.live().find(|task| task.id != old.id) {
         None => {
-            let template = view.task_template().on_node(target_node);
-            let create = plan.create(view.service, key, template, takeover, view.now);
+            let template = context.task_template().on_node(target_node);
+            let create = plan.create(context.service, key, template, takeover, context.now);
             plan.add(vec![create]);
         }
         Some(new) if new.status.state == new.desired_state && is_usable(new) => {
             plan.add(vec![desire(old, TaskState::Shutdown)]);
         }
+        // The replacement cannot take over yet.
         Some(_) => {}
     }
     true

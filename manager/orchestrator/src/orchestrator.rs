@@ -12,7 +12,7 @@ use types::volume_move::MovePhase;
 use types::{Node, NodeId, Service, ServiceId, Task, TaskState, Timestamp, Version};
 
 use crate::batch;
-use crate::held::{self, Views};
+use crate::held::{self, Contexts};
 use crate::service_context::{ServiceContext, SlotState, can_keep_tasks, is_misplaced};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::supervise::{Replacement, supervise};
@@ -32,7 +32,7 @@ pub struct Orchestrator {
     /// Global services, which are affected by every change of a node.
     globals: BTreeSet<ServiceId>,
     /// Services whose tasks the rebalancer moves. Every change of such a task needs a plan.
-    moving: BTreeSet<ServiceId>,
+    rebalancing: BTreeSet<ServiceId>,
     /// The services that depend on a service, by the lower-case name of that dependency.
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Services that were not planned since the last resync. Each plan takes some of them, up to
@@ -40,6 +40,7 @@ pub struct Orchestrator {
     unchecked: BTreeSet<ServiceId>,
     /// Services of the last plan, which are planned again if it is rejected.
     last_planned: Vec<ServiceId>,
+    /// The time at which tasks began to run, if a later status has overwritten it.
     running_since: RunningSince,
 }
 
@@ -56,9 +57,9 @@ impl Planner for Orchestrator {
                     self.add_dependent(new);
                 }
                 if change.new.is_some() && service.rebalancing.is_active() {
-                    self.moving.insert(service.id);
+                    self.rebalancing.insert(service.id);
                 } else {
-                    self.moving.remove(&service.id);
+                    self.rebalancing.remove(&service.id);
                 }
                 if change.new.is_some() && service.spec.mode.is_global() {
                     self.globals.insert(service.id);
@@ -89,8 +90,8 @@ impl Planner for Orchestrator {
             Object::Cluster(cluster) => {
                 // Tasks must stop on the source node before their volumes can leave it.
                 let moves = cluster.volume_moves.iter();
-                let stopping = moves.filter(|moving| moving.phase == MovePhase::Stopping);
-                self.nodes.extend(stopping.map(|moving| moving.from));
+                let stopping = moves.filter(|volume_move| volume_move.phase == MovePhase::Stopping);
+                self.nodes.extend(stopping.map(|volume_move| volume_move.from));
             }
         }
     }
@@ -106,7 +107,7 @@ impl Planner for Orchestrator {
             self.unchecked.insert(service.id);
             self.add_dependent(service);
             if service.rebalancing.is_active() {
-                self.moving.insert(service.id);
+                self.rebalancing.insert(service.id);
             }
             if service.spec.mode.is_global() {
                 self.globals.insert(service.id);
@@ -122,12 +123,12 @@ impl Planner for Orchestrator {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let state = context.state;
         self.mark_affected(state);
-        let mut tasks = 0;
-        while tasks < TASKS_PER_PLAN
+        let mut task_count = 0;
+        while task_count < TASKS_PER_PLAN
             && let Some(id) = self.unchecked.pop_first()
         {
             self.queue.mark_service(id);
-            tasks += 1 + state.tasks_count_of(id);
+            task_count += 1 + state.tasks_count_of(id);
         }
         let due = self.queue.take(context.now);
         self.last_planned = due.keys().copied().collect();
@@ -153,7 +154,7 @@ impl Orchestrator {
             let mut service_plan = ServicePlan::new(context.ids);
             let scope = match (state.service(id), scope) {
                 (Some(service), Scope::Slots(keys))
-                    if supervise_slots(state, service, &keys, now, &mut service_plan) =>
+                    if try_supervise_slots(state, service, &keys, now, &mut service_plan) =>
                 {
                     Scope::Slots(keys)
                 }
@@ -171,7 +172,7 @@ impl Orchestrator {
                 // service. A concurrent change by a user must not cancel the changes of tasks.
                 plan.transactions.push(vec![Action::Update(service.into())]);
             }
-            self.queue.set_timers(id, &scope, &service_plan.wakes);
+            self.queue.set_timers(id, &scope, &service_plan.timers);
         }
         plan.transactions.extend(batch::pack(groups));
         plan.wake_at = self.queue.next_timer();
@@ -204,28 +205,30 @@ impl Orchestrator {
         plan: &mut ServicePlan<'_>,
     ) {
         let tasks: Vec<_> = state.tasks_of_service(service.id).map(|task| &**task).collect();
-        let view = ServiceContext::new(state, service, &tasks, now);
+        let deployed = ServiceContext::new(state, service, &tasks, now);
         if let Some(trial) = service.trial {
-            return trial::plan(&view, trial, &tasks, &self.running_since, plan);
+            return trial::plan(&deployed, trial, &tasks, &self.running_since, plan);
         }
         // During a pause, new tasks get the spec that works, if that spec can still run.
-        let working_side = (service.is_paused() && service.fallback().is_some())
-            .then(|| update::usable_previous(state, service).ok())
-            .flatten()
-            .map(|spec| {
-                let index = service.spec_version.index.saturating_sub(1);
-                held::working_side(service, spec, Version { index }, &tasks)
-            });
-        let working =
-            working_side.as_ref().map(|side| ServiceContext::new(state, side, &tasks, now));
-        let views = Views {
-            held: working.as_ref().unwrap_or(&view),
-            ..Views::single(&view, &self.running_since)
+        let working_service = if service.is_paused()
+            && service.fallback().is_some()
+            && let Ok(spec) = update::usable_previous(state, service)
+        {
+            let index = service.spec_version.index.saturating_sub(1);
+            Some(held::working_side(service, spec, Version { index }, &tasks))
+        } else {
+            None
         };
+        let working =
+            working_service.as_ref().map(|copy| ServiceContext::new(state, copy, &tasks, now));
+        let held = working.as_ref().unwrap_or(&deployed);
+        let contexts = Contexts { deployed: &deployed, held, running_since: &self.running_since };
         let slots = slot::group(&tasks);
         match service.spec.mode {
-            ServiceMode::Replicated { replicas } => replicated::plan(views, replicas, slots, plan),
-            ServiceMode::Global {} => global::plan(views, slots, plan),
+            ServiceMode::Replicated { replicas } => {
+                replicated::plan(contexts, replicas, slots, plan)
+            }
+            ServiceMode::Global {} => global::plan(contexts, slots, plan),
             ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob {} => {
                 job::plan(state, service, &tasks, now, plan);
             }
@@ -264,20 +267,20 @@ impl Orchestrator {
     fn observe_task(&mut self, old: &Task, new: &Task) {
         let before = old.status.state;
         let after = new.status.state;
-        let slot_key = (new.service_id, SlotKey::of(new));
+        let service_slot = (new.service_id, SlotKey::of(new));
         if before < TaskState::Running && after == TaskState::Running {
-            self.progressed_slots.insert(slot_key);
+            self.progressed_slots.insert(service_slot);
         } else if before == TaskState::Running && old.status.applied_at != new.status.applied_at {
             // The new status overwrites the time at which the task began to run.
             let since = self.running_since.entry(new.id);
             since.or_insert(old.status.applied_at);
         }
         let ended = !before.is_terminal() && after.is_terminal();
-        let continues_move = self.moving.contains(&new.service_id) || is_misplaced(new);
+        let continues_move = self.rebalancing.contains(&new.service_id) || is_misplaced(new);
         if ended || continues_move || old.desired_state != new.desired_state {
             self.queue.mark_slot(new.service_id, SlotKey::of(new));
         } else if old.status.err != new.status.err {
-            self.progressed_slots.insert(slot_key);
+            self.progressed_slots.insert(service_slot);
         }
     }
 
@@ -318,7 +321,7 @@ impl Orchestrator {
 
 /// Plans individual slots of a replicated service. Returns false without planning anything if the
 /// complete service must be planned.
-fn supervise_slots(
+fn try_supervise_slots(
     state: &State,
     service: &Service,
     keys: &BTreeSet<SlotKey>,
@@ -338,13 +341,13 @@ fn supervise_slots(
         .flat_map(|number| state.tasks_in_slot(service.id, number))
         .map(|task| &**task)
         .collect();
-    let view = ServiceContext::new(state, service, &tasks, now);
+    let service_context = ServiceContext::new(state, service, &tasks, now);
     let slots = slot::group(&tasks);
-    if slots.values().any(|slot| view.slot_state(slot) == SlotState::Vacant) {
+    if slots.values().any(|slot| service_context.slot_state(slot) == SlotState::Vacant) {
         return false;
     }
     for (key, slot) in &slots {
-        supervise(&view, *key, slot, Replacement::Allowed, plan);
+        supervise(&service_context, *key, slot, Replacement::Allowed, plan);
     }
     true
 }
@@ -359,7 +362,7 @@ fn plan_size(state: &State, id: ServiceId) -> usize {
     (1 + state.tasks_count_of(id)).max(replicas.min(TASKS_PER_PLAN + 1))
 }
 
-/// True if a slot of a replicated service has several active tasks.
+/// True if a slot of a replicated service has several tasks that are meant to run.
 fn has_several_tasks(state: &State, id: ServiceId, key: SlotKey) -> bool {
     let SlotKey::Number(number) = key else {
         return false;

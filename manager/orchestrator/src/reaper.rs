@@ -15,10 +15,10 @@ use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskId, TaskState, Ti
 
 use crate::service_plan::SlotKey;
 
-/// Delay before tasks are deleted, in order to delete many at once, as in Swarm.
+/// Time in which changed tasks and slots are gathered, to delete many tasks at once, as in Swarm.
 const GATHER_DELAY: Duration = Duration::from_millis(250);
 
-/// Number of tasks and slots above which they are processed immediately, as in Swarm.
+/// Number of gathered tasks and slots from which they are processed immediately, as in Swarm.
 const GATHERED_MAX: usize = 1000;
 
 /// Deletes tasks that are no longer needed.
@@ -29,7 +29,7 @@ pub struct Reaper {
     /// Tasks that may be deleted regardless of the limit.
     tasks: BTreeSet<TaskId>,
     /// Removed nodes. They will not report the end of their tasks.
-    lost_nodes: BTreeSet<NodeId>,
+    removed_nodes: BTreeSet<NodeId>,
     /// Services whose slots must all be checked.
     services: BTreeSet<ServiceId>,
     /// During a scan of all tasks, which is spread over several plans: where the next part starts.
@@ -45,7 +45,7 @@ impl Planner for Reaper {
                 self.observe_task(old.as_ref().and_then(Object::as_task), task);
             }
             (Some(Object::Node(node)), None) => {
-                self.lost_nodes.insert(node.id);
+                self.removed_nodes.insert(node.id);
             }
             // A lower limit also applies to existing tasks. During an update more tasks are kept,
             // so their number is checked again when it ends.
@@ -75,7 +75,7 @@ impl Planner for Reaper {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         let gathered = self.slots.len() + self.tasks.len();
-        let is_idle = gathered == 0 && self.lost_nodes.is_empty() && self.services.is_empty();
+        let is_idle = gathered == 0 && self.removed_nodes.is_empty() && self.services.is_empty();
         if is_idle && self.scan_position.is_none() {
             return plan;
         }
@@ -84,8 +84,9 @@ impl Planner for Reaper {
             plan.wake_at_latest(due_at);
             return plan;
         }
-        self.gather(context.state);
-        self.due_at = self.scan_position.map(|_| context.now);
+        self.expand_marks(context.state);
+        // An unfinished scan continues at once.
+        self.due_at = self.scan_position.is_some().then_some(context.now);
         plan.wake_at = self.due_at;
         let gathered = self.slots.len() + self.tasks.len();
         let obsolete = without_delaying_raft(gathered, || self.take_obsolete(context.state));
@@ -98,8 +99,8 @@ impl Planner for Reaper {
 
 impl Reaper {
     /// Marks the tasks of removed nodes, the slots of marked services, and the next part of a scan.
-    fn gather(&mut self, state: &State) {
-        for node in std::mem::take(&mut self.lost_nodes) {
+    fn expand_marks(&mut self, state: &State) {
+        for node in std::mem::take(&mut self.removed_nodes) {
             self.tasks.extend(state.tasks_on_node(node).map(|task| task.id));
         }
         for service in std::mem::take(&mut self.services) {
@@ -111,7 +112,7 @@ impl Reaper {
             return;
         };
         for (count, task) in (1..=TASKS_PER_PLAN).zip(state.tasks_after(scan_start)) {
-            if is_removed(task) {
+            if is_discarded(task) {
                 self.tasks.insert(task.id);
             }
             // Only tasks that no longer run can exceed the history limit.
@@ -134,7 +135,7 @@ impl Reaper {
     }
 
     fn observe_task(&mut self, old: Option<&Task>, new: &Task) {
-        if is_removed(new) {
+        if is_discarded(new) {
             self.tasks.insert(new.id);
             return;
         }
@@ -147,7 +148,8 @@ impl Reaper {
     }
 }
 
-fn is_removed(task: &Task) -> bool {
+/// True if the orchestrator wants the task removed, or its node is lost.
+fn is_discarded(task: &Task) -> bool {
     task.desired_state == TaskState::Remove || task.status.state == TaskState::Orphaned
 }
 
@@ -189,8 +191,8 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
         return vec![];
     };
     let surplus = tasks.len().saturating_sub(history_limit);
-    // The first replacement of an active task is kept, because its age limits how long the active
-    // task waits for a replacement.
+    // The first replacement of a live task (one that is meant to run) is kept, because its age
+    // limits how long that task waits for a replacement.
     let live = (0..tasks.len()).filter(|index| tasks[*index].is_runnable());
     let first_replacement = |index: usize| {
         let later = &tasks[index + 1..];
@@ -202,10 +204,10 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
     let last_start = last_start(service, &tasks);
     // The last task of a slot without restarts shows that the slot is complete, so it is always
     // kept.
-    let newest = tasks.pop().filter(|task| task.is_runnable());
+    let newest_if_live = tasks.pop().filter(|task| task.is_runnable());
     tasks
         .into_iter()
-        .chain(newest)
+        .chain(newest_if_live)
         .filter(|task| is_deletable(task) && !replacements.contains(&task.id))
         .take(surplus)
         .map(|task| task.id)
@@ -248,9 +250,9 @@ fn history_limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<us
         tasks.iter().any(|task| task.is_runnable() && task.status.state != TaskState::Running);
     let for_successor = if is_starting || is_updating(service) { 2 } else { 0 };
     let needed = for_attempts.max(for_successor);
-    // In a trial, the slot needs this history for each side, and also keeps its first candidate.
-    let needed = service.trial.map_or(needed, |_| needed.saturating_mul(2).saturating_add(1));
-    Some(configured.max(needed))
+    // A canary or blue-green trial needs this history for both versions, plus the first new task.
+    let for_trial = needed.saturating_mul(2).saturating_add(1);
+    Some(configured.max(if service.trial.is_some() { for_trial } else { needed }))
 }
 
 /// True if the task has ended, or was canceled before it was assigned.

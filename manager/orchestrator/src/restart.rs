@@ -25,7 +25,8 @@ pub(crate) fn is_allowed(slot: &Slot<'_>, task: &Task) -> bool {
             task.status.state != TaskState::Complete
         }
     };
-    condition_allows && (policy.max_attempts == 0 || attempts(slot, task) < policy.max_attempts)
+    let is_unlimited = policy.max_attempts == 0;
+    condition_allows && (is_unlimited || attempts(slot, task) < policy.max_attempts)
 }
 
 /// True if the last replacement of `old` has ended, and the restart policy allows no other.
@@ -36,7 +37,7 @@ pub(crate) fn has_given_up_replacing(slot: &Slot<'_>, old: &Task) -> bool {
 }
 
 /// Number of restarts that count when `task` ends: those with the same spec version within the time
-/// window before its end. Rescheduling to another node is not a restart.
+/// window before its end (zero: no limit). Rescheduling to another node is not a restart.
 fn attempts(slot: &Slot<'_>, task: &Task) -> u64 {
     let window = task.spec.restart_policy.window;
     let ended_at = task.status.applied_at;

@@ -1,5 +1,6 @@
-//! A control loop that stores the results of deployments that no update monitors: new services,
-//! jobs, updates that replace no task, and those with the failure action `continue`.
+//! A control loop that stores whether a deployment has succeeded or failed, in the `Rollout` of its
+//! service. It covers the deployments that no rolling update monitors: new services, jobs, updates
+//! that replace no task, and those with the failure action `continue`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,9 +35,16 @@ struct Check {
     due: Option<Timestamp>,
 }
 
+impl Check {
+    fn next_at(&self) -> Option<Timestamp> {
+        if self.has_changed { Some(self.earliest) } else { self.due }
+    }
+}
+
 impl Results {
     fn track(&mut self, service: &Service) {
         let rollout = service.rollout();
+        // Except for jobs, a result also needs the proof that the current spec works.
         let has_result = rollout.outcome == Outcome::Succeeded
             && (rollout.working == Working::Spec || service.job_status.is_some());
         if has_result || service.is_changing() {
@@ -73,8 +81,7 @@ impl Planner for Results {
             let Some(service) = context.state.service(*id) else {
                 continue;
             };
-            let next_at = |check: &Check| check.has_changed.then_some(check.earliest).or(check.due);
-            if next_at(check).is_some_and(|at| at <= context.now) {
+            if check.next_at().is_some_and(|at| at <= context.now) {
                 let (rollout, due) = judge(context.state, service, context.now);
                 let tasks = u32::try_from(context.state.tasks_count_of(*id)).unwrap_or(u32::MAX);
                 *check = Check {
@@ -82,13 +89,12 @@ impl Planner for Results {
                     earliest: context.now.plus(DELAY_PER_TASK * tasks),
                     due,
                 };
-                actions.extend((rollout != service.rollout()).then(|| Action::Rollout {
-                    service: *id,
-                    version: service.meta.version,
-                    rollout,
-                }));
+                if rollout != service.rollout() {
+                    let version = service.meta.version;
+                    actions.push(Action::Rollout { service: *id, version, rollout });
+                }
             }
-            if let Some(at) = next_at(check) {
+            if let Some(at) = check.next_at() {
                 plan.wake_at_latest(at);
             }
         }
@@ -105,8 +111,8 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         return (with_outcome(outcome_of_job(state, service, now)), None);
     }
     let tasks = || state.tasks_of_service(service.id);
-    let runnable = || tasks().filter(|task| task.is_runnable()).count() as u64;
-    let desired = service.spec.mode.replicas().unwrap_or_else(runnable);
+    let count_runnable = || tasks().filter(|task| task.is_runnable()).count() as u64;
+    let desired = service.spec.mode.replicas().unwrap_or_else(count_runnable);
     let current: Vec<&Task> = tasks()
         .filter(|task| {
             task.desired_state < TaskState::Remove && is_up_to_date(state, service, task)
@@ -124,7 +130,7 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
     };
     let proven_times: Vec<Timestamp> = current.iter().filter_map(proven_at).collect();
     let has_failures = current.iter().any(|task| has_ended_badly(task));
-    let (result, at) = match proven_times.iter().max() {
+    let (result, result_at) = match proven_times.iter().max() {
         Some(at) if proven_times.len() as u64 >= desired => (rollout.succeeded(), Some(*at)),
         // A service without tasks has succeeded at once, but its spec is not proven to work.
         None if desired == 0 && !has_failures && rollout.working != Working::Previous => {
@@ -135,17 +141,17 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         }
         Some(_) | None => (rollout, None),
     };
-    match at {
+    match result_at {
         Some(at) if at <= now => (result, None),
         _ if has_failures && rollout.outcome == Outcome::Unfinished => {
-            (with_outcome(Outcome::Failed), at)
+            (with_outcome(Outcome::Failed), result_at)
         }
-        // All tasks run and are only being monitored. They already had this spec, so no update ran
-        // that would have set `has_taken_over`.
+        // All tasks run and are only being monitored, so the next deployment may treat this spec as
+        // working. An update would record that, but none ran: the tasks already had this spec.
         Some(_) if rollout.working == Working::Previous && !has_failures => {
-            (Rollout { has_taken_over: true, ..rollout }, at)
+            (Rollout { has_taken_over: true, ..rollout }, result_at)
         }
-        _ => (rollout, at),
+        _ => (rollout, result_at),
     }
 }
 

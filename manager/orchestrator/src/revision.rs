@@ -18,14 +18,14 @@ enum SpecDiff {
 /// The current task spec, and its comparison with each spec version that tasks use.
 #[derive(Debug)]
 pub(crate) struct Revision {
-    current: Version,
+    current_version: Version,
     constraints: Vec<Constraint>,
-    versions: HashMap<Version, SpecDiff>,
+    diffs: HashMap<Version, SpecDiff>,
     /// Ports in host mode that each task needs.
     host_ports: Vec<PublishedPort>,
     /// Whether tasks need an attachment to the ingress network.
-    is_published: bool,
-    /// Whether an active task has different ports.
+    needs_ingress: bool,
+    /// Whether a task that has not ended must be replaced because of published ports.
     has_port_changes: bool,
 }
 
@@ -36,14 +36,14 @@ impl Revision {
         let host_ports = ports.filter(|port| port.mode == PublishMode::Host);
         let mut revision = Self {
             host_ports: host_ports.cloned().collect(),
-            is_published: service.spec.needs_ingress(),
+            needs_ingress: service.spec.needs_ingress(),
             has_port_changes: false,
-            versions: HashMap::from([(service.spec_version, SpecDiff::Same)]),
-            current: service.spec_version,
+            diffs: HashMap::from([(service.spec_version, SpecDiff::Same)]),
+            current_version: service.spec_version,
             constraints: requested.placement.constraints.clone(),
         };
         for task in tasks {
-            revision.versions.entry(task.spec_version).or_insert_with(|| {
+            revision.diffs.entry(task.spec_version).or_insert_with(|| {
                 // A task that serves a route on another port or protocol must be replaced.
                 if service.other_routes(task).is_empty() {
                     compare(&task.spec, requested)
@@ -61,30 +61,30 @@ impl Revision {
     /// or it needs an attachment to the ingress network and has none. Other changes of ports in
     /// ingress mode do not affect tasks.
     fn has_other_ports(&self, task: &Task) -> bool {
-        self.is_allocated_for_other_version(task) && task.host_ports != self.host_ports
+        (self.is_allocated_for_other_version(task) && task.host_ports != self.host_ports)
             || self.lacks_ingress(task)
     }
 
     /// True if the allocator has given the task its ports for another version of the spec.
     fn is_allocated_for_other_version(&self, task: &Task) -> bool {
-        task.status.state > TaskState::New && task.spec_version != self.current
+        task.status.state > TaskState::New && task.spec_version != self.current_version
     }
 
     /// True if the task is older than the first route or published port of its service.
     pub(crate) fn lacks_ingress(&self, task: &Task) -> bool {
-        self.is_published && self.is_allocated_for_other_version(task) && !is_on_ingress(task)
+        self.needs_ingress && self.is_allocated_for_other_version(task) && !is_on_ingress(task)
     }
 
     /// True if the task lacks the ingress network, and is otherwise up to date.
     pub(crate) fn only_lacks_ingress(&self, task: &Task) -> bool {
-        self.versions.get(&task.spec_version) == Some(&SpecDiff::Same)
+        self.diffs.get(&task.spec_version) == Some(&SpecDiff::Same)
             && task.host_ports == self.host_ports
             && self.lacks_ingress(task)
     }
 
     /// True if any of the tasks given to [`Self::new`] has another spec or other ports.
     pub(crate) fn has_differing_tasks(&self) -> bool {
-        self.versions.values().any(|diff| *diff != SpecDiff::Same) || self.has_port_changes
+        self.diffs.values().any(|diff| *diff != SpecDiff::Same) || self.has_port_changes
     }
 
     /// True if the task must be replaced because of a different spec. `node` looks up its node,
@@ -94,7 +94,7 @@ impl Revision {
         task: &Task,
         node: impl FnOnce() -> Option<&'n Node>,
     ) -> bool {
-        match self.versions.get(&task.spec_version) {
+        match self.diffs.get(&task.spec_version) {
             Some(SpecDiff::Same) => self.has_other_ports(task),
             // A task that also meets the new placement settings can remain on its node.
             Some(SpecDiff::OtherPlacement) => {

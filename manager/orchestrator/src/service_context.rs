@@ -11,11 +11,12 @@ use crate::revision::Revision;
 use crate::service_plan::{TaskTemplate, desire};
 use crate::slot::{Slot, has_ended, has_ended_badly, has_ended_on_its_own};
 
-/// A view of a service: everything that is needed to evaluate its tasks. The service can be a copy
-/// with another spec, such as the stable side of a trial.
+/// Everything that is needed to evaluate the tasks of a service. The service can be a copy with
+/// another spec, such as the old version during a trial (a canary or blue-green deployment).
 pub(crate) struct ServiceContext<'s> {
     pub(crate) state: &'s State,
     pub(crate) service: &'s Service,
+    /// Compares tasks with the spec of `service`.
     pub(crate) revision: Revision,
     /// Which spec of the service is known to work: its current one, its previous one, or neither.
     pub(crate) working: Working,
@@ -27,12 +28,12 @@ pub(crate) struct ServiceContext<'s> {
 /// State of a slot, as in Swarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SlotState {
-    /// It contains an active task.
+    /// It contains a live task, which is one that is meant to run.
     Live,
     /// Its last task ended on its own, and the restart policy does not allow a replacement. The
     /// slot counts as filled.
     Dead,
-    /// It contains only previous tasks.
+    /// It needs a new task.
     Vacant,
 }
 
@@ -159,7 +160,8 @@ impl<'s> ServiceContext<'s> {
 
     /// The reason why a rolling update waits for another service. No trial delays a rollback.
     pub(crate) fn update_obstacle(&self) -> Option<String> {
-        let in_trial = self.state.trial_before(self.service).filter(|_| !self.is_rolling_back());
+        let in_trial =
+            if self.is_rolling_back() { None } else { self.state.trial_before(self.service) };
         let trial =
             in_trial.map(|dependency| format!("waiting for the trial of {}", dependency.spec.name));
         self.unmet_dependency.clone().or(trial)
@@ -168,13 +170,10 @@ impl<'s> ServiceContext<'s> {
     /// Whether forced restarts and new secrets must wait: a dependency is unmet, or a dependency
     /// with the option `restart` waits for a trial. A trial of this service is no obstacle.
     pub(crate) fn has_restart_obstacle(&self) -> bool {
-        let mut restart_dependencies = self
-            .service
-            .spec
-            .depends_on
-            .iter()
-            .filter(|other| other.restart)
-            .filter_map(|other| self.state.service_by_name(&other.service));
+        let dependencies = self.service.spec.depends_on.iter();
+        let mut restart_dependencies = dependencies
+            .filter(|dependency| dependency.restart)
+            .filter_map(|dependency| self.state.service_by_name(&dependency.service));
         self.unmet_dependency.is_some()
             || restart_dependencies.any(|other| self.state.trial_before(other).is_some())
     }
@@ -210,7 +209,7 @@ impl<'s> ServiceContext<'s> {
         }
     }
 
-    /// Maximum number of slots that are replaced at the same time.
+    /// Maximum number of slots that are replaced at the same time. The setting 0 means no limit.
     pub(crate) fn parallelism(&self) -> usize {
         match self.update_config().parallelism {
             0 => usize::MAX,
@@ -233,8 +232,8 @@ impl<'s> ServiceContext<'s> {
     pub(crate) fn awaits_successor(&self, old: &Task) -> bool {
         let spec = &self.service.spec;
         self.starts_new_first()
-            || spec.update_config.order == UpdateOrder::StartFirst
-                && old.spec.is_only_behind(&spec.task)
+            || (spec.update_config.order == UpdateOrder::StartFirst
+                && old.spec.is_only_behind(&spec.task))
     }
 }
 

@@ -20,21 +20,22 @@ pub(crate) struct ServicePlan<'a> {
     /// The service with a new update status or spec.
     pub(crate) service: Option<Service>,
     /// Timers for processing the service again, even if nothing changes.
-    pub(crate) wakes: Vec<Timer>,
+    pub(crate) timers: Vec<Timer>,
 }
 
-/// A timer for a slot or the complete service.
+/// A timer for a slot, or for the complete service if `slot` is `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timer {
     pub(crate) slot: Option<SlotKey>,
     pub(crate) at: Timestamp,
 }
 
-/// Spec for new tasks, and what its placeholders need.
+/// The spec and the other settings with which tasks are created.
 #[derive(Clone, Debug)]
 pub(crate) struct TaskTemplate {
     spec: Arc<TaskSpec>,
     spec_version: Version,
+    /// The labels for placeholders such as `{{.Service.Labels.tier}}`; empty if none needs them.
     service_labels: Labels,
     routes: Vec<Route>,
     /// Time in which the task must listen on the ports of its routes; `None` skips the check.
@@ -105,7 +106,7 @@ impl SlotKey {
 
 impl<'a> ServicePlan<'a> {
     pub(crate) fn new(ids: &'a mut dyn RandomSource) -> Self {
-        Self { ids, groups: vec![], service: None, wakes: vec![] }
+        Self { ids, groups: vec![], service: None, timers: vec![] }
     }
 
     /// Adds a group of actions that belong together.
@@ -117,13 +118,14 @@ impl<'a> ServicePlan<'a> {
 
     /// Processes the complete service again at `at`.
     pub(crate) fn wake(&mut self, at: Timestamp) {
-        self.wakes.push(Timer { slot: None, at });
+        self.timers.push(Timer { slot: None, at });
     }
 
     pub(crate) fn wake_slot(&mut self, key: SlotKey, at: Timestamp) {
-        self.wakes.push(Timer { slot: Some(key), at });
+        self.timers.push(Timer { slot: Some(key), at });
     }
 
+    /// Returns the action that creates a task in this slot. The caller adds it to the plan.
     pub(crate) fn create(
         &mut self,
         service: &Service,

@@ -25,7 +25,7 @@ pub(crate) fn group<'s>(tasks: &[&'s Task]) -> BTreeMap<SlotKey, Slot<'s>> {
 }
 
 impl<'s> Slot<'s> {
-    /// Active tasks, which have a desired state of at most RUNNING.
+    /// The tasks that are meant to run, now or later: their desired state is at most RUNNING.
     pub(crate) fn live(&self) -> impl Iterator<Item = &'s Task> + '_ {
         self.tasks.iter().copied().filter(|task| task.is_runnable())
     }
@@ -34,8 +34,7 @@ impl<'s> Slot<'s> {
         self.tasks.last().copied()
     }
 
-    /// The tasks that were created after `task`. They include those of an update or a trial that
-    /// was rolled back.
+    /// The tasks that were created after `task`, including those of a version that was rolled back.
     pub(crate) fn successors(&self, task: &Task) -> impl DoubleEndedIterator<Item = &'s Task> {
         let index = self.tasks.iter().position(|other| other.id == task.id);
         self.tasks[index.map_or(self.tasks.len(), |index| index + 1)..].iter().copied()
@@ -57,7 +56,7 @@ pub(crate) fn has_ended_on_its_own(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
 }
 
-/// True if the task has ended although it should still run, unless it was lost, as in a reboot.
+/// True if the task has ended although it should still run, unless it vanished, as in a reboot.
 pub(crate) fn has_ended_badly(task: &Task) -> bool {
     let may_complete = task.spec.restart_policy.condition != RestartCondition::Any;
     has_ended_on_its_own(task)

@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 
 use store::{Action, Change, Object, ObjectId, Plan, PlanContext, Planner, State};
+use types::NetworkId;
 use types::stack::{STACK_LABEL, Stack};
-use types::{NetworkId, Task};
+
+use crate::slot::has_ended;
 
 #[derive(Debug, Default)]
 pub struct StackReaper {
@@ -17,11 +19,10 @@ pub struct StackReaper {
 
 impl Planner for StackReaper {
     fn observe(&mut self, change: &Change) {
-        let is_live = |task: &Task| !task.status.state.is_terminal();
         self.is_dirty |= match (&change.old, &change.new) {
             // A service can release its virtual IPs on a network after its tasks have ended.
             (_, Some(Object::Stack(_) | Object::Service(_))) => true,
-            (Some(Object::Task(old)), Some(Object::Task(new))) => is_live(old) && !is_live(new),
+            (Some(Object::Task(old)), Some(Object::Task(new))) => !has_ended(old) && has_ended(new),
             // The removed object may be the last one of a stack, or the last user of a network.
             (Some(_), None) => true,
             (_, _) => false,
@@ -42,13 +43,13 @@ impl Planner for StackReaper {
         let mut plan = Plan::default();
         if std::mem::take(&mut self.is_dirty) {
             let state = context.state;
-            let used = std::mem::take(&mut self.may_be_empty).then(|| used_names(state));
-            let actions = state.stacks().map(|stack| {
+            let used = if self.may_be_empty { Some(used_names(state)) } else { None };
+            let per_stack = state.stacks().map(|stack| {
                 let name = stack.name.as_str();
                 let is_empty = used.as_ref().is_some_and(|used| !used.contains(name));
-                actions(state, stack, is_empty)
+                clean_up(state, stack, is_empty)
             });
-            plan.transactions = actions.filter(|actions| !actions.is_empty()).collect();
+            plan.transactions = per_stack.filter(|actions| !actions.is_empty()).collect();
             // A rejected transaction must be planned again.
             self.may_be_empty = !plan.transactions.is_empty();
         }
@@ -56,9 +57,9 @@ impl Planner for StackReaper {
     }
 }
 
-/// Removes the unused networks that a stack leaves behind. Also removes the stack once no such
-/// network remains, if it was removed or has no objects.
-fn actions(state: &State, stack: &Stack, is_empty: bool) -> Vec<Action> {
+/// Removes those networks in `stack.leaving`, which the stack no longer wants, that are unused.
+/// Also removes the stack once no such network remains, if a user removed it or it has no objects.
+fn clean_up(state: &State, stack: &Stack, is_empty: bool) -> Vec<Action> {
     let still_exists = |id: &&NetworkId| state.network(**id).is_some();
     // A network is also in use if a service needs it for a rollback.
     let is_used = |id: &NetworkId| {
@@ -146,7 +147,8 @@ mod tests {
 
     #[test]
     fn networks_are_removed_after_their_last_user() {
-        for (previous, removes_stack) in [
+        for (previous, needs_one_round) in [
+            // Without previous objects and a deployment, the stack counts as removed.
             (None, true),
             // This stack was not removed, so it only goes in a second round, when it is empty.
             (Some(StackObjects::default()), false),
@@ -166,7 +168,7 @@ mod tests {
                 assert!(fixture.state.network(NETWORK).is_none());
                 rounds += 1;
             }
-            assert_eq!(rounds == 1, removes_stack);
+            assert_eq!(rounds == 1, needs_one_round);
         }
     }
 }

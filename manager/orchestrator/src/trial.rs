@@ -1,4 +1,5 @@
-//! Trials: keeps the stable tasks and the candidates of each slot running, and advances the steps.
+//! Trials, which are canary or blue-green deployments: keeps the stable tasks and the candidates of
+//! each slot running, and advances the steps.
 //!
 //! Stable tasks have the previous spec, and candidates the new one. A candidate shares its slot
 //! with a stable task. Each side is planned like a service of its own, so failed, drained and lost
@@ -26,7 +27,7 @@ use types::update::{UpdateOrder, UpdateState, UpdateStatus};
 use types::{Service, Task, TaskState, Timestamp, Version};
 
 use self::steps::Candidates;
-use crate::held::{self, Views};
+use crate::held::{self, Contexts};
 use crate::service_context::{ServiceContext, SlotState};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::{self, Slot, has_ended_badly};
@@ -37,7 +38,7 @@ type Slots<'s> = BTreeMap<SlotKey, Slot<'s>>;
 
 /// Plans a service that has a trial.
 pub(crate) fn plan(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     trial: Trial,
     tasks: &[&Task],
     running_since: &RunningSince,
@@ -48,60 +49,62 @@ pub(crate) fn plan(
             let all = tasks.iter().copied();
             all.filter(|task| trial.side(task.spec_version) == side).collect::<Vec<_>>()
         });
+    // Withdrawn tasks have a spec that is neither the stable one nor still being tried.
     for task in withdrawn.iter().filter(|task| task.is_runnable()) {
         plan.add(vec![desire(task, TaskState::Shutdown)]);
     }
     let candidates = slot::group(&candidates);
     if !trial.is_open() {
-        return close(view, trial, &slot::group(&stable), &candidates, plan);
+        return close(context, trial, &slot::group(&stable), &candidates, plan);
     }
     if trial.first_stable_version != Version::default() {
-        // The candidates of an earlier trial have become the stable tasks. Once the former stable
-        // tasks are stopping, the version that separates the two groups is cleared.
-        plan.service = plan.groups.is_empty().then(|| Service {
-            trial: Some(Trial { first_stable_version: Version::default(), ..trial }),
-            ..view.service.clone()
-        });
+        // A set `first_stable_version` means that the candidates of an earlier trial have become
+        // the stable tasks. It is cleared once all tasks below it have been ordered to stop.
+        if plan.groups.is_empty() {
+            let cleared = Trial { first_stable_version: Version::default(), ..trial };
+            plan.service = Some(Service { trial: Some(cleared), ..context.service.clone() });
+        }
         return;
     }
-    let replicas = view.service.spec.mode.replicas().unwrap_or_default();
-    let keys = plan_stable(view, trial, &stable, running_since, plan);
-    let Settings { update_steps: steps, max_error_rate, .. } = view.service.spec.settings();
-    let needed = steps::candidates(trial, &steps, replicas);
-    let candidates = fill_candidates(view, trial, keys, needed, candidates, plan);
-    keep_candidates(view, &candidates, running_since, plan);
+    let replicas = context.service.spec.mode.replicas().unwrap_or_default();
+    let keys = plan_stable(context, trial, &stable, running_since, plan);
+    let Settings { update_steps: steps, max_error_rate, .. } = context.service.spec.settings();
+    let needed = steps::candidates_needed(trial, &steps, replicas);
+    let candidates = fill_candidates(context, trial, keys, needed, candidates, plan);
+    keep_candidates(context, &candidates, running_since, plan);
     if trial.state == TrialState::Paused {
         return;
     }
-    let started_at = view.service.update_status.as_ref().map(|status| status.started_at);
-    let status = |message| UpdateStatus {
+    let started_at = context.service.update_status.as_ref().map(|status| status.started_at);
+    let status_with = |message| UpdateStatus {
         state: UpdateState::Updating,
-        started_at: started_at.unwrap_or(view.now),
+        started_at: started_at.unwrap_or(context.now),
         completed_at: Timestamp::default(),
         message,
     };
     // The error rate only counts while the candidates have the share of the step.
-    let limit = max_error_rate.filter(|_| trial.has_reached_step());
+    let limit = if trial.has_reached_step() { max_error_rate } else { None };
     let verdict = limit.map(|limit| trial.requests.verdict(limit));
-    if react_to_failures(view, trial, needed, &candidates, verdict, &status(String::new()), plan) {
+    let blank_status = status_with(String::new());
+    if react_to_failures(context, trial, needed, &candidates, verdict, &blank_status, plan) {
         return;
     }
-    let candidates = summarize(view, needed, max_error_rate, &candidates);
-    let next = steps::next(trial, &steps, &candidates, view.now);
-    if let Some(at) = steps::end_time(next, &steps).filter(|at| *at > view.now) {
+    let summary = summarize(context, needed, max_error_rate, &candidates);
+    let next = steps::next(trial, &steps, &summary, context.now);
+    if let Some(at) = steps::end_time(next, &steps).filter(|at| *at > context.now) {
         plan.wake(at);
     }
-    let name = &view.service.spec.name;
-    let status = Some(status(steps::describe(next, &steps, &candidates, name)));
-    if next != trial || status != view.service.update_status {
+    let name = &context.service.spec.name;
+    let status = Some(status_with(steps::describe(next, &steps, &summary, name)));
+    if next != trial || status != context.service.update_status {
         plan.service =
-            Some(Service { trial: Some(next), ..view.service.clone().with_status(status) });
+            Some(Service { trial: Some(next), ..context.service.clone().with_status(status) });
     }
 }
 
 /// Pauses the trial or rolls it back if candidates have failed. Returns false if it can continue.
 fn react_to_failures(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     trial: Trial,
     needed: usize,
     candidates: &Slots<'_>,
@@ -111,20 +114,17 @@ fn react_to_failures(
 ) -> bool {
     let failed: Vec<&Task> = candidates.values().filter_map(|slot| failure(trial, slot)).collect();
     if let Some(first) = failed.first()
-        && update::exceeds_ratio(view.update_config(), failed.len(), needed)
+        && update::exceeds_ratio(context.update_config(), failed.len(), needed)
     {
-        update::fail(view, status, first, plan);
+        update::fail(context, status, first, plan);
     } else if verdict == Some(Verdict::Bad) {
-        update::fail_because(view, status, &update::error_rate_cause(trial.requests), plan);
-    } else if let Some(task) = candidates.values().find_map(|slot| given_up(view, trial, slot)) {
+        update::fail_because(context, status, &update::error_rate_cause(trial.requests), plan);
+    } else if let Some(task) = candidates.values().find_map(|slot| given_up(context, trial, slot)) {
         // A step only ends when all of its candidates run, which can no longer happen.
         let message =
             format!("update paused, because task {} has ended and will not be restarted", task.id);
-        update::set_status(
-            view,
-            UpdateStatus { state: UpdateState::Paused, message, ..status.clone() },
-            plan,
-        );
+        let paused = UpdateStatus { state: UpdateState::Paused, message, ..status.clone() };
+        update::set_status(context, paused, plan);
     }
     // A failure that has not rolled the trial back pauses it, and takes the candidates out of
     // service.
@@ -136,45 +136,45 @@ fn react_to_failures(
 
 /// Keeps all replicas running with the stable spec. Returns their slots.
 fn plan_stable(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     trial: Trial,
     tasks: &[&Task],
     running_since: &RunningSince,
     plan: &mut ServicePlan<'_>,
 ) -> Vec<SlotKey> {
-    let replicas = view.service.spec.mode.replicas().unwrap_or_default();
-    let spec = view.service.stable_spec().clone();
-    let service = held::working_side(view.service, spec, trial.stable_version, tasks);
-    let view = ServiceContext::new(view.state, &service, tasks, view.now);
-    let views = Views::single(&view, running_since);
-    let filled = replicated::resize(views, replicas, slot::group(tasks), plan);
-    views.maintain(&filled, plan);
+    let replicas = context.service.spec.mode.replicas().unwrap_or_default();
+    let spec = context.service.stable_spec().clone();
+    let service = held::working_side(context.service, spec, trial.stable_version, tasks);
+    let context = ServiceContext::new(context.state, &service, tasks, context.now);
+    let contexts = Contexts::single(&context, running_since);
+    let filled = replicated::resize(contexts, replicas, slot::group(tasks), plan);
+    contexts.maintain(&filled, plan);
     filled.into_keys().collect()
 }
 
 /// Keeps the candidates running. One that predates a forced restart or a new secret is replaced
 /// start-first, so that it serves its share until its successor runs.
 fn keep_candidates(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     slots: &Slots<'_>,
     running_since: &RunningSince,
     plan: &mut ServicePlan<'_>,
 ) {
     let mut live = slots.clone();
-    live.retain(|_, slot| view.slot_state(slot) == SlotState::Live);
+    live.retain(|_, slot| context.slot_state(slot) == SlotState::Live);
     let tasks: Vec<&Task> = live.values().flat_map(|slot| slot.tasks.clone()).collect();
-    let mut service = view.service.clone();
-    if tasks.iter().any(|task| task.is_runnable() && view.is_outdated(task)) {
+    let mut service = context.service.clone();
+    if tasks.iter().any(|task| task.is_runnable() && context.is_outdated(task)) {
         service.spec.update_config.order = UpdateOrder::StartFirst;
     }
-    let view = ServiceContext::new(view.state, &service, &tasks, view.now);
-    Views::single(&view, running_since).maintain(&live, plan);
+    let context = ServiceContext::new(context.state, &service, &tasks, context.now);
+    Contexts::single(&context, running_since).maintain(&live, plan);
 }
 
 /// Gives `needed` of the slots in `keys` a candidate, the lowest slots first, and removes all other
 /// candidates. Returns the selected slots.
 fn fill_candidates<'s>(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     trial: Trial,
     mut keys: Vec<SlotKey>,
     needed: usize,
@@ -186,10 +186,10 @@ fn fill_candidates<'s>(
     let mut kept = Slots::new();
     for key in keys.into_iter().take(needed) {
         let slot = existing.remove(&key).unwrap_or_default();
-        match view.slot_state(&slot) {
+        match context.slot_state(&slot) {
             SlotState::Live => {}
-            SlotState::Dead if given_up(view, trial, &slot).is_some() => {}
-            SlotState::Dead | SlotState::Vacant => replicated::fill(view, key, &slot, plan),
+            SlotState::Dead if given_up(context, trial, &slot).is_some() => {}
+            SlotState::Dead | SlotState::Vacant => replicated::fill(context, key, &slot, plan),
         }
         kept.insert(key, slot);
     }
@@ -206,8 +206,9 @@ fn end_counts(trial: Trial, task: &Task) -> bool {
 }
 
 /// The last candidate of a slot, if its restart policy allows no other.
-fn given_up<'s>(view: &ServiceContext<'_>, trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
-    slot.newest().filter(|task| view.slot_state(slot) == SlotState::Dead && end_counts(trial, task))
+fn given_up<'s>(context: &ServiceContext<'_>, trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
+    slot.newest()
+        .filter(|task| context.slot_state(slot) == SlotState::Dead && end_counts(trial, task))
 }
 
 fn failure<'s>(trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
@@ -215,27 +216,28 @@ fn failure<'s>(trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
     tasks.find(|task| has_ended_badly(task) && end_counts(trial, task))
 }
 
-fn runs(view: &ServiceContext<'_>, slot: &Slot<'_>) -> bool {
+/// Whether a task of the slot runs on a reachable node.
+fn is_serving(context: &ServiceContext<'_>, slot: &Slot<'_>) -> bool {
     slot.live().any(|task| {
-        view.runs(task) && view.node_of(task).is_some_and(|node| !node.status.is_unreachable)
+        context.runs(task) && context.node_of(task).is_some_and(|node| !node.status.is_unreachable)
     })
 }
 
 /// Describes the candidates in these slots for the decision about the step.
 fn summarize(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     needed: usize,
     max_error_rate: Option<f64>,
     slots: &Slots<'_>,
 ) -> Candidates {
-    let missing: Vec<_> = slots.values().filter(|slot| !runs(view, slot)).collect();
+    let missing: Vec<_> = slots.values().filter(|slot| !is_serving(context, slot)).collect();
     let mut newest = missing.iter().filter_map(|slot| slot.newest());
     let obstacle = match newest.find(|task| !task.status.err.is_empty()) {
         Some(task) => Some(format!("waiting for {}: {}", task.name(), task.status.err)),
-        None if view.service.spec.mode.replicas() == Some(0) => {
+        None if context.service.spec.mode.replicas() == Some(0) => {
             Some("the service has no replicas".to_owned())
         }
-        None => view.unmet_dependency.clone(),
+        None => context.unmet_dependency.clone(),
     };
     Candidates {
         needed,
@@ -245,10 +247,10 @@ fn summarize(
     }
 }
 
-/// Ends a closed trial in two plans: the first stops the superfluous task of each slot, and the
-/// second clears the trial. In the other order, both sides would receive connections in between.
+/// Ends a trial that is no longer open in two plans: the first stops the superfluous task of each
+/// slot, the second clears the trial. In the other order, both sides would briefly get connections.
 fn close(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     trial: Trial,
     stable: &Slots<'_>,
     candidates: &Slots<'_>,
@@ -256,12 +258,13 @@ fn close(
 ) {
     // If the candidates already have all connections, every stable task stops, even in a slot whose
     // candidate is missing, so that no visitor returns to the old version.
-    let has_switched = trial.share == 100 && candidates.values().any(|slot| runs(view, slot));
+    let has_switched =
+        trial.share == 100 && candidates.values().any(|slot| is_serving(context, slot));
     for (key, replaced) in stable {
         let stops: Vec<_> = replaced.live().map(|task| desire(task, TaskState::Shutdown)).collect();
         match candidates.get(key) {
             _ if has_switched => plan.add(stops),
-            Some(slot) if runs(view, slot) => plan.add(stops),
+            Some(slot) if is_serving(context, slot) => plan.add(stops),
             // The rolling update replaces the task of this slot, within its parallelism.
             Some(slot) if !stops.is_empty() => plan.add(replicated::remove(slot)),
             Some(_) | None => {}
@@ -272,9 +275,9 @@ fn close(
     }
     if trial.state == TrialState::Passed {
         // With a new start time, the failures that the trial has tolerated do not count again.
-        update::open(view, stable, plan);
+        update::open(context, stable, plan);
     }
-    let service = plan.service.get_or_insert_with(|| view.service.clone());
+    let service = plan.service.get_or_insert_with(|| context.service.clone());
     service.rollout = Some(Rollout {
         has_taken_over: has_switched || service.rollout().has_taken_over,
         ..service.rollout()

@@ -10,11 +10,11 @@ use crate::slot::Slot;
 
 /// Whether the task is on an unreachable node, and may get a replacement while it possibly still
 /// runs. That excludes tasks that are bound to their node or to its data, and those of jobs.
-pub(crate) fn needs_stand_in(view: &ServiceContext<'_>, task: &Task) -> bool {
-    let mode = view.service.spec.mode;
+pub(crate) fn needs_stand_in(context: &ServiceContext<'_>, task: &Task) -> bool {
+    let mode = context.service.spec.mode;
     let mut constraints = task.spec.placement.constraints.iter();
-    view.node_of(task).is_some_and(|node| node.status.is_unreachable)
-        && view.can_continue(task)
+    context.node_of(task).is_some_and(|node| node.status.is_unreachable)
+        && context.can_continue(task)
         && !mode.is_global()
         && !mode.is_job()
         && !constraints.any(|constraint| constraint.names_node())
@@ -23,15 +23,15 @@ pub(crate) fn needs_stand_in(view: &ServiceContext<'_>, task: &Task) -> bool {
 
 /// Starts the replacement of `old`, unless the restart policy has given up an earlier one.
 pub(crate) fn begin(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     key: SlotKey,
     slot: &Slot<'_>,
     old: &Task,
     plan: &mut ServicePlan<'_>,
 ) {
-    if !view.awaits_dependency(slot) && !restart::has_given_up_replacing(slot, old) {
-        let template = view.template_like(old);
-        let create = plan.create(view.service, key, template, TaskState::Running, view.now);
+    if !context.awaits_dependency(slot) && !restart::has_given_up_replacing(slot, old) {
+        let template = context.template_like(old);
+        let create = plan.create(context.service, key, template, TaskState::Running, context.now);
         plan.add(vec![create]);
     }
 }
@@ -57,13 +57,14 @@ mod tests {
         })
     }
 
+    /// One replica and three nodes. Task 1 runs in slot 1 on node 1.
     fn running() -> Fixture {
         Fixture::replicated(1, 3).task(slot(1))
     }
 
     #[test]
     fn old_task_is_kept_until_its_node_is_down() {
-        let never = Fixture::replicated(1, 3).restart_condition(RestartCondition::None);
+        let no_restarts = Fixture::replicated(1, 3).restart_condition(RestartCondition::None);
         let failed = slot(1).on(2).is(Failed);
         // "2 shutdown" stops the second added task; "create 1 ready" prepares a task in slot 1.
         let table: [(&str, Fixture, &[&str]); 7] = [
@@ -76,7 +77,7 @@ mod tests {
             ),
             (
                 "it may not be repeated",
-                partitioned(never.task(slot(1)).task(failed.desired(Shutdown))),
+                partitioned(no_restarts.task(slot(1)).task(failed.desired(Shutdown))),
                 &[],
             ),
             ("down", running().task(slot(1).on(2).is(Starting)).down(1), &["1 shutdown"]),
@@ -94,6 +95,7 @@ mod tests {
 
     #[test]
     fn outdated_task_that_does_not_run_is_no_replacement() {
+        // Task 1 is outdated and has these states. Task 2 is current, but its node is unreachable.
         for (state, desired, expected) in [
             (Ready, Ready, &["1 shutdown", "create 1 running"][..]),
             (Starting, Running, &["1 shutdown", "create 1 running"]),
@@ -122,7 +124,7 @@ mod tests {
                 .service(|service| edit(Arc::make_mut(&mut service.spec.task)));
             !partitioned(fixture.task(slot(1))).actions().is_empty()
         };
-        for (kind, source, read_only, expected) in [
+        for (kind, source, read_only, gets_stand_in) in [
             (MountKind::Volume, "data", false, false),
             (MountKind::Volume, "", false, true),
             (MountKind::Bind, "/srv", false, false),
@@ -131,7 +133,7 @@ mod tests {
         ] {
             let mount = Mount { kind, source: source.to_owned(), read_only, ..Mount::default() };
             let edit = |spec: &mut TaskSpec| spec.container.mounts = vec![mount.clone()];
-            assert_eq!(is_replaced(&edit), expected, "{mount:?}");
+            assert_eq!(is_replaced(&edit), gets_stand_in, "{mount:?}");
         }
         for (constraint, expected) in [("node.hostname==n1", false), ("node.hostname!=n3", true)] {
             let edit = |spec: &mut TaskSpec| spec.placement.constraints = vec![constraint.into()];

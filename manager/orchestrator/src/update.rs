@@ -36,20 +36,20 @@ use crate::supervise::{Replacement, supervise};
 
 /// Plans the filled slots of a service that is not paused, and the status of its update.
 pub(crate) fn plan(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
     running_since: &RunningSince,
     plan: &mut ServicePlan<'_>,
 ) {
-    let Some(slots_to_update) = next_slots(view, filled, running_since, plan) else {
+    let Some(slots_to_update) = next_slots(context, filled, running_since, plan) else {
         return;
     };
-    let postponed = postponed_stops(view, filled);
+    let postponed = postponed_stops(context, filled);
     for (key, slot) in filled {
         if slots_to_update.contains(key) {
-            replace(view, *key, slot, plan);
+            replace(context, *key, slot, plan);
         } else if !postponed.contains(key) {
-            supervise(view, *key, slot, Replacement::Allowed, plan);
+            supervise(context, *key, slot, Replacement::Allowed, plan);
         }
     }
 }
@@ -58,82 +58,84 @@ pub(crate) fn plan(
 /// stop-first, more slots can have a new task that is still starting than the new parallelism
 /// allows to be down.
 pub(crate) fn postponed_stops(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
 ) -> BTreeSet<SlotKey> {
-    if view.starts_new_first() || !view.revision.has_differing_tasks() {
+    if context.starts_new_first() || !context.revision.has_differing_tasks() {
         return BTreeSet::new();
     }
-    let is_starting =
-        |task: &Task| !view.is_outdated(task) && view.can_continue(task) && !view.runs(task);
+    let is_starting = |task: &Task| {
+        !context.is_outdated(task) && context.can_continue(task) && !context.runs(task)
+    };
+    let is_running_old = |task: &Task| context.runs(task) && context.is_outdated(task);
     let mut overlapping = vec![];
-    let mut down = 0;
+    let mut slots_down = 0;
     for (key, slot) in filled {
-        if !slot.live().any(|task| view.runs(task)) {
-            down += usize::from(slot.tasks.iter().any(|task| view.is_outdated(task)));
+        if !slot.live().any(|task| context.runs(task)) {
+            slots_down += usize::from(slot.tasks.iter().any(|task| context.is_outdated(task)));
         } else if slot.live().any(is_starting)
-            && slot
-                .live()
-                .all(|task| is_starting(task) || view.runs(task) && view.is_outdated(task))
+            && slot.live().all(|task| is_starting(task) || is_running_old(task))
         {
             overlapping.push(*key);
         }
     }
-    let free_parallelism = view.parallelism().saturating_sub(down);
+    let free_parallelism = context.parallelism().saturating_sub(slots_down);
     overlapping.into_iter().skip(free_parallelism).collect()
 }
 
 /// The slots to update now. `None` if the update has just failed: no slot is planned then, because
 /// the failure action decides which spec the next tasks get.
 fn next_slots(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
     running_since: &RunningSince,
     plan: &mut ServicePlan<'_>,
 ) -> Option<BTreeSet<SlotKey>> {
-    let status = view.service.update_status.as_ref();
-    let Some(status) = status.filter(|status| is_open(Some(status.state))) else {
-        if needs_update(view, filled, running_since) {
-            open(view, filled, plan);
+    let status = context.service.update_status.as_ref();
+    let Some(status) = status.filter(|status| is_open(status.state)) else {
+        if needs_update(context, filled, running_since) {
+            open(context, filled, plan);
         }
         return Some(BTreeSet::new());
     };
-    let progress = UpdateProgress::new(view, filled, running_since);
-    if let Some(failed) = progress.failure_beyond_ratio(view.update_config()) {
-        fail(view, status, failed, plan);
+    let progress = UpdateProgress::new(context, filled, running_since);
+    if let Some(failed) = progress.failure_beyond_ratio(context.update_config()) {
+        fail(context, status, failed, plan);
         return None;
     }
-    if let Some(at) = progress.finished_at(view) {
-        if at <= view.now {
-            store_completion(view, status, &progress, plan);
+    if let Some(at) = progress.finished_at(context) {
+        if at <= context.now {
+            store_completion(context, status, &progress, plan);
         } else {
-            if has_taken_over(view.service, &progress) {
-                store_takeover(view.service, plan);
+            if has_taken_over(context.service, &progress) {
+                store_takeover(context.service, plan);
             }
             plan.wake(at);
         }
         return Some(BTreeSet::new());
     }
-    if progress.failures == 0 && only_restarts_remain(view, filled) {
-        store_takeover(view.service, plan);
-    } else if !view.is_rolling_back() && first_version_runs(view, filled) {
+    if progress.failures == 0 && only_restarts_remain(context, filled) {
+        store_takeover(context.service, plan);
+    } else if !context.is_rolling_back() && first_version_runs(context, filled) {
+        // Records the previous spec as the one that works, so that a rollback can return to it.
         plan.add(vec![Action::Rollout {
-            service: view.service.id,
-            version: view.service.meta.version,
-            rollout: Rollout { working: Working::Previous, ..view.service.rollout() },
+            service: context.service.id,
+            version: context.service.meta.version,
+            rollout: Rollout { working: Working::Previous, ..context.service.rollout() },
         }]);
     }
-    let free_parallelism = view.parallelism().saturating_sub(progress.busy);
+    let free_parallelism = context.parallelism().saturating_sub(progress.busy);
     if (free_parallelism < progress.stale.len() || progress.is_retrying)
         && let Some(at) = progress.wait_ends_at
     {
         plan.wake(at);
     }
-    report_waiting(view, status, &progress, plan);
-    if view.update_obstacle().is_some() {
+    report_waiting(context, status, &progress, plan);
+    if context.update_obstacle().is_some() {
         // The old tasks continue to run until the new ones can start.
         return Some(BTreeSet::new());
     }
+    // While a slot in which the spec has failed before is retried, running slots wait.
     let next = progress
         .stale
         .iter()
@@ -144,69 +146,70 @@ fn next_slots(
 
 /// Whether a service without an open update needs one.
 fn needs_update(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
     running_since: &RunningSince,
 ) -> bool {
-    let has_no_status = view.service.update_status.is_none();
-    if has_no_status && view.service.fallback().is_some() {
+    let has_no_status = context.service.update_status.is_none();
+    if has_no_status && context.service.fallback().is_some() {
         // A deployment that is tried again, or that gets its first tasks, must be monitored even if
         // no task is outdated.
-        let runs = |slot: &Slot<'_>| slot.live().any(|task| view.runs(task));
-        let is_empty = filled.is_empty() && view.service.spec.mode.replicas() > Some(0);
+        let runs = |slot: &Slot<'_>| slot.live().any(|task| context.runs(task));
+        let is_empty = filled.is_empty() && context.service.spec.mode.replicas() > Some(0);
         if is_empty || !filled.values().all(runs) {
             return true;
         }
     }
-    view.revision.has_differing_tasks() && {
-        let progress = UpdateProgress::new(view, filled, running_since);
+    context.revision.has_differing_tasks() && {
+        let progress = UpdateProgress::new(context, filled, running_since);
         // If a deployment without changes has superseded an update, slots that still have both an
         // old and a new task need an update to finish them.
-        !progress.stale.is_empty() || has_no_status && progress.overlaps
+        !progress.stale.is_empty() || (has_no_status && progress.overlaps)
     }
 }
 
 /// True if slots are being updated or monitored.
-pub(crate) fn is_open(update_state: Option<UpdateState>) -> bool {
-    matches!(update_state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
+fn is_open(update_state: UpdateState) -> bool {
+    matches!(update_state, UpdateState::Updating | UpdateState::RollbackStarted)
 }
 
 /// Replaces the task of a slot according to the update order.
 pub(crate) fn replace(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     key: SlotKey,
     slot: &Slot<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
-    let new_first = view.starts_new_first() || slot.live().any(|old| view.awaits_successor(old));
-    let mut stopping = view.has_stopping(slot);
+    let new_first =
+        context.starts_new_first() || slot.live().any(|old| context.awaits_successor(old));
+    let mut stopping = context.has_stopping(slot);
     let mut actions = Vec::new();
-    for task in
-        slot.live().filter(|task| !(new_first && (view.runs(task) || view.is_draining(task))))
-    {
+    let keeps_serving =
+        |task: &Task| new_first && (context.runs(task) || context.is_draining(task));
+    for task in slot.live().filter(|task| !keeps_serving(task)) {
         actions.push(desire(task, TaskState::Shutdown));
-        stopping |= view.is_stopping(task);
+        stopping |= context.is_stopping(task);
     }
     let desired = if stopping && !new_first { TaskState::Ready } else { TaskState::Running };
-    let template = view.task_template();
-    actions.push(plan.create(view.service, key, template, desired, view.now));
+    let template = context.task_template();
+    actions.push(plan.create(context.service, key, template, desired, context.now));
     plan.add(actions);
 }
 
 /// Stores the start of an update.
 pub(crate) fn open(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     slots: &BTreeMap<SlotKey, Slot<'_>>,
     plan: &mut ServicePlan<'_>,
 ) {
-    let mut service = view.service.clone().with_status(Some(UpdateStatus {
+    let mut service = context.service.clone().with_status(Some(UpdateStatus {
         state: UpdateState::Updating,
-        started_at: view.now,
+        started_at: context.now,
         completed_at: Timestamp::default(),
         message: "update in progress".to_owned(),
     }));
     if let Some(rollout) = &mut service.rollout
-        && first_version_runs(view, slots)
+        && first_version_runs(context, slots)
     {
         rollout.working = Working::Previous;
     }
@@ -215,12 +218,12 @@ pub(crate) fn open(
 
 /// Whether a task of the first version of the service runs. That version may be too young to have a
 /// result, but it is still the best one to return to, unless it has failed.
-fn first_version_runs(view: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
-    let service = view.service;
+fn first_version_runs(context: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
+    let service = context.service;
     let runs = |previous: &types::ServiceSpec| {
         let mut tasks = slots.values().flat_map(Slot::live);
         previous.needs_other_tasks(&service.spec)
-            && tasks.any(|task| view.runs(task) && task.spec == previous.task)
+            && tasks.any(|task| context.runs(task) && task.spec == previous.task)
     };
     service.rollout.is_some_and(|rollout| rollout.working == Working::Neither)
         && service.present_deployment().replaced != Outcome::Failed
@@ -242,14 +245,14 @@ fn store_takeover(service: &Service, plan: &mut ServicePlan<'_>) {
 
 /// Whether a new version has replaced all tasks of the old one, and the update only continues
 /// because some new tasks predate a forced restart or a new secret.
-fn only_restarts_remain(view: &ServiceContext<'_>, filled: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
-    let new = &view.service.spec.task;
+fn only_restarts_remain(context: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
+    let new = &context.service.spec.task;
     let is_real_change =
         |old: &types::ServiceSpec| !old.task.is_same_work(new) && !old.task.is_only_behind(new);
-    let tasks = || filled.values().flat_map(Slot::live);
-    view.service.fallback().is_some_and(is_real_change)
-        && !tasks().any(|task| view.is_other_version(task))
-        && tasks().any(|task| view.runs(task) && view.is_outdated(task))
+    let tasks = || slots.values().flat_map(Slot::live);
+    context.service.fallback().is_some_and(is_real_change)
+        && !tasks().any(|task| context.is_other_version(task))
+        && tasks().any(|task| context.runs(task) && context.is_outdated(task))
 }
 
 /// Whether an unproven version has replaced all tasks without a failure, and has run.
@@ -261,28 +264,28 @@ fn has_taken_over(service: &Service, progress: &UpdateProgress<'_>) -> bool {
 }
 
 fn store_completion(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     status: &UpdateStatus,
     progress: &UpdateProgress<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
-    let (state, message) = if view.is_rolling_back() {
+    let (state, message) = if context.is_rolling_back() {
         (UpdateState::RollbackCompleted, message::rollback_completed(&status.message))
     } else {
         (UpdateState::Completed, "update completed".to_owned())
     };
     let status =
-        UpdateStatus { state, completed_at: view.now, message, started_at: status.started_at };
-    let mut service = view.service.clone().with_status(Some(status));
+        UpdateStatus { state, completed_at: context.now, message, started_at: status.started_at };
+    let mut service = context.service.clone().with_status(Some(status));
     // An update that ignores failures, or without a task that has worked, proves nothing about its
     // spec. `Results` then watches the tasks.
-    if view.update_config().failure_action != FailureAction::Continue
+    if context.update_config().failure_action != FailureAction::Continue
         && progress.has_worked()
-        && view.service.phase().effect(Event::Success) == Effect::Succeed
+        && context.service.phase().effect(Event::Success) == Effect::Succeed
     {
         service.rollout = Some(service.rollout().succeeded());
     } else {
-        let has_taken_over = has_taken_over(view.service, progress);
+        let has_taken_over = has_taken_over(context.service, progress);
         service.rollout = Some(Rollout { has_taken_over, ..service.rollout() });
     }
     plan.service = Some(service);
@@ -290,27 +293,27 @@ fn store_completion(
 
 /// Updates the status message with the task for which the update waits, and the reason.
 fn report_waiting(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     status: &UpdateStatus,
     progress: &UpdateProgress<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
     let reason = match progress.waiting {
         Some(task) => Some(format!("waiting for {}: {}", task.name(), task.status.err)),
-        None => view.update_obstacle(),
+        None => context.update_obstacle(),
     };
     let message = message::with_waiting(&status.message, reason.as_deref());
     if message != status.message {
-        set_status(view, UpdateStatus { message, ..status.clone() }, plan);
+        set_status(context, UpdateStatus { message, ..status.clone() }, plan);
     }
 }
 
 pub(crate) fn set_status(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     status: UpdateStatus,
     plan: &mut ServicePlan<'_>,
 ) {
-    plan.service = Some(view.service.clone().with_status(Some(status)));
+    plan.service = Some(context.service.clone().with_status(Some(status)));
 }
 
 #[cfg(test)]

@@ -1,13 +1,15 @@
 //! The version reaper: a control loop that removes unused versions of secrets and configs.
 //!
 //! The newest version is always kept. Others are kept while a service references them, now or in
-//! the history of the service or its stack, or while an active task uses them.
+//! the history of the service or its stack, or while a task that has not ended uses them.
 
 use std::collections::BTreeSet;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
+use types::ContainerSpec;
 use types::secret::{Content, ContentId};
-use types::{ContainerSpec, Task};
+
+use crate::slot::has_ended;
 
 #[derive(Debug, Default)]
 pub struct VersionReaper {
@@ -23,8 +25,8 @@ impl Planner for VersionReaper {
                 old.spec != new.spec || old.previous_spec != new.previous_spec
             }
             (Some(Object::Service(_)), None) => true,
-            (Some(Object::Task(old)), Some(Object::Task(new))) => is_live(old) && !is_live(new),
-            (Some(Object::Task(old)), None) => is_live(old),
+            (Some(Object::Task(old)), Some(Object::Task(new))) => !has_ended(old) && has_ended(new),
+            (Some(Object::Task(old)), None) => !has_ended(old),
             (_, _) => false,
         };
     }
@@ -36,16 +38,16 @@ impl Planner for VersionReaper {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         if std::mem::take(&mut self.is_dirty) {
-            plan.add_independent(actions(context.state));
+            plan.add_independent(removals(context.state));
         }
         plan
     }
 }
 
-fn actions(state: &State) -> Vec<Action> {
-    let has_old = state.secrets().any(|secret| secret.versions.len() > 1)
+fn removals(state: &State) -> Vec<Action> {
+    let has_old_versions = state.secrets().any(|secret| secret.versions.len() > 1)
         || state.configs().any(|config| config.versions.len() > 1);
-    if !has_old {
+    if !has_old_versions {
         return vec![];
     }
     let needed = store::without_delaying_raft(state.tasks_count(), || needed_versions(state));
@@ -75,9 +77,10 @@ fn needed_versions(state: &State) -> Needed {
             add_versions_of(&spec.task.container);
         }
     }
-    for task in state.tasks().filter(|task| is_live(task)) {
+    for task in state.tasks().filter(|task| !has_ended(task)) {
         add_versions_of(&task.spec.container);
     }
+    // The histories of deployments also refer to versions.
     needed.extend(state.earlier_contents());
     needed
 }
@@ -94,10 +97,6 @@ fn without_unneeded<Id: Copy + Into<ContentId>>(
     kept.versions
         .retain(|version| version.number == newest || needed.contains(&(id, version.number)));
     (kept.versions.len() < content.versions.len()).then_some(kept)
-}
-
-fn is_live(task: &Task) -> bool {
-    !task.status.state.is_terminal()
 }
 
 #[cfg(test)]
@@ -139,13 +138,8 @@ mod tests {
             ..types::Service::new(types::ServiceId::from_number(1), spec(used))
         };
         let mut state = State::default();
-        let transaction = store::Transaction {
-            now: Timestamp(1),
-            actions: vec![
-                Action::Create(Object::from(secret)),
-                Action::Create(Object::from(service)),
-            ],
-        };
+        let actions = vec![Action::Create(secret.into()), Action::Create(service.into())];
+        let transaction = store::Transaction { now: Timestamp(1), actions };
         state.apply(Version { index: 1 }, &transaction).unwrap();
         state
     }
@@ -159,7 +153,7 @@ mod tests {
             (Some(1), Some(2), vec![1, 2, 4]),
         ] {
             let mut state = state(used, previous);
-            let actions = actions(&state);
+            let actions = removals(&state);
             assert_eq!(actions.len(), 1);
             let transaction = store::Transaction { now: Timestamp(2), actions };
             state.apply(Version { index: 2 }, &transaction).unwrap();
@@ -167,7 +161,7 @@ mod tests {
             let numbers: Vec<_> = secret.versions.iter().map(|version| version.number).collect();
             assert_eq!(numbers, kept);
             assert!(secret.versions.iter().all(|version| !version.data.is_empty()));
-            assert_eq!(super::actions(&state), [], "nothing remains to be removed");
+            assert_eq!(removals(&state), [], "nothing remains to be removed");
         }
     }
 }

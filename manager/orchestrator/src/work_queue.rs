@@ -75,8 +75,7 @@ impl WorkQueue {
         }
         for timer in timers {
             let timer_key = (service, timer.slot);
-            let earlier = self.by_key.get(&timer_key).filter(|known| **known <= timer.at);
-            if earlier.is_none() {
+            if self.by_key.get(&timer_key).is_none_or(|known| timer.at < *known) {
                 if let Some(later) = self.by_key.insert(timer_key, timer.at) {
                     self.by_time.remove(&(later, service, timer.slot));
                 }
@@ -111,6 +110,7 @@ mod tests {
         Scope::Slots(numbers.iter().map(|number| SlotKey::Number(*number)).collect())
     }
 
+    /// A timer at this second, for the slot with this number or else for the complete service.
     fn timer(slot: Option<u64>, at: u64) -> Timer {
         Timer { slot: slot.map(SlotKey::Number), at: secs(at) }
     }

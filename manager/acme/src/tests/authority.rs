@@ -29,6 +29,7 @@ pub(super) struct TestAuthority {
 /// The behavior that a test sets, and the requests and orders that the authority has received.
 #[derive(Default)]
 pub(super) struct Records {
+    /// The answer of DNS for every host.
     pub(super) addresses: BTreeSet<IpAddr>,
     /// If set, all requests get status 503 with this `Retry-After`.
     pub(super) outage: Option<&'static str>,
@@ -42,6 +43,7 @@ pub(super) struct Records {
 pub(super) struct Order {
     pub(super) at: Timestamp,
     pub(super) status: &'static str,
+    /// The identifier of the certificate that this order renews, or null.
     pub(super) replaces: Value,
     chain: String,
 }
@@ -75,6 +77,7 @@ impl TestAuthority {
 }
 
 impl Records {
+    /// Applies a request, and returns the body of the response. A JSON string is sent as raw text.
     fn handle(&mut self, resource: &str, index: usize, payload: &Value, now: Timestamp) -> Value {
         match resource {
             "directory" => {
@@ -87,7 +90,8 @@ impl Records {
             "empty" => return json!({}),
             "window" => {
                 let Range { start, end } = self.window.clone().unwrap();
-                return json!({"suggestedWindow": {"start": start.to_string(), "end": end.to_string()}});
+                let window = json!({"start": start.to_string(), "end": end.to_string()});
+                return json!({"suggestedWindow": window});
             }
             "new" => self.orders.push(Order {
                 at: now,
@@ -109,16 +113,21 @@ impl Records {
         let order = &self.orders[index];
         let url = |name| format!("{URL}/{name}/{index}");
         let error = (order.status == "invalid").then(|| json!({"detail": "port 80 timed out"}));
-        let challenge = json!({"type": "http-01", "url": url("challenge"), "token": "t", "status": "pending", "error": error});
+        let challenge = json!({
+            "type": "http-01", "url": url("challenge"), "token": "t", "status": "pending",
+            "error": error,
+        });
         match resource {
             "chain" => order.chain.clone().into(),
             "challenge" => challenge,
-            "authorization" => {
-                json!({"identifier": {"type": "dns", "value": ""}, "status": "pending", "challenges": [challenge]})
-            }
+            "authorization" => json!({
+                "identifier": {"type": "dns", "value": ""}, "status": "pending",
+                "challenges": [challenge],
+            }),
             _ => json!({
-                "status": order.status, "authorizations": [url("authorization")], "finalize": url("finalize"),
-                "certificate": url("chain"), "replaces": order.replaces,
+                "status": order.status, "authorizations": [url("authorization")],
+                "finalize": url("finalize"), "certificate": url("chain"),
+                "replaces": order.replaces,
             }),
         }
     }

@@ -20,10 +20,8 @@ fn update(world: &mut World, id: u128, change: impl FnOnce(&mut Service)) {
 }
 
 fn remove_service(world: &mut World, id: u128) {
-    world.apply(vec![Action::Remove {
-        id: ObjectId::Service(ServiceId::from_number(id)),
-        version: None,
-    }]);
+    let id = ObjectId::Service(ServiceId::from_number(id));
+    world.apply(vec![Action::Remove { id, version: None }]);
 }
 
 #[test]
@@ -100,6 +98,7 @@ fn address_families_share_a_segment() {
     assert!(subnets[3].starts_with("fd") && subnets[3].ends_with(" 4097"));
     let ipv6_subnet = &world.subnets(2)[1];
     assert!(ipv6_subnet.starts_with("fd") && ipv6_subnet.ends_with(" 4098"), "{ipv6_subnet}");
+    // The task has an IPv4 and an IPv6 address on each of the two networks.
     assert!(world.addresses(1).starts_with("10.1.0.3 fd00:1::3 10.0.0.3 fd"));
     world.change_leader();
     world.settle();
@@ -123,6 +122,7 @@ fn allocation_order_survives_leader_change() {
         let remove = ObjectId::Task(TaskId::from_number(id));
         world.apply(vec![Action::Remove { id: remove, version: None }]);
     }
+    // The /28 has the hosts 1 to 14, of which the gateway has 1 and the service 2.
     let expected: Vec<_> = (3..=14).chain(3..=10).map(|n| format!("10.0.0.{n}")).collect();
     assert_eq!(allocated, expected, "released addresses are reused last");
 }
@@ -150,7 +150,7 @@ fn allocations_are_unique() {
         let vips = world
             .state
             .services()
-            .flat_map(|s| &s.endpoint.virtual_ips)
+            .flat_map(|service| &service.endpoint.virtual_ips)
             .map(|vip| (vip.network, vip.address.addr()));
         for (network, address) in tasks.chain(vips) {
             assert!(seen.insert((network, address)), "{address} twice");
@@ -197,31 +197,25 @@ fn exhaustion_is_reported_and_resolved() {
     assert!(world.addresses(6).starts_with("NEW"));
     let task = world.state.task(TaskId::from_number(5)).unwrap();
     assert_eq!(task.status.err, "", "the error is cleared");
-    world.apply(vec![Action::TaskDesired {
-        task: TaskId::from_number(6),
-        desired: TaskState::Shutdown,
-    }]);
+    let task = TaskId::from_number(6);
+    world.apply(vec![Action::TaskDesired { task, desired: TaskState::Shutdown }]);
     world.settle();
     assert_eq!(world.addresses(6), "", "a task that will not run needs no address");
 }
 
 #[test]
 fn tasks_wait_for_address_of_service() {
+    // The pool has room for one subnet, which the first network takes.
     let mut world = World::with_pools(&[("10.0.0.0/29", 29)]);
     world.create(network(1, "first", &[]));
     world.create(network(2, "second", &[]));
     world.create(service(1, &[2], &[]));
     world.create_task(1, 1);
     world.settle();
-    assert!(
-        world.addresses(1).starts_with("NEW network second has no subnet: every IPv4 subnet"),
-        "{}",
-        world.addresses(1)
-    );
-    world.apply(vec![Action::Remove {
-        id: ObjectId::Network(NetworkId::from_number(1)),
-        version: None,
-    }]);
+    let text = world.addresses(1);
+    assert!(text.starts_with("NEW network second has no subnet: every IPv4 subnet"), "{text}");
+    let id = ObjectId::Network(NetworkId::from_number(1));
+    world.apply(vec![Action::Remove { id, version: None }]);
     world.settle();
     assert_eq!(world.addresses(1), "10.0.0.3");
     assert_eq!(world.subnets(2), ["10.0.0.0/29 10.0.0.1 4096"]);
@@ -326,6 +320,7 @@ fn tasks_without_service_become_pending() {
     world.settle();
     let task = world.state.task(TaskId::from_number(1)).unwrap();
     assert_eq!(task.status.state, TaskState::Pending);
+    // `settle` panics if the allocator keeps planning for the ended task.
     world.apply(vec![Action::TaskStatus {
         task: TaskId::from_number(1),
         status: TaskStatus { state: TaskState::Shutdown, ..TaskStatus::default() },

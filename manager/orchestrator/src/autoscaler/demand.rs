@@ -9,7 +9,8 @@ use types::{Timestamp, cpus};
 /// Time over which the load is averaged. Older reports are treated as missing.
 pub(super) const WINDOW: Duration = Duration::from_secs(6);
 
-/// The sum over the tasks of a service, in billionths of a unit. Missing reports make it a range.
+/// The load of all tasks of a service, in billionths of a CPU or of a request per second. It lies
+/// between `least` and `most`, which differ if reports are missing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     least: u64,
@@ -28,6 +29,7 @@ impl Load {
 pub(super) struct Demand {
     /// The time since which `peaks` is complete, and the cooldown for which it was collected.
     start: Option<(Timestamp, Duration)>,
+    /// The loads within the last [`WINDOW`].
     recent: VecDeque<(Timestamp, Load)>,
     /// The means of the cooldown period that are higher than all later ones. The first entry is
     /// therefore the highest mean of the period.
@@ -44,7 +46,7 @@ pub(super) struct Target {
 pub(super) struct Decision {
     /// Another number of replicas, with its reason.
     pub(super) change: Option<(u64, String)>,
-    /// Whether the maximum has prevented growth during the cooldown.
+    /// Whether the peak load of the cooldown needs more than the maximum number of replicas.
     pub(super) is_limited: bool,
 }
 
@@ -79,8 +81,8 @@ impl Demand {
         Load { least: sum.least / count, most: sum.most / count }
     }
 
-    /// Grows the service by its mean load, and shrinks it by the highest mean of the cooldown.
-    /// `None` until the measurements cover [`WINDOW`].
+    /// Adds replicas for the mean load, and removes those that even the peak of the cooldown did
+    /// not need. `None` until the measurements cover [`WINDOW`].
     pub(super) fn decide(
         &self,
         settings: &Autoscale,
@@ -90,7 +92,10 @@ impl Demand {
         now: Timestamp,
     ) -> Option<Decision> {
         let (started_at, _) = self.start?;
-        let measured_for = Some(now.since(started_at)).filter(|time| *time >= WINDOW)?;
+        let measured_for = now.since(started_at);
+        if measured_for < WINDOW {
+            return None;
+        }
         let mean = self.mean().least;
         let (_, peak) = *self.peaks.front()?;
         let replicas_for = |load: u64| settings.limit(load.div_ceil(nanos));
@@ -102,10 +107,8 @@ impl Demand {
         let change = if exceeds(mean, replicas) && replicas_for(mean) > replicas {
             Some((replicas_for(mean), format!("{} {unit}", cpus::decimal(mean))))
         } else if may_shrink && measured_for >= settings.cooldown && replicas_for(peak) < replicas {
-            Some((
-                replicas_for(peak),
-                format!("at most {} {unit} during the cooldown", cpus::decimal(peak)),
-            ))
+            let reason = format!("at most {} {unit} during the cooldown", cpus::decimal(peak));
+            Some((replicas_for(peak), reason))
         } else {
             None
         };

@@ -10,13 +10,13 @@ use super::demand::{Load, WINDOW};
 #[derive(Debug, Default)]
 pub(super) struct RequestRates(BTreeMap<NodeId, Reports>);
 
-/// The added reports of one proxy.
+/// The totals of the reports that one proxy has sent since [`RequestRates::sum`] last used any.
 #[derive(Debug, Default)]
 struct Reports {
     requests: u64,
     elapsed: Duration,
     received_at: Timestamp,
-    /// Whether a sum has included them. They then count again until the next report replaces them.
+    /// Whether `sum` has used them. It uses them again until the next report replaces them.
     are_summed: bool,
 }
 
@@ -33,7 +33,7 @@ impl RequestRates {
     }
 
     /// Returns the rate in billionths of a request per second, and a message that names the first
-    /// silent proxy. With a silent proxy, the true rate may be as high as `capacity`.
+    /// proxy without a recent report. If there is one, the rate may be as high as `capacity`.
     pub(super) fn sum(
         &mut self,
         proxies: &[&Node],
@@ -51,7 +51,7 @@ impl RequestRates {
         }
         let silent = proxies.iter().find(|node| !self.0.contains_key(&node.id));
         let mut load = Load::default();
-        load.add(rate, silent.map_or(rate, |_| rate.max(capacity)));
+        load.add(rate, if silent.is_some() { rate.max(capacity) } else { rate });
         (load, silent.map(|node| format!("node {} reports no requests", node.hostname())))
     }
 }

@@ -1,4 +1,5 @@
-//! Tasks that the enforcer rejects or keeps. Tasks are numbered from 1 as they are added.
+//! Tasks that the enforcer rejects or keeps. `Fixture::replicated` takes the numbers of replicas
+//! and nodes. `slot(1)` is a task that runs on node 1. Tasks are numbered from 1 as they are added.
 
 use std::sync::Arc;
 
@@ -86,6 +87,7 @@ fn oldest_tasks_remain_when_resources_shrink() {
 
 #[test]
 fn tasks_without_reservations_are_not_rejected() {
+    // Task 1 reserves more CPUs than the node has. Task 2 gets a spec that reserves none.
     let fixture = reserving(Fixture::replicated(2, 1), 9_000_000_000)
         .task(slot(1))
         .service(|service| {

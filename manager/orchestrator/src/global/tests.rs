@@ -1,5 +1,6 @@
-//! Nodes that get, keep or lose a task. Tasks are numbered from 1 as they are added. "2 shutdown"
-//! sets the desired state of task 2; "create n1 ready" creates a READY task on node 1.
+//! Nodes that get, keep or lose a task. `Fixture::global` takes the number of nodes; node 9 does
+//! not exist. Tasks are numbered from 1 as they are added. "2 shutdown" sets the desired state of
+//! task 2; "create n1 ready" creates a READY task on node 1.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use types::task::RestartCondition::OnFailure;
 
 use crate::fixture::{Fixture, TaskBuilder, slot};
 
-/// A task of a global service on a node.
+/// A running task on this node. All tasks of a global service have the slot number 0.
 fn on(node: u128) -> TaskBuilder {
     slot(0).on(node)
 }
@@ -28,7 +29,7 @@ fn every_eligible_node_has_one_task() {
         ("joined", fixture().task(on(1)), &["create n2 running"]),
         (
             "unknown state",
-            fixture().task(on(1)).node(2, |n| n.status.state = NodeState::Unknown),
+            fixture().task(on(1)).node(2, |node| node.status.state = NodeState::Unknown),
             &["create n2 running"],
         ),
         ("drained", fixture().task(on(1)).task(on(2)).drained(2), &["2 shutdown"]),
@@ -69,11 +70,7 @@ fn completed_tasks_are_not_replaced() {
     };
     assert_eq!(done(Complete).actions(), [""; 0]);
     assert_eq!(done(Rejected).actions(), ["create n1 running"]);
-    assert_eq!(
-        done(Shutdown).actions(),
-        ["create n1 running"],
-        "the task did not complete by itself"
-    );
+    assert_eq!(done(Shutdown).actions(), ["create n1 running"], "it did not complete by itself");
 }
 
 #[test]

@@ -7,9 +7,10 @@ use types::task::RestartCondition::None as Never;
 
 use crate::fixture::{Fixture, TaskBuilder, slot};
 
+/// A job on two nodes that runs `max_concurrent` tasks at a time, until enough have completed.
 fn job(max_concurrent: u64, total_completions: u64) -> Fixture {
     let mode = ServiceMode::ReplicatedJob { max_concurrent, total_completions };
-    Fixture::of(mode, 2).restart_delay_secs(0).max_restarts(2)
+    Fixture::with_mode(mode, 2).restart_delay_secs(0).max_restarts(2)
 }
 
 fn completed(number: u64) -> TaskBuilder {
@@ -78,7 +79,8 @@ fn next_run_starts_from_the_beginning() {
 
 #[test]
 fn global_job_runs_once_on_each_node() {
-    let fixture = || Fixture::of(ServiceMode::GlobalJob {}, 2).restart_delay_secs(0);
+    let fixture = || Fixture::with_mode(ServiceMode::GlobalJob {}, 2).restart_delay_secs(0);
+    // The fixture has two nodes. All tasks of a global job have the slot number 0.
     let on = |node| slot(0).on(node);
     let done = |node| on(node).is(Complete).desired(Shutdown);
     let table: [(&str, Fixture, &[&str]); 6] = [

@@ -1,4 +1,5 @@
-//! Changes that trigger planning.
+//! Changes that trigger planning. `Fixture::replicated` takes the numbers of replicas and nodes,
+//! and `slot(1)` is a task that runs in slot 1 on node 1. Tasks are numbered from 1 as added.
 
 use std::sync::Arc;
 
@@ -69,18 +70,10 @@ fn node_changes_affect_services_with_tasks_on_it() {
     planner.observe(&goes_down(2));
     fixture.plan_with(&mut planner);
     assert!(planner.queue.has_no_marks() && planner.nodes.is_empty());
+    planner.observe(&goes_down(1));
     let fixture = fixture.down(1);
-    let old = Fixture::replicated(1, 2);
-    let change = Change {
-        old: Some(old.state.node(NodeId::from_number(1)).unwrap().clone().into()),
-        new: Some(fixture.state.node(NodeId::from_number(1)).unwrap().clone().into()),
-    };
-    planner.observe(&change);
-    assert_eq!(
-        fixture.plan_with(&mut planner).transactions.concat().len(),
-        2,
-        "the task is rescheduled"
-    );
+    let actions = fixture.plan_with(&mut planner).transactions.concat();
+    assert_eq!(actions.len(), 2, "the task is stopped, and another one is created");
 }
 
 #[test]
@@ -100,7 +93,7 @@ fn planning_is_idempotent() {
     let fixture = Fixture::replicated(1, 1).task(slot(1)).task(slot(2).desired(Shutdown));
     let mut planner = Orchestrator::default();
     planner.resync(&fixture.state);
-    assert_eq!(fixture.plan_with(&mut planner).transactions.concat().len(), 1);
+    assert_eq!(fixture.plan_with(&mut planner).transactions.concat().len(), 1, "task 2 is removed");
     assert_eq!(fixture.plan_with(&mut planner).transactions.len(), 0, "nothing changed since");
 }
 
@@ -120,12 +113,12 @@ fn tasks_store_the_service_labels_that_placeholders_need() {
         let mut planner = Orchestrator::default();
         planner.resync(&fixture.state);
         let plan = fixture.plan_with(&mut planner);
-        let tasks = plan.transactions.iter().flatten();
-        let labels = tasks.filter_map(|action| match action {
+        let actions = plan.transactions.iter().flatten();
+        let counts = actions.filter_map(|action| match action {
             Action::Create(Object::Task(task)) => Some(task.service_labels.len()),
             _ => None,
         });
-        assert_eq!(labels.collect::<Vec<_>>(), [label_count], "{level} {variable}");
+        assert_eq!(counts.collect::<Vec<_>>(), [label_count], "{level} {variable}");
     }
 }
 

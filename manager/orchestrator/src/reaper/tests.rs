@@ -1,4 +1,5 @@
 //! Deleted and kept tasks, and the time of deletion. "delete 2" deletes the second added task.
+//! `Fixture::replicated` takes the numbers of replicas and nodes, and `slot(1)` is a running task.
 
 use std::sync::Arc;
 
@@ -10,8 +11,8 @@ use types::update::UpdateStatus;
 use super::*;
 use crate::fixture::{Fixture, SERVICE, TaskBuilder, at, slot};
 
-/// An active task after this number of failed ones.
-fn history(fixture: Fixture, failed: u64) -> Fixture {
+/// Adds this number of failed tasks to slot 1, one per second, and then a running one.
+fn with_failures(fixture: Fixture, failed: u64) -> Fixture {
     let old = |secs| slot(1).is(Failed).desired(Shutdown).created(secs).reached(secs);
     (0..failed).map(old).fold(fixture, Fixture::task).task(slot(1).created(failed))
 }
@@ -33,21 +34,22 @@ fn history_limit_includes_active_task() {
     let table: [(i64, u64, usize); 8] =
         [(5, 4, 0), (5, 5, 1), (5, 9, 5), (2, 9, 8), (1, 9, 9), (0, 9, 9), (-1, 9, 0), (0, 0, 0)];
     for (limit, failed, expected) in table {
-        let fixture = with_limit(history(Fixture::replicated(1, 1), failed), limit);
+        let fixture = with_limit(with_failures(Fixture::replicated(1, 1), failed), limit);
         let deleted = deleted(&fixture);
         assert_eq!(deleted.len(), expected, "limit {limit}, {failed} failed");
         let oldest: Vec<_> = (1..=expected).map(|n| format!("delete {n}")).collect();
         assert_eq!(deleted, oldest, "the oldest tasks are deleted, never the active one");
     }
-    assert_eq!(deleted(&history(Fixture::replicated(1, 1), 6)).len(), 2, "the default limit is 5");
+    let default_limit = with_failures(Fixture::replicated(1, 1), 6);
+    assert_eq!(deleted(&default_limit).len(), 2, "the default limit is 5");
 }
 
 #[test]
 fn history_includes_restart_attempts() {
     let fixture = Fixture::replicated(1, 1).max_restarts(7);
-    assert_eq!(deleted(&history(fixture, 9)).len(), 2, "8 of 10 tasks are kept");
+    assert_eq!(deleted(&with_failures(fixture, 9)).len(), 2, "8 of 10 tasks are kept");
     let forever = Fixture::replicated(1, 1).max_restarts(u64::MAX);
-    assert_eq!(deleted(&history(forever, 9)).len(), 0);
+    assert_eq!(deleted(&with_failures(forever, 9)).len(), 0);
 }
 
 #[test]
@@ -87,6 +89,7 @@ fn running_tasks_are_not_deleted() {
 
 #[test]
 fn removed_tasks_are_deleted_after_they_end() {
+    // A task, and whether it is deleted. Node 9 does not exist.
     let table = [
         (slot(1).unassigned().is(New), true),
         (slot(1).unassigned().is(Pending), true),
@@ -113,7 +116,7 @@ fn orphaned_tasks_of_removed_services_are_deleted() {
 
 #[test]
 fn deletions_are_batched() {
-    let fixture = history(Fixture::replicated(1, 1), 9);
+    let fixture = with_failures(Fixture::replicated(1, 1), 9);
     let mut reaper = Reaper::default();
     let created = |task: &Arc<Task>| Change { old: None, new: Some(Object::Task(task.clone())) };
     for task in fixture.state.tasks() {
@@ -128,17 +131,14 @@ fn deletions_are_batched() {
     for number in 0..GATHERED_MAX {
         reaper.tasks.insert(TaskId::from_number(number as u128 + 1));
     }
-    assert_eq!(
-        later.plan_with(&mut reaper),
-        Plan::default(),
-        "processed immediately; no task can be deleted"
-    );
+    let plan = later.plan_with(&mut reaper);
+    assert_eq!(plan, Plan::default(), "processed immediately; no task can be deleted");
     assert!(reaper.tasks.is_empty());
 }
 
 #[test]
 fn lower_limit_applies_to_existing_tasks() {
-    let mut fixture = with_limit(history(Fixture::replicated(1, 1), 4), 5);
+    let mut fixture = with_limit(with_failures(Fixture::replicated(1, 1), 4), 5);
     let mut reaper = Reaper::default();
     let mut cluster = types::Cluster::clone(fixture.state.cluster().unwrap());
     cluster.spec.task_history_limit = 2;
@@ -146,14 +146,16 @@ fn lower_limit_applies_to_existing_tasks() {
     for change in fixture.apply(at(0), vec![update]) {
         reaper.observe(&change);
     }
+    // The first plan only starts the delay.
     fixture.plan_with(&mut reaper);
     let later = fixture.later(GATHER_DELAY);
-    assert_eq!(later.plan_with(&mut reaper).transactions.concat().len(), 3);
+    assert_eq!(later.plan_with(&mut reaper).transactions.concat().len(), 3, "2 of 5 are kept");
 }
 
 #[test]
 fn last_task_with_a_container_is_kept_in_addition_to_the_limit() {
     let rejected = |secs| slot(1).is(TaskState::Rejected).desired(Shutdown).created(secs);
+    // Only task 1 has had a container. That matters if the service has dependencies.
     for (depends_on, expected) in [
         (vec![], &["delete 1", "delete 2"][..]),
         (vec![types::dependency::Dependency::default()], &["delete 2"]),

@@ -1,5 +1,6 @@
-//! Slots and the order of their removal. Tasks are numbered from 1 as they are added. "2 shutdown"
-//! sets the desired state of task 2; "create 1 ready" creates a READY task in slot 1.
+//! Slots and the order of their removal. `slot(1).on(2)` is a running task in slot 1 on node 2; the
+//! default is node 1. Tasks are numbered from 1 as they are added. "2 shutdown" sets the desired
+//! state of task 2; "create 1 ready" creates a READY task in slot 1.
 
 use types::TaskState::{Complete, Failed, Preparing, Remove, Running, Shutdown};
 use types::Timestamp;
@@ -8,6 +9,7 @@ use types::update::{UpdateState, UpdateStatus};
 
 use crate::fixture::{Fixture, TaskBuilder, at, slot};
 
+/// A service with these replicas and tasks, on three nodes.
 fn scaled(replicas: u64, tasks: impl IntoIterator<Item = TaskBuilder>) -> Fixture {
     tasks.into_iter().fold(Fixture::replicated(replicas, 3), Fixture::task)
 }
@@ -37,7 +39,7 @@ fn removed(replicas: u64, tasks: impl IntoIterator<Item = TaskBuilder>) -> Vec<S
 #[test]
 fn scale_down_starts_with_unassigned_tasks_and_busiest_nodes() {
     let spread = || [slot(1).on(1), slot(2).on(2), slot(3).on(1), slot(4).on(1), slot(5).on(2)];
-    assert_eq!(removed(4, spread()), ["4 remove"], "n1 has three tasks");
+    assert_eq!(removed(4, spread()), ["4 remove"], "node 1 has three tasks");
     assert_eq!(removed(3, spread()), ["4 remove", "5 remove"], "then the second task of each node");
     assert_eq!(removed(2, spread()), ["4 remove", "5 remove", "3 remove"]);
     assert_eq!(
@@ -104,11 +106,8 @@ fn slot_is_removed_with_its_history() {
 fn completed_slot_counts_as_filled() {
     let complete = || slot(1).is(Complete).desired(Shutdown);
     let filled = Fixture::replicated(2, 1).restart_condition(OnFailure);
-    assert_eq!(
-        filled.task(complete()).task(slot(2)).actions(),
-        [""; 0],
-        "the completed slot is not filled again"
-    );
+    let actions = filled.task(complete()).task(slot(2)).actions();
+    assert_eq!(actions, [""; 0], "the completed slot is not filled again");
     let failed = Fixture::replicated(1, 1).restart_condition(Never);
     assert_eq!(failed.task(complete().is(Failed)).actions(), [""; 0]);
     // A task that was stopped does not complete its slot, so the slot is empty.
@@ -131,10 +130,11 @@ fn empty_slots_are_filled_or_removed() {
 #[test]
 fn slots_per_plan_are_limited() {
     let max = super::NEW_SLOTS_MAX as u64;
+    // If slots remain, the next plan is due at once, at second 0.
     for (replicas, next_plan) in [(max, None), (max + 1, Some(0)), (1_000_000_000, Some(0))] {
-        let (lines, wake_at) =
+        let (actions, wake_at) =
             Fixture::replicated(replicas, 1).plan(crate::Orchestrator::default());
-        assert_eq!(lines.len(), super::NEW_SLOTS_MAX);
+        assert_eq!(actions.len(), super::NEW_SLOTS_MAX);
         assert_eq!(wake_at, next_plan, "{replicas} replicas");
     }
 }

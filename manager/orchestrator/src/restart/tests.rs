@@ -1,4 +1,5 @@
-//! Restart conditions, attempts and delays. Times are seconds after the start of the test.
+//! Restart conditions, attempts and delays. Times are seconds after the start of the test, and
+//! `reached` is the time of a task's last state. Each service has one replica and one node.
 
 use types::task::RestartCondition::{self, Any, None as Never, OnFailure};
 
@@ -87,6 +88,7 @@ fn rescheduling_and_updates_are_not_attempts() {
 fn only_restarts_are_delayed() {
     let delayed = || Fixture::replicated(1, 1).restart_delay_secs(5);
     let next = || slot(1).is(Ready).desired(Ready).created(10);
+    // The last column is the time at which the task `next` may start.
     let table = [
         ("restart", delayed().task(slot(1).is(Failed).reached(10)).task(next()), 15),
         ("completed", delayed().task(slot(1).is(Complete).reached(10)).task(next()), 15),

@@ -1,4 +1,4 @@
-//! Changes that make a task outdated.
+//! Changes that make a task outdated. Each service has one task, and one node with the name "n1".
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ type Edit = fn(&mut Service, &mut TaskSpec);
 
 #[test]
 fn only_relevant_changes_make_tasks_outdated() {
+    // The last column says whether the task is outdated after the edit.
     let table: [(&str, Edit, bool); 13] = [
         ("nothing", |_, _| {}, false),
         ("labels", |service, _| drop(service.spec.labels.insert("a".into(), "b".into())), false),
@@ -55,7 +56,7 @@ fn only_relevant_changes_make_tasks_outdated() {
             edit(service, &mut task);
             service.spec.task = task.into();
         });
-        let (service, task, node) = parts(&fixture);
+        let (service, task, node) = service_task_and_node(&fixture);
         let revision = Revision::new(service, std::iter::once(task));
         assert_eq!(revision.is_outdated(task, || Some(node)), expected, "{what}");
     }
@@ -68,12 +69,12 @@ fn unassigned_task_is_outdated_after_placement_change() {
         task.placement.constraints.push("node.hostname==n1".into());
         service.spec.task = task.into();
     });
-    let (service, task, _) = parts(&fixture);
+    let (service, task, _) = service_task_and_node(&fixture);
     let revision = Revision::new(service, std::iter::once(task));
     assert!(revision.is_outdated(task, || None));
 }
 
-fn parts(fixture: &Fixture) -> (&Service, &Task, &Node) {
+fn service_task_and_node(fixture: &Fixture) -> (&Service, &Task, &Node) {
     let state = &fixture.state;
     let service = state.service(SERVICE).unwrap();
     let task = state.task(Fixture::task_id(1)).unwrap();
@@ -83,8 +84,8 @@ fn parts(fixture: &Fixture) -> (&Service, &Task, &Node) {
 #[test]
 fn port_changes_replace_tasks_only_if_necessary() {
     use types::network::{NetworkAttachment, PublishMode, PublishedPort};
-    /// Description, requested ports, actual ports, attachments, and whether the task must be
-    /// replaced.
+    /// Description, requested ports, host ports and attachments of the task, and whether the task
+    /// must be replaced.
     type Row<'a> =
         (&'a str, &'a [PublishedPort], &'a [PublishedPort], &'a [NetworkAttachment], bool);
     let port = |published, mode| PublishedPort {
@@ -93,9 +94,7 @@ fn port_changes_replace_tasks_only_if_necessary() {
         mode,
         ..PublishedPort::default()
     };
-    let host = port(80, PublishMode::Host);
-    let mesh = port(80, PublishMode::Ingress);
-    let other = port(81, PublishMode::Ingress);
+    // An attachment to a network outside of the spec counts as one to the ingress network.
     let attachment = NetworkAttachment {
         network: types::NetworkId::from_number(9),
         addresses: vec!["10.0.0.9/24".parse().unwrap()],
@@ -104,9 +103,9 @@ fn port_changes_replace_tasks_only_if_necessary() {
     let detached: &[NetworkAttachment] = &[];
     let attached = std::slice::from_ref(&attachment);
     let none: &[PublishedPort] = &[];
-    let host = std::slice::from_ref(&host);
-    let one_ingress_port = std::slice::from_ref(&mesh);
-    let two_ingress_ports = &[mesh.clone(), other];
+    let host: &[PublishedPort] = &[port(80, PublishMode::Host)];
+    let one_ingress_port = &[port(80, PublishMode::Ingress)];
+    let two_ingress_ports = &[port(80, PublishMode::Ingress), port(81, PublishMode::Ingress)];
     let table: [Row<'_>; 7] = [
         ("nothing", none, none, detached, false),
         ("new host port", host, none, detached, true),

@@ -1,6 +1,7 @@
-//! Plans for a single slot. Tasks are numbered from 1 as they are added. "2 shutdown" sets the
-//! desired state of task 2; "create 1 ready" creates a READY task in slot 1. Times are in seconds,
-//! `plan` also returns the time of the next plan, and node 9 does not exist.
+//! Plans for a single slot. `slot(1).on(2)` is a running task in slot 1 on node 2; the default is
+//! node 1, and node 9 does not exist. Tasks are numbered from 1 as they are added. "2 shutdown"
+//! sets the desired state of task 2; "create 1 ready" creates a READY task in slot 1. Times are in
+//! seconds, and `plan` also returns the time of the next plan.
 
 use types::TaskSpec;
 use types::task::RestartCondition::None as Never;
@@ -11,6 +12,7 @@ use crate::fixture::{Fixture, TaskBuilder, slot};
 
 use TaskState::{Failed, Orphaned, Preparing, Ready, Rejected, Shutdown, Starting};
 
+/// A service with one replica, three nodes and a restart delay of 5 s.
 fn one_slot(tasks: impl IntoIterator<Item = TaskBuilder>) -> Fixture {
     tasks.into_iter().fold(Fixture::replicated(1, 3).restart_delay_secs(5), Fixture::task)
 }
@@ -82,6 +84,7 @@ fn rescheduled_task_waits_for_predecessor() {
 
 #[test]
 fn predecessor_timeout_starts_after_delay() {
+    // The restart delay starts at second 10. Then task 3 waits for 60 s for task 1 to stop.
     let table = [(0, 10 + 60), (5, 15 + 60), (120, 130 + 60)];
     for (delay, deadline) in table {
         let fixture = Fixture::replicated(1, 2)
@@ -183,5 +186,5 @@ fn outdated_task_is_restarted_with_its_own_spec() {
             std::sync::Arc::make_mut(&mut service.spec.task).container.image = "new".into()
         })
         .task(slot(1).outdated().is(Failed));
-    assert_eq!(fixture.actions(), ["1 shutdown", "create 1 old ready"]);
+    assert_eq!(fixture.actions(), ["1 shutdown", "create 1 old ready"], "the image is \"old\"");
 }

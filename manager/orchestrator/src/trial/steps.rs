@@ -1,10 +1,12 @@
-//! The steps of an open trial: their number of candidates, their end and their description.
+//! The steps of a trial (a canary or blue-green deployment). Each step gives the *candidates*,
+//! which are the tasks of the new version, a `share` of the traffic or copies of a `shadow` share,
+//! in percent. This module decides their number, the end of the step and its description.
 
 use types::Timestamp;
 use types::route::RequestCounts;
 use types::trial::{REQUESTS_MIN, Step, Trial, TrialState};
 
-/// The candidates that the present step needs.
+/// The candidates that the current step needs.
 pub(super) struct Candidates {
     pub(super) needed: usize,
     pub(super) are_running: bool,
@@ -18,15 +20,15 @@ fn current_step(trial: Trial, steps: &[Step]) -> Option<&Step> {
     steps.get(usize::from(trial.passed_steps))
 }
 
-/// The number of candidates for the share, or shadow share, of the present step. If that is lower
+/// The number of candidates for the share, or shadow share, of the current step. If that is lower
 /// than in the step before, the number only falls once the lower share is in effect.
-pub(super) fn candidates(trial: Trial, steps: &[Step], replicas: u64) -> usize {
+pub(super) fn candidates_needed(trial: Trial, steps: &[Step], replicas: u64) -> usize {
     let step = current_step(trial, steps).or(steps.last());
     let share = step.map_or(0, |step| step.share.max(step.shadow)).max(trial.share);
     usize::try_from(types::trial::candidates(replicas, share)).unwrap_or(usize::MAX)
 }
 
-/// The time at which the present step ends. `None` unless it runs and has a duration.
+/// The time at which the current step ends. `None` unless it runs and has a duration.
 pub(super) fn end_time(trial: Trial, steps: &[Step]) -> Option<Timestamp> {
     let duration = current_step(trial, steps)?.duration?;
     (trial.state == TrialState::Running).then(|| trial.reached_at.plus(duration))
@@ -55,7 +57,8 @@ pub(super) fn next(trial: Trial, steps: &[Step], candidates: &Candidates, now: T
         return trial.advanced();
     }
     Trial {
-        state: step.duration.map_or(TrialState::Waiting, |_| TrialState::Running),
+        // A step without a duration waits until a user promotes the service.
+        state: if step.duration.is_some() { TrialState::Running } else { TrialState::Waiting },
         share: step.share,
         requests: if is_starting { RequestCounts::default() } else { trial.requests },
         reached_at: if is_starting { now } else { trial.reached_at },

@@ -13,30 +13,31 @@ use crate::service_plan::ServicePlan;
 
 /// Pauses the update or starts a rollback.
 pub(crate) fn fail(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     status: &UpdateStatus,
     failed: &Task,
     plan: &mut ServicePlan<'_>,
 ) {
     let cause = format!("due to failure or early termination of task {}", failed.id);
-    fail_because(view, status, &cause, plan);
+    fail_because(context, status, &cause, plan);
 }
 
 /// Pauses the update or rolls it back. `cause` starts with "due to".
 pub(crate) fn fail_because(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     status: &UpdateStatus,
     cause: &str,
     plan: &mut ServicePlan<'_>,
 ) {
-    let may_roll_back = view.update_config().failure_action == FailureAction::Rollback
-        && view.service.phase().effect(Event::Failure) == Effect::Fail;
-    let (state, message) = if view.is_rolling_back() {
+    // Only some phases of a deployment permit an automatic rollback.
+    let may_roll_back = context.update_config().failure_action == FailureAction::Rollback
+        && context.service.phase().effect(Event::Failure) == Effect::Fail;
+    let (state, message) = if context.is_rolling_back() {
         (UpdateState::RollbackPaused, format!("rollback paused {cause}"))
     } else if may_roll_back {
-        match usable_previous(view.state, view.service) {
+        match usable_previous(context.state, context.service) {
             Ok(previous) => {
-                plan.service = Some(rolled_back(view, previous, cause));
+                plan.service = Some(rolled_back(context, previous, cause));
                 return;
             }
             Err(obstacle) => (UpdateState::Paused, format!("update paused {cause}; {obstacle}")),
@@ -45,11 +46,11 @@ pub(crate) fn fail_because(
         (UpdateState::Paused, format!("update paused {cause}"))
     };
     let status = UpdateStatus { state, message, ..status.clone() };
-    let mut service = view.service.clone().with_status(Some(status));
+    let mut service = context.service.clone().with_status(Some(status));
     if let Some(rollout) = &mut service.rollout {
         // The failed version may have migrated data, which the previous one then cannot read.
-        let mut tasks = view.state.tasks_of_service(service.id);
-        rollout.has_touched_data |= view.working == Working::Previous
+        let mut tasks = context.state.tasks_of_service(service.id);
+        rollout.has_touched_data |= context.working == Working::Previous
             && tasks.any(|task| has_started_on_data(task) && task.spec == service.spec.task);
     }
     plan.service = Some(service);
@@ -57,9 +58,9 @@ pub(crate) fn fail_because(
 
 /// The service after an automatic rollback. The rollback is a deployment of its own, so that the
 /// history shows the deployment that failed.
-fn rolled_back(view: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) -> Service {
-    let failed = Service { previous_spec: Some(previous.clone()), ..view.service.clone() };
-    let mut service = failed.rolled_back(previous, view.now);
+fn rolled_back(context: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) -> Service {
+    let failed = Service { previous_spec: Some(previous.clone()), ..context.service.clone() };
+    let mut service = failed.rolled_back(previous, context.now);
     // As in Docker, no rollback returns to the spec that has failed.
     service.previous_spec = None;
     if let Some(status) = &mut service.update_status {
@@ -68,7 +69,8 @@ fn rolled_back(view: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) ->
     if service.deployment != failed.deployment {
         service.deployment = Some(Deployment {
             number: failed.present_deployment().number + 1,
-            created_at: view.now,
+            created_at: context.now,
+            // The number 0 means that the deployment of the previous spec is unknown.
             restores: Some(failed.rollout().previous_number).filter(|number| *number > 0),
             is_automatic: true,
             replaced: Outcome::Failed,
@@ -79,7 +81,7 @@ fn rolled_back(view: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) ->
 }
 
 /// The previous spec of a service, for a rollback. Where its routes, ports or placement are no
-/// longer possible, it gets those of the present spec. The error is the reason why its tasks still
+/// longer possible, it gets those of the current spec. The error is the reason why its tasks still
 /// cannot run.
 pub(crate) fn usable_previous(state: &State, service: &Service) -> Result<ServiceSpec, String> {
     let mut previous =
@@ -108,14 +110,14 @@ pub(crate) fn usable_previous(state: &State, service: &Service) -> Result<Servic
 /// The routes of the previous spec that the service can still have. If the store rejects one, the
 /// current route with the same name takes its place, with the previous target.
 fn free_routes(state: &State, service: &Service, previous: &ServiceSpec) -> Vec<Route> {
-    let present = service.spec.routes();
+    let current_routes = service.spec.routes();
     let still_available = |route: Route| {
         let mut probe_spec = ServiceSpec::default();
         probe_spec.set_routes(std::slice::from_ref(&route));
         if state.check_service(service.id, &probe_spec).is_ok() {
             return Some(route);
         }
-        let current_route = present.iter().find(|other| other.has_name_of(&route))?;
+        let current_route = current_routes.iter().find(|other| other.has_name_of(&route))?;
         Some(current_route.clone().with_target_of(&route))
     };
     previous.routes().into_iter().filter_map(still_available).collect()

@@ -1,4 +1,5 @@
-//! Derives the progress of an update from the tasks of its slots.
+//! Derives the progress of an update from the tasks of its slots. A *new* task has the current
+//! spec. It *arrives* when it first runs, or ends without having run.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -47,7 +48,7 @@ pub(super) struct UpdateProgress<'s> {
     is_pending: bool,
     /// True if a new task runs or has done its work.
     pub(super) is_up: bool,
-    /// Time at which the last new task started running.
+    /// Time at which the last new task arrived.
     last_arrival: Option<Timestamp>,
     pub(super) failures: usize,
     first_failed: Option<&'s Task>,
@@ -57,53 +58,58 @@ pub(super) struct UpdateProgress<'s> {
 
 /// The tasks of a slot that have the current spec.
 struct NewTasks<'s> {
-    /// The newest active task.
+    /// The newest one that is meant to run.
     live: Option<&'s Task>,
     /// Whether this update has created a task.
     is_created: bool,
     /// A task that has failed during this update.
     failed: Option<&'s Task>,
     /// Whether a task has failed before this update, and none during it.
-    is_retried: bool,
+    has_failed_earlier: bool,
     /// Time at which the first task of this update ran or ended.
     arrival: Option<Timestamp>,
 }
 
 impl<'s> NewTasks<'s> {
-    fn of(view: &ServiceContext<'s>, slot: &Slot<'s>, running_since: &RunningSince) -> Self {
-        let tasks = || slot.tasks.iter().copied().filter(|task| !view.is_outdated(task));
-        let created = || tasks().filter(|task| is_from_update(view, task));
-        let failures = || tasks().filter(|task| has_failed(view, task, running_since));
+    fn of(context: &ServiceContext<'s>, slot: &Slot<'s>, running_since: &RunningSince) -> Self {
+        let tasks = || slot.tasks.iter().copied().filter(|task| !context.is_outdated(task));
+        let created = || tasks().filter(|task| is_from_update(context, task));
+        let failures = || tasks().filter(|task| has_failed(context, task, running_since));
         let failed = failures().find(|task| {
-            is_from_update(view, task)
-                || update_started_at(view).is_some_and(|at| task.status.applied_at > at)
+            is_from_update(context, task)
+                || update_started_at(context).is_some_and(|at| task.status.applied_at > at)
         });
         let live = tasks().rfind(|task| task.is_runnable());
         let mut arrived = created()
             .filter(|task| !task.was_lost())
             .chain(failed)
-            .chain(live.filter(|task| view.runs(task)));
+            .chain(live.filter(|task| context.runs(task)));
         Self {
             live,
             is_created: created().next().is_some(),
             failed,
-            is_retried: failed.is_none() && failures().next().is_some(),
+            has_failed_earlier: failed.is_none() && failures().next().is_some(),
             arrival: arrived.find_map(|task| arrived_at(task, running_since)),
         }
+    }
+
+    /// Whether the spec has failed in this slot before, and only the previous one is known to work.
+    fn retries_unproven_spec(&self, context: &ServiceContext<'_>) -> bool {
+        self.has_failed_earlier && context.working == Working::Previous
     }
 }
 
 impl<'s> UpdateProgress<'s> {
     pub(super) fn new(
-        view: &ServiceContext<'s>,
+        context: &ServiceContext<'s>,
         filled: &BTreeMap<SlotKey, Slot<'s>>,
         running_since: &RunningSince,
     ) -> Self {
         let mut progress = Self::default();
         for (key, slot) in filled {
-            let new = NewTasks::of(view, slot, running_since);
-            progress.count_slot(view, *key, slot, &new);
-            progress.count_busy(view, slot, &new, running_since);
+            let new = NewTasks::of(context, slot, running_since);
+            progress.count_slot(context, *key, slot, &new);
+            progress.count_busy(context, slot, &new, running_since);
         }
         progress.stale.sort_unstable();
         progress
@@ -112,28 +118,27 @@ impl<'s> UpdateProgress<'s> {
     /// Adds a slot to the outdated, tried and failed ones.
     fn count_slot(
         &mut self,
-        view: &ServiceContext<'s>,
+        context: &ServiceContext<'s>,
         key: SlotKey,
         slot: &Slot<'s>,
         new: &NewTasks<'s>,
     ) {
-        let has_old = slot.live().any(|task| view.is_outdated(task));
-        // Without an active new task, the slot needs the update if it has or last had an old task,
+        let has_old = slot.live().any(|task| context.is_outdated(task));
+        let is_retry = new.retries_unproven_spec(context);
+        // Without a live new task, the slot needs the update if it has or last had an old task,
         // or if the unproven spec has failed there before and is now tried again.
         let needs_update = new.live.is_none()
-            && (has_old
-                || slot.newest().is_some_and(|task| view.is_outdated(task))
-                || new.is_retried && view.working == Working::Previous);
+            && (has_old || slot.newest().is_some_and(|task| context.is_outdated(task)) || is_retry);
         if needs_update && !new.is_created {
-            let turn = if !slot.live().any(|task| view.runs(task)) {
+            let turn = if !slot.live().any(|task| context.runs(task)) {
                 Turn::NotRunning
-            } else if new.is_retried {
+            } else if new.has_failed_earlier {
                 Turn::Failed
             } else {
                 Turn::Running
             };
             self.stale.push((turn, key));
-            self.is_retrying |= new.is_retried && view.working == Working::Previous;
+            self.is_retrying |= is_retry;
         }
         self.overlaps |= has_old && new.live.is_some();
         self.tried += usize::from(new.is_created || new.failed.is_some());
@@ -142,10 +147,10 @@ impl<'s> UpdateProgress<'s> {
             self.first_failed.get_or_insert(failed);
         }
         let is_done = |task: &Task| has_ended_on_its_own(task) && !has_ended_badly(task);
-        self.is_up |= new.live.is_some_and(|task| view.runs(task))
-            || slot.newest().is_some_and(|task| is_done(task) && !view.is_outdated(task));
+        self.is_up |= new.live.is_some_and(|task| context.runs(task))
+            || slot.newest().is_some_and(|task| is_done(task) && !context.is_outdated(task));
         // Tasks of the version that works need no monitoring, unless they are new.
-        if new.is_created || view.working != Working::Spec {
+        if new.is_created || context.working != Working::Spec {
             self.last_arrival = self.last_arrival.max(new.arrival);
         }
     }
@@ -154,19 +159,20 @@ impl<'s> UpdateProgress<'s> {
     /// that.
     fn count_busy(
         &mut self,
-        view: &ServiceContext<'s>,
+        context: &ServiceContext<'s>,
         slot: &Slot<'s>,
         new: &NewTasks<'s>,
         running_since: &RunningSince,
     ) {
-        let is_retry = new.is_retried && view.working == Working::Previous;
+        let is_retry = new.retries_unproven_spec(context);
         // A slot that replaces no task is new, so the service loses nothing while its task starts.
-        let replaces_task = new.is_retried || slot.tasks.iter().any(|task| view.is_outdated(task));
-        if let Some(task) = new.live.filter(|task| !view.runs(task) && new.failed.is_none()) {
+        let replaces_task =
+            new.has_failed_earlier || slot.tasks.iter().any(|task| context.is_outdated(task));
+        if let Some(task) = new.live.filter(|task| !context.runs(task) && new.failed.is_none()) {
             // The update waits for a task that has never run, unless the task is older than the
             // update and has the spec that works.
             let is_awaited = new.arrival.is_none()
-                && (is_from_update(view, task) || view.working != Working::Spec);
+                && (is_from_update(context, task) || context.working != Working::Spec);
             // A task that finds no node only holds up the update if it replaces an earlier task.
             if has_no_node(task) && !(is_awaited && replaces_task) {
                 self.is_pending |= is_awaited;
@@ -180,13 +186,14 @@ impl<'s> UpdateProgress<'s> {
             }
             return;
         }
-        let ends = if new.is_retried {
-            monitoring_ends_at(view, slot, running_since)
+        let ends = if new.has_failed_earlier {
+            monitoring_ends_at(context, slot, running_since)
+        } else if replaces_task && new.is_created {
+            new.arrival.map(|at| at.plus(context.update_config().delay))
         } else {
-            let arrival = new.arrival.filter(|_| replaces_task && new.is_created);
-            arrival.map(|at| at.plus(view.update_config().delay))
+            None
         };
-        if let Some(ends) = ends.filter(|ends| *ends > view.now) {
+        if let Some(ends) = ends.filter(|ends| *ends > context.now) {
             self.busy += 1;
             self.is_retrying |= is_retry;
             self.wait_ends_at = Some(self.wait_ends_at.map_or(ends, |known| known.min(ends)));
@@ -201,22 +208,22 @@ impl<'s> UpdateProgress<'s> {
     /// Returns a failed task if the failure rate exceeds the limit.
     pub(super) fn failure_beyond_ratio(&self, config: &UpdateConfig) -> Option<&'s Task> {
         let slots = self.tried + self.stale.len();
-        self.first_failed.filter(|_| exceeds_ratio(config, self.failures, slots))
+        if exceeds_ratio(config, self.failures, slots) { self.first_failed } else { None }
     }
 
     /// Time at which the update is complete, including monitoring. `None` while slots remain.
-    pub(super) fn finished_at(&self, view: &ServiceContext<'_>) -> Option<Timestamp> {
+    pub(super) fn finished_at(&self, context: &ServiceContext<'_>) -> Option<Timestamp> {
         // At least one task of a new version is monitored, however long it waits.
-        let is_untried = self.is_pending && !self.is_up && view.working == Working::Previous;
+        let is_untried = self.is_pending && !self.is_up && context.working == Working::Previous;
         if self.overlaps || self.is_starting || is_untried || !self.stale.is_empty() {
             return None;
         }
-        let config = view.update_config();
+        let config = context.update_config();
         let monitoring = match config.failure_action {
             FailureAction::Continue => Duration::ZERO,
             FailureAction::Pause | FailureAction::Rollback => monitor_time(config),
         };
-        Some(self.last_arrival.map_or(view.now, |at| at.plus(config.delay).plus(monitoring)))
+        Some(self.last_arrival.map_or(context.now, |at| at.plus(config.delay).plus(monitoring)))
     }
 }
 
@@ -236,24 +243,24 @@ fn monitor_time(config: &UpdateConfig) -> Duration {
     }
 }
 
-fn update_started_at(view: &ServiceContext<'_>) -> Option<Timestamp> {
-    let status = view.service.update_status.as_ref();
+fn update_started_at(context: &ServiceContext<'_>) -> Option<Timestamp> {
+    let status = context.service.update_status.as_ref();
     status.map(|status| status.started_at)
 }
 
 /// Whether the task was created since the start of the update.
-fn is_from_update(view: &ServiceContext<'_>, task: &Task) -> bool {
-    update_started_at(view).is_some_and(|at| task.meta.created_at >= at)
+fn is_from_update(context: &ServiceContext<'_>, task: &Task) -> bool {
+    update_started_at(context).is_some_and(|at| task.meta.created_at >= at)
 }
 
 /// The end of the monitoring period of the slot's current task, if that runs.
 pub(crate) fn monitoring_ends_at(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     slot: &Slot<'_>,
     running_since: &RunningSince,
 ) -> Option<Timestamp> {
-    let task = slot.live().find(|task| view.runs(task) && !view.is_outdated(task))?;
-    Some(arrived_at(task, running_since)?.plus(monitor_time(view.update_config())))
+    let task = slot.live().find(|task| context.runs(task) && !context.is_outdated(task))?;
+    Some(arrived_at(task, running_since)?.plus(monitor_time(context.update_config())))
 }
 
 /// Time at which a new task was first running, or ended without running.
@@ -269,12 +276,12 @@ fn arrived_at(task: &Task, running_since: &RunningSince) -> Option<Timestamp> {
 /// The store does not contain how long an ended task was running. Only the leader that observed its
 /// start knows it. A new leader assumes a failure, which can only pause an update too early.
 pub(crate) fn has_failed(
-    view: &ServiceContext<'_>,
+    context: &ServiceContext<'_>,
     task: &Task,
     running_since: &RunningSince,
 ) -> bool {
     let is_early = |since: &Timestamp| {
-        task.status.applied_at.since(*since) <= monitor_time(view.update_config())
+        task.status.applied_at.since(*since) <= monitor_time(context.update_config())
     };
     has_ended_badly(task) && running_since.get(&task.id).is_none_or(is_early)
 }

@@ -1,6 +1,7 @@
-//! Individual steps of an update. Tasks are numbered from 1 as they are added. "2 shutdown" sets
-//! the desired state of task 2; "create 1 ready" creates a READY task in slot 1. Times are in
-//! seconds, and `plan` also returns the time of the next plan.
+//! Individual steps of an update. `old(1)` and `new(1)` are running tasks in slot 1. Tasks are
+//! numbered from 1 as they are added. "2 shutdown" sets the desired state of task 2; "create 1
+//! ready" creates a READY task in slot 1. Times are in seconds, `reached` is the time of a task's
+//! last state, and `plan` also returns the time of the next plan.
 
 use std::time::Duration;
 
@@ -55,6 +56,7 @@ fn update_start_is_stored_before_tasks_change() {
 
 #[test]
 fn parallelism_limits_updated_slots() {
+    // A parallelism of 0 has no limit.
     let stop = |n: u64| [format!("{n} shutdown"), format!("create {n} ready")];
     for (parallelism, slots) in [(1, 1), (2, 2), (3, 3), (0, 4)] {
         let fixture = updating(4, |config| config.parallelism = parallelism);
@@ -87,13 +89,13 @@ fn update_order_determines_which_task_stops() {
 
 #[test]
 fn updated_slot_counts_until_its_task_is_running() {
-    let pair = |state| [replaced(1), new(1).is(state), old(2)];
+    let tasks = |state| [replaced(1), new(1).is(state), old(2)];
     for state in [Pending, Ready, Starting] {
-        let fixture = with(updating(2, |_| {}), pair(state)).now(12);
+        let fixture = with(updating(2, |_| {}), tasks(state)).now(12);
         assert_eq!(fixture.actions(), [""; 0], "{state}");
     }
     let next = ["3 shutdown", "create 2 ready"];
-    assert_eq!(with(updating(2, |_| {}), pair(Running)).now(12).actions(), next);
+    assert_eq!(with(updating(2, |_| {}), tasks(Running)).now(12).actions(), next);
 }
 
 #[test]
@@ -157,7 +159,7 @@ fn failed_task_pauses_update() {
         assert_eq!(failing(state, 12, |_| {}).actions(), [PAUSED], "{state}");
     }
     // A task that was stopped has not failed, for example on a drained node.
-    assert_eq!(failing(Shutdown, 12, |_| {}).actions()[0], "4 shutdown");
+    assert_eq!(failing(Shutdown, 12, |_| {}).actions()[0], "4 shutdown", "slot 2 is updated next");
 }
 
 #[test]
@@ -168,11 +170,8 @@ fn completed_task_is_a_failure_only_with_condition_any() {
         with(service, tasks).now(12)
     };
     for condition in [RestartCondition::None, RestartCondition::OnFailure] {
-        assert_eq!(
-            fixture(condition).actions()[0],
-            "3 shutdown",
-            "{condition:?}: the update continues"
-        );
+        let actions = fixture(condition).actions();
+        assert_eq!(actions[0], "3 shutdown", "{condition:?}: the update continues");
     }
 }
 
@@ -295,6 +294,7 @@ fn status_message_names_waiting_task() {
 #[test]
 fn resumed_update_continues_when_its_failed_slot_has_been_monitored() {
     let fixture = updating(2, |_| {});
+    // Task 2 failed before the update was resumed. Task 3 is monitored from second 6 to 11.
     let tasks = [
         replaced(1),
         slot(1).created(5).is(Failed).reached(6).desired(Shutdown),
@@ -326,7 +326,7 @@ fn update_of_empty_slots_waits_for_its_first_task() {
         ..fixture.state.task(task).unwrap().status.clone()
     };
     fixture.apply(at(30), vec![store::Action::TaskStatus { task, status }]);
-    assert_eq!(fixture.actions(), [""; 0]);
+    assert_eq!(fixture.actions(), [""; 0], "the update does not complete");
 }
 
 #[test]
@@ -344,6 +344,7 @@ fn first_published_port_reaches_the_tasks_of_a_paused_deployment() {
         service.previous_spec = Some(service.spec.clone());
         service.update_status = Some(status_of(UpdateState::Paused));
     });
+    // Both tasks predate the port, so they lack the ingress network. One is replaced at a time.
     let fixture = with(fixture, [slot(1).version(1), slot(2).version(1)]).now(30);
     assert_eq!(fixture.actions(), ["1 shutdown", "create 1 ready"]);
 }

@@ -16,6 +16,7 @@ use tonic::transport::{Channel, Endpoint, Server};
 
 const VALUE_BYTES: usize = 1024;
 
+/// Counts the applied entries.
 #[derive(Default)]
 struct Counter(AtomicU64);
 
@@ -103,6 +104,7 @@ async fn print_rates(name: &str, raft: &Raft) -> Result<()> {
     Ok(())
 }
 
+/// Anonymous resident memory of this process, which excludes mapped files.
 fn resident_kib() -> Result<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find(|l| l.starts_with("RssAnon:")).context("no RssAnon")?;
@@ -126,6 +128,7 @@ async fn main() -> Result<()> {
     let founder = start(options(1)).await?;
     founder.raft.propose(vec![1]).await?;
     println!("restart_to_first_commit: {:.1} ms", started_at.elapsed().as_secs_f64() * 1e3);
+    // The restarted member listens on another port. Adding it again updates its address.
     founder.raft.add_member(1, &founder.addr).await?;
 
     let mut followers = Vec::new();
@@ -140,7 +143,7 @@ async fn main() -> Result<()> {
 
     let started_at = Instant::now();
     founder.raft.clone().shutdown().await;
-    drop(founder);
+    drop(founder); // Stops its server.
     // A proposal that is forwarded to the stopped leader fails, so it is repeated.
     while follower.raft.propose(vec![1]).await.is_err() {}
     println!("failover_to_first_commit: {} ms", started_at.elapsed().as_millis());

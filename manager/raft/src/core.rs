@@ -1,7 +1,7 @@
 //! Adapter for openraft, and the only module that refers to it.
 //!
-//! All interfaces use bytes, the messages in `proto::raft` and [`Observation`], so replacing or
-//! upgrading openraft only affects this directory.
+//! Its interfaces use only bytes, the messages in `proto::raft` and types of this crate, so
+//! replacing or upgrading openraft only affects this directory.
 
 mod clock;
 pub(crate) mod codec;
@@ -40,17 +40,11 @@ use crate::log::recover::Recovered;
 use crate::log::wal::Wal;
 use crate::snapshot::SnapshotFile;
 use crate::transport::Peers;
-use crate::{Error, Options, StateMachine};
+use crate::{Committed, Error, Options, StateMachine};
 
 /// Log filter that hides the warnings of openraft about every failed call, including heartbeats.
 /// [`outage`] logs unreachable members instead.
 pub const LOG_DIRECTIVE: &str = "openraft=error";
-
-/// A committed entry and its result.
-pub(crate) struct AppliedEntry {
-    pub(crate) index: u64,
-    pub(crate) response: Vec<u8>,
-}
 
 /// Errors of operations that only the leader can perform.
 #[derive(Debug)]
@@ -91,7 +85,7 @@ pub(crate) enum MembershipChange {
     RemoveLearner {
         id: u64,
     },
-    /// Leaves the joint consensus in which a previous leader has left the group.
+    /// Ends a joint consensus (old and new voters both decide) that a previous leader began.
     Complete,
 }
 
@@ -103,7 +97,7 @@ pub(crate) enum Ballot {
     Vote,
 }
 
-/// Consensus of one member.
+/// The openraft instance of one member.
 #[derive(Clone)]
 pub(crate) struct Core {
     raft: openraft::Raft<TypeConfig, StateMachineAdapter>,
@@ -111,7 +105,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Starts consensus with the state from disk.
+    /// Starts openraft with the state from disk. `app` receives the committed entries.
     pub(crate) async fn start(
         options: &Options,
         shared: Arc<SharedState>,
@@ -139,7 +133,7 @@ impl Core {
         let starting = openraft::Raft::new(member_id, config, network, store, machine);
         let started = shared.timeouts.clock.scope(Box::pin(starting)).await;
         let raft = started.map_err(|fatal| {
-            // openraft only returns the error text; the state machine kept the error.
+            // openraft only returns a text, so the state machine stores its own error in `shared`.
             shared.take_fault().unwrap_or_else(|| Error::Failed { reason: fatal.to_string() })
         })?;
         Ok(Self { raft, shared })
@@ -153,10 +147,10 @@ impl Core {
     /// Whether this member is the only voter.
     pub(crate) async fn votes_alone(&self) -> Result<bool, Error> {
         let me = self.shared.member_id();
-        let alone = move |state: &openraft::RaftState<TypeConfig>| {
+        let is_only_voter = move |state: &openraft::RaftState<TypeConfig>| {
             state.membership_state.effective().voter_ids().eq([me])
         };
-        self.raft.with_raft_state(alone).await.map_err(|e| fatal_error(&e))
+        self.raft.with_raft_state(is_only_voter).await.map_err(|e| fatal_error(&e))
     }
 
     /// Creates a group with this member.
@@ -194,15 +188,12 @@ impl Core {
     }
 
     /// Proposes `data` as leader. Returns after it was applied locally.
-    pub(crate) async fn write(&self, data: Bytes) -> Result<AppliedEntry, CoreError> {
+    pub(crate) async fn write(&self, data: Bytes) -> Result<Committed, CoreError> {
         let started_at = Instant::now();
         match self.raft.client_write(Command(data)).await {
             Ok(written) => {
                 self.shared.record_write(started_at.elapsed());
-                Ok(AppliedEntry {
-                    index: written.log_id.index,
-                    response: written.data.into_bytes(),
-                })
+                Ok(Committed { index: written.log_id.index, response: written.data.into_bytes() })
             }
             Err(e) => Err(write_error(e)),
         }
@@ -321,8 +312,8 @@ fn write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Co
     }
 }
 
-/// Limits the duration of a write, whose outcome is unknown after a timeout.
-pub(crate) async fn within<T>(
+/// Limits the duration of `work`. After a timeout, its outcome is unknown.
+pub(crate) async fn with_timeout<T>(
     timeout: Duration,
     work: impl Future<Output = Result<T, CoreError>>,
 ) -> Result<T, CoreError> {

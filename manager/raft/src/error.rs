@@ -1,10 +1,10 @@
-//! Errors of this crate, and their representation in messages between managers.
+//! Errors of this crate, and their representation in messages between members.
 
 use std::path::PathBuf;
 
 use proto::raft as pb;
 
-/// An error of the daemon, such as a failed connection.
+/// An error from a `Dialer` or a `StateMachine`, which the user of this crate implements.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Errors of this crate.
@@ -65,10 +65,10 @@ pub enum Error {
     /// None of the keys decrypts the log.
     #[error("wrong data key for the log in {dir}")]
     WrongKey { dir: PathBuf },
-    /// A record on disk is corrupted; the crate's documentation describes the recovery.
+    /// A record on disk is corrupted. Restore the directory, or join again as a new member.
     #[error("record {record} in {dir} is damaged: {reason}")]
     Corrupt { dir: PathBuf, record: String, reason: String },
-    /// A file has the format of a newer version. It is intact and must be kept.
+    /// A file has the format of a newer daemon. It is intact and must be kept.
     #[error(
         "the {record} in {dir} has format {found}, but this version of swarmd supports up to {known}: \
          install a newer version"
@@ -86,19 +86,19 @@ pub enum Error {
     /// An option is invalid.
     #[error("option {name}: {reason}")]
     Options { name: &'static str, reason: String },
-    /// The member has stopped permanently; see [`MemberState::Failed`](crate::MemberState::Failed).
+    /// An error, usually of the disk, has stopped the member permanently.
     #[error("the member has failed: {reason}")]
     Failed { reason: String },
     /// The member was shut down.
     #[error("the member has stopped")]
     Stopped,
-    /// Another manager rejected the request for another reason.
+    /// The leader rejected the request for a reason that has no variant of its own.
     #[error("rejected by the leader: {reason}")]
     Refused { reason: String },
 }
 
 impl Error {
-    /// Converts the error for another manager, which receives only its kind and its text.
+    /// Converts the error for another member, which receives only its kind and its text.
     pub(crate) fn to_refusal(&self) -> pb::Refusal {
         use pb::refusal::Reason;
         let reason = match self {
@@ -126,8 +126,8 @@ impl Error {
         pb::Refusal { reason: reason.into(), detail: self.to_string(), leader: None }
     }
 
-    /// Converts the error of another manager. `subject` is the member ID of the request, or 0 if it
-    /// has none. A refusal carries no durations, counts or addresses, so those are zero or empty.
+    /// Converts the error of another member. `subject` is the ID that was to be added or removed,
+    /// otherwise 0. Durations, counts and addresses are not transmitted, so they are zero or empty.
     pub(crate) fn from_refusal(refusal: pb::Refusal, subject: u64) -> Self {
         use pb::refusal::Reason;
         match refusal.reason() {

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::core::{Core, SharedState};
-use crate::log::encryption::{ActiveSealer, Sealer};
+use crate::log::encryption::{Keyring, Sealer};
 use crate::log::tail::Tail;
 use crate::log::wal::{Command, Wal};
 use crate::log::{self, Backend, recover};
@@ -41,6 +41,7 @@ pub(crate) struct Inner {
     pub(crate) shared: Arc<SharedState>,
     pub(crate) peers: Peers,
     pub(crate) status: watch::Receiver<Status>,
+    /// Background tasks, for which a shutdown waits.
     pub(crate) tasks: TaskTracker,
     /// Counts the proposals that wait for their result, so that a shutdown can wait for them.
     pub(crate) proposals: TaskTracker,
@@ -48,7 +49,8 @@ pub(crate) struct Inner {
     pub(crate) token: CancellationToken,
     wal: Wal,
     snapshots: SnapshotFile,
-    keyring: ActiveSealer,
+    /// Encrypts and decrypts log and snapshot.
+    keyring: Keyring,
     /// All keys that may have encrypted data on disk.
     keys: parking_lot::Mutex<Vec<DataKey>>,
 }
@@ -69,15 +71,16 @@ impl Raft {
     ) -> Result<Self, Error> {
         options.check()?;
         let keys = options.keys();
-        let keyring = ActiveSealer::new(Sealer::new(&keys[0], &keys[1..]));
+        // The first key encrypts, and all of them decrypt.
+        let keyring = Keyring::new(Sealer::new(&keys[0], &keys[1..]));
 
         let opened = {
             let options = options.clone();
             let keyring = keyring.clone();
-            tokio::task::spawn_blocking(move || open(&options, &keyring)).await
+            tokio::task::spawn_blocking(move || open_storage(&options, &keyring)).await
         };
         let opened = opened.map_err(|error| interrupted_open_error(&options, &error))??;
-        let Opened { recovered, wal, snapshots } = opened;
+        let Storage { recovered, wal, snapshots } = opened;
 
         let shared = Arc::new(SharedState::new(recovered.member_id, &options));
         let peers = Peers::new(dialer);
@@ -107,6 +110,7 @@ impl Raft {
                 observed.failure.is_some() || is_ready
             })
             .await;
+            // The state machine may have rejected an entry of the log.
             if let Some(error) = shared.take_fault() {
                 core.shutdown().await;
                 wal.run(Command::Close).await.ok();
@@ -133,7 +137,7 @@ impl Raft {
         };
         let observer = observer::run(Arc::clone(&this.inner), status_tx);
         this.inner.tasks.spawn(observer);
-        this.inner.spawn_compaction();
+        this.inner.spawn_snapshot_task();
         Ok(this)
     }
 
@@ -146,14 +150,15 @@ impl Raft {
     #[boxed::future]
     pub async fn bootstrap(&self, addr: &str) -> Result<(), Error> {
         self.inner.core.initialize(addr).await?;
-        let leads = self.inner.core.wait_for(ALONE_TIMEOUT, |observed| {
+        let first_election = self.inner.core.wait_for(ALONE_TIMEOUT, |observed| {
             let is_ready = observed.leads && observed.last_applied >= observed.last_log;
             observed.failure.is_some() || (is_ready && observed.last_log > 0)
         });
-        if !leads.await {
+        if !first_election.await {
             let waited_ms = u64::try_from(ALONE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
             return Err(Error::Timeout { what: "the first election", waited_ms });
         }
+        // The published status follows a little later.
         self.inner.wait_status(ALONE_TIMEOUT, |s| s.is_leader).await;
         self.inner.check_running()
     }
@@ -174,7 +179,7 @@ impl Raft {
         self.inner.shared.time_without_leader()
     }
 
-    /// Progress of the log.
+    /// The current indexes of the log, and statistics of the commits.
     pub fn log_progress(&self) -> LogProgress {
         let observed = self.inner.core.observation();
         let writes = self.inner.shared.writes();
@@ -187,7 +192,7 @@ impl Raft {
         }
     }
 
-    /// Starts a snapshot unless one is in progress. The log is truncated afterwards.
+    /// Starts a snapshot unless one is in progress. Older entries are purged afterwards.
     #[boxed::future]
     pub async fn snapshot_now(&self) -> Result<(), Error> {
         self.inner.core.snapshot().await
@@ -283,13 +288,14 @@ fn interrupted_open_error(options: &Options, error: &tokio::task::JoinError) -> 
     Error::Failed { reason: interrupted("opening", error) }
 }
 
-struct Opened {
+/// The content of the log at the start, its writer, and the snapshot file.
+struct Storage {
     recovered: recover::Recovered,
     wal: Wal,
     snapshots: SnapshotFile,
 }
 
-fn open(options: &Options, keyring: &ActiveSealer) -> Result<Opened, Error> {
+fn open_storage(options: &Options, keyring: &Keyring) -> Result<Storage, Error> {
     let dir = &options.dir;
     let disk = options.disk.as_ref().map(MemoryDisk::attach);
     let mut backend: Box<dyn Backend> = match &disk {
@@ -308,12 +314,12 @@ fn open(options: &Options, keyring: &ActiveSealer) -> Result<Opened, Error> {
                 .map_err(failed_to("start a thread for the log in", dir))?,
         ),
     };
-    Ok(Opened { recovered, wal, snapshots })
+    Ok(Storage { recovered, wal, snapshots })
 }
 
 impl Inner {
     /// Starts a task that takes a snapshot whenever the log has grown by too many entries or bytes.
-    fn spawn_compaction(&self) {
+    fn spawn_snapshot_task(&self) {
         let core = self.core.clone();
         let shared = Arc::clone(&self.shared);
         let token = self.token.clone();
@@ -321,7 +327,7 @@ impl Inner {
             loop {
                 tokio::select! {
                     () = token.cancelled() => return,
-                    () = shared.compaction_due() => {}
+                    () = shared.snapshot_due() => {}
                 }
                 if core.snapshot().await.is_err() {
                     return;
@@ -345,7 +351,7 @@ impl Inner {
         if self.token.is_cancelled() {
             return Err(Error::Stopped);
         }
-        if *self.shared.evicted().borrow() {
+        if *self.shared.own_removal().borrow() {
             return Err(Error::MemberRemoved { id: self.shared.member_id() });
         }
         match &self.status.borrow().condition {

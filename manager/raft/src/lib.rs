@@ -1,7 +1,7 @@
 //! Raft consensus between managers: a replicated log of opaque bytes, its storage and its
 //! membership.
 //!
-//! The crate is independent of the store. A [`StateMachine`] receives committed bytes in order; a
+//! The crate does not interpret the bytes. A [`StateMachine`] receives committed bytes in order; a
 //! [`Raft`] handle proposes bytes, reports the leader and changes the membership. Managers connect
 //! through a [`Dialer`] and the gRPC service of [`Raft::grpc_service`], so TLS and authorization
 //! belong to the daemon.
@@ -13,10 +13,11 @@
 //! | consensus (openraft's tasks) | `core` | bounded queues |
 //! | `raft-log`, the only thread that writes the log | `log::wal` | [`mpsc`](tokio::sync::mpsc), 1,024 commands |
 //! | heartbeats, and publishing [`Status`] | `handle::observer` | `watch` |
-//! | compaction of the log | `handle` | `Notify` |
+//! | starting a snapshot when the log has grown | `handle` | `Notify` |
 //!
-//! Files in a directory with mode 0700: `lock`, `log/` (sled), `tail`, `snapshot`. Log and snapshot
-//! are encrypted; see [`DataKey`]. A [`MemoryDisk`] replaces directory and thread in simulations.
+//! Files in a directory with mode 0700: `lock`, `log/` (a sled database), `tail` (the end of the
+//! log, to detect lost entries) and `snapshot`. Log and snapshot are encrypted with a [`DataKey`].
+//! In simulations, a [`MemoryDisk`] replaces the directory, and a task replaces `raft-log`.
 //!
 //! # Disk errors
 //!

@@ -1,4 +1,4 @@
-//! Storage of the log: the interface for storage libraries, and the code on top of it.
+//! Storage of the log: the interface to a key-value store, whose keys are called *names*.
 
 pub(crate) mod encryption;
 pub(crate) mod memory;
@@ -31,8 +31,9 @@ pub(crate) type ProgressHook = std::sync::Arc<dyn Fn(&'static str) + Send + Sync
 
 /// An operation in a batch.
 pub(crate) enum Op {
+    /// Stores a record: its name and its value.
     Put(Vec<u8>, Vec<u8>),
-    /// Removes a key, which does not have to exist.
+    /// Removes the record with this name, which does not have to exist.
     Del(Vec<u8>),
 }
 
@@ -45,7 +46,7 @@ pub(crate) enum Durability {
     Later,
 }
 
-/// Interface for storage libraries. Owned by one thread.
+/// A key-value store for the records of the log. Owned by one thread.
 pub(crate) trait Backend: Send {
     /// Applies all operations atomically.
     fn commit(&mut self, ops: Vec<Op>, durability: Durability) -> io::Result<()>;
@@ -55,14 +56,14 @@ pub(crate) trait Backend: Send {
         self.commit(ops, Durability::Now)
     }
 
-    /// Calls `each` for every key with this prefix, in order.
+    /// Calls `each` for every record whose name has this prefix, in the order of the names.
     fn scan(&self, prefix: &[u8], each: &mut ScanVisitor<'_>) -> io::Result<()>;
 
     /// Replaces every value with the result of `seal`. A backend with files must override this, so
     /// that the change is atomic and no old value remains in them.
     fn rewrite(&mut self, seal: &mut Reseal<'_>, _progress: &ProgressHook) -> io::Result<()> {
         let mut copies = rewrite::Batches::default();
-        self.scan(b"", &mut |name, value| copies.push(name, seal(name, value)?))?;
+        self.scan(b"", &mut |name, old| seal(name, old).map(|copy| copies.push(name, copy)))?;
         for ops in copies.batches {
             self.commit(ops, Durability::Now)?;
         }

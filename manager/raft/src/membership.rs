@@ -18,7 +18,7 @@ impl Delivery {
     }
 }
 
-/// Steps for adding a member.
+/// The situation of a member that is to be added, which decides the steps.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Addition {
     /// It is already a voter with this address.
@@ -34,7 +34,7 @@ pub(crate) enum Addition {
     Learner,
 }
 
-/// Steps for removing a member.
+/// The situation of a member that is to be removed, which decides the steps.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Removal {
     /// It was already removed.
@@ -50,11 +50,10 @@ pub(crate) fn plan_addition(members: &[Member], id: u64, addr: &str) -> Addition
     let Some(member) = members.iter().find(|m| m.id == id) else {
         return Addition::Learner;
     };
-    match (member.addr == addr, member.voter) {
-        (true, true) => Addition::Nothing,
-        (true, false) => Addition::Promote,
-        (false, voter) => Addition::Readdress { promote: !voter },
+    if member.addr != addr {
+        return Addition::Readdress { promote: !member.voter };
     }
+    if member.voter { Addition::Nothing } else { Addition::Promote }
 }
 
 /// Plans removing member `id`; `removed` is true if it was removed earlier.
@@ -129,11 +128,9 @@ mod tests {
 
     #[test]
     fn removal_is_idempotent_and_rejects_unknown_members() {
-        assert_eq!(plan_removal(&members("VV"), 9, true).unwrap(), Removal::Nothing);
-        assert!(matches!(
-            plan_removal(&members("VV"), 9, false),
-            Err(Error::UnknownMember { id: 9 })
-        ));
+        let remove_absent = |was_removed| plan_removal(&members("VV"), 9, was_removed);
+        assert_eq!(remove_absent(true).unwrap(), Removal::Nothing);
+        assert!(matches!(remove_absent(false), Err(Error::UnknownMember { id: 9 })));
     }
 
     #[test]

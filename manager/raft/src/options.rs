@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use crate::{DataKey, Error, MemoryDisk};
 
-/// Settings of a member. SwarmKit, whose defaults are quoted, implements swarm mode in Docker.
+/// Settings of a member. Values of SwarmKit, which implements Docker's swarm mode, are quoted for
+/// comparison.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Directory for log and snapshot, created with mode 0700.
@@ -12,8 +13,8 @@ pub struct Options {
     /// Random 64-bit ID for a new directory. An existing directory keeps its ID, see
     /// [`Raft::member_id`](crate::Raft::member_id). Never reused after removal.
     pub member_id: u64,
-    /// Heartbeat interval of the leader, up to doubled while it is idle. On slow networks, it is
-    /// multiplied by the same factor as the election timeouts.
+    /// Heartbeat interval of the leader, up to doubled while it is idle. On slow networks, it and
+    /// the election timeouts are multiplied by a factor that the leader measures.
     pub heartbeat_ms: u64,
     pub election_min_ms: u64,
     /// Maximum election timeout, and how long a leader counts as alive. An election starts at most
@@ -21,7 +22,7 @@ pub struct Options {
     pub election_max_ms: u64,
     /// Number of entries between snapshots (10,000 in SwarmKit).
     pub snapshot_interval: u64,
-    /// Size of entries between snapshots, which limits memory with large entries.
+    /// Total size of the entries after which a snapshot is taken early, to limit memory.
     pub snapshot_interval_bytes: u64,
     /// Number of entries kept after a snapshot for slow followers (500 in SwarmKit).
     pub snapshot_keep_entries: u64,
@@ -35,7 +36,7 @@ pub struct Options {
     /// member (5 s in SwarmKit).
     pub health_check_ms: u64,
     /// How long [`Raft::add_member`](crate::Raft::add_member) waits for the new member to catch up.
-    /// After that it remains a learner, and another call continues.
+    /// After that it remains a learner (it has no vote), until the call is repeated.
     pub catch_up_timeout_ms: u64,
     /// Replaces [`Self::dir`] in simulations.
     pub disk: Option<MemoryDisk>,
@@ -58,7 +59,7 @@ impl Options {
             snapshot_interval: 10_000,
             snapshot_interval_bytes: 64 << 20,
             snapshot_keep_entries: 500,
-            proposal_bytes_max: 3 << 19,
+            proposal_bytes_max: 1_536 << 10,
             proposal_timeout_ms: 20_000,
             leader_wait_ms: 3_000,
             health_check_ms: 5_000,

@@ -6,6 +6,9 @@
 //! repeated. Both return only after this member has applied the entry, so that its caller can read
 //! the result.
 //!
+//! A member is *separated* if it has no leader, and no contact with a quorum that could elect one.
+//! Its calls then fail early. In errors, `waited_ms: 0` is a placeholder for [`with_waited`].
+//!
 //! ```text
 //! follower -> leader   Propose(data)
 //! leader   -> follower Committed(index 42, result), after a quorum has the entry
@@ -22,7 +25,7 @@ use bytes::Bytes;
 use proto::raft as pb;
 use tokio::time::Instant;
 
-use crate::core::{AppliedEntry, CoreError, within};
+use crate::core::{CoreError, with_timeout};
 use crate::handle::Inner;
 use crate::transport::{CallError, Lane};
 use crate::{Error, Member, MemberState, Raft};
@@ -32,7 +35,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Maximum delay between two attempts while a leader is known. Nothing signals when a new leader is
 /// ready, so it is polled, often enough that a transfer interrupts writes for less than 100 ms.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(20);
-/// Time in which a superseded leader may still respond.
+/// Time for which a forwarded proposal still waits for its response after the leader has changed.
 const SUPERSEDED_GRACE: Duration = Duration::from_millis(500);
 /// The leader has this much less time than the member that forwards a call, so that its response
 /// arrives in time.
@@ -50,8 +53,8 @@ pub struct Committed {
 /// The result of one attempt.
 enum Attempt<T> {
     Done(T),
-    /// Nothing was written, so another leader can be tried. Contains the member that rejected the
-    /// call.
+    /// Nothing was written, so another leader can be tried. Contains the ID of the member that
+    /// rejected the call, if it is known.
     Again(Option<u64>),
     /// This member is a leader without quorum.
     NoQuorum,
@@ -74,6 +77,7 @@ impl Raft {
         }
         let data = Bytes::from(data);
         let inner = &self.inner;
+        // A shutdown waits until this guard is dropped.
         let _in_progress = inner.proposals.token();
         inner
             .retry_until_accepted(Error::Indeterminate { waited_ms: 0 }, |time_left| {
@@ -98,10 +102,10 @@ impl Raft {
         }
         let _in_progress = inner.proposals.token();
         inner.check_running()?;
-        let total = Duration::from_millis(inner.options.proposal_timeout_ms);
+        let time_limit = Duration::from_millis(inner.options.proposal_timeout_ms);
         let started = Instant::now();
-        match inner.write(Bytes::from(data), total).await {
-            Ok(written) => Ok(Committed { index: written.index, response: written.response }),
+        match inner.write(Bytes::from(data), time_limit).await {
+            Ok(committed) => Ok(committed),
             Err(CoreError::NotLeader(_) | CoreError::NoQuorum | CoreError::InProgress) => {
                 Err(Error::NoLeader)
             }
@@ -125,7 +129,7 @@ impl Raft {
 
 impl Inner {
     /// Repeats `attempt` with the remaining time until a leader accepts it. Fails with `on_timeout`
-    /// if no time remains. Here, [`with_waited`] replaces the placeholder `waited_ms: 0` in errors.
+    /// if no time remains.
     async fn retry_until_accepted<T, F>(
         &self,
         on_timeout: Error,
@@ -135,7 +139,7 @@ impl Inner {
         F: Future<Output = Attempt<T>>,
     {
         let started = Instant::now();
-        let total = Duration::from_millis(self.options.proposal_timeout_ms);
+        let time_limit = Duration::from_millis(self.options.proposal_timeout_ms);
         let timeouts = &self.shared.timeouts;
         let leader_wait = timeouts.scaled(Duration::from_millis(self.options.leader_wait_ms));
         // A leader without quorum gives up sooner than a follower: the majority elects another
@@ -145,13 +149,13 @@ impl Inner {
         let mut no_quorum_since = None;
         loop {
             self.check_running()?;
-            let time_left = total.saturating_sub(started.elapsed());
+            let time_left = time_limit.saturating_sub(started.elapsed());
             if time_left.is_zero() {
-                return Err(with_waited(on_timeout, total));
+                return Err(with_waited(on_timeout, time_limit));
             }
             let term = self.status.borrow().term;
             let outcome = attempt(time_left).await;
-            let since = *leaderless_since.get_or_insert_with(Instant::now);
+            let waiting_since = *leaderless_since.get_or_insert_with(Instant::now);
             let (rejected_by, wait_limit) = match outcome {
                 Attempt::Done(done) => return Ok(done),
                 Attempt::Failed(error) => {
@@ -161,7 +165,7 @@ impl Inner {
                 }
                 Attempt::Again(rejected_by) => {
                     no_quorum_since = None;
-                    (rejected_by, leader_wait.saturating_sub(since.elapsed()))
+                    (rejected_by, leader_wait.saturating_sub(waiting_since.elapsed()))
                 }
                 // A leader that was just elected has no responses from a quorum yet, so it waits
                 // briefly.
@@ -175,18 +179,18 @@ impl Inner {
             if wait_limit.is_zero() {
                 return Err(Error::NoLeader);
             }
-            let is_separated = async {
+            let separation = async {
                 tokio::time::sleep_until(started + timeouts.contact_timeout()).await;
                 self.wait_until_separated().await;
             };
             tokio::select! {
                 () = self.wait_for_leader(rejected_by, term, wait_limit) => {}
-                () = is_separated => return Err(Error::NoLeader),
+                () = separation => return Err(Error::NoLeader),
             }
         }
     }
 
-    /// Returns when this member has no leader, and no contact with a quorum that could elect one.
+    /// Returns when this member is separated. Never returns after the member has stopped.
     async fn wait_until_separated(&self) {
         let mut status = self.status.clone();
         let mut was_separated = false;
@@ -197,7 +201,7 @@ impl Inner {
             }
             was_separated = is_separated;
             // Checks twice: after a pause of this process, messages may be waiting to be read.
-            tokio::time::sleep(self.shared.timeouts.heartbeat()).await;
+            tokio::time::sleep(self.shared.timeouts.heartbeat_interval()).await;
         }
         std::future::pending().await
     }
@@ -212,10 +216,10 @@ impl Inner {
 
     /// Writes as leader. The result is unknown after `timeout`, or if this member is separated
     /// meanwhile.
-    async fn write(&self, data: Bytes, timeout: Duration) -> Result<AppliedEntry, CoreError> {
+    async fn write(&self, data: Bytes, timeout: Duration) -> Result<Committed, CoreError> {
         tokio::select! {
             biased;
-            written = within(timeout, self.core.write(data)) => written,
+            written = with_timeout(timeout, self.core.write(data)) => written,
             () = self.wait_until_separated() => Err(CoreError::Indeterminate),
         }
     }
@@ -240,7 +244,7 @@ impl Inner {
         .await;
     }
 
-    /// Returns `grace` after another member than `leader` has become the leader.
+    /// Waits until a member other than `leader` leads, and then for `grace`.
     async fn wait_until_superseded(&self, leader: u64, grace: Duration) {
         let mut status = self.status.clone();
         let is_replaced =
@@ -253,13 +257,11 @@ impl Inner {
 
     async fn try_propose(&self, data: Bytes, time_left: Duration) -> Attempt<Committed> {
         match self.write(data.clone(), time_left).await {
-            Ok(written) => {
-                Attempt::Done(Committed { index: written.index, response: written.response })
-            }
+            Ok(committed) => Attempt::Done(committed),
             Err(CoreError::NotLeader(Some(leader))) if leader.id != self.shared.member_id() => {
                 self.forward_proposal(&leader, data, time_left).await
             }
-            Err(declined) => declined_attempt(declined),
+            Err(error) => attempt_from_error(error),
         }
     }
 
@@ -278,7 +280,7 @@ impl Inner {
             () = self.wait_until_separated() => return Attempt::Failed(Error::NoLeader),
         };
         if let Err(error) = connected {
-            return self.call_failed(error, leader.id);
+            return self.attempt_from_call(error, leader.id);
         }
         let call = self.peers.call(&leader.addr, Lane::Entries, time_left, |client| async move {
             client.propose(request).await
@@ -295,10 +297,10 @@ impl Inner {
         let committed = match reply.map(|reply| reply.outcome) {
             Ok(Some(pb::propose_response::Outcome::Committed(committed))) => committed,
             Ok(Some(pb::propose_response::Outcome::Refusal(refusal))) => {
-                return refused_attempt(refusal, leader.id);
+                return attempt_from_refusal(refusal, leader.id);
             }
             Ok(None) => return Attempt::Failed(Error::Indeterminate { waited_ms: 0 }),
-            Err(error) => return self.call_failed(error, leader.id),
+            Err(error) => return self.attempt_from_call(error, leader.id),
         };
         if !self.wait_applied(committed.index, deadline).await {
             return Attempt::Failed(Error::Indeterminate { waited_ms: 0 });
@@ -308,14 +310,14 @@ impl Inner {
 
     async fn try_read(&self, time_left: Duration) -> Attempt<()> {
         let deadline = Instant::now() + time_left;
-        let leader = match within(time_left, self.core.read_index()).await {
+        let leader = match with_timeout(time_left, self.core.read_index()).await {
             Ok(_) => return Attempt::Done(()),
             Err(CoreError::NotLeader(Some(leader))) if leader.id != self.shared.member_id() => {
                 leader
             }
             // Reads have no effect, so an unknown result can be retried.
             Err(CoreError::Indeterminate) => return Attempt::Again(None),
-            Err(declined) => return declined_attempt(declined),
+            Err(error) => return attempt_from_error(error),
         };
         let request = pb::ReadIndexRequest { timeout_ms: forwarded_timeout_ms(time_left) };
         let call = self.peers.call(&leader.addr, Lane::Control, time_left, |client| async move {
@@ -336,12 +338,12 @@ impl Inner {
                 Attempt::Failed(Error::Timeout { what: "applying committed entries", waited_ms: 0 })
             }
             Ok(Some(pb::read_index_response::Outcome::Refusal(refusal))) => {
-                refused_attempt(refusal, leader.id)
+                attempt_from_refusal(refusal, leader.id)
             }
             Ok(None) | Err(CallError::Broken { .. } | CallError::Timeout { .. }) => {
                 Attempt::Again(Some(leader.id))
             }
-            Err(error) => self.call_failed(error, leader.id),
+            Err(error) => self.attempt_from_call(error, leader.id),
         }
     }
 
@@ -357,14 +359,15 @@ impl Inner {
         }
     }
 
-    fn call_failed<T>(&self, error: CallError, leader: u64) -> Attempt<T> {
+    fn attempt_from_call<T>(&self, error: CallError, leader: u64) -> Attempt<T> {
         match error {
             CallError::Connect { .. } => Attempt::Again(Some(leader)),
             CallError::Removed { .. } => {
-                self.shared.evict();
+                self.shared.record_own_removal();
                 Attempt::Failed(Error::MemberRemoved { id: self.shared.member_id() })
             }
-            // Unlike above, this member does not stop: the state of the other manager can be old.
+            // The leader refuses the certificate, as after a demotion. This member does not record
+            // its removal, because the refusal may rest on outdated state.
             CallError::Denied { .. } => {
                 Attempt::Failed(Error::MemberRemoved { id: self.shared.member_id() })
             }
@@ -395,19 +398,16 @@ impl Inner {
         }
         let _in_progress = self.proposals.token();
         if self.token.is_cancelled() {
-            // The sender can repeat the proposal, because nothing was written.
+            // This member is shutting down. Nothing was written, so the sender can try again.
             return Err(Error::Stopped.to_refusal());
         }
-        match self.write(data, self.cap_timeout(timeout)).await {
-            Ok(written) => Ok(Committed { index: written.index, response: written.response }),
-            Err(declined) => Err(declined_refusal(declined)),
-        }
+        self.write(data, self.cap_timeout(timeout)).await.map_err(refusal_from_error)
     }
 
     /// Returns a read index to another member.
     pub(crate) async fn serve_read_index(&self, timeout: Duration) -> Result<u64, pb::Refusal> {
-        let read = within(self.cap_timeout(timeout), self.core.read_index()).await;
-        read.map_err(declined_refusal)
+        let read = with_timeout(self.cap_timeout(timeout), self.core.read_index()).await;
+        read.map_err(refusal_from_error)
     }
 
     /// Limits a timeout of another member to the local one.
@@ -416,15 +416,15 @@ impl Inner {
     }
 }
 
-/// The time limit that the leader gets for a forwarded call; see [`FORWARD_MARGIN`].
+/// The time limit that the leader gets for a forwarded call: shorter by [`FORWARD_MARGIN`].
 fn forwarded_timeout_ms(time_left: Duration) -> u32 {
     let time_left = time_left.saturating_sub(FORWARD_MARGIN).max(FORWARD_MARGIN / 2);
     u32::try_from(time_left.as_millis()).unwrap_or(u32::MAX)
 }
 
 /// Converts an error of the local consensus to the result of an attempt.
-fn declined_attempt<T>(declined: CoreError) -> Attempt<T> {
-    match declined {
+fn attempt_from_error<T>(error: CoreError) -> Attempt<T> {
+    match error {
         CoreError::NotLeader(leader) => Attempt::Again(leader.map(|l| l.id)),
         CoreError::NoQuorum => Attempt::NoQuorum,
         CoreError::Indeterminate => Attempt::Failed(Error::Indeterminate { waited_ms: 0 }),
@@ -435,24 +435,25 @@ fn declined_attempt<T>(declined: CoreError) -> Attempt<T> {
 }
 
 /// Converts the refusal of a forwarded call to the result of an attempt.
-fn refused_attempt<T>(refusal: pb::Refusal, leader: u64) -> Attempt<T> {
+fn attempt_from_refusal<T>(refusal: pb::Refusal, leader: u64) -> Attempt<T> {
     use pb::refusal::Reason;
     match refusal.reason() {
         Reason::NotLeader | Reason::NoLeader => Attempt::Again(Some(leader)),
         // A stopping leader refuses before it writes, so its successor can be tried.
         Reason::Stopped => Attempt::Again(Some(leader)),
+        // The call concerns no particular member, for which 0 stands.
         _ => Attempt::Failed(Error::from_refusal(refusal, 0)),
     }
 }
 
-fn declined_refusal(declined: CoreError) -> pb::Refusal {
+fn refusal_from_error(error: CoreError) -> pb::Refusal {
     use pb::refusal::Reason;
     let refusal = |reason: Reason, detail: &str, leader: Option<Member>| pb::Refusal {
         reason: reason.into(),
         detail: detail.to_owned(),
-        leader: leader.map(|l| crate::transport::member(l.id, &l.addr)),
+        leader: leader.map(|l| crate::transport::member_to_pb(l.id, &l.addr)),
     };
-    match declined {
+    match error {
         CoreError::NotLeader(leader) => refusal(Reason::NotLeader, "another member leads", leader),
         CoreError::NoQuorum => refusal(Reason::NoLeader, "the leader has no quorum", None),
         CoreError::Indeterminate => refusal(Reason::Indeterminate, "no response in time", None),

@@ -15,7 +15,7 @@ use prost::Message as _;
 use proto::raft as pb;
 
 use crate::handle::interrupted;
-use crate::log::encryption::{ActiveSealer, Sealer};
+use crate::log::encryption::{Keyring, Sealer};
 use crate::log::recover::{self, Recovered};
 use crate::log::{self, Backend, Durability, Op, record};
 use crate::snapshot::SnapshotFile;
@@ -39,8 +39,8 @@ pub struct Seed {
 /// If a quorum of the other members still works, two separate groups exist afterwards.
 ///
 /// # Errors
-/// [`Error::Empty`] if the member has never joined a group, or if its files are unusable. Nothing
-/// is changed then.
+/// [`Error::Empty`] if the member has never joined a group, and other errors if its files are
+/// unusable. Nothing is changed then.
 #[boxed::future]
 pub async fn force_new_group(
     options: Options,
@@ -50,18 +50,13 @@ pub async fn force_new_group(
     blocking(move || {
         let mut files = Files::open(options)?;
         let (in_log, in_snapshot) = files.last_log_ids();
-        let mut ops = vec![];
-        let last = match (in_log, in_snapshot) {
+        let (ops, last) = match (in_log, in_snapshot) {
             (in_log, Some(snapshot)) if in_log.is_none_or(|last| last.index < snapshot.index) => {
                 // The snapshot was installed, but the entries that it replaces are still there.
-                ops = files.purge_operations(&snapshot)?;
-                snapshot
+                (files.purge_operations(&snapshot)?, snapshot)
             }
-            (Some(last), _) => last,
-            (None, _) => {
-                let dir = files.options.dir;
-                return Err(Error::Empty { dir });
-            }
+            (Some(last), _) => (vec![], last),
+            (None, _) => return Err(Error::Empty { dir: files.options.dir }),
         };
         files.append_group(ops, last, &addr, first_proposal)
     })
@@ -90,7 +85,7 @@ pub async fn create_group(
                 membership: Some(single_voter(id, &addr)),
             }),
             removed: seed.removed,
-            size_bytes: 0,
+            size_bytes: 0, // `write` sets it.
         };
         files.snapshots.write(header, seed.state)?;
         let ops = files.purge_operations(&last)?;
@@ -127,6 +122,7 @@ struct Files {
     sealer: Arc<Sealer>,
     backend: Box<dyn Backend>,
     snapshots: SnapshotFile,
+    /// The content of the log when it was opened.
     recovered: Recovered,
 }
 
@@ -134,7 +130,8 @@ impl Files {
     fn open(options: Options) -> Result<Self, Error> {
         options.check()?;
         let keys = options.keys();
-        let keyring = ActiveSealer::new(Sealer::new(&keys[0], &keys[1..]));
+        // The first key encrypts, and all of them decrypt.
+        let keyring = Keyring::new(Sealer::new(&keys[0], &keys[1..]));
         let sealer = keyring.sealer();
         let dir = &options.dir;
         let disk = options.disk.as_ref().map(MemoryDisk::attach);
@@ -150,7 +147,7 @@ impl Files {
         Ok(Self { options, sealer, backend, snapshots, recovered })
     }
 
-    /// The last entries of the log and the snapshot.
+    /// IDs of the last entry in the log, and of the last one in the snapshot.
     fn last_log_ids(&self) -> (Option<pb::LogId>, Option<pb::LogId>) {
         let entry = self.recovered.entries.last();
         let in_log = entry.and_then(|entry| entry.log_id).or(self.recovered.purged);
@@ -187,7 +184,8 @@ impl Files {
         let term = voted_term.max(last.term) + 1;
         let payloads =
             [Payload::Membership(single_voter(id, addr)), Payload::Data(first_proposal(id))];
-        // The vote is newer than all entries and not granted, so the member must win an election.
+        // The vote has a later term than all entries, and no quorum has granted it (`committed`),
+        // so the member must win an election.
         let vote = pb::Vote { term: term + 1, candidate: id, committed: false };
         let value_bytes_max = self.backend.value_bytes_max();
         let write = || {
@@ -212,6 +210,6 @@ impl Files {
 fn single_voter(id: u64, addr: &str) -> pb::Membership {
     pb::Membership {
         voters: vec![pb::VoterSet { ids: vec![id] }],
-        members: vec![transport::member(id, addr)],
+        members: vec![transport::member_to_pb(id, addr)],
     }
 }

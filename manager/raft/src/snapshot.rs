@@ -18,7 +18,7 @@ use proto::raft as pb;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::Error;
-use crate::log::encryption::ActiveSealer;
+use crate::log::encryption::Keyring;
 use crate::log::memory::{self, AttachedDisk};
 use crate::log::reserve::is_disk_full;
 use crate::log::sync_dir;
@@ -27,6 +27,9 @@ const FILE: &str = "snapshot";
 const TEMPORARY_FILE: &str = "snapshot.tmp";
 /// Start of the file. The last digit is the version of the format.
 const MAGIC: &[u8; 8] = b"swarmsn1";
+/// Length of the magic and of the following length of the header.
+const PREFIX_BYTES: usize = MAGIC.len() + 4;
+/// Associated data of the encrypted header.
 const HEADER_NAME: &[u8] = b"snapshot/header";
 /// Maximum size of a header, which only contains member IDs and addresses.
 const HEADER_BYTES_MAX: u32 = 16 << 20;
@@ -35,7 +38,7 @@ const HEADER_BYTES_SPARE: u64 = 64 << 10;
 /// Interval for checking whether a full disk has space again.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
-/// A state, in memory or in the snapshot file.
+/// An encoded state of the state machine, in memory or in the snapshot file.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     pub(crate) header: pb::SnapshotHeader,
@@ -69,13 +72,13 @@ pub(crate) struct SnapshotFile {
     dir: PathBuf,
     /// Replaces the directory in simulations.
     disk: Option<AttachedDisk>,
-    keyring: ActiveSealer,
+    keyring: Keyring,
     current: Arc<Mutex<Option<Snapshot>>>,
 }
 
 impl SnapshotFile {
     /// Opens the snapshot in `dir`, if there is one, and removes an unfinished one.
-    pub(crate) fn open(dir: &Path, keyring: ActiveSealer) -> Result<Self, Error> {
+    pub(crate) fn open(dir: &Path, keyring: Keyring) -> Result<Self, Error> {
         let tmp = dir.join(TEMPORARY_FILE);
         match std::fs::remove_file(&tmp) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
@@ -87,15 +90,11 @@ impl SnapshotFile {
     }
 
     /// Opens the snapshot on a simulated disk, if there is one.
-    pub(crate) fn in_memory(disk: AttachedDisk, keyring: ActiveSealer) -> Result<Self, Error> {
+    pub(crate) fn in_memory(disk: AttachedDisk, keyring: Keyring) -> Result<Self, Error> {
         Self::read(PathBuf::from("memory"), Some(disk), keyring)
     }
 
-    fn read(
-        dir: PathBuf,
-        disk: Option<AttachedDisk>,
-        keyring: ActiveSealer,
-    ) -> Result<Self, Error> {
+    fn read(dir: PathBuf, disk: Option<AttachedDisk>, keyring: Keyring) -> Result<Self, Error> {
         let this = Self { dir, disk, keyring, current: Arc::default() };
         *this.current.lock() = this.read_header()?;
         Ok(this)
@@ -130,11 +129,11 @@ impl SnapshotFile {
             };
             read().map_err(failed_to("read", &path))?;
         }
-        // The state follows the magic (8 bytes), the length of the header (4 bytes) and the header.
+        // The state follows the header.
         let start = sealed
-            .get(8..12)
-            .and_then(|l| l.try_into().ok())
-            .map(|l| 12 + u32::from_be_bytes(l) as usize)
+            .get(MAGIC.len()..PREFIX_BYTES)
+            .and_then(|length| length.try_into().ok())
+            .map(|length| PREFIX_BYTES + u32::from_be_bytes(length) as usize)
             .filter(|start| *start <= sealed.len())
             .ok_or_else(|| self.corrupt("the file is too short"))?;
         let state = self
@@ -153,8 +152,7 @@ impl SnapshotFile {
             && let Err(error) = self.allocate(bytes)
         {
             if !is_disk_full(&error) {
-                // Not every file system can allocate in advance; the following write reports
-                // errors.
+                // Not every file system can allocate in advance. The write reports real errors.
                 return;
             }
             if !is_reported {
@@ -188,7 +186,7 @@ impl SnapshotFile {
         self.replace(&mut current, header, state, &|_| ())
     }
 
-    /// Re-encrypts the snapshot with the current key.
+    /// Re-encrypts the snapshot with the current key. Tests simulate a crash at each `progress`.
     pub(crate) fn reseal(
         &self,
         progress: &(dyn Fn(&'static str) + Send + Sync),
@@ -260,13 +258,13 @@ impl SnapshotFile {
         let Some(mut file) = opened.map_err(failed_to("open", &path))? else {
             return Ok(None);
         };
-        let mut start = [0; 12];
-        file.read_exact(&mut start).map_err(|_| self.corrupt("the file is too short"))?;
-        let (magic, length) = start.split_at(8);
+        let mut prefix = [0; PREFIX_BYTES];
+        file.read_exact(&mut prefix).map_err(|_| self.corrupt("the file is too short"))?;
+        let (magic, length) = prefix.split_at(MAGIC.len());
         if magic != MAGIC {
             return Err(self.unknown_format(magic));
         }
-        let length = u32::from_be_bytes(length.try_into().expect("four of twelve bytes are left"));
+        let length = u32::from_be_bytes(length.try_into().expect("four bytes follow the magic"));
         if length > HEADER_BYTES_MAX {
             return Err(self.corrupt("the header is too long"));
         }
@@ -319,6 +317,7 @@ fn last_index(header: &pb::SnapshotHeader) -> Option<u64> {
     header.last_log_id.map(|id| id.index)
 }
 
+/// Associated data of the encrypted state.
 fn state_name(header: &pb::SnapshotHeader) -> Vec<u8> {
     let id = header.last_log_id.unwrap_or_default();
     format!("snapshot/state/{}/{}/{}", id.term, id.leader, id.index).into_bytes()
@@ -329,8 +328,8 @@ mod tests {
     use super::*;
     use crate::log::encryption::{DataKey, Sealer};
 
-    fn keyring(byte: u8) -> ActiveSealer {
-        ActiveSealer::new(Sealer::new(&DataKey::new([byte; 32]), &[]))
+    fn keyring(byte: u8) -> Keyring {
+        Keyring::new(Sealer::new(&DataKey::new([byte; 32]), &[]))
     }
 
     fn header(index: u64) -> pb::SnapshotHeader {
@@ -345,7 +344,7 @@ mod tests {
         assert!(file.current().is_none());
         let first = file.write(header(10), b"first".to_vec()).unwrap();
         file.write(header(20), b"second".to_vec()).unwrap();
-        assert_eq!(*file.state(&first).unwrap(), b"first", "still open for its sender");
+        assert_eq!(*file.state(&first).unwrap(), b"first", "a replaced file stays readable");
 
         let reopened = SnapshotFile::open(dir.path(), keyring(1)).unwrap();
         let current = reopened.current().unwrap();
@@ -383,7 +382,7 @@ mod tests {
         SnapshotFile::open(dir.path(), keyring(1)).unwrap().write(header(1), vec![7; 40]).unwrap();
         let path = dir.path().join(FILE);
         let good = std::fs::read(&path).unwrap();
-        assert!(!good.windows(8).any(|w| w == [7; 8]), "the state is not encrypted");
+        assert!(!good.windows(8).any(|w| w == [7; 8]), "the state is encrypted");
         for at in 0..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 1;
@@ -411,7 +410,7 @@ mod tests {
 
         keys.replace(Sealer::new(&DataKey::new([2; 32]), &[DataKey::new([1; 32])]));
         file.reseal(&|_| ()).unwrap();
-        assert!(SnapshotFile::open(dir.path(), keyring(1)).is_err(), "the old key still opens it");
+        assert!(SnapshotFile::open(dir.path(), keyring(1)).is_err(), "the old key is useless");
         let reopened = SnapshotFile::open(dir.path(), keyring(2)).unwrap();
         assert_eq!(*reopened.state(&reopened.current().unwrap()).unwrap(), b"state");
     }

@@ -7,11 +7,11 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Applies the committed `data` of entry `index` and returns the result for the proposer.
     ///
     /// Must only depend on the state and the arguments. Calls are sequential with increasing
-    /// indexes. Indexes of internal entries are skipped.
+    /// indexes. Those of Raft's own entries, such as membership changes, are skipped.
     ///
     /// # Errors
-    /// If this version cannot apply the entry. The member stops, because its state would differ
-    /// from that of the others.
+    /// If the entry cannot be applied, for example because it is from a newer daemon. The member
+    /// stops, because its state would differ from that of the others.
     fn apply(&self, index: u64, data: &[u8]) -> Result<Vec<u8>, BoxError>;
 
     /// Checks a proposal of another member before this one, as the leader, writes it to the log.
@@ -30,8 +30,8 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// The stored [`Status::timeout_factor`](crate::Status::timeout_factor), with which this member
-    /// starts. `None` keeps the configured timeouts, as members of earlier versions do.
+    /// The stored factor by which this member extends its timeouts at the start, for a slow
+    /// network. With `None`, the timeouts never adapt to the network, as in older daemons.
     fn timeout_factor(&self) -> Option<u32> {
         None
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// State of a member.
+/// Whether a member runs, or why it does not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum MemberState {
     /// Running, or waiting to be added.
@@ -12,16 +12,15 @@ pub enum MemberState {
     /// Removed from the group: the node must stop being a manager.
     Removed,
     /// Stopped permanently by an error, usually of the disk: the process should exit.
-    Failed {
-        reason: String,
-    },
+    Failed { reason: String },
+    /// Shut down on request.
     Stopped,
 }
 
 /// A member of the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Random 64-bit id.
+    /// Random 64-bit ID.
     pub id: u64,
     pub addr: String,
     /// Whether it is a voter; a learner only receives the log.
@@ -37,7 +36,7 @@ pub struct LogProgress {
     pub last_log: u64,
     /// Index of the last applied entry.
     pub last_applied: u64,
-    /// On the leader, the last replicated entry of each member.
+    /// On the leader, for each member ID: the index of the last entry that the member has stored.
     pub matched: BTreeMap<u64, u64>,
     /// Number of entries that this member has committed as leader since it started.
     pub commits: u64,
@@ -45,7 +44,7 @@ pub struct LogProgress {
     pub commit_time: Duration,
 }
 
-/// Status of a member and its group.
+/// The group as one member sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub member_id: u64,
@@ -58,14 +57,14 @@ pub struct Status {
     ///
     /// Updated within an election timeout, not for every entry.
     pub last_applied: u64,
-    /// Voters and learners, by id.
+    /// Voters and learners, by ID.
     pub members: Vec<Member>,
     /// Whether a change of the voters is not complete. Until then, it requires a quorum of the old
     /// and of the new voters.
     pub is_changing: bool,
-    /// Multiplies the configured timeouts; 1 on a LAN.
+    /// The factor by which the configured timeouts are extended on a slow network; 1 on a LAN.
     pub timeout_factor: u32,
-    /// State of this member.
+    /// Whether this member runs, or why it does not.
     pub condition: MemberState,
 }
 

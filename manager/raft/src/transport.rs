@@ -53,8 +53,9 @@ pub trait Admission: Send + Sync + 'static {
 /// Purpose of a connection. Snapshots and entries must not delay heartbeats and votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Lane {
-    /// Small, urgent calls.
+    /// Small, urgent calls, such as heartbeats and votes.
     Control,
+    /// Log entries, and forwarded proposals and membership changes.
     Entries,
     Snapshot,
 }
@@ -84,7 +85,8 @@ pub(crate) enum CallError {
 #[derive(Clone)]
 pub(crate) struct Peers {
     dialer: Arc<dyn Dialer>,
-    channels: Arc<Mutex<HashMap<(String, Lane), Connection>>>,
+    connections: Arc<Mutex<HashMap<(String, Lane), Connection>>>,
+    /// Owns the tasks of [`Self::spawn_call`].
     calls: TaskTracker,
 }
 
@@ -102,8 +104,8 @@ struct Connection {
 }
 
 impl Connection {
-    /// Whether the attempt is unfinished after its timeout. It only advances while a call waits for
-    /// it, so no call has for some time, and its socket may be dead.
+    /// Whether the attempt is unfinished after its timeout. That happens if no call has waited for
+    /// it, because only waiting calls poll it. Its socket may be dead by now.
     fn is_abandoned(&self) -> bool {
         self.channel.peek().is_none() && self.began_at.elapsed() > CONNECT_TIMEOUT
     }
@@ -111,7 +113,7 @@ impl Connection {
 
 impl Peers {
     pub(crate) fn new(dialer: Arc<dyn Dialer>) -> Self {
-        Self { dialer, channels: Arc::default(), calls: TaskTracker::new() }
+        Self { dialer, connections: Arc::default(), calls: TaskTracker::new() }
     }
 
     /// Returns a client for the member at `addr`, with an existing or a new connection.
@@ -119,7 +121,7 @@ impl Peers {
         let key = (addr.to_owned(), lane);
         let generation = self.dialer.generation();
         let connection = {
-            let mut connections = self.channels.lock();
+            let mut connections = self.connections.lock();
             let known = connections.get(&key).filter(|connection| {
                 connection.generation == generation && !connection.is_abandoned()
             });
@@ -133,7 +135,8 @@ impl Peers {
             }
         };
         let channel = connection.channel.clone().await.map_err(|reason| {
-            let mut connections = self.channels.lock();
+            // Removes the failed attempt, unless another call has already replaced it.
+            let mut connections = self.connections.lock();
             let is_same = |known: &Connection| known.channel.ptr_eq(&connection.channel);
             if connections.get(&key).is_some_and(is_same) {
                 connections.remove(&key);
@@ -147,11 +150,11 @@ impl Peers {
     }
 
     /// Runs a call to its end or its timeout, also if its caller does not wait that long.
-    pub(crate) fn continue_with(&self, call: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn_call(&self, call: impl Future<Output = ()> + Send + 'static) {
         self.calls.spawn(call);
     }
 
-    /// See [`Dialer::generation`].
+    /// A number that changes whenever the credentials for connections do.
     pub(crate) fn generation(&self) -> u64 {
         self.dialer.generation()
     }
@@ -171,8 +174,8 @@ impl Peers {
 
     /// Drops a connection after failed calls, so that the next call connects again. A running
     /// attempt continues.
-    pub(crate) fn forget(&self, addr: &str, lane: Lane) {
-        let mut connections = self.channels.lock();
+    pub(crate) fn disconnect(&self, addr: &str, lane: Lane) {
+        let mut connections = self.connections.lock();
         let key = (addr.to_owned(), lane);
         if connections.get(&key).is_some_and(|connection| connection.channel.peek().is_some()) {
             connections.remove(&key);
@@ -192,19 +195,19 @@ impl Peers {
     {
         let connect_and_call = async {
             let client = self.client(addr, lane).await?;
-            call(client).await.map_err(|status| self.failed(addr, lane, &status))
+            call(client).await.map_err(|status| self.on_failure(addr, lane, &status))
         };
         match tokio::time::timeout(timeout, connect_and_call).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                self.forget(addr, lane);
+                self.disconnect(addr, lane);
                 Err(CallError::Timeout { addr: addr.to_owned(), waited: timeout })
             }
         }
     }
 
     /// Converts the status of a failed call, and drops the connection if it is the cause.
-    pub(crate) fn failed(&self, addr: &str, lane: Lane, status: &tonic::Status) -> CallError {
+    pub(crate) fn on_failure(&self, addr: &str, lane: Lane, status: &tonic::Status) -> CallError {
         let addr = addr.to_owned();
         if status.metadata().get(REFUSAL).is_some_and(|r| r.as_bytes() == REMOVED.as_bytes()) {
             return CallError::Removed { addr };
@@ -217,7 +220,7 @@ impl Peers {
                 _ => CallError::Broken { addr, reason },
             };
         }
-        self.forget(&addr, lane);
+        self.disconnect(&addr, lane);
         if is_connect_error(status) {
             CallError::Connect { addr, reason }
         } else {
@@ -226,7 +229,7 @@ impl Peers {
     }
 }
 
-/// The status for a removed peer.
+/// The error with which this member responds to a removed one.
 pub(crate) fn removed_status() -> tonic::Status {
     let mut status = tonic::Status::failed_precondition("member was removed from the group");
     status.metadata_mut().insert(REFUSAL, tonic::metadata::MetadataValue::from_static(REMOVED));
@@ -235,18 +238,12 @@ pub(crate) fn removed_status() -> tonic::Status {
 
 /// Whether the request was not sent, so that a proposal can be repeated safely.
 fn is_connect_error(status: &tonic::Status) -> bool {
-    let mut source = std::error::Error::source(status);
-    while let Some(error) = source {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    let mut causes = std::iter::successors(std::error::Error::source(status), |&e| e.source());
+    causes.any(|cause| cause.is::<tonic::ConnectError>())
 }
 
 /// Creates the protobuf message of a member.
-pub(crate) fn member(id: u64, addr: &str) -> pb::Member {
+pub(crate) fn member_to_pb(id: u64, addr: &str) -> pb::Member {
     pb::Member { id, addr: addr.to_owned() }
 }
 
@@ -276,8 +273,8 @@ mod tests {
         }
     }
 
-    /// Connects as heartbeats do, `calls` times. Returns how many got a connection, and the number
-    /// of attempts to make one.
+    /// Requests a client `calls` times, as heartbeats do, while dialing takes `delay`. Returns how
+    /// many calls got a connection, and how often the member was dialed.
     async fn connect(delay: Duration, calls: usize) -> (usize, usize) {
         let dialer = Arc::new(SlowDialer { delay, attempts: AtomicUsize::new(0) });
         let peers = Peers::new(Arc::clone(&dialer) as Arc<dyn Dialer>);
@@ -286,7 +283,7 @@ mod tests {
             let client = timeout(TIMEOUT, peers.client("member", Lane::Control)).await;
             match client {
                 Ok(client) => connected += usize::from(client.is_ok()),
-                Err(_) => peers.forget("member", Lane::Control),
+                Err(_) => peers.disconnect("member", Lane::Control),
             }
             sleep(Duration::from_millis(25)).await;
         }
@@ -297,6 +294,7 @@ mod tests {
     async fn concurrent_calls_share_one_connection_attempt() {
         // The first two calls time out, and the other eight use the connection that they began.
         assert_eq!(connect(Duration::from_millis(200), 10).await, (8, 1));
+        // The member never responds, and each attempt lasts for `CONNECT_TIMEOUT`.
         let (connected, attempts) = connect(Duration::from_secs(3600), 100).await;
         assert_eq!(connected, 0);
         assert!(attempts <= 6, "{attempts} attempts in 10 s");

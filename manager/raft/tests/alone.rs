@@ -3,19 +3,22 @@
 use std::io::{BufRead as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use swarm_raft::{BoxError, DataKey, Dialer, Error, MemberState, Options, Raft, StateMachine};
 use tonic::transport::Channel;
 
+const MEMBER_ID: u64 = 7;
+/// The address of the member, which is never dialed.
+const ADDR: &str = "127.0.0.1:1";
+
 /// Records the applied numbers.
 #[derive(Default)]
 struct Numbers {
     applied: Mutex<Vec<u64>>,
-    /// Zero leaves the interval of the options in effect.
-    snapshot_interval: AtomicU64,
+    /// Overrides the interval of the options.
+    snapshot_interval: Mutex<Option<u64>>,
 }
 
 impl Numbers {
@@ -24,19 +27,24 @@ impl Numbers {
     }
 }
 
-/// An entry that this version of the state machine does not know.
-const UNKNOWN: u64 = u64::MAX;
+/// A number that the state machine cannot apply, as if a newer daemon had proposed it.
+const UNSUPPORTED: u64 = u64::MAX;
 
-fn number(data: &[u8]) -> u64 {
+fn encode_number(n: u64) -> Vec<u8> {
+    n.to_be_bytes().to_vec()
+}
+
+/// Ignores the padding with which some tests enlarge an entry.
+fn decode_number(data: &[u8]) -> u64 {
     u64::from_be_bytes(data[..8].try_into().unwrap())
 }
 
 impl StateMachine for Numbers {
     fn apply(&self, index: u64, data: &[u8]) -> Result<Vec<u8>, BoxError> {
-        if number(data) == UNKNOWN {
+        if decode_number(data) == UNSUPPORTED {
             return Err(format!("entry {index} is from a newer version").into());
         }
-        self.applied.lock().push(number(data));
+        self.applied.lock().push(decode_number(data));
         Ok(Vec::new())
     }
 
@@ -46,11 +54,11 @@ impl StateMachine for Numbers {
     }
 
     fn snapshot_interval(&self) -> Option<u64> {
-        Some(self.snapshot_interval.load(Ordering::Relaxed)).filter(|interval| *interval > 0)
+        *self.snapshot_interval.lock()
     }
 
     fn restore(&self, _: u64, data: &[u8]) -> Result<(), BoxError> {
-        *self.applied.lock() = data.chunks(8).map(number).collect();
+        *self.applied.lock() = data.chunks(8).map(decode_number).collect();
         Ok(())
     }
 }
@@ -66,7 +74,7 @@ impl Dialer for NoPeers {
 }
 
 fn options(dir: &Path) -> Options {
-    Options::new(dir.join("raft"), 7, DataKey::new([1; 32]))
+    Options::new(dir.join("raft"), MEMBER_ID, DataKey::new([1; 32]))
 }
 
 async fn start(options: Options) -> Result<(Raft, Arc<Numbers>), Error> {
@@ -78,7 +86,7 @@ async fn start(options: Options) -> Result<(Raft, Arc<Numbers>), Error> {
 /// Starts the first member of a group.
 async fn bootstrap_member(options: Options) -> (Raft, Arc<Numbers>) {
     let (raft, numbers) = start(options).await.unwrap();
-    raft.bootstrap("127.0.0.1:1").await.unwrap();
+    raft.bootstrap(ADDR).await.unwrap();
     (raft, numbers)
 }
 
@@ -90,7 +98,7 @@ async fn wait_for_file(file: &Path) {
 
 async fn propose(raft: &Raft, numbers: std::ops::Range<u64>) {
     for n in numbers {
-        raft.propose(n.to_be_bytes().to_vec()).await.unwrap();
+        raft.propose(encode_number(n)).await.unwrap();
     }
 }
 
@@ -112,23 +120,23 @@ fn restarted_member_leads_immediately_with_all_data() {
     in_directory(|dir| async move {
         let (raft, _) = start(options(&dir)).await.unwrap();
         assert!(!raft.is_initialized().await.unwrap());
-        raft.bootstrap("127.0.0.1:1").await.unwrap();
+        raft.bootstrap(ADDR).await.unwrap();
         assert!(raft.is_initialized().await.unwrap());
         assert!(raft.status().borrow().is_leader);
-        let twice = raft.bootstrap("127.0.0.1:1").await;
+        let twice = raft.bootstrap(ADDR).await;
         assert!(matches!(twice, Err(Error::AlreadyInitialized)), "{twice:?}");
         propose(&raft, 0..200).await;
         raft.shutdown().await;
 
         let mut with_other_id = options(&dir);
-        with_other_id.member_id = 8;
+        with_other_id.member_id = MEMBER_ID + 1;
         let started_at = Instant::now();
         let (raft, numbers) = start(with_other_id).await.unwrap();
         let took = started_at.elapsed();
         println!("restart: {} ms", took.as_millis());
         assert!(took < Duration::from_millis(400), "{took:?}");
         assert!(raft.status().borrow().is_leader);
-        assert_eq!(raft.member_id(), 7, "the ID is read from the directory");
+        assert_eq!(raft.member_id(), MEMBER_ID, "the ID is read from the directory");
         assert_eq!(numbers.all(), (0..200).collect::<Vec<_>>());
         raft.read_barrier().await.unwrap();
         propose(&raft, 200..201).await;
@@ -143,12 +151,13 @@ fn member_stops_before_an_entry_that_it_cannot_apply() {
         options.snapshot_interval = 5;
         let (raft, numbers) = bootstrap_member(options.clone()).await;
         propose(&raft, 0..3).await;
-        let unknown = raft.propose(UNKNOWN.to_be_bytes().to_vec()).await;
+        let unknown = raft.propose(encode_number(UNSUPPORTED)).await;
         assert!(matches!(unknown, Err(Error::Failed { .. })), "{unknown:?}");
-        let later = raft.propose(3_u64.to_be_bytes().to_vec()).await;
+        let later = raft.propose(encode_number(3)).await;
         assert!(matches!(later, Err(Error::Failed { .. })), "{later:?}");
         assert_eq!(numbers.all(), [0, 1, 2]);
         raft.shutdown().await;
+        // Each start fails at the same entry, and no snapshot skips it.
         for _ in 0..2 {
             let error = start(options.clone()).await.err().unwrap().to_string();
             assert!(error.contains("from a newer version"), "{error}");
@@ -167,7 +176,7 @@ fn log_with_snapshots_is_restored() {
         propose(&raft, 0..333).await;
         raft.shutdown().await;
         assert!(options.dir.join("snapshot").exists());
-        for _ in 0..2 {
+        for _restart in 0..2 {
             let (raft, numbers) = start(options.clone()).await.unwrap();
             assert_eq!(numbers.all(), (0..333).collect::<Vec<_>>());
             raft.shutdown().await;
@@ -182,7 +191,8 @@ fn changed_snapshot_interval_takes_effect_immediately() {
         let (raft, numbers) = bootstrap_member(options.clone()).await;
         propose(&raft, 0..50).await;
         assert!(!options.dir.join("snapshot").exists());
-        numbers.snapshot_interval.store(20, Ordering::Relaxed);
+        *numbers.snapshot_interval.lock() = Some(20);
+        // The next entry finds that the log has exceeded the new interval.
         propose(&raft, 50..51).await;
         wait_for_file(&options.dir.join("snapshot")).await;
         raft.shutdown().await;
@@ -251,6 +261,7 @@ fn member_starts_after_crash_during_key_rotation() {
         raft.snapshot_now().await.unwrap();
         wait_for_file(&old.dir.join("snapshot")).await;
         propose(&raft, 20..40).await;
+        // After each step of the rotation, the files are copied to `crashN`, and the step is noted.
         let crashes: Arc<Mutex<Vec<&str>>> = Arc::default();
         let progress = {
             let crashes = crashes.clone();
@@ -314,8 +325,8 @@ fn log_that_has_lost_its_end_is_reported() {
         propose(&raft, 20..40).await;
         raft.shutdown().await;
 
-        // Combines the log of 20 entries with the `tail` file of 40, as if sled had silently
-        // dropped damaged records at the end.
+        // The file `tail` records where the log ends. This combines that of 40 entries with the log
+        // of 20, as if the storage library had silently dropped damaged records at the end.
         std::fs::copy(options.dir.join("tail"), older.join("tail")).unwrap();
         std::fs::remove_dir_all(&options.dir).unwrap();
         copy(&older, &options.dir);
@@ -405,7 +416,7 @@ fn full_disk_stops_member_without_data_loss() {
             .condition
             .clone();
         assert!(format!("{failed:?}").contains("No space left on device"), "{failed:?}");
-        assert!(matches!(raft.propose(vec![0; 8]).await, Err(Error::Failed { .. })));
+        assert!(matches!(raft.propose(encode_number(0)).await, Err(Error::Failed { .. })));
         assert!(numbers.all().len() as u64 >= acked);
         raft.shutdown().await;
 
@@ -421,17 +432,14 @@ fn full_disk_stops_member_without_data_loss() {
     });
 }
 
-fn encode_number(n: u64) -> Vec<u8> {
-    n.to_be_bytes().to_vec()
-}
-
-const CHILD_DIR: &str = "SWARM_RAFT_TEST_DIR";
+/// Environment variable that passes the directory to the child process.
+const CHILD_DIR_VARIABLE: &str = "SWARM_RAFT_TEST_DIR";
 
 /// Not a test of its own: `acknowledged_writes_survive_a_kill` runs and kills it. Prints the
 /// number of recovered values, then every acknowledged one.
 #[test]
 fn child_process_that_writes_until_killed() {
-    let Ok(dir) = std::env::var(CHILD_DIR) else {
+    let Ok(dir) = std::env::var(CHILD_DIR_VARIABLE) else {
         return;
     };
     runtime().block_on(async {
@@ -441,14 +449,14 @@ fn child_process_that_writes_until_killed() {
         options.snapshot_keep_entries = 10;
         let (raft, numbers) = start(options).await.unwrap();
         if !raft.is_initialized().await.unwrap() {
-            raft.bootstrap("127.0.0.1:1").await.unwrap();
+            raft.bootstrap(ADDR).await.unwrap();
         }
         let found = numbers.all();
-        assert_eq!(found, (0..found.len() as u64).collect::<Vec<_>>(), "a hole");
+        assert_eq!(found, (0..found.len() as u64).collect::<Vec<_>>(), "the numbers have no gap");
         report("found", found.len() as u64);
         for n in found.len() as u64.. {
             let mut data = encode_number(n);
-            // Some entries are too large for one sled value.
+            // Some entries are too large for one record of the log.
             data.resize(if n % 10 == 0 { 20_000 } else { 500 }, 0);
             raft.propose(data).await.unwrap();
             report("acked", n);
@@ -470,7 +478,7 @@ fn acknowledged_writes_survive_a_kill() {
     for (round, writes) in [37, 150, 1, 263, 90, 411, 120, 8].into_iter().enumerate() {
         let mut child = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "alone::child_process_that_writes_until_killed", "--nocapture"])
-            .env(CHILD_DIR, dir.path())
+            .env(CHILD_DIR_VARIABLE, dir.path())
             .stdout(std::process::Stdio::piped())
             .spawn()
             .unwrap();
@@ -493,7 +501,7 @@ fn acknowledged_writes_survive_a_kill() {
                 child.kill().unwrap();
             }
         }
-        assert!(acked_in_round >= writes, "round {round}: the child ended by itself");
+        assert!(acked_in_round >= writes, "round {round}: the child runs until it is killed");
         child.wait().unwrap();
     }
 }

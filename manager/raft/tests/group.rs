@@ -1,4 +1,8 @@
 //! A Raft group with real connections: replication, failover, membership, partitions.
+//!
+//! A `Node` is a running member with its server. Its state machine, the `journal`, keeps all
+//! applied commands. `wait_for_leader` returns the leader's position in `group.nodes`, and
+//! `wait_converged(n)` asserts that all members apply the same `n` commands.
 
 mod harness;
 mod membership;
@@ -13,18 +17,15 @@ use harness::{Group, Node, TIMEOUT};
 use swarm_raft::{Error, MemberState};
 use tokio::task::JoinSet;
 
-/// Duration of an election with the default options: twice 400 ms after the last heartbeat, and
-/// reserve for a slow machine.
+/// Time limit for a change of leader. With the default options, an election starts at most 800 ms
+/// after the last heartbeat; the rest is a margin for a slow machine.
 const FAILOVER_MAX: Duration = Duration::from_millis(1_500);
 /// The default of `Options::proposal_bytes_max`, 1.5 MiB.
 const PROPOSAL_BYTES_MAX: usize = 3 << 19;
 
-fn multi_thread_runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
-}
-
 fn run(test: impl Future<Output = ()>) {
-    multi_thread_runtime().block_on(async {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(2).enable_all().build().unwrap().block_on(async {
         tokio::time::timeout(Duration::from_secs(120), test).await.expect("the test hangs");
     });
 }
@@ -33,14 +34,15 @@ fn run(test: impl Future<Output = ()>) {
 fn proposals_to_any_member_are_replicated() {
     run(async {
         let group = Group::new(3).await;
-        let leader = group.leader().await;
+        let leader = group.wait_for_leader().await;
         for position in 0..3 {
             let response = group.nodes[position].propose(&format!("from {position}")).await;
+            // The journal responds with the number of the command and its text.
             assert_eq!(response, format!("{}. from {position}", position + 1));
             // When `propose` returns, even a follower has applied the entry.
             assert_eq!(group.nodes[position].journal.len(), position + 1);
         }
-        assert_eq!(group.converged(3).await, ["from 0", "from 1", "from 2"]);
+        assert_eq!(group.wait_converged(3).await, ["from 0", "from 1", "from 2"]);
         let status = group.nodes[leader].status();
         assert_eq!(status.members.len(), 3);
         assert!(status.members.iter().all(|m| m.voter && m.reachable), "{status:?}");
@@ -51,7 +53,7 @@ fn proposals_to_any_member_are_replicated() {
 fn leader_rejects_proposals_that_it_does_not_know() {
     run(async {
         let group = Group::new(3).await;
-        let follower = &group.nodes[(group.leader().await + 1) % 3];
+        let follower = &group.nodes[(group.wait_for_leader().await + 1) % 3];
         // The harness's state machine rejects commands that start with `unknown`.
         let rejected = follower.raft.propose(b"unknown".to_vec()).await;
         match rejected {
@@ -59,7 +61,7 @@ fn leader_rejects_proposals_that_it_does_not_know() {
             other => panic!("{other:?}"),
         }
         follower.propose("known").await;
-        assert_eq!(group.converged(1).await, ["known"]);
+        assert_eq!(group.wait_converged(1).await, ["known"]);
     });
 }
 
@@ -74,8 +76,8 @@ fn proposals_run_in_parallel() {
         let mut indexes = futures::future::join_all(tasks).await;
         indexes.sort_unstable();
         indexes.dedup();
-        assert_eq!(indexes.len(), 300, "two proposals share an index");
-        group.converged(300).await;
+        assert_eq!(indexes.len(), 300, "each proposal has its own index");
+        group.wait_converged(300).await;
     });
 }
 
@@ -92,16 +94,16 @@ fn remaining_members_elect_a_leader_after_a_crash() {
         let gap = killed_at.elapsed();
         println!("failover_gap: {} ms", gap.as_millis());
         assert!(gap < FAILOVER_MAX, "{gap:?}");
-        assert_eq!(group.converged(2).await, ["before", "after"]);
-        let position = group.leader().await;
+        assert_eq!(group.wait_converged(2).await, ["before", "after"]);
+        let position = group.wait_for_leader().await;
         let status = group.nodes[position].status();
         assert_ne!(status.leader, Some(old_leader_id));
 
         // The killed member returns as a follower with the complete log.
         group.nodes.push(Node::restart(dead).await);
-        assert_eq!(group.converged(2).await, ["before", "after"]);
+        assert_eq!(group.wait_converged(2).await, ["before", "after"]);
         assert_eq!(group.nodes[2].id(), old_leader_id);
-        group.leader().await;
+        group.wait_for_leader().await;
     });
 }
 
@@ -112,7 +114,7 @@ fn partitioned_leader_rejects_proposals_and_rejoins() {
         group.nodes[0].propose("before").await;
         let leader = group.take_leader().await;
         leader.partition();
-        let position = group.leader().await;
+        let position = group.wait_for_leader().await;
         group.nodes[position].propose("by the majority").await;
 
         leader.wait("steps down", |s| !s.is_leader).await;
@@ -122,14 +124,14 @@ fn partitioned_leader_rejects_proposals_and_rejoins() {
         assert!(matches!(refused, Err(Error::NoLeader)), "{refused:?}");
         assert!(started_at.elapsed() < Duration::from_millis(1_500), "{:?}", started_at.elapsed());
         let barrier = leader.raft.read_barrier().await;
-        assert!(barrier.is_err(), "a partitioned leader completes a read barrier");
+        assert!(barrier.is_err(), "a partitioned leader cannot confirm a read");
 
         leader.heal();
         group.nodes.push(leader);
-        assert_eq!(group.converged(2).await, ["before", "by the majority"]);
-        group.leader().await;
+        assert_eq!(group.wait_converged(2).await, ["before", "by the majority"]);
+        group.wait_for_leader().await;
         group.nodes[2].propose("healed").await;
-        group.converged(3).await;
+        group.wait_converged(3).await;
     });
 }
 
@@ -137,7 +139,7 @@ fn partitioned_leader_rejects_proposals_and_rejoins() {
 fn returning_follower_causes_no_election() {
     run(async {
         let group = Group::new(3).await;
-        let leader = group.leader().await;
+        let leader = group.wait_for_leader().await;
         let follower = (leader + 1) % 3;
         let term = group.nodes[leader].status().term;
         group.nodes[follower].partition();
@@ -154,10 +156,10 @@ fn returning_follower_causes_no_election() {
             group.nodes[leader].propose(&format!("{i}")).await;
         }
         group.nodes[follower].heal();
-        group.converged(20).await;
+        group.wait_converged(20).await;
         group.nodes[leader].propose("after").await;
-        assert_eq!(group.leader().await, leader);
-        assert_eq!(group.nodes[leader].status().term, term, "an election was held");
+        assert_eq!(group.wait_for_leader().await, leader);
+        assert_eq!(group.nodes[leader].status().term, term, "no election was held");
     });
 }
 
@@ -166,7 +168,7 @@ fn restarted_follower_catches_up() {
     run(async {
         let mut group = Group::new(3).await;
         group.nodes[0].propose("one").await;
-        let leader = group.leader().await;
+        let leader = group.wait_for_leader().await;
         let follower = group.nodes.remove((leader + 1) % 3);
         let id = follower.id();
         let dead = follower.kill().await;
@@ -174,7 +176,7 @@ fn restarted_follower_catches_up() {
             group.nodes[0].propose(&format!("{i}")).await;
         }
         group.nodes.push(Node::restart(dead).await);
-        group.converged(51).await;
+        group.wait_converged(51).await;
         assert_eq!(group.nodes[2].id(), id);
         assert_eq!(group.nodes[2].journal.restores(), 0, "the log was enough");
     });
@@ -187,7 +189,7 @@ fn restarted_group_has_all_data() {
         for i in 0..30 {
             group.nodes[i % 3].propose(&format!("{i}")).await;
         }
-        let before = group.converged(30).await;
+        let before = group.wait_converged(30).await;
         let mut dead = Vec::new();
         for node in group.nodes.drain(..) {
             dead.push(node.kill().await);
@@ -195,18 +197,18 @@ fn restarted_group_has_all_data() {
         for node in dead {
             group.nodes.push(Node::restart(node).await);
         }
-        group.leader().await;
+        group.wait_for_leader().await;
         group.nodes[0].raft.read_barrier().await.unwrap();
-        assert_eq!(group.converged(30).await, before);
+        assert_eq!(group.wait_converged(30).await, before);
         group.nodes[1].propose("again").await;
-        group.converged(31).await;
+        group.wait_converged(31).await;
     });
 }
 
 #[test]
 fn new_member_receives_snapshot_after_log_purge() {
     run(async {
-        let mut group = Group::with(1, |options| {
+        let mut group = Group::with_options(1, |options| {
             options.snapshot_interval = 100;
             options.snapshot_keep_entries = 10;
         })
@@ -214,25 +216,25 @@ fn new_member_receives_snapshot_after_log_purge() {
         for i in 0..350 {
             group.nodes[0].propose(&format!("entry {i}")).await;
         }
-        group.grow().await;
-        group.grow().await;
+        group.add_voter().await;
+        group.add_voter().await;
         group.nodes[2].propose("last").await;
-        group.converged(351).await;
-        assert!(group.nodes[1].journal.restores() > 0, "no snapshot was needed");
+        group.wait_converged(351).await;
+        assert!(group.nodes[1].journal.restores() > 0, "a snapshot was restored");
 
         // An installed snapshot is durable.
         let node = group.nodes.remove(1);
         let node = Node::restart(node.kill().await).await;
-        node.wait_len(351).await;
+        node.wait_applied(351).await;
         group.nodes.push(node);
-        group.converged(351).await;
+        group.wait_converged(351).await;
     });
 }
 
 #[test]
 fn large_states_and_proposals_are_replicated() {
     run(async {
-        let mut group = Group::with(1, |options| {
+        let mut group = Group::with_options(1, |options| {
             options.snapshot_interval_bytes = 4 << 20;
             options.snapshot_keep_entries = 1;
             // On a busy machine, such entries stall the leader for so long that a follower gives up
@@ -246,13 +248,14 @@ fn large_states_and_proposals_are_replicated() {
         }
         let too_large = group.nodes[0].raft.propose(vec![0; PROPOSAL_BYTES_MAX + 1]).await;
         assert!(matches!(too_large, Err(Error::TooLarge { .. })));
-        group.grow().await;
+        group.add_voter().await;
         group.nodes[1].raft.propose(vec![b'z'; PROPOSAL_BYTES_MAX]).await.unwrap();
-        let all = group.converged(9).await;
+        let all = group.wait_converged(9).await;
         assert!(all.iter().all(|c| c.len() == PROPOSAL_BYTES_MAX));
-        assert!(group.nodes[1].journal.restores() > 0, "size did not cause a snapshot");
+        assert!(group.nodes[1].journal.restores() > 0, "the size caused a snapshot");
+        // The member that wrote the snapshots recovers the large entries after a restart.
         let node = Node::restart(group.nodes.remove(0).kill().await).await;
-        node.wait_len(8).await;
+        node.wait_applied(8).await;
         assert_eq!(node.journal.commands()[..8], all[..8]);
     });
 }
@@ -262,22 +265,23 @@ fn leadership_transfer_is_immediate() {
     run(async {
         let group = Group::new(3).await;
         for round in 0..3 {
-            let leader = group.leader().await;
+            let leader = group.wait_for_leader().await;
             let successor = group.nodes[(leader + 1) % 3].id();
             let started_at = Instant::now();
             group.nodes[leader].raft.transfer_leadership(Some(successor)).await.unwrap();
             group.nodes[leader].propose(&format!("{round}")).await;
             println!("transfer_to_first_commit: {} ms", started_at.elapsed().as_millis());
             assert!(started_at.elapsed() < FAILOVER_MAX, "{:?}", started_at.elapsed());
-            let new_leader = group.leader().await;
+            let new_leader = group.wait_for_leader().await;
             assert_eq!(group.nodes[new_leader].id(), successor);
         }
-        let leader = group.leader().await;
+        // Only the leader can transfer, and with `None` it selects the successor itself.
+        let leader = group.wait_for_leader().await;
         let follower = &group.nodes[(leader + 1) % 3].raft;
         let refused = follower.transfer_leadership(None).await;
         assert!(matches!(refused, Err(Error::NoLeader)), "{refused:?}");
         group.nodes[leader].raft.transfer_leadership(None).await.unwrap();
-        assert_ne!(group.leader().await, leader);
+        assert_ne!(group.wait_for_leader().await, leader);
     });
 }
 
@@ -286,14 +290,14 @@ fn leadership_transfer_is_immediate() {
 fn successor_connects_before_it_requests_votes() {
     run(async {
         let group = Group::new(3).await;
-        let leader = group.leader().await;
+        let leader = group.wait_for_leader().await;
         let term = group.nodes[leader].status().term;
         let successor = group.nodes[(leader + 1) % 3].id();
-        group.net.delay(Duration::from_millis(300));
+        group.net.delay_connects(Duration::from_millis(300));
         let transfer = group.nodes[leader].raft.transfer_leadership(Some(successor));
         transfer.await.unwrap();
-        let new = group.nodes[group.leader().await].status();
-        assert_eq!((new.member_id, new.term), (successor, term + 1));
+        let status = group.nodes[group.wait_for_leader().await].status();
+        assert_eq!((status.member_id, status.term), (successor, term + 1));
     });
 }
 
@@ -322,7 +326,8 @@ fn stopping_leader_loses_no_proposal() {
                     written
                 });
             }
-            leader.wait_len(written.len() + 10 * WRITERS).await;
+            // The leader stops only after the writers have begun.
+            leader.wait_applied(written.len() + 10 * WRITERS).await;
             // Odd rounds skip the transfer, as if it had failed: the others then hold an election.
             if round % 2 == 0 {
                 leader.raft.transfer_leadership(None).await.unwrap();
@@ -335,7 +340,7 @@ fn stopping_leader_loses_no_proposal() {
             group.nodes.push(Node::restart(leader.kill().await).await);
         }
         // Each proposal was committed exactly once.
-        let mut applied = group.converged(written.len()).await;
+        let mut applied = group.wait_converged(written.len()).await;
         applied.sort_unstable();
         written.sort_unstable();
         assert_eq!(applied, written);
@@ -346,12 +351,12 @@ fn stopping_leader_loses_no_proposal() {
 fn read_barrier_updates_follower() {
     run(async {
         let group = Group::new(3).await;
-        let leader = group.leader().await;
+        let leader = group.wait_for_leader().await;
         let follower = &group.nodes[(leader + 1) % 3];
         for i in 0..50 {
             group.nodes[leader].propose(&format!("{i}")).await;
             follower.raft.read_barrier().await.unwrap();
-            assert_eq!(follower.journal.len(), i + 1, "the follower is behind");
+            assert_eq!(follower.journal.len(), i + 1, "the follower is up to date");
         }
     });
 }
@@ -361,7 +366,8 @@ fn read_barrier_updates_follower() {
 fn denied_proposal_reports_the_removal() {
     run(async {
         let group = Group::new(3).await;
-        let leader = group.leader().await;
+        let leader = group.wait_for_leader().await;
+        // The leader denies all calls, as it does those of a demoted manager.
         group.net.deny(group.nodes[leader].addr);
         let follower = &group.nodes[(leader + 1) % 3];
         let denied = follower.raft.propose(b"x".to_vec()).await;
@@ -375,7 +381,7 @@ fn denied_proposal_reports_the_removal() {
 #[test]
 fn proposals_without_quorum_fail() {
     run(async {
-        let mut group = Group::with(3, |options| {
+        let mut group = Group::with_options(3, |options| {
             options.proposal_timeout_ms = 3_000;
             options.leader_wait_ms = 1_000;
         })
@@ -393,9 +399,9 @@ fn proposals_without_quorum_fail() {
         for node in dead {
             group.nodes.push(Node::restart(node).await);
         }
-        group.leader().await;
+        group.wait_for_leader().await;
         group.nodes[0].propose("again").await;
-        assert_eq!(group.converged(1).await, ["again"]);
+        assert_eq!(group.wait_converged(1).await, ["again"]);
     });
 }
 

@@ -13,9 +13,9 @@ use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Offset that keeps each clock ahead of the real time. Outside of its tasks, openraft stamps a
-/// request with the real time. That stamp then looks old, so the response can never confirm the
-/// leadership for a later read.
+/// Keeps each clock ahead of the real time, however slowly it runs. Outside of its tasks, openraft
+/// stamps requests with the real time. If such a stamp lay in the future of the clock, the response
+/// could wrongly confirm the leadership for a read that began later.
 const HEAD_START: Duration = Duration::from_hours(100 * 365 * 24);
 
 tokio::task_local! {
@@ -33,6 +33,7 @@ struct Setting {
     at: Instant,
     /// Time that the clock showed then.
     shown: Time,
+    /// Real seconds in a second of the clock, since the change.
     factor: u32,
 }
 
@@ -45,9 +46,7 @@ impl Setting {
 impl Default for Clock {
     fn default() -> Self {
         let at = Instant::now();
-        let shown = Time(at + HEAD_START);
-        let factor = 1;
-        Self(Arc::new(Mutex::new(Setting { at, shown, factor })))
+        Self(Arc::new(Mutex::new(Setting { at, shown: Time(at + HEAD_START), factor: 1 })))
     }
 }
 
@@ -66,7 +65,7 @@ impl Clock {
         }
     }
 
-    /// Time since `earlier`, at the current speed.
+    /// Real time since `earlier`, assuming that the factor has not changed meanwhile.
     pub(crate) fn since(&self, earlier: Time) -> Duration {
         (self.now() - earlier) * self.factor()
     }
@@ -117,28 +116,28 @@ impl openraft::Instant for Time {
 impl Add<Duration> for Time {
     type Output = Self;
 
-    fn add(self, time: Duration) -> Self {
-        Self(self.0 + time)
+    fn add(self, duration: Duration) -> Self {
+        Self(self.0 + duration)
     }
 }
 
 impl AddAssign<Duration> for Time {
-    fn add_assign(&mut self, time: Duration) {
-        self.0 += time;
+    fn add_assign(&mut self, duration: Duration) {
+        self.0 += duration;
     }
 }
 
 impl Sub<Duration> for Time {
     type Output = Self;
 
-    fn sub(self, time: Duration) -> Self {
-        Self(self.0 - time)
+    fn sub(self, duration: Duration) -> Self {
+        Self(self.0 - duration)
     }
 }
 
 impl SubAssign<Duration> for Time {
-    fn sub_assign(&mut self, time: Duration) {
-        self.0 -= time;
+    fn sub_assign(&mut self, duration: Duration) {
+        self.0 -= duration;
     }
 }
 
@@ -151,8 +150,8 @@ impl Sub for Time {
 }
 
 /// Converts a duration on the task's clock to real time.
-fn to_real_duration(time: Duration) -> Duration {
-    time.saturating_mul(CLOCK.try_with(Clock::factor).unwrap_or(1))
+fn to_real_duration(duration: Duration) -> Duration {
+    duration.saturating_mul(CLOCK.try_with(Clock::factor).unwrap_or(1))
 }
 
 /// Tokio with the task's [`Clock`].
@@ -183,19 +182,19 @@ impl AsyncRuntime for Runtime {
         }
     }
 
-    fn sleep(time: Duration) -> Self::Sleep {
-        tokio::time::sleep(to_real_duration(time))
+    fn sleep(duration: Duration) -> Self::Sleep {
+        tokio::time::sleep(to_real_duration(duration))
     }
 
     fn sleep_until(deadline: Time) -> Self::Sleep {
         tokio::time::sleep_until(deadline.to_real_instant())
     }
 
-    fn timeout<R, F>(time: Duration, future: F) -> Self::Timeout<R, F>
+    fn timeout<R, F>(duration: Duration, future: F) -> Self::Timeout<R, F>
     where
         F: Future<Output = R> + OptionalSend,
     {
-        tokio::time::timeout(to_real_duration(time), future)
+        tokio::time::timeout(to_real_duration(duration), future)
     }
 
     fn timeout_at<R, F>(deadline: Time, future: F) -> Self::Timeout<R, F>

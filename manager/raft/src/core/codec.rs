@@ -128,7 +128,7 @@ pub(crate) fn append_to_pb(
         vote: Some(vote_to_pb(&rpc.vote)),
         prev: rpc.prev_log_id.as_ref().map(log_id_to_pb),
         leader_commit: rpc.leader_commit.as_ref().map(log_id_to_pb),
-        entries: rpc.entries.iter().map(|e: &Entry| entry_to_pb(e)).collect(),
+        entries: rpc.entries.iter().map(entry_to_pb).collect(),
         // The caller sets these two fields if the request is a heartbeat.
         unreachable: vec![],
         timeout_factor: 0,
@@ -156,6 +156,7 @@ mod tests {
 
     #[test]
     fn entries_roundtrip() {
+        // A joint consensus of the old and the new voters, with member 4 as a learner.
         let voters = vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])];
         let members: BTreeMap<u64, BasicNode> =
             [1, 2, 3, 4].map(|id| (id, BasicNode::new(format!("10.0.0.{id}:2377")))).into();
@@ -177,7 +178,7 @@ mod tests {
         let membership =
             pb::Membership { voters: vec![pb::VoterSet { ids: vec![1] }], members: vec![] };
         assert!(membership_from_pb(membership).is_err());
-        assert!(entry_from_pb(pb::Entry::default()).is_err());
-        assert!(required_vote(None).is_err());
+        assert!(entry_from_pb(pb::Entry::default()).is_err(), "an entry needs a log ID");
+        assert!(required_vote(None).is_err(), "a vote must be present");
     }
 }

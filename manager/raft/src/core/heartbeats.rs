@@ -23,17 +23,17 @@ const STALL_MAX: Duration = Duration::from_millis(1_500);
 const SLOW_STALL_MAX: Duration = Duration::from_secs(6);
 
 type Response = Result<pb::AppendEntriesResponse, CallError>;
-type Heartbeat = (pb::AppendEntriesRequest, oneshot::Sender<Response>);
+type QueuedHeartbeat = (pb::AppendEntriesRequest, oneshot::Sender<Response>);
 
 /// A stream of heartbeats. It connects in the background, and ends when it is dropped.
 pub(super) struct Heartbeats {
     addr: String,
     peers: Peers,
-    /// Generation of the credentials when the stream was opened; see [`Peers::generation`].
+    /// [`Peers::generation`] when the stream was opened. It changes with the TLS credentials.
     generation: u64,
-    queue: mpsc::Sender<Heartbeat>,
+    queue: mpsc::Sender<QueuedHeartbeat>,
     unanswered: Unanswered,
-    reader: JoinSet<()>,
+    task: JoinSet<()>,
 }
 
 /// Sent heartbeats, oldest first.
@@ -59,49 +59,50 @@ impl Unanswered {
 impl Heartbeats {
     pub(super) fn open(peers: &Peers, shared: &Arc<SharedState>, member: u64, addr: &str) -> Self {
         let (queue, queued) = mpsc::channel(1);
-        let reader = Reader {
+        let stream = StreamTask {
             peers: peers.clone(),
             shared: Arc::clone(shared),
             member,
             addr: addr.to_owned(),
             unanswered: Unanswered::default(),
         };
-        let unanswered = reader.unanswered.clone();
+        let unanswered = stream.unanswered.clone();
         let mut task = JoinSet::new();
-        task.spawn(reader.run(queued));
+        task.spawn(stream.run(queued));
         Self {
             addr: addr.to_owned(),
             peers: peers.clone(),
             generation: peers.generation(),
             queue,
             unanswered,
-            reader: task,
+            task,
         }
     }
 
-    /// Whether the stream works, with the current address and credentials. Drops a stalled
-    /// connection.
+    /// Whether the stream works, with the current address and credentials. If it has stalled, this
+    /// also drops its connection, so that the next stream gets a new one.
     pub(super) fn is_usable(&mut self, addr: &str, shared: &SharedState) -> bool {
         let limit = shared.timeouts.scaled(STALL_MAX).min(SLOW_STALL_MAX);
         let oldest = self.unanswered.0.lock().front().map(|sent| sent.at);
         if oldest.is_some_and(|at| at.elapsed() > limit) {
-            self.peers.forget(&self.addr, Lane::Control);
+            self.peers.disconnect(&self.addr, Lane::Control);
             return false;
         }
-        let has_ended = self.reader.try_join_next().is_some() || self.reader.is_empty();
+        let has_ended = self.task.try_join_next().is_some() || self.task.is_empty();
         !has_ended && self.addr == addr && self.generation == self.peers.generation()
     }
 
     /// Sends a heartbeat and waits for its response.
     pub(super) async fn send(&self, request: pb::AppendEntriesRequest) -> Response {
         let (reply, response) = oneshot::channel();
-        // If the reader has ended, `reply` is dropped, and the next line returns the error.
+        // If the task has ended, `reply` is dropped, and the next line returns the error.
         drop(self.queue.send((request, reply)).await);
         response.await.unwrap_or_else(|_| Err(stream_ended_error(&self.addr)))
     }
 }
 
-struct Reader {
+/// The background task that writes and reads the stream.
+struct StreamTask {
     peers: Peers,
     shared: Arc<SharedState>,
     member: u64,
@@ -109,10 +110,10 @@ struct Reader {
     unanswered: Unanswered,
 }
 
-impl Reader {
+impl StreamTask {
     /// Sends the queued heartbeats and delivers their responses. The error that ends the stream
     /// goes to the oldest unanswered heartbeat.
-    async fn run(self, mut queued: mpsc::Receiver<Heartbeat>) {
+    async fn run(self, mut queued: mpsc::Receiver<QueuedHeartbeat>) {
         let client = match self.peers.client(&self.addr, Lane::Control).await {
             Ok(client) => client,
             Err(error) => {
@@ -127,16 +128,16 @@ impl Reader {
             unanswered.push(reply);
             request
         });
-        let read = async {
+        let exchange = async {
             let mut responses = client.append_entries(requests).await?;
             while let Some(response) = responses.message().await? {
                 self.deliver(response);
             }
             Ok::<_, tonic::Status>(())
         };
-        let error = match read.await {
+        let error = match exchange.await {
             Ok(()) => stream_ended_error(&self.addr),
-            Err(status) => self.peers.failed(&self.addr, Lane::Control, &status),
+            Err(status) => self.peers.on_failure(&self.addr, Lane::Control, &status),
         };
         let mut unanswered = std::mem::take(&mut *self.unanswered.0.lock());
         if let Some(sent) = unanswered.pop_front() {
@@ -149,8 +150,8 @@ impl Reader {
             return;
         };
         let round_trip = sent.is_measured.then(|| sent.at.elapsed());
-        self.shared.timeouts.record(self.member, round_trip);
-        // The sender of the heartbeat no longer waits if the response is late.
+        self.shared.timeouts.record_contact(self.member, round_trip);
+        // This fails if the response is so late that the sender of the heartbeat no longer waits.
         drop(sent.reply.send(Ok(response)));
     }
 }

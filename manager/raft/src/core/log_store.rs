@@ -1,4 +1,4 @@
-//! Log storage for openraft: all live entries in memory, and all changes forwarded to disk.
+//! Log storage for openraft: keeps the entries in memory, and forwards all changes to disk.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -16,7 +16,8 @@ use super::types::{Entry, LogId, TypeConfig, Vote};
 use crate::log::recover::Recovered;
 use crate::log::wal::{self, Done, Wal};
 
-/// Maximum size of the entries in a message. A larger entry is sent alone.
+/// Maximum size of the entries that are read for one message to a follower. A larger entry is sent
+/// alone.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Size that is counted for each entry in addition to its payload.
@@ -38,6 +39,7 @@ pub(crate) struct LogReader {
 #[derive(Default)]
 struct Cache {
     entries: BTreeMap<u64, Entry>,
+    /// The last entry that was deleted because a snapshot contains it.
     purged: Option<LogId>,
     committed: Option<LogId>,
     vote: Option<Vote>,
@@ -112,11 +114,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.cache.lock().committed = committed;
-        let Some(committed) = committed else {
-            return Ok(());
-        };
-        let encoded = codec::log_id_to_pb(&committed).encode_to_vec();
-        self.wal.set_committed(encoded);
+        if let Some(committed) = committed {
+            // The ID is written with the next change of the log.
+            self.wal.set_committed(codec::log_id_to_pb(&committed).encode_to_vec());
+        }
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::Core;
 use crate::{Member, MemberState, Status};
 
-/// A snapshot of openraft's metrics.
+/// The metrics of openraft at one moment. Maps and sets contain members by their ID.
 #[derive(Clone, Debug)]
 pub(crate) struct Observation {
     pub(crate) member_id: u64,
@@ -19,6 +19,7 @@ pub(crate) struct Observation {
     pub(crate) leads: bool,
     pub(crate) current_leader: Option<u64>,
     pub(crate) last_applied: u64,
+    /// Index of the last entry in the log.
     pub(crate) last_log: u64,
     pub(crate) voters: BTreeSet<u64>,
     /// Whether a change of the voters is not complete.
@@ -33,8 +34,9 @@ pub(crate) struct Observation {
     /// Members that do not respond to this member. A follower only contacts others while it has no
     /// leader.
     pub(crate) unreachable_from_here: BTreeSet<u64>,
-    /// On the leader, the last replicated entry of each member.
+    /// On the leader, the index of the last entry that each member has stored.
     pub(crate) matched: BTreeMap<u64, u64>,
+    /// The text of the error with which openraft has stopped.
     pub(crate) failure: Option<String>,
 }
 
@@ -86,23 +88,24 @@ impl Core {
         };
         let mut status = status(&observed, contact_timeout, has_contact);
         status.timeout_factor = self.shared.timeouts.factor();
+        // The metrics can lag behind the state machine.
         status.last_applied = status.last_applied.max(*self.shared.applied().borrow());
         if self.shared.has_ended() && status.condition == MemberState::Running {
             status.condition =
                 MemberState::Failed { reason: "consensus has ended unexpectedly".to_owned() };
             status.is_leader = false;
         }
-        if *self.shared.evicted().borrow() && status.condition == MemberState::Running {
+        if *self.shared.own_removal().borrow() && status.condition == MemberState::Running {
             status.condition = MemberState::Removed;
         }
         status
     }
 
     /// Waits until leadership, membership or health may have changed.
-    pub(crate) async fn changed(&self, seen: &mut MetricsWatch) {
-        if seen.0.changed().await.is_err() {
+    pub(crate) async fn changed(&self, watch: &mut MetricsWatch) {
+        if watch.0.changed().await.is_err() {
             // Consensus has ended, possibly by a panic, which the metrics do not show. Returning
-            // would make the caller spin, so only its timer wakes it from now on.
+            // would make the caller spin, so this never returns; the caller also has a timer.
             self.shared.set_ended();
             std::future::pending::<()>().await;
         }
@@ -140,10 +143,10 @@ pub(crate) struct MetricsWatch(
 );
 
 /// Derives the status. A leader only counts as such while a quorum has responded within
-/// `age_max`. A follower only names a leader whose heartbeats arrive (`has_contact`).
-fn status(observed: &Observation, age_max: Duration, has_contact: impl Fn(u64) -> bool) -> Status {
+/// `timeout`. A follower only names a leader whose heartbeats arrive (`has_contact`).
+fn status(observed: &Observation, timeout: Duration, has_contact: impl Fn(u64) -> bool) -> Status {
     let me = observed.member_id;
-    let is_recent = |age: Duration| age <= age_max;
+    let is_recent = |age: Duration| age <= timeout;
     let is_only_voter = observed.voters.len() == 1 && observed.voters.contains(&me);
     let is_leader = observed.leads
         && observed.failure.is_none()
@@ -179,7 +182,7 @@ fn status(observed: &Observation, age_max: Duration, has_contact: impl Fn(u64) -
         last_applied: observed.last_applied,
         members: observed.addrs.iter().map(member).collect(),
         is_changing: observed.is_changing,
-        timeout_factor: 1,
+        timeout_factor: 1, // The caller sets the actual factor.
         condition: match &observed.failure {
             None => MemberState::Running,
             // The observation only has the text of the error; this one is `Fatal::Stopped`.
@@ -194,14 +197,18 @@ mod tests {
     use super::*;
 
     const CONTACT_TIMEOUT: Duration = Duration::from_millis(800);
+    /// No heartbeats arrive, from any leader.
+    const NO_CONTACT: fn(u64) -> bool = |_| false;
 
-    /// Members 1 and 2 are voters. Member 3 is a learner whose last response is too old.
-    fn member_one_of_three(leads: bool) -> Observation {
+    /// The observation of member 1. Members 1 and 2 are voters, and member 3 is a learner whose
+    /// last response is too old.
+    fn observed_with_leader(leader: u64) -> Observation {
+        let leads = leader == 1;
         Observation {
             member_id: 1,
             term: 4,
             leads,
-            current_leader: Some(if leads { 1 } else { 2 }),
+            current_leader: Some(leader),
             last_applied: 9,
             last_log: 9,
             voters: BTreeSet::from([1, 2]),
@@ -218,15 +225,15 @@ mod tests {
 
     #[test]
     fn leader_without_quorum_is_not_reported() {
-        let mut observed = member_one_of_three(true);
-        let fresh = status(&observed, CONTACT_TIMEOUT, |_| false);
+        let mut observed = observed_with_leader(1);
+        let fresh = status(&observed, CONTACT_TIMEOUT, NO_CONTACT);
         assert!(fresh.is_leader);
         assert_eq!(fresh.leader, Some(1));
         assert_eq!(fresh.leader_addr(), Some("m1"));
 
         for age in [None, Some(CONTACT_TIMEOUT * 2)] {
             observed.quorum_age = age;
-            let later = status(&observed, CONTACT_TIMEOUT, |_| false);
+            let later = status(&observed, CONTACT_TIMEOUT, NO_CONTACT);
             assert!(!later.is_leader);
             assert_eq!(later.leader, None);
         }
@@ -234,17 +241,17 @@ mod tests {
 
     #[test]
     fn single_voter_has_quorum() {
-        let mut observed = member_one_of_three(true);
+        let mut observed = observed_with_leader(1);
         observed.voters = BTreeSet::from([1]);
         observed.quorum_age = None;
-        assert!(status(&observed, CONTACT_TIMEOUT, |_| false).is_leader);
+        assert!(status(&observed, CONTACT_TIMEOUT, NO_CONTACT).is_leader);
     }
 
     #[test]
     fn unreachable_leader_is_not_reported() {
-        let observed = member_one_of_three(false);
+        let observed = observed_with_leader(2);
         assert_eq!(status(&observed, CONTACT_TIMEOUT, |id| id == 2).leader, Some(2));
-        assert_eq!(status(&observed, CONTACT_TIMEOUT, |_| false).leader, None);
+        assert_eq!(status(&observed, CONTACT_TIMEOUT, NO_CONTACT).leader, None);
     }
 
     #[test]
@@ -253,9 +260,9 @@ mod tests {
         let member_flags = |status: Status| -> Vec<(u64, bool, bool)> {
             status.members.iter().map(|m| (m.id, m.voter, m.reachable)).collect()
         };
-        let leader = status(&member_one_of_three(true), CONTACT_TIMEOUT, |_| false);
+        let leader = status(&observed_with_leader(1), CONTACT_TIMEOUT, NO_CONTACT);
         assert_eq!(member_flags(leader), [(1, true, true), (2, true, true), (3, false, false)]);
-        let mut follower = member_one_of_three(false);
+        let mut follower = observed_with_leader(2);
         follower.unreachable_from_leader = BTreeSet::from([3]);
         follower.unreachable_from_here = BTreeSet::from([2]);
         assert_eq!(
@@ -264,7 +271,7 @@ mod tests {
             "according to the leader"
         );
         assert_eq!(
-            member_flags(status(&follower, CONTACT_TIMEOUT, |_| false)),
+            member_flags(status(&follower, CONTACT_TIMEOUT, NO_CONTACT)),
             [(1, true, true), (2, true, false), (3, false, true)],
             "according to this member, because there is no leader"
         );
@@ -272,9 +279,9 @@ mod tests {
 
     #[test]
     fn failure_is_reported() {
-        let mut observed = member_one_of_three(true);
+        let mut observed = observed_with_leader(1);
         observed.failure = Some("disk full".to_owned());
-        let status = status(&observed, CONTACT_TIMEOUT, |_| false);
+        let status = status(&observed, CONTACT_TIMEOUT, NO_CONTACT);
         assert!(!status.is_leader);
         assert_eq!(status.condition, MemberState::Failed { reason: "disk full".to_owned() });
     }

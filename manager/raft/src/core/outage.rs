@@ -15,7 +15,7 @@ const OUTAGE_MIN: Duration = Duration::from_secs(1);
 /// Minimum interval between two warnings about the same member and lane.
 const REMINDER_PERIOD: Duration = Duration::from_secs(60);
 
-/// Outages of the other members.
+/// Outages of the other members, by member ID and lane (one of the connections to a member).
 #[derive(Default)]
 pub(crate) struct OutageLog(Mutex<BTreeMap<(u64, Lane), Outage>>);
 
@@ -35,14 +35,14 @@ impl OutageLog {
         }
     }
 
-    /// Members that have not responded to heartbeats and requests for votes for some time.
+    /// Members whose control lane (heartbeats and votes) has failed for at least [`OUTAGE_MIN`].
     pub(crate) fn unreachable(&self, now: Instant) -> BTreeSet<u64> {
         let outages = self.0.lock();
-        let lost = outages.iter().filter(|((_, lane), outage)| {
+        let unreachable = outages.iter().filter(|((_, lane), outage)| {
             let is_long_enough = |since| now.duration_since(since) >= OUTAGE_MIN;
             *lane == Lane::Control && outage.since.is_some_and(is_long_enough)
         });
-        lost.map(|((member, _), _)| *member).collect()
+        unreachable.map(|((member, _), _)| *member).collect()
     }
 
     fn update<T>(&self, member: u64, lane: Lane, update: impl FnOnce(&mut Outage) -> T) -> T {
@@ -64,7 +64,7 @@ struct Outage {
 }
 
 impl Outage {
-    /// Returns the number of failed calls if a warning is due.
+    /// Counts a failed call. If a warning is due, returns the number of failed calls to report.
     fn fail(&mut self, now: Instant) -> Option<u64> {
         self.failed_calls += 1;
         let since = *self.since.get_or_insert(now);
@@ -77,7 +77,7 @@ impl Outage {
         Some(std::mem::take(&mut self.failed_calls))
     }
 
-    /// Returns whether the end of the outage must be logged.
+    /// Ends the outage. Returns whether that must be logged.
     fn end(&mut self) -> bool {
         self.since = None;
         std::mem::take(&mut self.is_logged)
@@ -111,14 +111,15 @@ mod tests {
     #[test]
     fn outage_is_logged_immediately_and_then_every_minute() {
         assert_eq!(simulate_calls(1, NEVER), (vec![], 0), "too short");
+        // The first warning comes at the 11th call, a second after the first. A minute has 600.
         assert_eq!(simulate_calls(59, NEVER), (vec![11], 0));
         assert_eq!(simulate_calls(122, NEVER), (vec![11, 600, 600], 0));
     }
 
     #[test]
     fn unstable_connection_does_not_flood_the_log() {
-        assert_eq!(simulate_calls(600, 5), (vec![], 0), "never away for a second");
+        assert_eq!(simulate_calls(600, 5), (vec![], 0), "no outage lasts a second");
         let (warnings, logged_ends) = simulate_calls(600, 20);
-        assert_eq!((warnings.len(), logged_ends), (10, 10));
+        assert_eq!((warnings.len(), logged_ends), (10, 10), "one of each per minute");
     }
 }

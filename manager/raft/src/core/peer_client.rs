@@ -1,4 +1,7 @@
 //! Client for other members, used by openraft.
+//!
+//! Each member has one connection per [`Lane`], so that entries and snapshots cannot delay
+//! heartbeats and votes. `timeouts.scaled` extends a time limit on slow networks.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -39,15 +42,16 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 const VOTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size of a snapshot chunk.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Time limit for sending a snapshot: this much, and the same again for every 8 MiB.
+/// Time limit for sending a snapshot, which is added again for every [`BYTES_PER_EXTENSION`].
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
+const BYTES_PER_EXTENSION: usize = 8 << 20;
 
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 type BoxStream<'a, T> = Pin<Box<dyn Stream<Item = T> + Send + 'a>>;
 type AppendResults<'a> = BoxStream<'a, RpcResult<StreamAppendResult<TypeConfig>>>;
 
-/// Creates a [`PeerClient`] for each purpose and member.
+/// Creates the [`PeerClient`]s that openraft requests: several for each other member.
 pub(crate) struct PeerFactory {
     peers: Peers,
     snapshots: SnapshotFile,
@@ -67,7 +71,7 @@ impl PeerFactory {
             shared: Arc::clone(&self.shared),
             target,
             is_for_heartbeats: false,
-            stream: None,
+            heartbeats: None,
         }
     }
 }
@@ -92,7 +96,7 @@ pub(crate) struct PeerClient {
     target: u64,
     /// Whether this client only sends requests without entries, one at a time.
     is_for_heartbeats: bool,
-    stream: Option<Heartbeats>,
+    heartbeats: Option<Heartbeats>,
 }
 
 impl PeerClient {
@@ -130,7 +134,7 @@ impl PeerClient {
             }),
             CallError::Connect { .. } => RPCError::Unreachable(Unreachable::new(&error)),
             CallError::Removed { .. } => {
-                self.shared.evict();
+                self.shared.record_own_removal();
                 RPCError::Unreachable(Unreachable::new(&error))
             }
             CallError::Denied { .. } | CallError::Broken { .. } => {
@@ -162,7 +166,7 @@ impl PeerClient {
         let (reply, response) = oneshot::channel();
         // The call can outlast the election, so that a late response still shows how slow the
         // network is.
-        self.peers.continue_with(async move {
+        self.peers.spawn_call(async move {
             let send = |client: RaftClient| async move {
                 let sent_at = Instant::now();
                 let response = match ballot {
@@ -170,7 +174,7 @@ impl PeerClient {
                     Ballot::Vote => client.vote(request).await,
                 };
                 if response.is_ok() {
-                    shared.timeouts.record(member, Some(sent_at.elapsed()));
+                    shared.timeouts.record_contact(member, Some(sent_at.elapsed()));
                 }
                 response
             };
@@ -195,14 +199,15 @@ impl PeerClient {
         timeout: Duration,
     ) -> RpcResult<StreamAppendResult<TypeConfig>> {
         let mut request = codec::append_to_pb(self.target, rpc);
+        // Heartbeats also carry two results that only the leader can measure.
         request.unreachable = self.shared.outages.unreachable(Instant::now()).into_iter().collect();
         request.timeout_factor = self.shared.timeouts.factor();
         let addr = self.addr();
         let time_limit = self.shared.timeouts.scaled(timeout);
-        let stream = self.stream.take_if(|stream| stream.is_usable(&addr, &self.shared));
+        // The previous stream is reused if it still works.
+        let usable = self.heartbeats.take_if(|stream| stream.is_usable(&addr, &self.shared));
         let open = || Heartbeats::open(&self.peers, &self.shared, self.target, &addr);
-        let stream = stream.unwrap_or_else(open);
-        let response = self.stream.insert(stream).send(request);
+        let response = self.heartbeats.insert(usable.unwrap_or_else(open)).send(request);
         let response = tokio::time::timeout(time_limit, response)
             .await
             .unwrap_or(Err(CallError::Timeout { addr, waited: time_limit }))
@@ -236,15 +241,11 @@ impl PeerClient {
             header: Some(header),
         };
         let bytes = state.len();
-        let extensions = u32::try_from(bytes / (8 << 20)).unwrap_or(u32::MAX);
+        let extensions = u32::try_from(bytes / BYTES_PER_EXTENSION).unwrap_or(u32::MAX);
         let timeout = SNAPSHOT_TIMEOUT.saturating_mul(extensions.saturating_add(1));
         let chunks = chunks(request, state);
-        let sent =
-            self.peers
-                .call(&addr, lane, timeout, |client| async move {
-                    client.install_snapshot(chunks).await
-                })
-                .await;
+        let install = |client: RaftClient| async move { client.install_snapshot(chunks).await };
+        let sent = self.peers.call(&addr, lane, timeout, install).await;
         let response = self.record_outcome(RPCTypes::InstallSnapshot, lane, sent)?;
         tracing::info!(member = self.target, addr, bytes, "snapshot sent");
         Ok(response)
@@ -266,28 +267,23 @@ impl PeerClient {
         let unanswered = Arc::new(AtomicUsize::new(0));
         let target = self.target;
         let addr = self.addr();
-        let sent = Arc::clone(&unanswered);
+        let unanswered_count = Arc::clone(&unanswered);
         let requests = input.map(move |rpc| {
-            sent.fetch_add(1, Ordering::Relaxed);
+            unanswered_count.fetch_add(1, Ordering::Relaxed);
             codec::append_to_pb(target, &rpc)
         });
-        let responses = self
-            .peers
-            .call(
-                &addr,
-                Lane::Entries,
-                self.shared.timeouts.scaled(OPEN_TIMEOUT),
-                |client| async move { client.append_entries(requests).await },
-            )
-            .await;
+        let timeout = self.shared.timeouts.scaled(OPEN_TIMEOUT);
+        let open = |client: RaftClient| async move { client.append_entries(requests).await };
+        let opened = self.peers.call(&addr, Lane::Entries, timeout, open).await;
         // Success is not recorded here: only a response to a request shows that the member works.
-        let responses = match responses {
+        let responses = match opened {
             Ok(responses) => responses,
             Err(error) => {
                 return self.record_outcome(RPCTypes::AppendEntries, Lane::Entries, Err(error));
             }
         };
         let this: &Self = self;
+        // The state of `unfold` is the stream of responses, or `None` once the results must end.
         let results = futures::stream::unfold(Some(responses), move |responses| {
             let unanswered = Arc::clone(&unanswered);
             let addr = addr.clone();
@@ -303,6 +299,7 @@ impl PeerClient {
         Ok(Box::pin(results))
     }
 
+    /// Receives and converts a response, which reduces `unanswered`. `None` ends the stream.
     async fn next_response(
         &self,
         addr: &str,
@@ -331,11 +328,12 @@ impl PeerClient {
         loop {
             let waited = self.shared.timeouts.scaled(STALL_TIMEOUT);
             if let Ok(response) = tokio::time::timeout(waited, responses.message()).await {
-                return response.map_err(|status| self.peers.failed(addr, Lane::Entries, &status));
+                return response
+                    .map_err(|status| self.peers.on_failure(addr, Lane::Entries, &status));
             }
             let is_waiting = unanswered.load(Ordering::Relaxed) > 0;
             if is_waiting && was_waiting {
-                self.peers.forget(addr, Lane::Entries);
+                self.peers.disconnect(addr, Lane::Entries);
                 return Err(CallError::Timeout { addr: addr.to_owned(), waited });
             }
             was_waiting = is_waiting;
@@ -422,16 +420,11 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
             successor: *req.to_node_id(),
             last_log_id: req.last_log_id().map(codec::log_id_to_pb),
         };
-        let response = self
-            .peers
-            .call(
-                &self.addr(),
-                Lane::Control,
-                self.shared.timeouts.scaled(option.soft_ttl()),
-                |client| async move { client.transfer_leader(request).await },
-            )
-            .await
-            .map_err(|e| self.rpc_error(RPCTypes::TransferLeader, e))?;
+        let addr = self.addr();
+        let timeout = self.shared.timeouts.scaled(option.soft_ttl());
+        let transfer = |client: RaftClient| async move { client.transfer_leader(request).await };
+        let sent = self.peers.call(&addr, Lane::Control, timeout, transfer).await;
+        let response = sent.map_err(|e| self.rpc_error(RPCTypes::TransferLeader, e))?;
         if response.refusal.is_empty() {
             return Ok(Ok(()));
         }

@@ -17,11 +17,12 @@ use super::{Ballot, Core, codec};
 use crate::snapshot::Snapshot;
 use crate::transport::removed_status;
 
-/// Largest accepted state, which must fit into memory twice.
+/// Largest accepted state in a snapshot, which must fit into memory twice.
 const STATE_BYTES_MAX: u64 = 16 << 30;
 
 impl Core {
-    /// Rejects a request for another member, or from a removed one, which thereby learns of it.
+    /// Rejects a request for another member, or from a removed one, which thereby learns of its
+    /// removal. The `candidate` of the vote `from` is the sender.
     fn admit(&self, to: u64, from: Option<pb::Vote>) -> Result<(), Status> {
         let me = self.shared.member_id();
         if to != me {
@@ -48,10 +49,11 @@ impl Core {
         let input = futures::stream::once(async { Ok(first) })
             .chain(rest)
             .map(move |request| {
+                let request: pb::AppendEntriesRequest = request.ok()?;
                 let is_removed = |vote: pb::Vote| shared.is_removed(vote.candidate);
-                let is_admitted =
-                    |r: &pb::AppendEntriesRequest| r.to == me && !r.vote.is_some_and(is_removed);
-                let request = request.ok().filter(is_admitted)?;
+                if request.to != me || request.vote.is_some_and(is_removed) {
+                    return None;
+                }
                 append_from_pb(request, &shared).ok()
             })
             // An invalid request ends the stream; the leader opens another one.
@@ -64,13 +66,13 @@ impl Core {
         Ok(Box::pin(responses))
     }
 
-    /// Handles a heartbeat of an earlier version, which sends each one as a separate call.
+    /// Handles a heartbeat of an older daemon, which sends each one as a separate call.
     pub(crate) async fn serve_heartbeat(
         &self,
         mut request: pb::AppendEntriesRequest,
     ) -> Result<pb::AppendEntriesResponse, Status> {
         self.admit(request.to, request.vote)?;
-        // Those versions send no factor, and always use the configured timeouts.
+        // Older daemons send no factor for the timeouts, because they never extend them.
         request.timeout_factor = 1;
         let request = append_from_pb(request, &self.shared)?;
         let input = futures::stream::once(async { request });
@@ -89,7 +91,8 @@ impl Core {
     ) -> Result<pb::VoteResponse, Status> {
         self.admit(request.to, request.vote)?;
         if let Some(vote) = request.vote {
-            self.shared.timeouts.record(vote.candidate, None);
+            let round_trip = None;
+            self.shared.timeouts.record_contact(vote.candidate, round_trip);
         }
         let mut rpc = VoteRequest::<TypeConfig>::new(
             codec::required_vote(request.vote)?,
@@ -164,15 +167,11 @@ impl Core {
             request.successor,
             request.last_log_id.map(codec::log_id_from_pb),
         );
-        // openraft waits for missing entries in this task, so the task needs the member's clock.
+        // openraft waits for missing entries in this task, so the task needs the member's clock,
+        // which runs slower on slow networks.
         let handling = Box::pin(self.raft.handle_transfer_leader(rpc));
-        let response = self
-            .shared
-            .timeouts
-            .clock
-            .scope(handling)
-            .await
-            .map_err(|e| Status::unavailable(e.to_string()))?;
+        let handled = self.shared.timeouts.clock.scope(handling).await;
+        let response = handled.map_err(|e| Status::unavailable(e.to_string()))?;
         Ok(pb::TransferLeaderResponse {
             refusal: response.err().map(|e| e.to_string()).unwrap_or_default(),
         })
@@ -188,9 +187,10 @@ fn append_from_pb(
     let vote = codec::required_vote(request.vote)?;
     if vote.committed {
         shared.record_leader_contact(vote.leader_id.node_id, Instant::now());
+        // Only heartbeats carry a factor; in other requests the field is zero.
         let is_heartbeat = request.timeout_factor > 0;
         if is_heartbeat {
-            shared.timeouts.follow(request.timeout_factor);
+            shared.timeouts.adopt_factor(request.timeout_factor);
             shared.set_unreachable_from_leader(request.unreachable);
         }
     }

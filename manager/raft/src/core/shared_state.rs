@@ -13,11 +13,11 @@ use super::outage::OutageLog;
 use super::timeouts::Timeouts;
 use crate::{Error, Options};
 
-/// Shared state of a member.
 pub(crate) struct SharedState {
     member_id: u64,
     applied: watch::Sender<u64>,
-    evicted: watch::Sender<bool>,
+    own_removal: watch::Sender<bool>,
+    /// IDs of all members that were removed from the group.
     removed: RwLock<BTreeSet<u64>>,
     addrs: RwLock<BTreeMap<u64, String>>,
     /// The sender and the time of the last message from a leader.
@@ -28,6 +28,7 @@ pub(crate) struct SharedState {
     /// Failed calls of this member.
     pub(crate) outages: OutageLog,
     pub(crate) timeouts: Timeouts,
+    /// The error with which the state machine has stopped.
     fault: Mutex<Option<Error>>,
     growth: Mutex<Growth>,
     /// Growth of the log in bytes at which a snapshot is due.
@@ -57,7 +58,7 @@ impl SharedState {
         Self {
             member_id,
             applied: watch::Sender::new(0),
-            evicted: watch::Sender::new(false),
+            own_removal: watch::Sender::new(false),
             removed: RwLock::default(),
             addrs: RwLock::default(),
             leader_contact: Mutex::default(),
@@ -78,17 +79,17 @@ impl SharedState {
         self.member_id
     }
 
-    /// Records that the tasks of consensus have ended.
+    /// Records that the tasks of openraft have ended.
     pub(crate) fn set_ended(&self) {
         self.has_ended.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the tasks of consensus have ended.
+    /// Whether the tasks of openraft have ended.
     pub(crate) fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Relaxed)
     }
 
-    /// Index of the last applied entry.
+    /// Watches the index of the last applied entry.
     pub(crate) fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }
@@ -97,14 +98,14 @@ impl SharedState {
         self.applied.send_replace(index);
     }
 
-    /// Whether this member was removed from its group.
-    pub(crate) fn evicted(&self) -> watch::Receiver<bool> {
-        self.evicted.subscribe()
+    /// Watches whether this member was removed from its group.
+    pub(crate) fn own_removal(&self) -> watch::Receiver<bool> {
+        self.own_removal.subscribe()
     }
 
     /// Records the removal of this member.
-    pub(crate) fn evict(&self) {
-        let is_new = self.evicted.send_if_modified(|evicted| !std::mem::replace(evicted, true));
+    pub(crate) fn record_own_removal(&self) {
+        let is_new = self.own_removal.send_if_modified(|known| !std::mem::replace(known, true));
         if is_new {
             tracing::warn!(member = self.member_id, "this member was removed from the Raft group");
         }
@@ -118,7 +119,7 @@ impl SharedState {
     pub(crate) fn set_removed(&self, removed: &BTreeSet<u64>) {
         self.removed.write().clone_from(removed);
         if removed.contains(&self.member_id) {
-            self.evict();
+            self.record_own_removal();
         }
     }
 
@@ -136,13 +137,12 @@ impl SharedState {
         }
     }
 
-    /// Records a heartbeat of a leader.
+    /// Records a message from a leader.
     pub(crate) fn record_leader_contact(&self, leader: u64, now: Instant) {
-        let mut contact = self.leader_contact.lock();
-        *contact = Some((leader, now));
+        *self.leader_contact.lock() = Some((leader, now));
     }
 
-    /// Time of the last heartbeat, if it came from `leader`.
+    /// Time of the last message from a leader, if that was `leader`.
     pub(crate) fn leader_contact(&self, leader: u64) -> Option<Instant> {
         let contact = self.leader_contact.lock();
         contact.and_then(|(id, at)| (id == leader).then_some(at))
@@ -151,7 +151,7 @@ impl SharedState {
     /// Records whether this member has a leader.
     pub(crate) fn set_has_leader(&self, has_leader: bool) {
         let mut lost_at = self.leader_lost_at.lock();
-        *lost_at = (!has_leader).then(|| lost_at.unwrap_or_else(Instant::now));
+        *lost_at = if has_leader { None } else { Some(lost_at.unwrap_or_else(Instant::now)) };
     }
 
     pub(crate) fn time_without_leader(&self) -> Duration {
@@ -179,7 +179,7 @@ impl SharedState {
     }
 
     /// Counts an applied entry of `bytes`. Requests a snapshot after `entries_max` entries, or as
-    /// soon as there are too many bytes.
+    /// soon as they total `log_bytes_max`.
     pub(crate) fn record_entry(&self, bytes: usize, entries_max: u64) {
         let mut growth = self.growth.lock();
         growth.entries += 1;
@@ -207,7 +207,7 @@ impl SharedState {
     }
 
     /// Waits until a snapshot is due because of the length or size of the log.
-    pub(crate) async fn compaction_due(&self) {
+    pub(crate) async fn snapshot_due(&self) {
         self.snapshot_due.notified().await;
     }
 }

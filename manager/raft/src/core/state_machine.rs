@@ -17,6 +17,7 @@ use super::types::{LogId, Membership, Response, SnapshotMeta, StoredMembership, 
 use crate::snapshot::{Snapshot, SnapshotFile};
 use crate::{Error, StateMachine};
 
+/// Encodes a state that was captured earlier.
 type Encode = Box<dyn FnOnce() -> Vec<u8> + Send>;
 type OpenraftSnapshot = openraft::alias::SnapshotOf<TypeConfig, Snapshot>;
 
@@ -29,6 +30,7 @@ pub(crate) struct StateMachineAdapter {
     snapshot_interval: u64,
     last_applied: Option<LogId>,
     membership: StoredMembership,
+    /// IDs of all members that were removed from the group.
     removed: BTreeSet<u64>,
 }
 
@@ -83,6 +85,7 @@ impl StateMachineAdapter {
             app.restore(index, &state).map_err(|e| Error::Failed {
                 reason: format!("the state machine rejected the snapshot at {index}: {e}"),
             })?;
+            // A snapshot from the leader is only in memory so far.
             if !snapshots.holds(&snapshot) {
                 let header = snapshot.header.clone();
                 // `snapshot` shares the state: after the drop, `unwrap_or_clone` need not copy it.
@@ -106,7 +109,7 @@ impl StateMachineAdapter {
 
 impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     type SnapshotData = Snapshot;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotWriter;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.last_applied, self.membership.clone()))
@@ -149,9 +152,9 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotWriter {
         self.shared.reset_growth();
-        Builder {
+        SnapshotWriter {
             encode: Mutex::new(Some(self.app.snapshot())),
             snapshots: self.snapshots.clone(),
             meta: SnapshotMeta {
@@ -163,11 +166,11 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Snapshot) -> io::Result<()> {
-        let restored = self.restore(meta, data).await;
-        restored.map_err(|error| {
-            let text = io::Error::other(error.to_string());
+        self.restore(meta, data).await.map_err(|error| {
+            // openraft only passes on the text, so the error itself is kept for `Raft::start`.
+            let io_error = io::Error::other(error.to_string());
             self.shared.set_fault(error);
-            text
+            io_error
         })
     }
 
@@ -181,7 +184,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
 }
 
 /// Writes a captured state to the snapshot file.
-pub(crate) struct Builder {
+pub(crate) struct SnapshotWriter {
     /// Taken by the first build. The lock only makes the builder `Sync`, as openraft requires.
     encode: Mutex<Option<Encode>>,
     snapshots: SnapshotFile,
@@ -189,7 +192,7 @@ pub(crate) struct Builder {
     removed: BTreeSet<u64>,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotWriter {
     type SnapshotData = Snapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<OpenraftSnapshot> {

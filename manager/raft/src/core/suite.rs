@@ -9,12 +9,15 @@ use super::TypeConfig;
 use super::log_store::LogStore;
 use super::shared_state::SharedState;
 use super::state_machine::StateMachineAdapter;
-use crate::log::encryption::{ActiveSealer, Sealer};
+use crate::log::encryption::{Keyring, Sealer};
 use crate::log::tail::Tail;
 use crate::log::wal::Wal;
 use crate::log::{self, recover};
 use crate::snapshot::SnapshotFile;
 use crate::{BoxError, DataKey, Options, StateMachine};
+
+const MEMBER_ID: u64 = 1;
+const SNAPSHOT_INTERVAL: u64 = u64::MAX; // The suite creates its snapshots itself.
 
 /// An empty state: the suite only checks log and membership.
 struct NoState;
@@ -40,16 +43,19 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachineAdapter, tempfile::TempDir> 
         &self,
     ) -> Result<(tempfile::TempDir, LogStore, StateMachineAdapter), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
-        let keyring = ActiveSealer::new(Sealer::new(&DataKey::new([1; 32]), &[]));
+        let keyring = Keyring::new(Sealer::new(&DataKey::new([1; 32]), &[]));
         let mut backend = log::open(dir.path()).unwrap();
-        let recovered = recover::recover(&mut *backend, &keyring.sealer(), dir.path(), 1).unwrap();
+        let recovered =
+            recover::recover(&mut *backend, &keyring.sealer(), dir.path(), MEMBER_ID).unwrap();
         let tail = Tail::open(dir.path(), &recovered).unwrap();
         let wal = Wal::spawn(backend, keyring.clone(), &recovered, tail).unwrap();
         let store = LogStore::new(recovered, wal).unwrap();
         let snapshots = SnapshotFile::open(dir.path(), keyring).unwrap();
-        let options = Options::new(dir.path().to_owned(), 1, DataKey::new([1; 32]));
-        let shared = Arc::new(SharedState::new(1, &options));
-        Ok((dir, store, StateMachineAdapter::new(Arc::new(NoState), snapshots, shared, u64::MAX)))
+        let options = Options::new(dir.path().to_owned(), MEMBER_ID, DataKey::new([1; 32]));
+        let shared = Arc::new(SharedState::new(MEMBER_ID, &options));
+        let machine =
+            StateMachineAdapter::new(Arc::new(NoState), snapshots, shared, SNAPSHOT_INTERVAL);
+        Ok((dir, store, machine))
     }
 }
 

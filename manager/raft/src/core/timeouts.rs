@@ -3,12 +3,12 @@
 //! The leader derives the factor from the round-trip times of its heartbeats, and sends it with
 //! them. Members without a leader can only raise it, after slow responses to their requests for
 //! votes. Different factors on two members can cause an election, but no wrong result: neither
-//! reads nor writes rely on a lease.
+//! reads nor writes rely on timing.
 //!
 //! The heartbeat interval must be 1.5 times the round trip to the slowest member, ignoring the
 //! three slowest of its last 64 round trips. A lost packet shows as a slow round trip. Heartbeats
-//! carry the factor because the log cannot advance while the timeouts are too short. After 5 s, the
-//! leader also writes the factor to the state machine, so that restarted managers begin with it.
+//! carry the factor because the log cannot advance while the timeouts are too short. The leader
+//! also stores a lasting factor in the state machine, so that restarted members begin with it.
 //!
 //! ```text
 //! slowest round trip   needed interval   factor, with heartbeats of 100 ms
@@ -36,7 +36,6 @@ const AGE_MAX: Duration = Duration::from_secs(30);
 const OUTLIERS: usize = 3;
 /// Time for which a leader measures before it lowers the factor.
 const OBSERVATION_MIN: Duration = Duration::from_secs(10);
-
 /// Time for which a leader measures before it sends fewer heartbeats.
 const STEADY_MIN: Duration = Duration::from_secs(2);
 
@@ -44,6 +43,7 @@ const STEADY_MIN: Duration = Duration::from_secs(2);
 pub(crate) struct Timeouts {
     /// The clock of openraft, which also holds the current factor.
     pub(crate) clock: Clock,
+    /// The configured interval, without the factor.
     heartbeat: Duration,
     election_max: Duration,
     state: Mutex<State>,
@@ -64,6 +64,7 @@ struct State {
     missed_at: Option<Instant>,
 }
 
+/// The messages received from one member: when the first and the last one arrived.
 struct Contact {
     first_at: Instant,
     last_at: Instant,
@@ -72,7 +73,7 @@ struct Contact {
 }
 
 impl Contact {
-    /// The longest round trip, apart from some outliers.
+    /// The longest round trip without the `outliers` slowest ones, if any remains.
     fn round_trip(&self, outliers: usize) -> Option<Duration> {
         let mut times: Vec<Duration> = self.round_trips.iter().map(|(_, time)| *time).collect();
         let index = times.len().checked_sub(outliers + 1)?;
@@ -95,31 +96,31 @@ impl Timeouts {
         self.clock.factor()
     }
 
-    /// Adapts a time that suffices on a LAN.
+    /// Multiplies a time that suffices on a LAN by the factor.
     pub(crate) fn scaled(&self, time: Duration) -> Duration {
         time.saturating_mul(self.factor())
     }
 
-    pub(crate) fn heartbeat(&self) -> Duration {
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
         self.scaled(self.heartbeat)
     }
 
     /// Time until the next heartbeat while nothing is written: up to twice the usual interval if
-    /// all members have answered quickly for some time. That is at most half the lease, so a lost
-    /// heartbeat can be repeated (see [`Self::missed`]) before a follower supports an election.
-    pub(crate) fn idle_heartbeat(&self) -> Duration {
+    /// all members have answered quickly for some time. That is at most half of [`Self::lease`], so
+    /// a lost heartbeat can be repeated before a follower supports an election.
+    pub(crate) fn idle_interval(&self) -> Duration {
         let is_quick = |contact: &Contact| {
             let round_trip = contact.round_trip(OUTLIERS);
             contact.last_at - contact.first_at >= STEADY_MIN
                 && round_trip.is_some_and(|time| time <= self.heartbeat / 4)
         };
         let state = self.state.lock();
-        let troubled_at = state.paused_at.max(state.missed_at);
-        let is_calm = troubled_at.is_none_or(|at| at.elapsed() >= AGE_MAX);
+        let disturbed_at = state.paused_at.max(state.missed_at);
+        let is_calm = disturbed_at.is_none_or(|at| at.elapsed() >= AGE_MAX);
         if self.factor() == 1 && is_calm && state.members.values().all(is_quick) {
             (self.election_max / 2).clamp(self.heartbeat, self.heartbeat * 2)
         } else {
-            self.heartbeat()
+            self.heartbeat_interval()
         }
     }
 
@@ -146,7 +147,7 @@ impl Timeouts {
     }
 
     /// Adopts the factor in a heartbeat of the leader.
-    pub(crate) fn follow(&self, factor: u32) {
+    pub(crate) fn adopt_factor(&self, factor: u32) {
         let mut state = self.state.lock();
         state.has_current_factor = true;
         state.members.clear();
@@ -154,7 +155,7 @@ impl Timeouts {
     }
 
     /// Records that a message of a member has arrived, and its round trip if it is a response.
-    pub(crate) fn record(&self, member: u64, round_trip: Option<Duration>) {
+    pub(crate) fn record_contact(&self, member: u64, round_trip: Option<Duration>) {
         let mut state = self.state.lock();
         let now = Instant::now();
         let members = &mut state.members;
@@ -187,7 +188,7 @@ impl Timeouts {
     }
 
     /// Waits for a heartbeat without a response, which ends the interval of
-    /// [`Self::idle_heartbeat`].
+    /// [`Self::idle_interval`].
     pub(crate) async fn missed(&self) {
         self.missed.notified().await;
     }
@@ -216,9 +217,9 @@ impl Timeouts {
         let may_fall = state.is_leading && has_measured_enough && factor > 1;
         // Lowering needs a wider margin and ignores fewer outliers, so the factor does not flap.
         let falls = may_fall && factor_for(1, 250).is_some_and(|ample| ample < factor);
-        if let Some(factor) = raised_factor.or(falls.then(|| factor - 1)) {
+        if raised_factor.is_some() || falls {
             state.has_current_factor = true;
-            self.set_factor(factor);
+            self.set_factor(raised_factor.unwrap_or(factor - 1));
         }
     }
 
@@ -232,6 +233,7 @@ mod tests {
     use super::*;
     use crate::DataKey;
 
+    /// Timeouts with the default heartbeat interval of 100 ms and the `stored` factor.
     fn timeouts(is_leading: bool, stored: Option<u32>) -> Timeouts {
         let timeouts = Timeouts::new(&Options::new("raft".into(), 1, DataKey::new([1; 32])));
         timeouts.update(is_leading, stored);
@@ -242,7 +244,7 @@ mod tests {
     async fn measure(timeouts: &Timeouts, member: u64, count: usize, millis: u64) {
         for _ in 0..count {
             tokio::time::advance(Duration::from_millis(250)).await;
-            timeouts.record(member, Some(Duration::from_millis(millis)));
+            timeouts.record_contact(member, Some(Duration::from_millis(millis)));
         }
     }
 
@@ -261,13 +263,14 @@ mod tests {
             ("fast again", true, Some(1), &[(4, 500), (99, 1)], 1),
             ("in steps", true, Some(8), &[(42, 1)], 6),
             ("candidate", false, Some(1), &[(4, 500), (99, 1)], 8),
-            ("earlier versions", true, None, &[(50, 500)], 1),
+            ("no stored factor", true, None, &[(50, 500)], 1),
         ];
         for (name, is_leading, stored, measured, expected) in cases {
             let timeouts = timeouts(is_leading, stored);
             for (count, millis) in measured {
                 measure(&timeouts, 2, *count, *millis).await;
             }
+            // The stored factor must not replace a measured one.
             timeouts.update(is_leading, stored);
             assert_eq!(timeouts.factor(), expected, "{name}");
         }
@@ -286,15 +289,15 @@ mod tests {
             ("overloaded leader", &[(20, 1)], Some(Timeouts::record_pause), 100),
             ("lost heartbeat", &[(20, 1)], Some(Timeouts::record_miss), 100),
         ];
-        for (name, measured, trouble, expected_ms) in cases {
+        for (name, measured, disturbance, expected_ms) in cases {
             let timeouts = timeouts(true, Some(1));
             for (count, millis) in measured {
                 measure(&timeouts, 2, *count, *millis).await;
             }
-            if let Some(record) = trouble {
+            if let Some(record) = disturbance {
                 record(&timeouts);
             }
-            assert_eq!(timeouts.idle_heartbeat(), Duration::from_millis(expected_ms), "{name}");
+            assert_eq!(timeouts.idle_interval(), Duration::from_millis(expected_ms), "{name}");
         }
     }
 
@@ -309,6 +312,6 @@ mod tests {
         assert_eq!(timeouts.factor(), 1);
         assert_eq!([2, 3].map(|id| timeouts.has_contact(id)), [false, true]);
         timeouts.record_pause();
-        assert!(timeouts.has_contact(2));
+        assert!(timeouts.has_contact(2), "a paused process cannot judge the others");
     }
 }

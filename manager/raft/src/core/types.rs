@@ -21,7 +21,7 @@ pub(crate) type Membership = openraft::Membership<u64, openraft::BasicNode>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 
-/// A proposal. Clones share the bytes.
+/// The data of an entry that the application has proposed. Clones share the bytes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Command(pub(crate) Bytes);
 
@@ -37,7 +37,7 @@ impl std::fmt::Display for Command {
     }
 }
 
-/// Result of applying an entry; empty for internal entries.
+/// Result of applying an entry; empty for the blank and membership entries of openraft.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Response(Vec<u8>);
 

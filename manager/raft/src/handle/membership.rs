@@ -20,7 +20,7 @@ use futures::stream::FuturesUnordered;
 use proto::raft as pb;
 use tokio::time::Instant;
 
-use crate::core::{CoreError, MembershipChange, within};
+use crate::core::{CoreError, MembershipChange, with_timeout};
 use crate::handle::Inner;
 use crate::membership::{self, Addition, Delivery, Removal};
 use crate::transport::{CallError, Lane};
@@ -66,20 +66,20 @@ impl Raft {
 
     /// The status of this moment. [`status`](Self::status) publishes changes a little later.
     pub fn current_status(&self) -> Status {
-        self.inner.fresh_status()
+        self.inner.core.status()
     }
 
-    /// Requests that the manager at `remote` adds this new member, reachable at `own_addr`.
+    /// Requests that the member at `remote` adds this new member, reachable at `own_addr`.
     ///
     /// The service of this member must be running, because the leader checks it.
     #[boxed::future]
     pub async fn join(&self, remote: &str, own_addr: &str) -> Result<(), Error> {
         let id = self.member_id();
-        let joined = self.inner.forward_add(remote, id, own_addr, Delivery::Direct).await;
+        let joined = self.inner.request_addition(remote, id, own_addr, Delivery::Direct).await;
         if matches!(joined, Err(Error::MemberRemoved { id: removed }) if removed == id) {
             // Removals are permanent, so the refusal holds even if the state of `remote` is old. A
             // learner requests no votes, so it has no other way to learn of its removal.
-            self.inner.shared.evict();
+            self.inner.shared.record_own_removal();
         }
         joined
     }
@@ -91,7 +91,7 @@ impl Raft {
     /// another voter, [`Error::Timeout`] if the transfer fails.
     #[boxed::future]
     pub async fn transfer_leadership(&self, to: Option<u64>) -> Result<(), Error> {
-        self.inner.transfer_leadership(to, None).await
+        self.inner.transfer_leadership(to).await
     }
 }
 
@@ -102,8 +102,8 @@ impl Inner {
         addr: &str,
         delivery: Delivery,
     ) -> Result<(), Error> {
-        let budget = self.options.health_check_ms + self.options.catch_up_timeout_ms;
-        let deadline = Instant::now() + Duration::from_millis(budget);
+        let timeout_ms = self.options.health_check_ms + self.options.catch_up_timeout_ms;
+        let deadline = Instant::now() + Duration::from_millis(timeout_ms);
         loop {
             let result = match self.leader_or_wait().await? {
                 Leader::Me => self.add_as_leader(id, addr, deadline).await,
@@ -111,7 +111,7 @@ impl Inner {
                     return Err(Error::NoLeader);
                 }
                 Leader::Other { addr: leader } => {
-                    self.forward_add(&leader, id, addr, Delivery::Forwarded).await
+                    self.request_addition(&leader, id, addr, Delivery::Forwarded).await
                 }
             };
             if !should_repeat(&result, deadline) {
@@ -142,12 +142,13 @@ impl Inner {
         if self.shared.is_removed(id) {
             return Err(Error::MemberRemoved { id });
         }
-        let plan = membership::plan_addition(&self.fresh_status().members, id, addr);
+        let plan = membership::plan_addition(&self.core.status().members, id, addr);
         if plan == Addition::Nothing {
             return Ok(());
         }
         self.health_check(id, addr).await?;
         let promote = match plan {
+            // `Nothing` has returned above.
             Addition::Nothing | Addition::Promote => true,
             Addition::Readdress { promote } => {
                 // The new address is used before the change is committed, because the commit may
@@ -172,7 +173,7 @@ impl Inner {
     }
 
     async fn remove_as_leader(&self, id: u64, deadline: Instant) -> Result<(), Error> {
-        let members = self.fresh_status().members;
+        let members = self.core.status().members;
         let removal = membership::plan_removal(&members, id, self.shared.is_removed(id))?;
         if removal == Removal::Voter {
             self.confirm_quorum_without(id, &members).await?;
@@ -180,8 +181,9 @@ impl Inner {
         let change = match removal {
             Removal::Nothing => return Ok(()),
             Removal::Voter if id == self.shared.member_id() => {
-                self.transfer_leadership(None, Some(id)).await?;
-                // This error makes the request be repeated with the new leader.
+                // The leader hands over to any voter except itself. After `NoLeader`, the caller
+                // repeats the request with the new leader.
+                self.transfer_leadership(None).await?;
                 return Err(Error::NoLeader);
             }
             Removal::Learner => MembershipChange::RemoveLearner { id },
@@ -210,24 +212,18 @@ impl Inner {
         while reachable < quorum {
             match checks.next().await {
                 Some(responds) => reachable += usize::from(responds),
-                None => {
-                    return Err(Error::QuorumLoss { id, reachable, quorum });
-                }
+                None => return Err(Error::QuorumLoss { id, reachable, quorum }),
             }
         }
         Ok(())
     }
 
-    /// The current status instead of the last published one.
-    pub(super) fn fresh_status(&self) -> Status {
-        self.core.status()
-    }
-
-    /// Commits a change. While another one is in progress, tries again until `deadline`.
+    /// Commits a change. While another one is in progress, tries again until `deadline`. The
+    /// time that was spent is not measured, so a timeout reports zero.
     async fn change(&self, change: MembershipChange, deadline: Instant) -> Result<(), Error> {
         loop {
             let time_left = deadline.saturating_duration_since(Instant::now());
-            match within(time_left, self.core.change(change.clone())).await {
+            match with_timeout(time_left, self.core.change(change.clone())).await {
                 Ok(()) => return Ok(()),
                 Err(CoreError::InProgress) => tokio::time::sleep(RETRY_PAUSE.min(time_left)).await,
                 Err(CoreError::NotLeader(_) | CoreError::NoQuorum) => return Err(Error::NoLeader),
@@ -278,15 +274,14 @@ impl Inner {
                 !observed.leads || observed.failure.is_some() || matched.is_some_and(is_close)
             })
             .await;
-        let leads = self.core.observation().leads;
-        match (caught_up, leads) {
-            (true, true) => Ok(()),
-            (_, false) => Err(Error::NoLeader),
-            (false, true) => Err(Error::Timeout {
-                what: "the replication to the new member",
-                waited_ms: self.options.catch_up_timeout_ms,
-            }),
+        if !self.core.observation().leads {
+            return Err(Error::NoLeader);
         }
+        if !caught_up {
+            let waited_ms = self.options.catch_up_timeout_ms;
+            return Err(Error::Timeout { what: "the replication to the new member", waited_ms });
+        }
+        Ok(())
     }
 
     /// Notifies a removed member, which receives no further messages from the group.
@@ -314,7 +309,7 @@ impl Inner {
         let time_limit = Duration::from_millis(self.options.leader_wait_ms);
         self.wait_status(time_limit, |s| s.leader.is_some()).await;
         self.check_running()?;
-        let status = self.fresh_status();
+        let status = self.core.status();
         if status.is_leader {
             return Ok(Leader::Me);
         }
@@ -324,7 +319,8 @@ impl Inner {
         }
     }
 
-    async fn forward_add(
+    /// Requests that the member at `remote` adds member `id`, which is reachable at `addr`.
+    async fn request_addition(
         &self,
         remote: &str,
         id: u64,
@@ -332,12 +328,12 @@ impl Inner {
         delivery: Delivery,
     ) -> Result<(), Error> {
         let forwarded = delivery == Delivery::Forwarded;
-        let request =
-            pb::AddMemberRequest { member: Some(crate::transport::member(id, addr)), forwarded };
-        let budget = self.options.health_check_ms + self.options.catch_up_timeout_ms;
+        let member = Some(crate::transport::member_to_pb(id, addr));
+        let request = pb::AddMemberRequest { member, forwarded };
+        let timeout_ms = self.options.health_check_ms + self.options.catch_up_timeout_ms;
         let response = self
             .peers
-            .call(remote, Lane::Entries, Duration::from_millis(budget), |client| async move {
+            .call(remote, Lane::Entries, Duration::from_millis(timeout_ms), |client| async move {
                 client.add_member(request).await
             })
             .await;
@@ -368,7 +364,7 @@ impl Inner {
                 Err(Error::from_refusal(refusal, id))
             }
             Err(CallError::Removed { .. }) => {
-                self.shared.evict();
+                self.shared.record_own_removal();
                 Err(Error::MemberRemoved { id: self.shared.member_id() })
             }
             Err(error) => {

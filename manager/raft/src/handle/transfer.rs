@@ -25,12 +25,8 @@ use crate::handle::Inner;
 use crate::transport::Lane;
 
 impl Inner {
-    /// Transfers leadership to `to`, or to the most up-to-date reachable voter other than `except`.
-    pub(crate) async fn transfer_leadership(
-        &self,
-        to: Option<u64>,
-        except: Option<u64>,
-    ) -> Result<(), Error> {
+    /// Transfers leadership to `to`, or to the other reachable voter that has the longest log.
+    pub(crate) async fn transfer_leadership(&self, to: Option<u64>) -> Result<(), Error> {
         // Waits for a change of the voters to end. Completing it needs a quorum of the previous
         // voters, which the next leader may lack if this member stops after the transfer.
         let step_timeout = self.shared.timeouts.contact_timeout();
@@ -44,12 +40,12 @@ impl Inner {
             return Ok(());
         }
         let is_reachable_voter = |id: u64| {
-            self.fresh_status().members.iter().any(|m| m.id == id && m.voter && m.reachable)
+            self.core.status().members.iter().any(|m| m.id == id && m.voter && m.reachable)
         };
         let most_up_to_date = || {
             let candidates = observed.voters.iter().copied();
             candidates
-                .filter(|id| *id != me && Some(*id) != except && is_reachable_voter(*id))
+                .filter(|id| *id != me && is_reachable_voter(*id))
                 .max_by_key(|id| observed.matched.get(id).copied())
         };
         // ID 0 belongs to no member: the error means that there is no candidate.
@@ -61,10 +57,10 @@ impl Inner {
         while Instant::now() < deadline {
             // Repeated, because the request or the votes can be lost.
             self.core.transfer_leader(successor).await?;
-            let moved = self.core.wait_for(step_timeout, |o| {
-                o.failure.is_some() || o.current_leader.is_some_and(|leader| leader != me)
+            let leader_change = self.core.wait_for(step_timeout, |now| {
+                now.failure.is_some() || now.current_leader.is_some_and(|leader| leader != me)
             });
-            if moved.await {
+            if leader_change.await {
                 return Ok(());
             }
         }
@@ -85,18 +81,20 @@ impl Inner {
         self.core.serve_transfer(request).await
     }
 
-    /// Connects to the other voters, until a quorum responds. Followers have no connections to each
-    /// other, and a request for a vote could time out while its connection is being opened.
+    /// Connects to the other voters, until a quorum responds on both lanes: the connections for
+    /// votes and for entries. Followers have no connections to each other, and a request for a vote
+    /// could time out while its connection is being opened.
     async fn connect_to_quorum(self: &Arc<Self>) {
         let me = self.shared.member_id();
-        let members = self.fresh_status().members.into_iter();
+        let members = self.core.status().members.into_iter();
         let others: Vec<_> = members.filter(|member| member.voter && member.id != me).collect();
+        // This member belongs to the quorum, so half of the others suffice.
         let mut missing_for_quorum = others.len().div_ceil(2);
-        let limit = self.shared.timeouts.lease();
+        let time_limit = self.shared.timeouts.lease();
         let connect = |addr: String, lane| {
             let peers = self.peers.clone();
             async move {
-                let health = peers.call(&addr, lane, limit, |client| async move {
+                let health = peers.call(&addr, lane, time_limit, |client| async move {
                     client.health(pb::HealthRequest {}).await
                 });
                 health.await.is_ok()
@@ -115,7 +113,8 @@ impl Inner {
         while missing_for_quorum > 0
             && let Some(connected) = connecting.next().await
         {
-            missing_for_quorum -= usize::from(matches!(connected, Ok((true, true))));
+            let has_both_lanes = matches!(connected, Ok((true, true)));
+            missing_for_quorum -= usize::from(has_both_lanes);
         }
     }
 }

@@ -15,7 +15,7 @@ pub(crate) const NONCE_BYTES: usize = 24;
 /// Length of the authentication tag after each record.
 const TAG_BYTES: usize = 16;
 
-/// The data encryption key (DEK) for log and snapshots. Wiped when dropped and never printed.
+/// The key that encrypts log and snapshots. Wiped when dropped and never printed.
 #[derive(Clone)]
 pub struct DataKey(Zeroizing<[u8; 32]>);
 
@@ -80,19 +80,20 @@ impl Sealer {
         let (nonce, rest) = sealed.split_first_chunk().ok_or(DecryptError)?;
         let (ciphertext, tag) = rest.split_last_chunk().ok_or(DecryptError)?;
         let mut content = ciphertext.to_vec();
-        std::iter::once(&self.primary)
-            .chain(&self.older)
-            .any(|cipher| cipher.decrypt(nonce, name, &mut content, tag).is_ok())
-            .then_some(content)
-            .ok_or(DecryptError)
+        for cipher in std::iter::once(&self.primary).chain(&self.older) {
+            if cipher.decrypt(nonce, name, &mut content, tag).is_ok() {
+                return Ok(content);
+            }
+        }
+        Err(DecryptError)
     }
 }
 
-/// The current sealer, shared by log and snapshots and replaced by a rotation.
+/// Holds the sealer with the current keys. Log and snapshots share it; a key rotation replaces it.
 #[derive(Clone)]
-pub(crate) struct ActiveSealer(Arc<ArcSwap<Sealer>>);
+pub(crate) struct Keyring(Arc<ArcSwap<Sealer>>);
 
-impl ActiveSealer {
+impl Keyring {
     pub(crate) fn new(sealer: Sealer) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(sealer)))
     }
@@ -118,17 +119,17 @@ mod tests {
     fn record_is_authenticated_with_its_key_and_name() {
         let sealer = Sealer::new(&key(1), &[]);
         let sealed = sealer.seal(b"l/1", b"secret").unwrap();
-        assert!(!sealed.windows(6).any(|w| w == b"secret"), "the record is not encrypted");
+        assert!(!sealed.windows(6).any(|w| w == b"secret"), "the record is encrypted");
 
         assert_eq!(sealer.open(b"l/1", &sealed).unwrap(), b"secret");
-        assert!(sealer.open(b"l/2", &sealed).is_err(), "a moved record opened");
-        assert!(Sealer::new(&key(2), &[]).open(b"l/1", &sealed).is_err(), "a wrong key opened");
+        assert!(sealer.open(b"l/2", &sealed).is_err(), "the name must match");
+        assert!(Sealer::new(&key(2), &[]).open(b"l/1", &sealed).is_err(), "the key must match");
         for at in 0..sealed.len() {
             let mut flipped = sealed.clone();
             flipped[at] ^= 1;
-            assert!(sealer.open(b"l/1", &flipped).is_err(), "byte {at} flipped unnoticed");
+            assert!(sealer.open(b"l/1", &flipped).is_err(), "byte {at} must be intact");
         }
-        assert!(sealer.open(b"l/1", &sealed[..10]).is_err());
+        assert!(sealer.open(b"l/1", &sealed[..10]).is_err(), "the record must be complete");
     }
 
     #[test]

@@ -15,6 +15,7 @@ use super::{Backend, Durability, Op, ScanVisitor};
 /// Duration of a write and its sync. A member that is stopped meanwhile loses the write.
 pub(crate) const WRITE_TIME: Duration = Duration::from_millis(1);
 
+/// Larger than any proposal, so that entries are never split.
 const VALUE_BYTES_MAX: usize = 8 << 20;
 
 /// Log and snapshot of a member in memory. Clones share them, so they survive the member.
@@ -37,7 +38,7 @@ impl MemoryDisk {
         self.0.lock().generation += 1;
     }
 
-    /// Simulates a power failure: reverts all writes since the last sync.
+    /// Simulates a power failure: detaches the member, and reverts all writes since the last sync.
     pub fn lose_unsynced(&self) {
         let mut content = self.0.lock();
         content.generation += 1;
@@ -49,7 +50,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Opens the disk for a member. Earlier members can no longer use it.
+    /// Opens the disk for a member. The previous `AttachedDisk` stops working.
     pub(crate) fn attach(&self) -> AttachedDisk {
         self.detach();
         let generation = self.0.lock().generation;
@@ -167,10 +168,10 @@ mod tests {
         assert_eq!(records_with_prefix_a(&mut first_process), ["a1z", "a3y"]);
 
         let mut second_process = disk.attach();
-        assert_eq!(records_with_prefix_a(&mut second_process), ["a1z", "a3y"], "the process ended");
-        first_process.commit(vec![], Durability::Now).unwrap_err();
+        assert_eq!(records_with_prefix_a(&mut second_process), ["a1z", "a3y"], "nothing is lost");
+        first_process.commit(vec![], Durability::Now).expect_err("it is detached");
         disk.lose_unsynced();
         assert_eq!(records_with_prefix_a(&mut disk.attach()), ["a1x", "a2x"]);
-        second_process.commit(vec![], Durability::Now).unwrap_err();
+        second_process.commit(vec![], Durability::Now).expect_err("it is detached");
     }
 }

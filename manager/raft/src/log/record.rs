@@ -11,10 +11,11 @@ use super::encryption::Sealer;
 /// Member ID, which also proves at startup that the key is right.
 pub(crate) const IDENTITY: &[u8] = b"m/id";
 pub(crate) const VOTE: &[u8] = b"m/vote";
-/// The last entry that was purged.
+/// ID of the last entry that was deleted because a snapshot contains it.
 pub(crate) const PURGED: &[u8] = b"m/purged";
-/// The last committed entry.
+/// ID of the last committed entry.
 pub(crate) const COMMITTED: &[u8] = b"m/committed";
+/// Prefix of the names of all entries.
 pub(crate) const ENTRIES: &[u8] = b"l/";
 
 /// Length of the name of an entry: prefix (2), index (8) and part (2).
@@ -82,8 +83,8 @@ struct PartialEntry {
 }
 
 impl Assembler {
-    /// Adds part `part` of `index`. Returns the entry after its last part, with the number of
-    /// parts.
+    /// Adds a decrypted part of entry `index`. After the last part, returns the entry and the
+    /// number of its parts. An error is the reason why the records are invalid.
     pub(crate) fn add(
         &mut self,
         index: u64,
@@ -111,7 +112,7 @@ impl Assembler {
         Ok(None)
     }
 
-    /// The incomplete entry, if any.
+    /// Index of the incomplete entry, if any.
     pub(crate) fn unfinished(&self) -> Option<u64> {
         self.current.as_ref().map(|entry| entry.index)
     }
@@ -127,6 +128,7 @@ mod tests {
         let sealer = Sealer::new(&DataKey::new([1; 32]), &[]);
         let value_bytes_max = 8;
         for size in [0_usize, 1, 7, 8, 9, 16, 1000] {
+            // The period is a prime number, so that swapped parts would be noticed.
             let entry: Vec<u8> = (0..size).map(|i| u8::try_from(i % 251).unwrap()).collect();
             let mut ops = Vec::new();
             let parts = put_entry(&sealer, 5, &entry, value_bytes_max, &mut ops).unwrap();
@@ -137,7 +139,7 @@ mod tests {
             for op in &ops {
                 let Op::Put(name, sealed) = op else { panic!("only puts") };
                 let (index, part) = parse_entry_name(name).unwrap();
-                assert!(assembled.is_none(), "returned an entry without its last part");
+                assert!(assembled.is_none(), "only the last part completes the entry");
                 assembled = assembler.add(index, part, sealer.open(name, sealed).unwrap()).unwrap();
             }
             assert_eq!(assembled.unwrap(), (entry, parts));

@@ -22,10 +22,11 @@ pub(crate) struct Recovered {
     pub(crate) member_id: u64,
     pub(crate) vote: Option<pb::Vote>,
     pub(crate) committed: Option<pb::LogId>,
+    /// The last entry that a snapshot has replaced. Such entries are deleted gradually.
     pub(crate) purged: Option<pb::LogId>,
     /// All entries after `purged`, without gaps.
     pub(crate) entries: Vec<pb::Entry>,
-    /// All entries on disk with the number of their parts, including those before `purged`.
+    /// For the index of each entry on disk, also up to `purged`: the number of records it occupies.
     pub(crate) on_disk: BTreeMap<u64, u16>,
 }
 
@@ -41,11 +42,11 @@ pub(crate) fn recover(
     member_id: u64,
 ) -> Result<Recovered, Error> {
     let mut metadata = BTreeMap::new();
-    let mut read = |name: &[u8], sealed: &[u8]| {
+    let mut collect = |name: &[u8], sealed: &[u8]| {
         metadata.insert(name.to_vec(), sealed.to_vec());
         Ok(())
     };
-    backend.scan(b"m/", &mut read).map_err(failed_to("read log in", dir))?;
+    backend.scan(b"m/", &mut collect).map_err(failed_to("read log in", dir))?;
     let reader = Reader { sealer, dir, metadata };
 
     let (entries, on_disk) = reader.entries(backend)?;
@@ -91,6 +92,7 @@ impl Reader<'_> {
         Error::Corrupt { dir: self.dir.to_owned(), record, reason: reason.into() }
     }
 
+    /// Decrypts and decodes the metadata record `name`, if it exists.
     fn value<M: Message + Default>(&self, name: &[u8]) -> Result<Option<M>, Error> {
         let Some(sealed) = self.metadata.get(name) else {
             return Ok(None);
@@ -184,8 +186,10 @@ impl Reader<'_> {
     ) -> Result<Vec<pb::Entry>, Error> {
         let first = purged.map_or(0, |p| p.index + 1);
         let live = entries.split_off(&first);
-        if let Some((missing, _)) = (first..).zip(live.keys()).find(|(e, found)| e != *found) {
-            return Err(self.corrupt(&record::entry_name(missing, 0), "missing"));
+        for (expected, found) in (first..).zip(live.keys()) {
+            if expected != *found {
+                return Err(self.corrupt(&record::entry_name(expected, 0), "missing"));
+            }
         }
         Ok(live.into_values().collect())
     }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
-/// The reserve is the size of the file system divided by this, within [`RESERVE_BYTES`].
+/// The reserve is the size of the file system divided by this, limited to [`RESERVE_BYTES`].
 const RESERVE_DIVISOR: u64 = 32;
 const RESERVE_BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=32 << 20;
 /// Size of the spare file; opening the log writes some hundred kilobytes.
@@ -25,8 +25,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The space reserved for one file.
 pub(super) struct Reserve {
     bytes: u64,
-    spare: PathBuf,
+    spare_path: PathBuf,
     has_spare: bool,
+    /// Set while the last refill has failed.
     retry_at: Option<Instant>,
     /// The file system cannot allocate blocks in advance.
     is_unsupported: bool,
@@ -37,7 +38,7 @@ impl Reserve {
         let size = rustix::fs::statvfs(dir).map_or(0, |stat| stat.f_blocks * stat.f_frsize);
         Self {
             bytes: (size / RESERVE_DIVISOR).clamp(*RESERVE_BYTES.start(), *RESERVE_BYTES.end()),
-            spare: dir.join(SPARE_FILE),
+            spare_path: dir.join(SPARE_FILE),
             has_spare: false,
             retry_at: None,
             is_unsupported: false,
@@ -79,7 +80,7 @@ impl Reserve {
         if !self.has_spare {
             let mut options = File::options();
             let options = options.write(true).create(true).truncate(false).mode(0o600);
-            let file = options.open(&self.spare)?;
+            let file = options.open(&self.spare_path)?;
             fallocate(file, FallocateFlags::empty(), 0, SPARE_BYTES)?;
             self.has_spare = true;
         }

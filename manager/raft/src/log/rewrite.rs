@@ -22,6 +22,10 @@ use super::sled::SledLog;
 use super::{Backend, Durability, Op, ProgressHook, Reseal, ScanVisitor, sync_dir};
 use crate::Error;
 
+const CURRENT: &str = "log";
+const NEW: &str = "log.new";
+const OLD: &str = "log.old";
+
 /// Approximate size of a batch when copying.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// How long the files of a closed log may stay in use, and the polling interval.
@@ -45,7 +49,7 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    pub(super) fn push(&mut self, name: &[u8], value: Vec<u8>) -> io::Result<()> {
+    pub(super) fn push(&mut self, name: &[u8], value: Vec<u8>) {
         if self.batches.is_empty() || self.last_bytes + value.len() > BATCH_BYTES_MAX {
             self.batches.push(Vec::new());
             self.last_bytes = 0;
@@ -54,7 +58,6 @@ impl Batches {
         if let Some(batch) = self.batches.last_mut() {
             batch.push(Op::Put(name.to_vec(), value));
         }
-        Ok(())
     }
 }
 
@@ -63,18 +66,14 @@ impl LogFiles {
     pub(super) fn open(dir: &Path, lock: File) -> Result<Self, Error> {
         let mut this = Self { dir: dir.to_owned(), log: None, _lock: lock };
         this.clean_up_replacement().map_err(failed_to("open the log in", dir))?;
-        this.log = Some(SledLog::open(&this.path(""))?);
+        this.log = Some(SledLog::open(&this.dir.join(CURRENT))?);
         Ok(this)
     }
 
-    fn path(&self, suffix: &str) -> PathBuf {
-        self.dir.join(format!("log{suffix}"))
-    }
-
     fn clean_up_replacement(&self) -> io::Result<()> {
-        let current = self.path("");
-        let new = self.path(".new");
-        let old = self.path(".old");
+        let current = self.dir.join(CURRENT);
+        let new = self.dir.join(NEW);
+        let old = self.dir.join(OLD);
         if !current.exists() && new.exists() && old.exists() {
             // The old files are only renamed after the new ones are complete.
             tracing::info!("resuming interrupted Raft log rewrite");
@@ -94,12 +93,13 @@ impl LogFiles {
         self.log.as_mut().ok_or_else(|| io::Error::other("the log's files could not be replaced"))
     }
 
-    /// Writes and syncs the new files.
+    /// Copies all records to `log.new`, re-encrypted by `seal`, and syncs it.
     fn write_new_log(&mut self, seal: &mut Reseal<'_>, progress: &ProgressHook) -> io::Result<()> {
-        let new = self.path(".new");
+        let new = self.dir.join(NEW);
         remove_if_exists(&new)?;
         let mut copies = Batches::default();
-        self.log()?.scan(b"", &mut |name, value| copies.push(name, seal(name, value)?))?;
+        let log = self.log()?;
+        log.scan(b"", &mut |name, old| seal(name, old).map(|copy| copies.push(name, copy)))?;
         let mut target = SledLog::open(&new).map_err(io::Error::other)?;
         progress("new log created");
         for ops in copies.batches {
@@ -132,9 +132,9 @@ impl Backend for LogFiles {
     }
 
     fn rewrite(&mut self, seal: &mut Reseal<'_>, progress: &ProgressHook) -> io::Result<()> {
-        let current = self.path("");
-        let new = self.path(".new");
-        let old = self.path(".old");
+        let current = self.dir.join(CURRENT);
+        let new = self.dir.join(NEW);
+        let old = self.dir.join(OLD);
         self.write_new_log(seal, progress)?;
         // The log is closed before the rename, because sled may access its files by name.
         self.log = None;
@@ -155,7 +155,7 @@ impl Backend for LogFiles {
     }
 }
 
-/// Waits until the threads of a closed database have released its files.
+/// Waits until the threads of a closed sled database have released the lock on its file `db`.
 fn wait_closed(path: &Path) {
     let started = Instant::now();
     while File::open(path.join("db")).is_ok_and(|file| file.try_lock().is_err())

@@ -1,4 +1,5 @@
-//! Log storage with sled 0.34.7, with workarounds for its defects.
+//! Log storage with sled 0.34.7, with workarounds for its defects. sled keeps a tree of values in
+//! one file, which it divides into *segments* of equal size.
 //!
 //! - `flush()` only requests writeback of a range (`sync_file_range`), which makes neither the
 //!   file's size nor the disk's cache durable: our own `fdatasync` follows.
@@ -36,6 +37,7 @@ pub(super) struct SledLog {
     file: File,
     /// Size of `file` at the last sync.
     size: u64,
+    /// Blocks allocated beyond the end of `file`, so that the log can grow on a full disk.
     reserve: Reserve,
 }
 
@@ -49,7 +51,8 @@ impl SledLog {
             .segment_size(SEGMENT_BYTES)
             .flush_every_ms(None);
         let opened = match open_when_unlocked(&config) {
-            // sled writes a new file when it opens, so on a full disk the spare file makes room.
+            // sled writes a new file when it opens. On a full disk, deleting the spare file, which
+            // `Reserve` keeps for this purpose, makes room.
             Err(sled::Error::Io(error)) if is_disk_full(&error) && release_spare(dir) => {
                 remove_unfinished_snapshots(dir).map_err(failed_to("clean", dir))?;
                 open_when_unlocked(&config)
@@ -190,6 +193,7 @@ mod tests {
     fn file_grows_by_segments_and_keeps_all_values() {
         let dir = tempfile::tempdir().unwrap();
         let value = |number: u8| vec![number; VALUE_BYTES_MAX];
+        // The log is opened again for each range.
         for numbers in [0..100, 100..101, 101..255] {
             let mut log = SledLog::open(dir.path()).unwrap();
             for number in numbers {

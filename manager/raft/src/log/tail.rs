@@ -3,8 +3,8 @@
 //! A storage library can drop damaged records at the end of its file without an error, as after a
 //! crash. The member would forget entries and votes that it has acknowledged. A separate file
 //! therefore contains the last index and the term of the last vote. It never promises more than the
-//! log contains: a later end is written after the log was synced, and an earlier end is synced
-//! before the log changes.
+//! log contains: when the log grows, the file is written after the log was synced; when the log
+//! shrinks, the file is synced first.
 
 use std::fs::File;
 use std::io;
@@ -17,13 +17,13 @@ use super::recover::Recovered;
 use crate::Error;
 
 const FILE: &str = "tail";
-/// "swarmlog" in ASCII. Part of the checksum, so that a record of zeros is not valid.
+/// "swarmlog" in ASCII. Part of the checksum, so that a file of zeros is not valid.
 const CHECKSUM_SEED: u64 = 0x7377_6172_6d6c_6f67;
 
 /// The end of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct End {
-    /// Index of the last entry, or of the last one that was purged.
+    /// Index of the last entry, even if a snapshot has replaced it.
     pub(crate) index: u64,
     /// Term of the last vote.
     pub(crate) term: u64,
@@ -42,6 +42,7 @@ impl End {
 /// The file with the end of the log.
 pub(crate) struct Tail {
     file: File,
+    /// The content of the file.
     written: End,
 }
 
@@ -77,15 +78,13 @@ impl Tail {
             return Ok(());
         }
         self.write(End { index: end.index, ..self.written })?;
-        // The kernel writes files back in any order, so the record must be on disk before the log
-        // changes.
+        // The kernel writes files back in any order, so this one is synced before the log changes.
         self.file.sync_data()
     }
 
     /// Must be called after a batch was synced.
     pub(crate) fn after_sync(&mut self, end: End) {
-        // An error is not fatal: with an old record, only a loss of the latest entries would not be
-        // detected.
+        // An error is not fatal: an outdated file only fails to detect a loss of the last entries.
         if end != self.written
             && let Err(error) = self.write(end)
         {
@@ -102,7 +101,7 @@ impl Tail {
     }
 }
 
-/// Reads the record: index, term and checksum, 8 bytes each. `None` if it is missing or torn.
+/// Reads the file: index, term and checksum, 8 bytes each. `None` if it is missing or torn.
 fn read(file: &File) -> Option<End> {
     let mut bytes = [0; 24];
     file.read_exact_at(&mut bytes, 0).ok()?;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use proto::raft as pb;
 
-use super::encryption::{ActiveSealer, DataKey, Sealer};
+use super::encryption::{DataKey, Keyring, Sealer};
 use super::recover::{Recovered, recover};
 use super::tail::Tail;
 use super::wal::{Command, Wal};
@@ -19,41 +19,49 @@ use crate::Error;
 use crate::snapshot::SnapshotFile;
 
 const MEMBER_ID: u64 = 77;
+/// Length of the start of an encrypted value by which it is recognized in the files.
+const PREFIX_BYTES: usize = 32;
 
 fn key(byte: u8) -> DataKey {
     DataKey::new([byte; 32])
 }
 
-fn keyring(byte: u8) -> ActiveSealer {
-    ActiveSealer::new(Sealer::new(&key(byte), &[]))
+/// Encrypts and decrypts with `key(byte)` only.
+fn keyring(byte: u8) -> Keyring {
+    Keyring::new(Sealer::new(&key(byte), &[]))
 }
 
+/// The index and the encoded entry, as `Command::Append` takes them.
 fn entry(index: u64, data: Vec<u8>) -> (u64, Vec<u8>) {
     let log_id = Some(pb::LogId { term: 1, leader: 1, index });
     let payload = Some(pb::entry::Payload::Data(data));
     (index, pb::Entry { log_id, payload }.encode_to_vec())
 }
 
-fn log_id(index: u64) -> Vec<u8> {
+fn encoded_log_id(index: u64) -> Vec<u8> {
     pb::LogId { term: 1, leader: 1, index }.encode_to_vec()
 }
 
-fn read(dir: &Path, keyring: &ActiveSealer) -> Result<Recovered, Error> {
+fn recover_log(dir: &Path, keyring: &Keyring) -> Result<Recovered, Error> {
     let mut backend = open(dir)?;
     recover(&mut *backend, &keyring.sealer(), dir, MEMBER_ID)
 }
 
-fn start(dir: &Path, keyring: &ActiveSealer) -> Wal {
+fn start_wal(dir: &Path, keyring: &Keyring) -> Wal {
     let mut backend = open(dir).unwrap();
     let recovered = recover(&mut *backend, &keyring.sealer(), dir, MEMBER_ID).unwrap();
     let tail = Tail::open(dir, &recovered).unwrap();
     Wal::spawn(backend, keyring.clone(), &recovered, tail).unwrap()
 }
 
-fn spawn(backend: impl Backend + 'static, recovered: &Recovered) -> Wal {
+fn start_wal_on(backend: impl Backend + 'static, recovered: &Recovered) -> Wal {
     let dir = tempfile::tempdir().unwrap();
     let tail = Tail::open(dir.path(), recovered).unwrap();
     Wal::spawn(Box::new(backend), keyring(1), recovered, tail).unwrap()
+}
+
+async fn append(wal: &Wal, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
+    wal.run(|done| Command::Append(entries, done)).await
 }
 
 fn indexes(recovered: &Recovered) -> Vec<u64> {
@@ -70,14 +78,15 @@ fn in_directory<F: Future<Output = ()>>(test: impl FnOnce(std::path::PathBuf) ->
 #[test]
 fn log_of_a_newer_version_is_not_damaged() {
     in_directory(|dir| async move {
-        drop(read(&dir, &keyring(1)).unwrap());
+        // Creates the log, and then raises the format in its identity record.
+        drop(recover_log(&dir, &keyring(1)).unwrap());
         let mut backend = open(&dir).unwrap();
         let identity = pb::LogIdentity { member_id: MEMBER_ID, format: 2 };
         let sealed = keyring(1).sealer().seal(record::IDENTITY, &identity.encode_to_vec());
         let put = Op::Put(record::IDENTITY.to_vec(), sealed.unwrap());
         backend.commit(vec![put], Durability::Now).unwrap();
         drop(backend);
-        match read(&dir, &keyring(1)) {
+        match recover_log(&dir, &keyring(1)) {
             Err(Error::Newer { found: 2, .. }) => {}
             other => panic!("{other:?}"),
         }
@@ -86,13 +95,14 @@ fn log_of_a_newer_version_is_not_damaged() {
 
 #[test]
 fn logs_and_snapshots_of_earlier_versions_open() {
+    // Each directory is a copy of the files that one release of the daemon has written.
     for (version, dir) in stored::copies(&["manager/state/raft", "manager/state/certificates"]) {
         let files = identity::NodeFiles::open(dir.path().join("certificates")).unwrap();
         let key = files.key_file().unwrap().expect("a key file");
         let key = key.raft_dek().unwrap().expect("the key of the log");
-        let keys = ActiveSealer::new(Sealer::new(&DataKey::new(*key.bytes()), &[]));
+        let keys = Keyring::new(Sealer::new(&DataKey::new(*key.bytes()), &[]));
         let dir = dir.path().join("raft");
-        let log = read(&dir, &keys).expect(&version);
+        let log = recover_log(&dir, &keys).expect(&version);
         assert!(log.vote.is_some() && !log.entries.is_empty(), "{version}");
         Tail::open(&dir, &log).expect(&version);
         let snapshots = SnapshotFile::open(&dir, keys).expect(&version);
@@ -107,17 +117,17 @@ fn logs_and_snapshots_of_earlier_versions_open() {
 fn reopened_log_contains_all_entries() {
     in_directory(|dir| async move {
         let keys = keyring(1);
-        let wal = start(&dir, &keys);
+        let wal = start_wal(&dir, &keys);
         let vote = pb::Vote { term: 3, candidate: 9, committed: true };
-        wal.run(|d| Command::Vote(vote.encode_to_vec(), d)).await.unwrap();
-        // Sizes around every limit of a record, and the largest proposal.
+        wal.run(|done| Command::Vote(vote.encode_to_vec(), done)).await.unwrap();
+        // Sizes around the limit of a record (4,096), and the largest proposal (1.5 MiB).
         let sizes = [0, 1, 4_000, 4_096, 4_097, 70_000, 3 << 19];
         let entries: Vec<_> = (0..).zip(sizes).map(|(i, size)| entry(i, vec![7; size])).collect();
-        wal.run(|d| Command::Append(entries, d)).await.unwrap();
-        wal.send(Command::Committed(log_id(5))).await.unwrap();
+        append(&wal, entries).await.unwrap();
+        wal.send(Command::Committed(encoded_log_id(5))).await.unwrap();
         wal.run(Command::Close).await.unwrap();
 
-        let found = read(&dir, &keys).unwrap();
+        let found = recover_log(&dir, &keys).unwrap();
         assert_eq!(found.member_id, MEMBER_ID);
         assert_eq!(found.vote, Some(vote));
         assert_eq!(found.committed.unwrap().index, 5);
@@ -134,27 +144,28 @@ fn reopened_log_contains_all_entries() {
 fn truncation_and_purge_are_durable() {
     in_directory(|dir| async move {
         let keys = keyring(1);
-        let wal = start(&dir, &keys);
+        let wal = start_wal(&dir, &keys);
+        // These entries are split into several records, all of which the truncation must remove.
         let large = |i| entry(i, vec![1; 9_000]);
         let entries = (0..3_000).map(|i| entry(i, vec![0; 10])).chain([large(3_000), large(3_001)]);
-        wal.run(|d| Command::Append(entries.collect(), d)).await.unwrap();
-        wal.run(|d| Command::Truncate(3_000, d)).await.unwrap();
-        wal.run(|d| Command::Append(vec![entry(3_000, vec![2; 5])], d)).await.unwrap();
-        wal.send(Command::Purge(2_990, log_id(2_990))).await.unwrap();
+        append(&wal, entries.collect()).await.unwrap();
+        wal.run(|done| Command::Truncate(3_000, done)).await.unwrap();
+        append(&wal, vec![entry(3_000, vec![2; 5])]).await.unwrap();
+        wal.send(Command::Purge(2_990, encoded_log_id(2_990))).await.unwrap();
         // A purge deletes entries in slices, so most of them still exist at this append.
-        wal.run(|d| Command::Append(vec![entry(3_001, vec![3])], d)).await.unwrap();
+        append(&wal, vec![entry(3_001, vec![3])]).await.unwrap();
         wal.run(Command::Close).await.unwrap();
 
-        let found = read(&dir, &keys).unwrap();
+        let found = recover_log(&dir, &keys).unwrap();
         assert_eq!(found.purged.unwrap().index, 2_990);
         assert_eq!(indexes(&found), (2_991..=3_001).collect::<Vec<_>>());
         // After a restart, the purge continues with the entries that it has not deleted yet.
-        let wal = start(&dir, &keys);
+        let wal = start_wal(&dir, &keys);
         for i in 3_002..3_020 {
-            wal.run(|d| Command::Append(vec![entry(i, vec![])], d)).await.unwrap();
+            append(&wal, vec![entry(i, vec![])]).await.unwrap();
         }
         wal.run(Command::Close).await.unwrap();
-        let found = read(&dir, &keys).unwrap();
+        let found = recover_log(&dir, &keys).unwrap();
         assert_eq!(found.on_disk.first_key_value().unwrap().0, &2_991);
     });
 }
@@ -163,23 +174,12 @@ fn truncation_and_purge_are_durable() {
 fn snapshot_beyond_the_log_leaves_no_gap() {
     in_directory(|dir| async move {
         let keys = keyring(1);
-        let wal = start(&dir, &keys);
-        wal.run(|d| Command::Append((0..10).map(|i| entry(i, vec![])).collect(), d)).await.unwrap();
-        wal.send(Command::Purge(500, log_id(500))).await.unwrap();
-        wal.run(|d| Command::Append(vec![entry(501, vec![])], d)).await.unwrap();
+        let wal = start_wal(&dir, &keys);
+        append(&wal, (0..10).map(|i| entry(i, vec![])).collect()).await.unwrap();
+        wal.send(Command::Purge(500, encoded_log_id(500))).await.unwrap();
+        append(&wal, vec![entry(501, vec![])]).await.unwrap();
         wal.run(Command::Close).await.unwrap();
-        assert_eq!(indexes(&read(&dir, &keys).unwrap()), [501]);
-    });
-}
-
-#[test]
-fn wrong_key_is_reported() {
-    in_directory(|dir| async move {
-        let wal = start(&dir, &keyring(1));
-        wal.run(|d| Command::Append(vec![entry(0, vec![1])], d)).await.unwrap();
-        wal.run(Command::Close).await.unwrap();
-        let error = read(&dir, &keyring(2)).unwrap_err();
-        assert!(matches!(error, Error::WrongKey { .. }), "{error}");
+        assert_eq!(indexes(&recover_log(&dir, &keys).unwrap()), [501]);
     });
 }
 
@@ -187,39 +187,37 @@ fn wrong_key_is_reported() {
 fn reencryption_leaves_no_records_under_old_key() {
     in_directory(|dir| async move {
         let keys = keyring(1);
-        let wal = start(&dir, &keys);
+        let wal = start_wal(&dir, &keys);
         let vote = pb::Vote { term: 3, candidate: 9, committed: true }.encode_to_vec();
-        wal.run(|d| Command::Vote(vote, d)).await.unwrap();
-        wal.run(|d| Command::Append((0..50).map(|i| entry(i, vec![5; 5_000])).collect(), d))
-            .await
-            .unwrap();
+        wal.run(|done| Command::Vote(vote, done)).await.unwrap();
+        append(&wal, (0..50).map(|i| entry(i, vec![5; 5_000])).collect()).await.unwrap();
         wal.run(Command::Close).await.unwrap();
         let sealed_before = sealed_prefixes(&dir);
         assert!(sealed_before.len() > 50);
         let bytes = all_bytes(&dir);
-        let is_there = |prefix: &Vec<u8>| bytes.windows(32).any(|window| window == prefix);
+        let is_there = |prefix: &Vec<u8>| bytes.windows(PREFIX_BYTES).any(|part| part == prefix);
         assert!(
             sealed_before.iter().take(3).all(is_there),
             "the search finds records of the old key"
         );
 
-        let wal = start(&dir, &keys);
+        let wal = start_wal(&dir, &keys);
         keys.replace(Sealer::new(&key(2), &[key(1)]));
         wal.run(|done| Command::Reseal(Arc::new(|_| ()), done)).await.unwrap();
-        wal.run(|d| Command::Append(vec![entry(50, vec![])], d)).await.unwrap();
+        append(&wal, vec![entry(50, vec![])]).await.unwrap();
         wal.run(Command::Close).await.unwrap();
 
-        let found = read(&dir, &keyring(2)).unwrap();
+        let found = recover_log(&dir, &keyring(2)).unwrap();
         assert_eq!(found.entries.len(), 51);
         assert!(found.vote.is_some());
-        let error = read(&dir, &keyring(1)).unwrap_err();
+        let error = recover_log(&dir, &keyring(1)).unwrap_err();
         assert!(matches!(error, Error::WrongKey { .. }), "{error}");
         // Append-only storage may keep overwritten values, but none of them may decrypt with the
         // old key.
         let left: std::collections::HashSet<Vec<u8>> =
-            all_bytes(&dir).windows(32).map(<[u8]>::to_vec).collect();
+            all_bytes(&dir).windows(PREFIX_BYTES).map(<[u8]>::to_vec).collect();
         let kept = sealed_before.iter().filter(|sealed| left.contains(*sealed)).count();
-        assert_eq!(kept, 0, "records under the old key are left in the files");
+        assert_eq!(kept, 0, "no record under the old key is left in the files");
     });
 }
 
@@ -227,7 +225,7 @@ fn reencryption_leaves_no_records_under_old_key() {
 fn sealed_prefixes(dir: &Path) -> Vec<Vec<u8>> {
     let mut found = vec![];
     let mut collect_value = |_: &[u8], value: &[u8]| {
-        found.push(value[..32].to_vec());
+        found.push(value[..PREFIX_BYTES].to_vec());
         Ok(())
     };
     open(dir).unwrap().scan(b"", &mut collect_value).unwrap();
@@ -253,13 +251,13 @@ fn damage(dir: &Path, change: impl FnOnce(&mut dyn Backend)) -> String {
     let mut backend = open(dir).unwrap();
     change(&mut *backend);
     drop(backend);
-    match read(dir, &keyring(1)).unwrap_err() {
+    match recover_log(dir, &keyring(1)).unwrap_err() {
         Error::Corrupt { record, reason, .. } => format!("{record}: {reason}"),
         other => panic!("{other}"),
     }
 }
 
-fn get(backend: &dyn Backend, name: &[u8]) -> Vec<u8> {
+fn record_value(backend: &dyn Backend, name: &[u8]) -> Vec<u8> {
     let mut found = None;
     let mut collect_value = |_: &[u8], value: &[u8]| {
         found = Some(value.to_vec());
@@ -270,10 +268,10 @@ fn get(backend: &dyn Backend, name: &[u8]) -> Vec<u8> {
 }
 
 async fn write_twenty_entries(dir: &Path) {
-    let wal = start(dir, &keyring(1));
+    let wal = start_wal(dir, &keyring(1));
     let vote = pb::Vote { term: 3, candidate: 9, committed: true }.encode_to_vec();
-    wal.run(|d| Command::Vote(vote, d)).await.unwrap();
-    wal.run(|d| Command::Append((0..20).map(|i| entry(i, vec![1])).collect(), d)).await.unwrap();
+    wal.run(|done| Command::Vote(vote, done)).await.unwrap();
+    append(&wal, (0..20).map(|i| entry(i, vec![1])).collect()).await.unwrap();
     wal.run(Command::Close).await.unwrap();
 }
 
@@ -281,7 +279,7 @@ async fn write_twenty_entries(dir: &Path) {
 fn corruption_error_names_the_record() {
     let flip = |name: Vec<u8>| {
         move |backend: &mut dyn Backend| {
-            let mut value = get(backend, &name);
+            let mut value = record_value(backend, &name);
             *value.last_mut().unwrap() ^= 1;
             backend.commit(vec![Op::Put(name, value)], Durability::Now).unwrap();
         }
@@ -292,7 +290,7 @@ fn corruption_error_names_the_record() {
         }
     };
     let copy_entry_3_to_4 = |backend: &mut dyn Backend| {
-        let value = get(backend, &record::entry_name(3, 0));
+        let value = record_value(backend, &record::entry_name(3, 0));
         let op = Op::Put(record::entry_name(4, 0), value);
         backend.commit(vec![op], Durability::Now).unwrap();
     };
@@ -313,16 +311,15 @@ fn corruption_error_names_the_record() {
     }
 }
 
-#[test]
-fn sled_opens_after_crash_during_its_snapshot() {
+#[tokio::test]
+async fn sled_opens_after_crash_during_its_snapshot() {
     let dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    runtime.block_on(write_twenty_entries(dir.path()));
-    let left = dir.path().join("log/snap.0000000000001234.generating");
-    std::fs::write(&left, b"half a snapshot").unwrap();
-    let found = read(dir.path(), &keyring(1)).unwrap();
+    write_twenty_entries(dir.path()).await;
+    let leftover = dir.path().join("log/snap.0000000000001234.generating");
+    std::fs::write(&leftover, b"half a snapshot").unwrap();
+    let found = recover_log(dir.path(), &keyring(1)).unwrap();
     assert_eq!(found.entries.len(), 20);
-    assert!(!left.exists());
+    assert!(!leftover.exists());
 }
 
 #[test]
@@ -364,53 +361,45 @@ impl Backend for Faulty {
     }
 }
 
-#[test]
-fn write_error_fails_all_later_commands() {
+#[tokio::test]
+async fn write_error_fails_all_later_commands() {
     for panics in [false, true] {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        runtime.block_on(async {
-            let commits = Arc::default();
-            // `recover` uses the first commit for the member ID, and entry 0 the second.
-            let mut faulty = Faulty { commits_left: 2, panics, commits: Arc::clone(&commits) };
-            let recovered = recover(&mut faulty, &keyring(1).sealer(), Path::new("/"), 1).unwrap();
-            let wal = spawn(faulty, &recovered);
-            wal.run(|d| Command::Append(vec![entry(0, vec![])], d)).await.unwrap();
-            for i in 1..4 {
-                let error =
-                    wal.run(|d| Command::Append(vec![entry(i, vec![])], d)).await.unwrap_err();
-                let kind = if panics { io::ErrorKind::Other } else { io::ErrorKind::StorageFull };
-                assert_eq!(error.kind(), kind);
-            }
-            assert!(wal.run(Command::Close).await.is_err());
-            assert_eq!(*commits.lock(), 2);
-            let gone = wal.run(|d| Command::Vote(vec![], d)).await.unwrap_err();
-            assert_eq!(gone.kind(), io::ErrorKind::BrokenPipe);
-        });
+        let commits = Arc::default();
+        // `recover` uses the first commit for the member ID, and entry 0 the second.
+        let mut faulty = Faulty { commits_left: 2, panics, commits: Arc::clone(&commits) };
+        let recovered = recover(&mut faulty, &keyring(1).sealer(), Path::new("/"), 1).unwrap();
+        let wal = start_wal_on(faulty, &recovered);
+        append(&wal, vec![entry(0, vec![])]).await.unwrap();
+        for i in 1..4 {
+            let error = append(&wal, vec![entry(i, vec![])]).await.unwrap_err();
+            let kind = if panics { io::ErrorKind::Other } else { io::ErrorKind::StorageFull };
+            assert_eq!(error.kind(), kind);
+        }
+        assert!(wal.run(Command::Close).await.is_err());
+        assert_eq!(*commits.lock(), 2);
+        let gone = wal.run(|done| Command::Vote(vec![], done)).await.unwrap_err();
+        assert_eq!(gone.kind(), io::ErrorKind::BrokenPipe, "the writer has ended");
     }
 }
 
-#[test]
-fn queued_commands_share_a_sync() {
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    runtime.block_on(async {
-        let commits = Arc::default();
-        let faulty =
-            Slow(Faulty { commits_left: usize::MAX, panics: false, commits: Arc::clone(&commits) });
-        let recovered = Recovered {
-            member_id: 1,
-            vote: None,
-            committed: None,
-            purged: None,
-            entries: Vec::new(),
-            on_disk: Default::default(),
-        };
-        let wal = spawn(faulty, &recovered);
-        let appends =
-            (0..200).map(|i| wal.run(move |d| Command::Append(vec![entry(i, vec![])], d)));
-        let outcomes = futures::future::join_all(appends).await;
-        assert!(outcomes.iter().all(Result::is_ok));
-        assert!(*commits.lock() < 20, "{} syncs for 200 appends", commits.lock());
-    });
+#[tokio::test]
+async fn queued_commands_share_a_sync() {
+    let commits = Arc::default();
+    let slow =
+        Slow(Faulty { commits_left: usize::MAX, panics: false, commits: Arc::clone(&commits) });
+    let recovered = Recovered {
+        member_id: 1,
+        vote: None,
+        committed: None,
+        purged: None,
+        entries: Vec::new(),
+        on_disk: Default::default(),
+    };
+    let wal = start_wal_on(slow, &recovered);
+    let appends = (0..200).map(|i| append(&wal, vec![entry(i, vec![])]));
+    let outcomes = futures::future::join_all(appends).await;
+    assert!(outcomes.iter().all(Result::is_ok));
+    assert!(*commits.lock() < 20, "{} syncs for 200 appends", commits.lock());
 }
 
 /// Takes 5 ms for each commit, so that commands queue up meanwhile.

@@ -12,7 +12,7 @@ use proto::raft as pb;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TryRecvError;
 
-use super::encryption::ActiveSealer;
+use super::encryption::Keyring;
 use super::record;
 use super::recover::Recovered;
 use super::tail::{End, Tail};
@@ -22,10 +22,10 @@ use super::{Backend, Durability, Op, ProgressHook, memory};
 const COMMANDS_MAX: usize = 1024;
 /// Maximum size of a batch, which limits memory and the time until the next sync.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Entries purged per batch: more at once made sled block for 0.2 s.
+/// Entries that a purge deletes with each batch. With more, sled can block for 0.2 s.
 const PURGE_SLICE: usize = 500;
 
-/// A callback that receives the result of a command exactly once: an error if it is dropped.
+/// A callback that receives the result of a command exactly once. Dropping it reports an error.
 pub(crate) struct Done(Option<Box<dyn FnOnce(io::Result<()>) + Send>>);
 
 impl Done {
@@ -56,11 +56,11 @@ pub(crate) enum Command {
     Vote(Vec<u8>, Done),
     /// Removes all entries from this index on.
     Truncate(u64, Done),
-    /// Removes all entries up to this index, and stores its encoded log ID as [`record::PURGED`].
+    /// Gradually removes the entries up to this index, and stores its encoded log ID at once.
     Purge(u64, Vec<u8>),
     /// Stores the encoded log ID of the last committed entry with the next durable batch.
     Committed(Vec<u8>),
-    /// Encrypts everything with the current key, with a test hook.
+    /// Encrypts all records again with the current key. Tests observe the steps through the hook.
     Reseal(ProgressHook, Done),
     /// Writes remaining data, closes the files and ends the thread.
     Close(Done),
@@ -80,7 +80,7 @@ impl Wal {
     /// Starts the thread for a log with this content.
     pub(crate) fn spawn(
         backend: Box<dyn Backend>,
-        keyring: ActiveSealer,
+        keyring: Keyring,
         recovered: &Recovered,
         tail: Tail,
     ) -> io::Result<Self> {
@@ -94,7 +94,7 @@ impl Wal {
     /// threads. It also ends with [`Command::Close`] or the last handle.
     pub(crate) fn simulate(
         backend: Box<dyn Backend>,
-        keyring: ActiveSealer,
+        keyring: Keyring,
         recovered: &Recovered,
     ) -> Self {
         let (this, writer, rx) = Self::new(backend, keyring, recovered);
@@ -104,7 +104,7 @@ impl Wal {
 
     fn new(
         backend: Box<dyn Backend>,
-        keyring: ActiveSealer,
+        keyring: Keyring,
         recovered: &Recovered,
     ) -> (Self, Writer, mpsc::Receiver<Command>) {
         let (tx, rx) = mpsc::channel(COMMANDS_MAX);
@@ -129,8 +129,8 @@ impl Wal {
         self.failure.get().cloned()
     }
 
-    /// Queues [`Command::Committed`] with the next command: alone, it would wake the thread for
-    /// nothing.
+    /// Keeps the encoded log ID of the last committed entry, to be queued before the next command.
+    /// It is not written on its own, so queuing it now would wake the thread for nothing.
     pub(crate) fn set_committed(&self, encoded: Vec<u8>) {
         *self.committed.lock() = Some(encoded);
     }
@@ -164,26 +164,29 @@ struct Batch {
     bytes: usize,
     /// Number of appended entries.
     entries: usize,
+    /// Whether the batch must be synced.
     durable: bool,
-    waiting: Vec<Done>,
+    callers: Vec<Done>,
     /// A `Reseal` or `Close`, which ends the batch and runs after the batch is on disk.
     barrier: Option<Command>,
 }
 
+/// The state of the thread.
 struct Writer {
+    /// A description of `error`, for [`Wal::failure`].
     failure: Arc<OnceLock<String>>,
     backend: Box<dyn Backend>,
-    keyring: ActiveSealer,
-    /// All entries on disk with the number of their parts.
+    keyring: Keyring,
+    /// For the index of each entry on disk: the number of records (parts) into which it is split.
     on_disk: BTreeMap<u64, u16>,
-    /// Entries up to here are purged in slices.
+    /// Entries up to this index are deleted, [`PURGE_SLICE`] with each batch.
     purge_upto: Option<u64>,
     /// The encoded log ID of the last committed entry, if not written yet.
     committed: Option<Vec<u8>>,
     /// The first error. Nothing is written afterwards, because the content of the disk is unknown.
     error: Option<(io::ErrorKind, String)>,
     vote_term: u64,
-    /// Missing in simulations.
+    /// The file that records the end of the log, to detect lost entries. `None` in simulations.
     tail: Option<Tail>,
 }
 
@@ -198,10 +201,8 @@ impl Writer {
                     None => return,
                 },
             };
-            match self.write_waiting(first, &mut rx) {
-                Some(writer) => self = writer,
-                None => return,
-            }
+            let Some(writer) = self.write_waiting(first, &mut rx) else { return };
+            self = writer;
         }
     }
 
@@ -216,10 +217,8 @@ impl Writer {
                 },
             };
             tokio::time::sleep(memory::WRITE_TIME).await;
-            match self.write_waiting(first, &mut rx) {
-                Some(writer) => self = writer,
-                None => return,
-            }
+            let Some(writer) = self.write_waiting(first, &mut rx) else { return };
+            self = writer;
         }
     }
 
@@ -241,11 +240,8 @@ impl Writer {
         let mut batch = Batch::default();
         let collected = self.collect(first, rx, &mut batch);
         let outcome = collected.and_then(|()| self.write(&mut batch));
-        for done in batch.waiting {
-            done.call(match &outcome {
-                Ok(()) => Ok(()),
-                Err(error) => Err(clone_error(error)),
-            });
+        for done in batch.callers {
+            done.call(outcome.as_ref().copied().map_err(clone_error));
         }
         match batch.barrier {
             Some(Command::Reseal(progress, done)) => {
@@ -253,6 +249,7 @@ impl Writer {
                 done.call(outcome);
             }
             Some(Command::Close(done)) => {
+                // Closes the files first, because the caller may open them again at once.
                 drop(self);
                 done.call(outcome);
                 return None;
@@ -291,7 +288,7 @@ impl Writer {
         match command {
             Command::Append(entries, done) => {
                 batch.durable = true;
-                batch.waiting.push(done);
+                batch.callers.push(done);
                 let value_bytes_max = self.backend.value_bytes_max();
                 for (index, encoded) in entries {
                     batch.bytes += encoded.len();
@@ -303,14 +300,14 @@ impl Writer {
             }
             Command::Vote(encoded, done) => {
                 batch.durable = true;
-                batch.waiting.push(done);
+                batch.callers.push(done);
                 put(batch, record::VOTE, &encoded)?;
                 let vote = pb::Vote::decode(&*encoded).map_err(io::Error::other)?;
                 self.vote_term = vote.term;
             }
             Command::Truncate(from, done) => {
                 batch.durable = true;
-                batch.waiting.push(done);
+                batch.callers.push(done);
                 let removed = self.on_disk.split_off(&from);
                 batch.ops.extend(deletions(&removed));
             }
@@ -334,6 +331,7 @@ impl Writer {
         self.on_disk.first_key_value().is_some_and(|(first, _)| *first <= upto)
     }
 
+    /// Commits the batch unless an earlier one has failed, and remembers an error.
     fn write(&mut self, batch: &mut Batch) -> io::Result<()> {
         if let Some((kind, reason)) = &self.error {
             return Err(io::Error::new(*kind, reason.clone()));
@@ -377,8 +375,7 @@ impl Writer {
             tail.before_write(end)?;
         }
         let backend = AssertUnwindSafe(&mut self.backend);
-        // The library may panic instead of returning an error; the member then stops in the same
-        // way.
+        // sled may panic instead of returning an error. Both stop the member in the same way.
         std::panic::catch_unwind(move || {
             // Captures the whole wrapper instead of its field, which is not unwind safe.
             let backend = backend;

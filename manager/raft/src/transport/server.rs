@@ -15,6 +15,7 @@ use crate::{Admission, Error, Raft};
 /// gRPC service of a member, created by [`Raft::grpc_service`].
 pub struct GrpcService {
     raft: Raft,
+    /// Decides on requests to join. Without it, every member that requests it is added.
     admission: Option<Arc<dyn Admission>>,
 }
 
@@ -28,7 +29,7 @@ impl GrpcService {
         let members = status.borrow().members.clone();
         Response::new(pb::MembershipResponse {
             refusal: outcome.err().map(|e| e.to_refusal()),
-            members: members.iter().map(|m| super::member(m.id, &m.addr)).collect(),
+            members: members.iter().map(|m| super::member_to_pb(m.id, &m.addr)).collect(),
         })
     }
 }
@@ -118,7 +119,7 @@ impl raft_server::Raft for GrpcService {
         if member.id == 0 || member.addr.is_empty() {
             return Err(Status::invalid_argument("a member requires an ID and an address"));
         }
-        // A forwarded request comes from another member, so it needs no admission.
+        // A forwarded request comes from a follower of this group, so it needs no admission.
         let added = match &self.admission {
             Some(admission) if !request.forwarded => {
                 admission.admit(&extensions, member.id, &member.addr).await
@@ -150,7 +151,7 @@ impl raft_server::Raft for GrpcService {
         request: Request<pb::NotifyRemovedRequest>,
     ) -> GrpcResult<pb::NotifyRemovedResponse> {
         if request.into_inner().id == self.raft.member_id() {
-            self.raft.inner.shared.evict();
+            self.raft.inner.shared.record_own_removal();
         }
         Ok(Response::new(pb::NotifyRemovedResponse {}))
     }

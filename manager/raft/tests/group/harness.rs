@@ -25,8 +25,8 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 /// Time limit for every operation.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Keeps all applied commands in order, and responds to the third one, `x`, with `3. x`. It rejects
-/// forwarded commands that start with `unknown`, as if they came from a newer version.
+/// Keeps all applied commands in order, and responds with the number and the start of each, such as
+/// `3. x`. It rejects forwarded commands that start with `unknown`, as if from a newer daemon.
 #[derive(Default)]
 pub(crate) struct Journal {
     commands: Mutex<Vec<Vec<u8>>>,
@@ -93,6 +93,7 @@ impl StateMachine for Journal {
 pub(crate) struct Net {
     /// A token per address that is canceled while the address is partitioned.
     cuts: Arc<Mutex<BTreeMap<SocketAddr, CancellationToken>>>,
+    /// The members that deny all calls.
     denying: Arc<Mutex<BTreeSet<SocketAddr>>>,
     dials: Arc<AtomicUsize>,
     latency_ms: Arc<AtomicU64>,
@@ -105,12 +106,12 @@ impl Net {
     }
 
     /// From now on, new connections take this long.
-    pub(crate) fn delay(&self, latency: Duration) {
+    pub(crate) fn delay_connects(&self, latency: Duration) {
         let latency = u64::try_from(latency.as_millis()).unwrap();
         self.latency_ms.store(latency, Ordering::Relaxed);
     }
 
-    fn token(&self, addr: SocketAddr) -> CancellationToken {
+    fn cut_token(&self, addr: SocketAddr) -> CancellationToken {
         self.cuts.lock().entry(addr).or_default().clone()
     }
 
@@ -120,7 +121,7 @@ impl Net {
     }
 
     fn partition(&self, addr: SocketAddr) {
-        self.token(addr).cancel();
+        self.cut_token(addr).cancel();
     }
 
     pub(crate) fn heal(&self, addr: SocketAddr) {
@@ -130,7 +131,7 @@ impl Net {
 
 struct NetDialer {
     net: Net,
-    own: SocketAddr,
+    own_addr: SocketAddr,
 }
 
 #[boxed::future]
@@ -138,19 +139,19 @@ impl Dialer for NetDialer {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
         let to: SocketAddr = addr.parse()?;
         let net = self.net.clone();
-        let own = self.own;
+        let own_addr = self.own_addr;
         net.dials.fetch_add(1, Ordering::Relaxed);
         let latency = Duration::from_millis(net.latency_ms.load(Ordering::Relaxed));
         tokio::time::sleep(latency).await;
         let connect = tower::service_fn(move |_| {
             let net = net.clone();
             async move {
-                if net.token(own).is_cancelled() || net.token(to).is_cancelled() {
+                if net.cut_token(own_addr).is_cancelled() || net.cut_token(to).is_cancelled() {
                     return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
                 }
                 let stream = TcpStream::connect(to).await?;
                 stream.set_nodelay(true)?;
-                Ok(TokioIo::new(Link::new(stream, &net, [own, to])))
+                Ok(TokioIo::new(Link::new(stream, &net, [own_addr, to])))
             }
         });
         let endpoint = Endpoint::from_shared(format!("http://{addr}"))?;
@@ -166,9 +167,10 @@ struct Link {
 
 impl Link {
     fn new(stream: TcpStream, net: &Net, ends: [SocketAddr; 2]) -> Self {
-        Self { stream, cut: ends.map(|end| Box::pin(net.token(end).cancelled_owned())) }
+        Self { stream, cut: ends.map(|end| Box::pin(net.cut_token(end).cancelled_owned())) }
     }
 
+    /// Fails if the link was cut. Otherwise a later cut wakes the task.
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.cut.iter_mut().any(|cut| cut.as_mut().poll(cx).is_ready()) {
             return Err(io::Error::from(io::ErrorKind::ConnectionReset));
@@ -233,12 +235,13 @@ impl Node {
     async fn start_at(options: Options, net: Net, listener: TcpListener) -> Self {
         let addr = listener.local_addr().unwrap();
         let journal = Arc::new(Journal::default());
-        let dialer = Arc::new(NetDialer { net: net.clone(), own: addr });
+        let dialer = Arc::new(NetDialer { net: net.clone(), own_addr: addr });
         let raft = Raft::start(options.clone(), journal.clone(), dialer).await.unwrap();
         let mut server = JoinSet::new();
         let service = raft.grpc_service(None);
         let accept = {
             let net = net.clone();
+            // The caller's address is unknown here. Its own end of the link notices its partition.
             incoming_links(listener, move |stream| Link::new(stream, &net, [addr; 2]))
         };
         let denying = Arc::clone(&net.denying);
@@ -268,15 +271,16 @@ impl Node {
         self.raft.status().borrow().clone()
     }
 
-    pub(crate) async fn wait(&self, what: &str, wanted: impl FnMut(&Status) -> bool) -> Status {
+    /// Waits for a status that satisfies `condition`. `what` describes it if the wait fails.
+    pub(crate) async fn wait(&self, what: &str, condition: impl FnMut(&Status) -> bool) -> Status {
         let mut status = self.raft.status();
-        match tokio::time::timeout(TIMEOUT, status.wait_for(wanted)).await {
+        match tokio::time::timeout(TIMEOUT, status.wait_for(condition)).await {
             Ok(Ok(status)) => status.clone(),
             _ => panic!("{what}: {:?}", self.status()),
         }
     }
 
-    pub(crate) async fn wait_len(&self, len: usize) {
+    pub(crate) async fn wait_applied(&self, len: usize) {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         while self.journal.len() < len {
             assert!(
@@ -302,7 +306,7 @@ impl Node {
         self.net.heal(self.addr);
     }
 
-    /// Kills the member and releases its directory. Returns the argument for [`Self::restart`].
+    /// Partitions and stops the member. Returns the argument for [`Self::restart`].
     pub(crate) async fn kill(mut self) -> (Options, SocketAddr, Net) {
         self.partition();
         self.server.shutdown().await;
@@ -343,13 +347,13 @@ pub(crate) struct Group {
 impl Group {
     /// Creates a group with `count` voters, of which the first was bootstrapped.
     pub(crate) async fn new(count: u64) -> Self {
-        Self::with(count, |_| {}).await
+        Self::with_options(count, |_| {}).await
     }
 
-    pub(crate) async fn with(count: u64, configure: fn(&mut Options)) -> Self {
+    pub(crate) async fn with_options(count: u64, configure: fn(&mut Options)) -> Self {
         let mut group = Self::empty(configure);
         for _ in 0..count {
-            group.grow().await;
+            group.add_voter().await;
         }
         group
     }
@@ -361,6 +365,7 @@ impl Group {
             .parse()
             .expect("RUST_LOG lists targets and levels");
         let output = tracing_subscriber::fmt::layer().with_test_writer();
+        // This fails if another test has already installed the subscriber.
         drop(tracing_subscriber::registry().with(levels).with(output).try_init());
         let dir = tempfile::tempdir().unwrap();
         Self { nodes: Vec::new(), net: Net::default(), dir, configure }
@@ -379,7 +384,7 @@ impl Group {
     }
 
     /// Adds a voter, and returns its ID.
-    pub(crate) async fn grow(&mut self) -> u64 {
+    pub(crate) async fn add_voter(&mut self) -> u64 {
         let id = 1 + self.nodes.iter().map(Node::id).max().unwrap_or(0);
         let node = self.unjoined_node(id).await;
         match self.nodes.first() {
@@ -392,17 +397,17 @@ impl Group {
         id
     }
 
-    /// Waits until all members agree on a responsive leader, and returns its position.
-    pub(crate) async fn leader(&self) -> usize {
+    /// Waits until all members agree on a responsive leader, and returns its position in `nodes`.
+    pub(crate) async fn wait_for_leader(&self) -> usize {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let statuses: Vec<Status> = self.nodes.iter().map(Node::status).collect();
             let leaders: BTreeSet<_> = statuses.iter().map(|s| s.leader).collect();
-            let leads = statuses.iter().position(|s| s.is_leader);
+            let leader_position = statuses.iter().position(|s| s.is_leader);
             if leaders.len() == 1
-                && let Some(at) = leads
+                && let Some(position) = leader_position
             {
-                return at;
+                return position;
             }
             assert!(tokio::time::Instant::now() < deadline, "no leader: {statuses:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -411,14 +416,14 @@ impl Group {
 
     /// Removes the leader from `nodes` and returns it. It keeps running and stays connected.
     pub(crate) async fn take_leader(&mut self) -> Node {
-        let at = self.leader().await;
-        self.nodes.remove(at)
+        let position = self.wait_for_leader().await;
+        self.nodes.remove(position)
     }
 
     /// Waits until all members have applied `len` commands, which must be equal, and returns them.
-    pub(crate) async fn converged(&self, len: usize) -> Vec<String> {
+    pub(crate) async fn wait_converged(&self, len: usize) -> Vec<String> {
         for node in &self.nodes {
-            node.wait_len(len).await;
+            node.wait_applied(len).await;
         }
         let journals: BTreeMap<Vec<String>, u64> =
             self.nodes.iter().map(|n| (n.journal.commands(), n.id())).collect();

@@ -63,6 +63,7 @@ impl MakeWriter<'_> for Lines {
     }
 }
 
+/// Accepts connections, and keeps them open for a silent outage. Otherwise they are dropped.
 async fn serve(listener: TcpListener, outage: Outage) {
     let mut held = Vec::new();
     while let Ok((stream, _)) = listener.accept().await {
@@ -82,11 +83,10 @@ fn leader_limits_calls_to_unreachable_member() {
     let _guard = tracing::subscriber::set_default(log);
     for outage in [Outage::Refused, Outage::Silent, Outage::Closed] {
         // The end of the runtime ends the group, so that its members do not log in the next round.
-        let runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = { runtime }.enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let mut group = Group::new(3).await;
-            let leader = group.leader().await;
+            let leader = group.wait_for_leader().await;
             let (_, addr, net) = group.nodes.remove((leader + 1) % 3).kill().await;
             // `kill` partitions the address, but connections must reach the socket below.
             net.heal(addr);
@@ -98,17 +98,16 @@ fn leader_limits_calls_to_unreachable_member() {
                 servers.spawn(serve(socket.listen(64).unwrap(), outage));
             }
             group.nodes[0].propose("one is away").await;
+            // Only the lines from now on count.
             lines.take();
             let dials_before = net.dials();
             tokio::time::sleep(OUTAGE_DURATION).await;
             let dials = net.dials() - dials_before;
-            let lines = lines.take();
+            let logged = lines.take();
             assert!(dials <= DIALS_MAX, "{outage:?}: {dials} connections");
-            assert!(lines.len() <= LINES_MAX, "{outage:?}: {lines:#?}");
-            assert!(
-                lines.iter().any(|line| line.contains("is unreachable")),
-                "{outage:?}: {lines:#?}"
-            );
+            assert!(logged.len() <= LINES_MAX, "{outage:?}: {logged:#?}");
+            let has_warning = logged.iter().any(|line| line.contains("is unreachable"));
+            assert!(has_warning, "{outage:?}: {logged:#?}");
         });
     }
 }

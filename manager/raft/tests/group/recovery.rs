@@ -5,6 +5,7 @@ use swarm_raft::{Error, MemberState, Seed, StateMachine as _, create_group, forc
 use super::harness::{Group, Node};
 use super::run;
 
+/// Makes `text` the first command of a new group, and checks that a valid member ID is passed.
 fn first_proposal(text: &'static str) -> swarm_raft::FirstProposal {
     Box::new(move |id| {
         assert_ne!(id, 0);
@@ -25,8 +26,8 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
         for number in 0..20 {
             leader.propose(&format!("{number}")).await;
         }
-        let leader = leader.kill().await;
-        let absent = absent.kill().await;
+        let dead_leader = leader.kill().await;
+        let dead_absent = absent.kill().await;
         let (options, addr, net) = group.nodes.remove(0).kill().await;
 
         let forced = force_new_group(options.clone(), addr.to_string(), first_proposal("forced"));
@@ -40,7 +41,7 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
         assert_eq!(survivor.status().members.len(), 1);
 
         // The two other members would form a quorum of the old group, but learn of their removal.
-        for old in [Node::restart(leader).await, Node::restart(absent).await] {
+        for old in [Node::restart(dead_leader).await, Node::restart(dead_absent).await] {
             let is_removed = |status: &swarm_raft::Status| status.condition == MemberState::Removed;
             old.wait("is removed", is_removed).await;
             let refused = old.raft.propose(b"old".to_vec()).await;
@@ -49,17 +50,16 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
         }
 
         // A new member receives everything and can lead.
-        let new = group.unjoined_node(9).await;
+        let joiner = group.unjoined_node(9).await;
         let remote = survivor.addr.to_string();
-        let own_addr = new.addr.to_string();
-        new.raft.join(&remote, &own_addr).await.unwrap();
-        let transferred = survivor.raft.transfer_leadership(Some(new.id())).await;
-        transferred.unwrap();
-        group.nodes.extend([survivor, new]);
+        let own_addr = joiner.addr.to_string();
+        joiner.raft.join(&remote, &own_addr).await.unwrap();
+        survivor.raft.transfer_leadership(Some(joiner.id())).await.unwrap();
+        group.nodes.extend([survivor, joiner]);
         group.nodes[1].wait("leads", |status| status.is_leader).await;
         group.nodes[1].propose("new").await;
         expected.push("new".to_owned());
-        assert_eq!(group.converged(expected.len()).await, expected);
+        assert_eq!(group.wait_converged(expected.len()).await, expected);
     });
 }
 
@@ -67,6 +67,7 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
 fn member_without_log_cannot_be_recovered() {
     run(async {
         let group = Group::new(1).await;
+        // Starting and killing a node leaves a directory with an empty log.
         let (options, addr, _) = group.unjoined_node(9).await.kill().await;
         let forced = force_new_group(options, addr.to_string(), first_proposal("x")).await;
         assert!(matches!(forced, Err(Error::Empty { .. })), "{forced:?}");
@@ -81,19 +82,18 @@ fn new_group_continues_after_a_snapshot() {
             group.nodes[0].propose(&format!("{number}")).await;
         }
         // The seed is the state of the old group, whose member 1 must never return.
-        let seed =
-            || Seed { index: 1_000, state: group.nodes[0].journal.snapshot()(), removed: vec![1] };
-        let first_seed = seed();
-        let second_seed = seed();
+        let encode_state = group.nodes[0].journal.snapshot();
+        let state = encode_state();
+        let seed = || Seed { index: 1_000, state: state.clone(), removed: vec![1] };
         let (options, addr, net) = group.unjoined_node(9).await.kill().await;
         let created =
-            create_group(options.clone(), addr.to_string(), first_seed, first_proposal("restored"));
+            create_group(options.clone(), addr.to_string(), seed(), first_proposal("restored"));
         created.await.unwrap();
         let twice =
-            create_group(options.clone(), addr.to_string(), second_seed, first_proposal("x")).await;
+            create_group(options.clone(), addr.to_string(), seed(), first_proposal("x")).await;
         assert!(matches!(twice, Err(Error::AlreadyInitialized)), "{twice:?}");
 
-        for _ in 0..2 {
+        for _restart in 0..2 {
             let node = Node::restart((options.clone(), addr, net.clone())).await;
             assert!(node.status().is_leader);
             assert!(node.raft.is_removed(1));
@@ -103,6 +103,5 @@ fn new_group_continues_after_a_snapshot() {
             assert!(written.index > 1_000, "{}", written.index);
             node.kill().await;
         }
-        group.nodes.clear();
     });
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use proto::raft as pb;
 
 use super::*;
-use crate::log::encryption::{ActiveSealer, DataKey, Sealer};
+use crate::log::encryption::{DataKey, Keyring, Sealer};
 use crate::log::{Durability, Op, open};
 use crate::snapshot::SnapshotFile;
 
@@ -19,6 +19,7 @@ fn small_disk(test: &str) -> Option<PathBuf> {
         return Some(dir.into());
     }
     let dir = tempfile::tempdir().unwrap();
+    // `$0` is this program, `$1` the test and `$2` the mount point.
     let script = "mount --make-rprivate / && \
                   mount -t tmpfs -o size=24m,nr_inodes=100 tmpfs \"$2\" || exit 77; \
                   exec \"$0\" --exact \"$1\" --nocapture";
@@ -40,12 +41,14 @@ fn small_disk(test: &str) -> Option<PathBuf> {
     None
 }
 
-/// Uses up all free blocks and inodes.
+/// Uses up all free blocks with the file `filler`, and all inodes with empty files `filler-N`.
 fn fill_disk(dir: &Path) {
     let mut filler = File::create(dir.join("filler")).unwrap();
     while io::Write::write(&mut filler, &[1; 4096]).is_ok() {}
-    let mut files = (0..).map(|number| File::create(dir.join(format!("filler-{number}"))));
-    files.find(Result::is_err);
+    let mut number = 0;
+    while File::create(dir.join(format!("filler-{number}"))).is_ok() {
+        number += 1;
+    }
 }
 
 /// Without the reserve the first batch on the full disk fails, and without the spare file the log
@@ -84,14 +87,15 @@ fn log_is_written_and_opened_on_a_full_disk() {
 async fn snapshot_waits_for_room() {
     let test = "log::reserve::tests::snapshot_waits_for_room";
     let Some(disk) = small_disk(test) else { return };
-    let keyring = ActiveSealer::new(Sealer::new(&DataKey::new([1; 32]), &[]));
+    let keyring = Keyring::new(Sealer::new(&DataKey::new([1; 32]), &[]));
     let snapshots = SnapshotFile::open(&disk, keyring).unwrap();
     let state = vec![7; 4 << 20];
     fill_disk(&disk);
     let room = snapshots.wait_for_room(state.len());
     tokio::pin!(room);
     let minute = Duration::from_secs(60);
-    assert!(tokio::time::timeout(minute, &mut room).await.is_err());
+    tokio::time::timeout(minute, &mut room).await.expect_err("it waits while the disk is full");
+    // Frees the blocks, and an inode.
     std::fs::remove_file(disk.join("filler")).unwrap();
     std::fs::remove_file(disk.join("filler-0")).unwrap();
     tokio::time::timeout(minute, &mut room).await.unwrap();

@@ -5,7 +5,7 @@ use super::*;
 /// Size of the range that a simulated power failure zeroes: less than a small entry on disk.
 const HOLE_BYTES: usize = 150;
 
-/// The end of the records in the file, whose last segment is filled with zeros.
+/// The end of the records in sled's file `db`, which is padded with zeros.
 fn records_end(file: &[u8]) -> usize {
     file.iter().rposition(|byte| *byte != 0).unwrap() + 1
 }
@@ -16,14 +16,16 @@ async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
     let dir = tempfile::tempdir().unwrap();
     let keys = keyring(1);
     let file = |name| std::fs::read(dir.path().join("log").join(name)).unwrap();
-    let wal = start(dir.path(), &keys);
-    let append = async |entries| wal.run(|done| Command::Append(entries, done)).await.unwrap();
-    append(vec![entry(0, vec![])]).await;
+    let wal = start_wal(dir.path(), &keys);
+    append(&wal, vec![entry(0, vec![])]).await.unwrap();
     let synced_end = records_end(&file("db"));
-    wal.set_committed(log_id(sizes.len() as u64));
-    append((1..).zip(sizes).map(|(index, size)| entry(index, vec![1; *size])).collect()).await;
+    // The batch ends with a record that marks its last entry as committed.
+    wal.set_committed(encoded_log_id(sizes.len() as u64));
+    let batch = (1..).zip(sizes).map(|(index, size)| entry(index, vec![1; *size]));
+    append(&wal, batch.collect()).await.unwrap();
     let written = file("db");
     let mut lengths = vec![];
+    // The last hole lies behind the records, and so leaves the write intact.
     for hole_start in (synced_end..records_end(&written) + HOLE_BYTES).step_by(HOLE_BYTES) {
         let mut torn = written.clone();
         torn.iter_mut().skip(hole_start).take(HOLE_BYTES).for_each(|byte| *byte = 0);
@@ -31,8 +33,8 @@ async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
         std::fs::create_dir(copy.path().join("log")).unwrap();
         std::fs::write(copy.path().join("log/conf"), file("conf")).unwrap();
         std::fs::write(copy.path().join("log/db"), torn).unwrap();
-        let log = read(copy.path(), &keys).unwrap();
-        // The commit marker is written last: it survives an intact write, and implies all entries.
+        let log = recover_log(copy.path(), &keys).unwrap();
+        // The commit record survives an intact write, and never survives without all entries.
         assert!(log.committed.is_some() || hole_start < records_end(&written));
         assert!(log.committed.is_none() || log.entries.len() == 1 + sizes.len());
         lengths.push(log.entries.len());
@@ -44,7 +46,7 @@ async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
 
 #[tokio::test]
 async fn torn_write_leaves_its_first_entries() {
-    // Enough to split a node of sled's tree.
+    // Twenty small entries, enough to split a node of sled's tree. Any number of them can remain.
     let lengths = lengths_after_failures(&[HOLE_BYTES; 20]).await;
     assert_eq!(lengths, Vec::from_iter(1..=21));
 }

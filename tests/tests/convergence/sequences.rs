@@ -87,7 +87,12 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
     use types::update::{FailureAction, UpdateOrder::StartFirst};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 7] = [
+    let sequences: [&[Command]; 9] = [
+        // The first version has crashed before the next one is deployed.
+        &[Deploy(Web, CrashesLate), Wait(4000), Command::UpdateBack(Web, 1), Deploy(Web, CrashesLate), Wait(300), Rollback(Web)],
+        // During a return to the working version, a slot of that version loses its machine.
+        &[DeployAgain, Wait(300), Update(Web, OtherPort), Command::MoveVolume(3), Wait(0), Command::UpdateBack(Web, 1),
+            Command::Reboot(3)],
         // A stack is removed and deployed twice between two checks, so its numbers repeat.
         &[DeployAgain, Wait(8000), Command::RenameDatabase, Wait(20000), Command::Remove(Web), Command::Remove(Database),
             Wait(2500), DeployAgain, Deploy(Web, CrashesLate)],

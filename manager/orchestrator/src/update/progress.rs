@@ -178,7 +178,9 @@ impl<'s> UpdateProgress<'s> {
                 self.is_pending |= is_awaited;
                 return;
             }
-            self.busy += usize::from(replaces_task || new.arrival.is_some());
+            // A slot that has lost its task with the machine is down too, until it has restarted.
+            let restarts = slot.tasks.iter().any(|task| task.was_lost());
+            self.busy += usize::from(restarts || replaces_task || new.arrival.is_some());
             self.is_starting |= is_awaited;
             self.is_retrying |= is_retry;
             if is_awaited && !task.status.err.is_empty() {

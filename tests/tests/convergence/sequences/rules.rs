@@ -256,6 +256,14 @@ fn check_results_stay(history: &[DeploymentView], results: &mut Results) -> Resu
 impl Observations {
     fn note(&mut self, command: Command, old: &Service, new: &Service) -> Result<(), Violation> {
         let has_other_version = version(&old.spec.task) != version(&new.spec.task);
+        // A first version whose tasks have all failed when it is replaced is no target of a rollback.
+        if has_other_version
+            && old.previous_spec.is_none()
+            && !self.is_up
+            && !is_good(&old.spec.task)
+        {
+            self.rejected.insert(version(&old.spec.task));
+        }
         match command {
             // The command was for the other service, and this one only restarts as its dependent.
             Command::Rollback(target)

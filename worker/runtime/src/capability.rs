@@ -62,11 +62,10 @@ impl CapabilitySet {
     pub(crate) fn with_changes(changes: &CapabilityChanges) -> Result<Self> {
         let (adds_all, add) = parse_names(&changes.add)?;
         let (drops_all, drop) = parse_names(&changes.drop)?;
-        Ok(match (adds_all, drops_all) {
-            (true, _) => Self::ALL.without(drop),
-            (false, true) => add,
-            (false, false) => Self::DEFAULT.without(drop).union(add),
-        })
+        if adds_all {
+            return Ok(Self::ALL.without(drop));
+        }
+        Ok(if drops_all { add } else { Self::DEFAULT.without(drop).union(add) })
     }
 
     /// The capabilities of a kernel whose highest one has the number `last_of_kernel`. Capabilities
@@ -141,6 +140,7 @@ mod tests {
 
     #[test]
     fn capabilities_unknown_to_kernel_are_omitted() {
+        // This program knows the capabilities up to number 40.
         assert_eq!(CapabilitySet::known_to(37).bits(), (1 << 38) - 1);
         assert_eq!(CapabilitySet::known_to(40), CapabilitySet::ALL);
         assert_eq!(CapabilitySet::known_to(63), CapabilitySet::ALL);

@@ -38,8 +38,8 @@ const WAIT_POLL: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 pub(crate) struct Cgroup {
     version: Version,
-    /// The container's directories, which this module calls members. Never empty once created.
-    members: Vec<CgroupDir>,
+    /// The container's directory in each hierarchy. Never empty once created.
+    dirs: Vec<CgroupDir>,
 }
 
 /// The container's directory in one hierarchy.
@@ -47,8 +47,9 @@ pub(crate) struct Cgroup {
 struct CgroupDir {
     /// Controllers of this hierarchy; empty for version 2.
     controllers: Vec<String>,
+    /// Name of the directory, which is the ID of the container.
     name: String,
-    dir: OwnedFd,
+    fd: OwnedFd,
 }
 
 impl Cgroup {
@@ -60,8 +61,8 @@ impl Cgroup {
         resources: &Resources,
     ) -> Result<Self> {
         check_limits(resources)?;
-        let mut cgroup = Self { version: hierarchies.version, members: Vec::new() };
-        match cgroup.create_members(hierarchies, parent, id, resources) {
+        let mut cgroup = Self { version: hierarchies.version, dirs: Vec::new() };
+        match cgroup.create_dirs(hierarchies, parent, id, resources) {
             Ok(()) => Ok(cgroup),
             Err(fault) => {
                 // An error of the cleanup would hide the cause.
@@ -71,7 +72,7 @@ impl Cgroup {
         }
     }
 
-    fn create_members(
+    fn create_dirs(
         &mut self,
         hierarchies: &Hierarchies,
         parent: &str,
@@ -88,11 +89,11 @@ impl Cgroup {
                 self.limit_parent(&hierarchy.controllers, &parent_dir);
             }
             hierarchy.make_child(&parent_dir, id).during(Step::Cgroup, subject())?;
-            let dir = open_dir(&parent_dir, id).during(Step::Cgroup, subject())?;
-            self.members.push(CgroupDir {
+            let fd = open_dir(&parent_dir, id).during(Step::Cgroup, subject())?;
+            self.dirs.push(CgroupDir {
                 controllers: hierarchy.controllers.clone(),
                 name: id.to_owned(),
-                dir,
+                fd,
             });
         }
         // As in Docker, limits that the kernel does not have are left out.
@@ -132,66 +133,63 @@ impl Cgroup {
 
     /// Opens the existing cgroups of a container; `None` if there are none.
     pub(crate) fn open(hierarchies: &Hierarchies, parent: &str, id: &str) -> Result<Option<Self>> {
-        let mut members = Vec::new();
+        let mut dirs = Vec::new();
         for hierarchy in &hierarchies.hierarchies {
             let subject = || format!("{parent}/{id} of {hierarchy}");
             let Some(parent_dir) = hierarchy.open_parent(parent)? else {
                 continue;
             };
             match open_dir(&parent_dir, id) {
-                Ok(dir) => members.push(CgroupDir {
+                Ok(fd) => dirs.push(CgroupDir {
                     controllers: hierarchy.controllers.clone(),
                     name: id.to_owned(),
-                    dir,
+                    fd,
                 }),
                 Err(Errno::NOENT) => {}
                 Err(errno) => return Err(RuntimeError::errno(Step::Cgroup, subject(), errno)),
             }
         }
         let version = hierarchies.version;
-        Ok((!members.is_empty()).then_some(Self { version, members }))
+        Ok((!dirs.is_empty()).then_some(Self { version, dirs }))
     }
 
     /// Directory for `CLONE_INTO_CGROUP`, which only version 2 supports.
     pub(crate) fn initial_cgroup(&self) -> Option<BorrowedFd<'_>> {
         match self.version {
             Version::V1 => None,
-            Version::V2 => self.members.first().map(|member| member.dir.as_fd()),
+            Version::V2 => self.dirs.first().map(|dir| dir.fd.as_fd()),
         }
     }
 
-    /// Adds the calling process, which must have one thread, with version 1; with version 2 it was
-    /// created in the cgroup. Since Linux 6.0, this avoids the delay of [`Self::admit`].
+    /// Adds the calling process, which must have one thread. Since Linux 6.0, this avoids the delay
+    /// of [`Self::admit`]. With version 2, the process was already created in the cgroup.
     pub(crate) fn enter(&self) -> Result<()> {
-        let mut members = self.members.iter().filter(|_| matches!(self.version, Version::V1));
+        if self.version == Version::V2 {
+            return Ok(());
+        }
         // The ID 0 means the thread that writes.
-        members.try_for_each(|member| member.write("tasks", 0, Step::EnterCgroup))
+        self.dirs.iter().try_for_each(|dir| dir.write("tasks", 0, Step::EnterCgroup))
     }
 
-    /// Adds another process with version 1; with version 2 it was created in the cgroup.
+    /// Adds another process. With version 2, the process was already created in the cgroup.
     ///
     /// The kernel can block this call for some milliseconds, while the added process continues.
     pub(crate) fn admit(&self, pid: i32) -> Result<()> {
-        match self.version {
-            Version::V1 => {
-                for member in &self.members {
-                    member.write("cgroup.procs", pid, Step::EnterCgroup)?;
-                }
-                Ok(())
-            }
-            Version::V2 => Ok(()),
+        if self.version == Version::V2 {
+            return Ok(());
         }
+        self.dirs.iter().try_for_each(|dir| dir.write("cgroup.procs", pid, Step::EnterCgroup))
     }
 
     /// Number of processes killed by the OOM killer.
     pub(crate) fn oom_kills(&self) -> u64 {
-        let (controller, file) = match self.version {
-            Version::V1 => ("memory", "memory.oom_control"),
-            Version::V2 => ("", "memory.events"),
+        let file = match self.version {
+            Version::V1 => "memory.oom_control",
+            Version::V2 => "memory.events",
         };
         // Kernels before 4.13 and cgroups without the controller have no counter.
-        self.member(controller)
-            .and_then(|member| member.read(file).ok())
+        self.dir_of("memory")
+            .and_then(|dir| dir.read(file).ok())
             .and_then(|text| number_after(&text, "oom_kill"))
             .unwrap_or(0)
     }
@@ -199,16 +197,16 @@ impl Cgroup {
     /// A descriptor that wakes its readers when the cgroup runs out of memory. Other memory events
     /// wake them too, so they must check [`Self::oom_kills`].
     pub(crate) fn oom_notifier(&self) -> Option<OwnedFd> {
-        let member = self.member("memory")?;
+        let dir = self.dir_of("memory")?;
         let flags = OFlags::RDONLY | OFlags::CLOEXEC;
-        let open = |file: &str| openat(&member.dir, file, flags, Mode::empty()).ok();
+        let open = |file: &str| openat(&dir.fd, file, flags, Mode::empty()).ok();
         match self.version {
             Version::V2 => open("memory.events"),
             Version::V1 => {
                 let control = open("memory.oom_control")?;
                 let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).ok()?;
                 let request = format!("{} {}", event.as_raw_fd(), control.as_raw_fd());
-                write_file(&member.dir, "cgroup.event_control", &request).ok()?;
+                write_file(&dir.fd, "cgroup.event_control", &request).ok()?;
                 Some(event)
             }
         }
@@ -228,7 +226,7 @@ impl Cgroup {
             }
             if waited >= WAIT_MAX {
                 let reason = format!("{} processes did not exit", pids.len());
-                return Err(RuntimeError::refuse(Step::Cgroup, &self.members[0].name, reason));
+                return Err(RuntimeError::refuse(Step::Cgroup, &self.dirs[0].name, reason));
             }
             std::thread::sleep(WAIT_POLL);
             waited += WAIT_POLL;
@@ -237,40 +235,40 @@ impl Cgroup {
 
     fn kill_once(&self) -> Result<()> {
         if self.version == Version::V2 {
-            match self.members[0].write("cgroup.kill", "1", Step::Cgroup) {
+            match self.dirs[0].write("cgroup.kill", "1", Step::Cgroup) {
                 // Kernels before 5.14 have no such file.
                 Err(fault) if fault.errno == Some(libc::ENOENT) => {}
                 result => return result,
             }
         }
         // Frozen processes cannot fork, so no new process escapes the list.
-        self.set_frozen(true);
+        self.request_freezer_state(true);
         for pid in self.pids()? {
             if let Some(pid) = Pid::from_raw(pid) {
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
-        self.set_frozen(false);
+        self.request_freezer_state(false);
         Ok(())
     }
 
     /// Freezes or thaws all processes, and waits until the kernel has finished.
     pub(crate) fn set_paused(&self, is_paused: bool) -> Result<()> {
-        for member in &self.members {
-            let Some((file, value)) = self.version.freezer(&member.controllers, is_paused) else {
+        for dir in &self.dirs {
+            let Some((file, value)) = self.version.freezer(&dir.controllers, is_paused) else {
                 continue;
             };
             let mut waited = Duration::ZERO;
             loop {
                 // Version 1 can miss a process that is being forked, so each round writes again.
-                member.write(file, value, Step::Cgroup)?;
-                // A thawed container can end at once, and its cgroup with it.
-                if self.version.is_frozen(&member.dir).unwrap_or(false) == is_paused {
+                dir.write(file, value, Step::Cgroup)?;
+                // An unknown state counts as thawed, because the cgroup can vanish after a thaw.
+                if self.version.is_frozen(&dir.fd).unwrap_or(false) == is_paused {
                     break;
                 }
                 if waited >= WAIT_MAX {
                     let reason = "some processes do not respond";
-                    return Err(RuntimeError::refuse(Step::Cgroup, &member.name, reason));
+                    return Err(RuntimeError::refuse(Step::Cgroup, &dir.name, reason));
                 }
                 std::thread::sleep(WAIT_POLL);
                 waited += WAIT_POLL;
@@ -281,21 +279,22 @@ impl Cgroup {
 
     /// Freezes or thaws the processes without waiting. Errors are ignored: killing also works
     /// without the freezer, but less reliably.
-    fn set_frozen(&self, frozen: bool) {
-        for member in &self.members {
-            if let Some((file, value)) = self.version.freezer(&member.controllers, frozen) {
-                let _ = member.write(file, value, Step::Cgroup);
+    fn request_freezer_state(&self, is_frozen: bool) {
+        for dir in &self.dirs {
+            if let Some((file, value)) = self.version.freezer(&dir.controllers, is_frozen) {
+                let _ = dir.write(file, value, Step::Cgroup);
             }
         }
     }
 
+    /// PIDs of the nested cgroups in one hierarchy, and of the top cgroup in every hierarchy.
     fn pids(&self) -> Result<Vec<i32>> {
         let mut pids = self.all_pids();
-        for member in &self.members {
-            match member.read("cgroup.procs") {
+        for dir in &self.dirs {
+            match dir.read("cgroup.procs") {
                 Ok(text) => pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok())),
                 Err(Errno::NOENT | Errno::NODEV) => {}
-                Err(errno) => return Err(RuntimeError::errno(Step::Cgroup, &member.name, errno)),
+                Err(errno) => return Err(RuntimeError::errno(Step::Cgroup, &dir.name, errno)),
             }
         }
         pids.sort_unstable();
@@ -305,23 +304,23 @@ impl Cgroup {
 
     /// Removes the cgroups and kills remaining processes.
     pub(crate) fn remove(&self) -> Result<()> {
-        for member in &self.members {
+        for dir in &self.dirs {
             let mut waited = Duration::ZERO;
             loop {
                 // The shim does not keep the parent cgroup open, so the path leads through `..`.
-                let path = format!("../{}", member.name);
-                match unlinkat(&member.dir, path, AtFlags::REMOVEDIR) {
+                let path = format!("../{}", dir.name);
+                match unlinkat(&dir.fd, path, AtFlags::REMOVEDIR) {
                     Ok(()) | Err(Errno::NOENT) => break,
                     Err(Errno::BUSY) if waited < WAIT_MAX => {
                         // The last process may still be exiting, or the container may have created
                         // child cgroups.
                         self.kill()?;
-                        remove_children(&member.dir);
+                        remove_children(&dir.fd);
                         std::thread::sleep(WAIT_POLL);
                         waited += WAIT_POLL;
                     }
                     Err(errno) => {
-                        let subject = format!("{} of {:?}", member.name, member.controllers);
+                        let subject = format!("{} of {:?}", dir.name, dir.controllers);
                         return Err(RuntimeError::errno(Step::Cgroup, subject, errno));
                     }
                 }
@@ -331,10 +330,10 @@ impl Cgroup {
     }
 
     /// The directory in the hierarchy with this controller. Version 2 has one for all controllers.
-    fn member(&self, controller: &str) -> Option<&CgroupDir> {
+    fn dir_of(&self, controller: &str) -> Option<&CgroupDir> {
         match self.version {
-            Version::V1 => self.members.iter().find(|member| member.has(controller)),
-            Version::V2 => self.members.first(),
+            Version::V1 => self.dirs.iter().find(|dir| dir.has(controller)),
+            Version::V2 => self.dirs.first(),
         }
     }
 }
@@ -345,7 +344,7 @@ impl CgroupDir {
     }
 
     fn write(&self, file: &str, value: impl std::fmt::Display, step: Step) -> Result<()> {
-        write_file(&self.dir, file, &value.to_string())
+        write_file(&self.fd, file, &value.to_string())
             .during(step, format!("{}/{file} to {value}", self.name))
     }
 
@@ -368,24 +367,20 @@ impl CgroupDir {
     }
 
     fn read(&self, file: &str) -> rustix::io::Result<String> {
-        read_file(&self.dir, file)
+        read_file(&self.fd, file)
     }
 }
 
 fn check_limits(resources: &Resources) -> Result<()> {
     let refuse =
         |subject: &str, reason: String| Err(RuntimeError::refuse(Step::Cgroup, subject, reason));
-    match resources.memory_bytes {
-        Some(bytes) if bytes < MEMORY_LIMIT_MIN => {
-            return refuse(
-                "memory limit",
-                format!("{bytes} is less than {MEMORY_LIMIT_MIN} bytes"),
-            );
-        }
-        Some(_) | None => {}
+    if let Some(bytes) = resources.memory_bytes
+        && bytes < MEMORY_LIMIT_MIN
+    {
+        return refuse("memory limit", format!("{bytes} is less than {MEMORY_LIMIT_MIN} bytes"));
     }
-    if let (Some(with_swap), memory) = (resources.memory_and_swap_bytes, resources.memory_bytes)
-        && memory.is_none_or(|memory| with_swap < memory)
+    if let Some(with_swap) = resources.memory_and_swap_bytes
+        && resources.memory_bytes.is_none_or(|memory| with_swap < memory)
     {
         return refuse("swap limit", String::from("it needs a memory limit that is not above it"));
     }
@@ -480,7 +475,6 @@ mod tests {
 
     #[test]
     fn out_of_range_limits_are_rejected() {
-        let none = Resources::default();
         let memory = |bytes| Resources { memory_bytes: Some(bytes), ..Resources::default() };
         let cpu = |quota_us, period_us| Resources {
             cpu: Some(CpuQuota { quota_us, period_us }),
@@ -491,8 +485,9 @@ mod tests {
             memory_and_swap_bytes: Some(with_swap),
             ..Resources::default()
         };
+        // The minimums are 6 MiB and a quota of 1 ms. The longest period is 1 s.
         for (resources, is_valid) in [
-            (none, true),
+            (Resources::default(), true),
             (memory(6 << 20), true),
             (memory((6 << 20) - 1), false),
             (memory(0), false),

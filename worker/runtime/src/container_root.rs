@@ -24,7 +24,7 @@ use crate::error::{ErrorContext, Result, RuntimeError, Step};
 const ATTEMPTS_MAX: usize = 128;
 /// Type of the file system for terminals, from `linux/magic.h`.
 const DEVPTS_MAGIC: u64 = 0x1cd1;
-/// Limit for one path on the components that are created plus the dangling links that are followed.
+/// Maximum number of steps that create one path. Each makes a component or follows a dangling link.
 const MISSING_MAX: usize = 128;
 
 /// How the last component of a path is created if it is missing.
@@ -64,9 +64,9 @@ impl ContainerRoot {
     /// Like [`Self::ensure`], and checks that the target is of the same kind as the mount. The
     /// kernel would report a directory mounted on a file only as an invalid argument.
     pub(crate) fn mount_point(&self, path: &str, mount: Leaf) -> Result<OwnedFd> {
-        let at = self.ensure(Step::Mount, path, mount)?;
-        let reason = match (mount, is_directory(&at).during(Step::Mount, path)?) {
-            (Leaf::Directory, true) | (Leaf::File, false) => return Ok(at),
+        let target = self.ensure(Step::Mount, path, mount)?;
+        let reason = match (mount, is_directory(&target).during(Step::Mount, path)?) {
+            (Leaf::Directory, true) | (Leaf::File, false) => return Ok(target),
             (Leaf::Directory, false) => "a directory cannot be mounted on a file",
             (Leaf::File, true) => "a file cannot be mounted on a directory",
         };
@@ -168,7 +168,7 @@ impl ContainerRoot {
         self.resolve(path, flags, ResolveFlags::empty())
     }
 
-    /// Opens a path inside the root, with `extra` flags. `BENEATH` excludes `IN_ROOT`.
+    /// Opens a path, confined to the root. With `BENEATH` in `extra`, leaving it fails instead.
     fn resolve(
         &self,
         path: impl Arg + Copy,
@@ -188,6 +188,7 @@ impl ContainerRoot {
         result
     }
 
+    /// Opens a path after creating its missing components, one per round.
     fn create(&self, path: &str, leaf: Leaf, extra: ResolveFlags) -> rustix::io::Result<OwnedFd> {
         let mut path = path.to_owned();
         for _ in 0..MISSING_MAX {
@@ -220,6 +221,7 @@ impl ContainerRoot {
             match readlinkat(&parent, *name, Vec::new()) {
                 Ok(target) => {
                     let target = target.to_str().map_err(|_| Errno::ILSEQ)?;
+                    // A relative target continues from the directory of the link.
                     let kept_names = if target.starts_with('/') { 0 } else { at };
                     let parts = [&names[..kept_names], &[target], &names[at + 1..]];
                     return Ok(parts.concat().join("/"));
@@ -264,7 +266,7 @@ pub(crate) fn is_directory(fd: impl AsFd) -> rustix::io::Result<bool> {
     Ok(FileType::from_raw_mode(fstat(fd)?.st_mode) == FileType::Directory)
 }
 
-/// The fault of a failed lookup. The kernel has one error number for loops and for magic links.
+/// Converts the error of a lookup. The kernel has one error number for loops and for magic links.
 pub(crate) fn fault(step: Step, path: &str, errno: Errno) -> RuntimeError {
     if errno == Errno::LOOP {
         let reason = "it leads through a magic link of /proc or too many symbolic links";
@@ -276,6 +278,7 @@ pub(crate) fn fault(step: Step, path: &str, errno: Errno) -> RuntimeError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::fd::AsRawFd;
     use std::os::unix::fs::symlink;
     use std::path::{Path, PathBuf};
 
@@ -295,14 +298,13 @@ mod tests {
 
     /// The path to which a descriptor refers, relative to the root.
     fn relative_path(fd: &OwnedFd, root: &Path) -> String {
-        use std::os::fd::AsRawFd;
         let path = std::fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd())).unwrap();
         path.strip_prefix(root.canonicalize().unwrap()).expect("inside").display().to_string()
     }
 
     #[test]
     fn paths_and_symlinks_stay_inside_the_root() {
-        let (_dir, root, fd) = root_with(&[
+        let (_dir, host_path, root) = root_with(&[
             ("etc", "../../../../etc"),
             ("up", ".."),
             ("outside", "../outside"),
@@ -311,6 +313,7 @@ mod tests {
             ("dangling", "/run/deep/er"),
             ("a/self", "."),
         ]);
+        let create = |path: &str| root.create(path, Leaf::Directory, ResolveFlags::empty());
         for (path, expected) in [
             ("/", ""),
             ("/a/b", "a/b"),
@@ -319,25 +322,21 @@ mod tests {
             ("/up/up/a", "a"),
             ("/abs", "a/b"),
             ("/a/self/self/b", "a/b"),
-            ("/etc/new", ""),
-            ("/outside/x", ""),
             ("/chain", "a/c"),
             ("/dangling/z", "run/deep/er/z"),
             ("/new/../newer", "newer"),
         ] {
-            match fd.create(path, Leaf::Directory, ResolveFlags::empty()) {
-                // Inside the root, the links `etc` and `outside` point to themselves.
-                Err(Errno::LOOP) => assert!(expected.is_empty(), "{path}"),
-                Err(errno) => panic!("{path}: {errno}"),
-                Ok(found) => assert_eq!(relative_path(&found, &root), expected, "{path}"),
-            }
+            assert_eq!(relative_path(&create(path).expect(path), &host_path), expected, "{path}");
         }
-        assert_eq!(std::fs::read_dir(root.join("../outside")).unwrap().count(), 0);
+        // Inside the root, the links `etc` and `outside` point to themselves.
+        for path in ["/etc/new", "/outside/x"] {
+            assert_eq!(create(path).err(), Some(Errno::LOOP), "{path}");
+        }
+        assert_eq!(std::fs::read_dir(host_path.join("../outside")).unwrap().count(), 0);
     }
 
     #[test]
     fn magic_links_are_rejected() {
-        use std::os::fd::AsRawFd;
         let root = ContainerRoot::of_current_process().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let open = File::open(dir.path()).unwrap();
@@ -363,8 +362,8 @@ mod tests {
 
     #[test]
     fn symlinks_are_rejected_where_not_allowed() {
-        let (_dir, _root, fd) = root_with(&[("proc", "/a"), ("a/l", "b")]);
-        let ensure = |path| fd.ensure_without_links(Step::Mount, path);
+        let (_dir, _, root) = root_with(&[("proc", "/a"), ("a/l", "b")]);
+        let ensure = |path| root.ensure_without_links(Step::Mount, path);
         for path in ["/proc", "/a/l", "/a/l/c"] {
             let fault = ensure(path).unwrap_err();
             assert!(fault.reason.contains("symbolic link"), "{fault}");
@@ -375,35 +374,35 @@ mod tests {
 
     #[test]
     fn mounts_need_a_target_of_their_kind() {
-        let (_dir, _root, fd) = root_with(&[]);
+        let (_dir, _, root) = root_with(&[]);
         for (path, mount, problem) in [
-            ("/a/b", Leaf::Directory, ""),
-            ("/file", Leaf::File, ""),
-            ("/new", Leaf::File, ""),
-            ("/file", Leaf::Directory, "a directory cannot be mounted on a file"),
-            ("/a/b", Leaf::File, "a file cannot be mounted on a directory"),
+            ("/a/b", Leaf::Directory, None),
+            ("/file", Leaf::File, None),
+            ("/new", Leaf::File, None),
+            ("/file", Leaf::Directory, Some("a directory cannot be mounted on a file")),
+            ("/a/b", Leaf::File, Some("a file cannot be mounted on a directory")),
         ] {
-            let error = fd.mount_point(path, mount).err();
-            let reason = error.map(|error| error.reason).unwrap_or_default();
-            assert_eq!(reason, problem, "{path}");
+            let error = root.mount_point(path, mount).err();
+            let reason = error.map(|error| error.reason);
+            assert_eq!(reason.as_deref(), problem, "{path}");
         }
     }
 
     #[test]
     fn find_creates_nothing() {
-        let (_dir, root, fd) = root_with(&[("dangling", "/nowhere")]);
-        assert!(fd.find(Step::Mask, "/a/b").unwrap().is_some());
+        let (_dir, host_path, root) = root_with(&[("dangling", "/nowhere")]);
+        assert!(root.find(Step::Mask, "/a/b").unwrap().is_some());
         for path in ["/a/x", "/file/x", "/dangling"] {
-            assert!(fd.find(Step::Mask, path).unwrap().is_none(), "{path}");
+            assert!(root.find(Step::Mask, path).unwrap().is_none(), "{path}");
         }
-        assert!(!root.join("nowhere").exists());
+        assert!(!host_path.join("nowhere").exists());
     }
 
     #[test]
     fn missing_symlink_target_is_created() {
-        let (_dir, root, fd) = root_with(&[("resolv", "run/systemd/resolv.conf")]);
-        fd.ensure(Step::Mount, "/resolv", Leaf::File).unwrap();
-        assert!(root.join("run/systemd/resolv.conf").is_file());
+        let (_dir, host_path, root) = root_with(&[("resolv", "run/systemd/resolv.conf")]);
+        root.ensure(Step::Mount, "/resolv", Leaf::File).unwrap();
+        assert!(host_path.join("run/systemd/resolv.conf").is_file());
     }
 
     #[test]

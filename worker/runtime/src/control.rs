@@ -8,7 +8,7 @@
 //!
 //! A daemon can be newer or older than the shim of a running container: unknown fields are ignored,
 //! and unknown requests fail without other effects. [`PROTOCOL`] increases with every new request,
-//! and `worker/shim/tests/data` contains the earlier shims.
+//! and `worker/shim/tests/data` contains the shims of older releases.
 //!
 //! A run of a container, where `>` is a request and `<` a reply:
 //!
@@ -67,8 +67,8 @@ pub enum Request {
         /// Milliseconds until SIGKILL.
         grace_ms: u64,
     },
-    /// Execute a program in the container with the same user, environment and limits. Answered
-    /// after it has exited.
+    /// Execute a program with the container's user, environment and limits, and collect its output,
+    /// as for a health check. Answered with [`Reply::Executed`] after it has exited.
     Exec {
         args: Vec<String>,
         /// Milliseconds until it is killed.
@@ -92,9 +92,9 @@ pub enum Request {
     /// terminal of the program, or its standard input if that is open and `has_input` is set.
     ///
     /// Answered with [`Reply::Attached`], and again after the container has exited. If a client
-    /// attaches before the start, the program runs like a command in its shell: the program waits
-    /// for the client to read the output, and by default its input ends with the client's input. It
-    /// never waits for a later client, which receives [`Reply::Disconnected`] if a pipe is full.
+    /// attaches before the start, the program waits for that client to read the output, and by
+    /// default its input ends with the client's input. The program never waits for a client that
+    /// attaches later, which receives [`Reply::Disconnected`] if one of its pipes is full.
     Attach { has_input: bool },
     /// Return the current state.
     State,
@@ -105,7 +105,7 @@ pub enum Request {
     Unknown,
 }
 
-/// Responses of the shim.
+/// Replies of the shim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "reply")]
 pub enum Reply {
@@ -114,8 +114,9 @@ pub enum Reply {
         /// PID of the init process on the host.
         pid: i32,
     },
+    /// The request has succeeded.
     Done {
-        /// PID of a spawned program on the host. Shims of earlier versions omit it.
+        /// PID of a spawned program on the host. Shims of older releases omit it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pid: Option<i32>,
     },

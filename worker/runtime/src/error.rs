@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Operation that failed. Users see its description.
+/// Operation that failed. [`Self::phrase`] has the description of each that users see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
@@ -12,7 +12,6 @@ pub enum Step {
     ReadSpec,
     /// Creating files, sockets or processes of the shim.
     Shim,
-    /// Finding the cgroup hierarchies.
     FindCgroups,
     /// Creating or limiting the container's cgroups.
     Cgroup,
@@ -24,34 +23,25 @@ pub enum Step {
     Network,
     /// Mounting the image layers.
     Overlay,
-    /// Changing the root directory.
     PivotRoot,
-    /// Mounting a file system.
     Mount,
-    /// Creating a device node.
     Device,
     /// Running a program that prepares the container.
     Hook,
     /// Masking or write-protecting a kernel path.
     Mask,
-    /// Setting a kernel parameter.
     Sysctl,
     Hostname,
     /// Writing `/etc/hosts`, `/etc/hostname` or `/etc/resolv.conf`.
     EtcFiles,
     /// Resolving the user and groups in the image.
     User,
-    /// Setting a resource limit.
     Rlimit,
-    /// Setting the OOM score.
     OomScore,
-    /// Connecting standard input and output.
     Stdio,
     /// Dropping capabilities or changing the user ID.
     Privileges,
-    /// Changing the working directory.
     Cwd,
-    /// Loading the seccomp filter.
     Seccomp,
     /// Executing a program, or entering the container for it.
     Exec,
@@ -111,7 +101,7 @@ pub struct RuntimeError {
     /// The system error, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub errno: Option<i32>,
-    /// The reason, if it is not a system error.
+    /// The reason in words; empty for a system error.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
@@ -120,7 +110,7 @@ pub struct RuntimeError {
 pub(crate) type Result<T> = std::result::Result<T, RuntimeError>;
 
 impl RuntimeError {
-    /// Creates an error with a reason.
+    /// Creates an error with a reason in words, for any failure that has no error number.
     pub fn refuse(step: Step, subject: impl fmt::Display, reason: impl fmt::Display) -> Self {
         Self { step, subject: subject.to_string(), errno: None, reason: reason.to_string() }
     }

@@ -3,7 +3,8 @@
 //! The shim program serves one request and exits. It enters the mount namespace of a running
 //! container, or mounts a stopped one in a namespace of its own, so no mount outlives the process.
 //! All paths are resolved in the container's root, which the container can change at any time.
-//! Standard input and output transfer archives, standard error a [`FileError`].
+//! Standard input and output transfer archives, standard error a [`FileError`]. In this module, a
+//! [`Node`] is a handle of any file, and [`Descriptors`] reopens such handles for reading.
 
 mod changes;
 mod describe;
@@ -28,7 +29,7 @@ use crate::volume::VolumeMount;
 use changes::{Change, Comparison};
 use describe::LastLink;
 pub(crate) use place::lock_files;
-use place::{ContainerFiles, Stored};
+use place::{ContainerFiles, Layers};
 
 /// The name by which error messages refer to the archive.
 const ARCHIVE: &str = "the archive";
@@ -37,7 +38,7 @@ const ARCHIVE: &str = "the archive";
 /// so they must not be command-line arguments, which all users can see.
 pub(crate) const MOUNTS_VARIABLE: &str = "SWARM_MOUNTS";
 
-/// The parts of the file system of a container that does not run, in addition to its layers.
+/// The mounts that a request sees on top of the layers of a container that does not run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileMounts {
     pub volumes: Vec<VolumeMount>,
@@ -67,7 +68,7 @@ pub enum FileRequest {
     Write {
         /// An existing directory.
         path: String,
-        /// Keep the owners of the archive. Otherwise, everything belongs to the container's root.
+        /// Keep the owners of the archive. Otherwise, all files belong to the root user.
         keep_owners: bool,
         /// Refuse to replace a directory with a file, and the reverse.
         keep_kinds: bool,
@@ -78,7 +79,7 @@ pub enum FileRequest {
     /// Refuse a `USER[:GROUP]` that the container does not have.
     CheckUser { user: String },
     /// Return a line for each file that differs from the image. Lines end with a NUL byte, and
-    /// start with `A`, `C` or `D`, as in Docker.
+    /// start with `A` (added), `C` (changed) or `D` (deleted), as in Docker.
     Changes,
     /// Return the archive of an image layer with the files that differ from the image.
     Layer,
@@ -110,7 +111,7 @@ pub enum FileError {
     Refused(String),
     #[error("{0}")]
     Failed(String),
-    /// The shim of the container did not store the description of its files.
+    /// The container's shim comes from an older release, which stored no description of its files.
     #[error("it was started by an earlier version of swarmd")]
     EarlierVersion,
 }
@@ -136,6 +137,7 @@ pub(crate) fn serve(request: &str) -> Result<()> {
     let descriptors = Descriptors::open()?;
     let output = || -> Result<File> { Ok(duplicate_stream(rustix::stdio::stdout())?) };
     match request {
+        // For these two requests, opening the container with this access does all the work.
         FileRequest::Fill => ContainerFiles::open(Access::Fill).map(drop),
         FileRequest::Prepare { cwd } => {
             ContainerFiles::open(Access::Prepare { cwd: &cwd }).map(drop)
@@ -163,26 +165,26 @@ pub(crate) fn serve(request: &str) -> Result<()> {
             Ok(packer.finish().map(drop)?)
         }
         FileRequest::Write { path, keep_owners, keep_kinds, owner } => {
-            write(&path, keep_owners, keep_kinds, &owner)
+            extract(&path, keep_owners, keep_kinds, &owner)
         }
         FileRequest::CheckUser { user } => {
             find_user(&ContainerFiles::open(Access::Read)?, &user).map(drop)
         }
         FileRequest::Changes => list_changes(output()?, &descriptors),
         FileRequest::Layer => {
-            let stored = Stored::open(&Stored::read()?)?;
-            let mut packer = Packer::new(output()?, Descriptors::open()?, stored.ids);
+            let layers = Layers::open()?;
+            let mut packer = Packer::new(output()?, Descriptors::open()?, layers.ids);
             // Archive entries have no leading slash. A deleted file has no node.
-            compare(&stored, &descriptors, &mut |_, path, node| match node {
+            compare(&layers, &descriptors, &mut |_, path, node| match node {
                 Some(node) => packer.entry(&path[1..], node),
                 None => packer.whiteout(&path[1..]),
             })?;
             Ok(packer.finish().map(drop)?)
         }
         FileRequest::Export => {
-            let stored = Stored::open(&Stored::read()?)?;
-            let mut packer = Packer::new(output()?, descriptors, stored.ids);
-            packer.content(&stored.merged)?;
+            let layers = Layers::open()?;
+            let mut packer = Packer::new(output()?, descriptors, layers.ids);
+            packer.content(&layers.merged)?;
             Ok(packer.finish().map(drop)?)
         }
     }
@@ -195,8 +197,8 @@ fn duplicate_stream(fd: impl AsFd) -> io::Result<File> {
 
 fn list_changes(output: File, descriptors: &Descriptors) -> Result<()> {
     let mut output = io::BufWriter::new(output);
-    let stored = Stored::open(&Stored::read()?)?;
-    compare(&stored, descriptors, &mut |change, path, _| {
+    let layers = Layers::open()?;
+    compare(&layers, descriptors, &mut |change, path, _| {
         let letter = match change {
             Change::Added => b"A",
             Change::Modified => b"C",
@@ -208,12 +210,12 @@ fn list_changes(output: File, descriptors: &Descriptors) -> Result<()> {
 }
 
 fn compare(
-    stored: &Stored,
+    layers: &Layers,
     descriptors: &Descriptors,
     report: &mut changes::Report<'_>,
 ) -> Result<()> {
     let comparison = Comparison::new(descriptors, report);
-    Ok(comparison.run(&stored.upper, &stored.merged, &stored.image)?)
+    Ok(comparison.run(&layers.upper, &layers.merged, &layers.image)?)
 }
 
 fn find_user(container: &ContainerFiles, name: &str) -> Result<User> {
@@ -221,7 +223,8 @@ fn find_user(container: &ContainerFiles, name: &str) -> Result<User> {
     user::find(&container.root, &spec).map_err(|fault| FileError::Refused(fault.to_string()))
 }
 
-fn write(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Result<()> {
+/// Extracts the archive on standard input. The parameters are the fields of [`FileRequest::Write`].
+fn extract(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Result<()> {
     let container = ContainerFiles::open(Access::Write)?;
     let directory = describe::find(&container.root, path, LastLink::Follow)?;
     if !directory.is_directory() {
@@ -229,20 +232,22 @@ fn write(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Result
         return Err(FileError::Refused(reason.to_owned()));
     }
     refuse_read_only(&container.root, &directory)?;
-    let owner = (!owner.is_empty()).then(|| find_user(&container, owner)).transpose()?;
+    let owner = if owner.is_empty() { None } else { Some(find_user(&container, owner)?) };
     container.own_new_files()?;
     // Special files get their modes when they are created, so the umask must not remove bits.
     rustix::process::umask(Mode::empty());
     let replaced = if keep_kinds { Replaced::Kept } else { Replaced::Removed };
     let root: OwnedFd =
         container.root.open("/", OFlags::RDONLY | OFlags::DIRECTORY).map_err(io::Error::from)?;
-    let owners = (keep_owners || owner.is_some()).then_some(container.ids);
-    let mut tree = Tree::at(root, Path::new(path), ARCHIVE, owners, replaced);
+    let owner_mapping = (keep_owners || owner.is_some()).then_some(container.ids);
+    let mut tree = Tree::at(root, Path::new(path), ARCHIVE, owner_mapping, replaced);
     let names: Vec<&[u8]> = path.as_bytes().split(|&byte| byte == b'/').collect();
-    if !tree.start_at(&names).map_err(extraction_error)? {
+    let exists = tree.start_at(&names).map_err(extraction_error)?;
+    if !exists {
         return Err(FileError::NotFound);
     }
     let input = duplicate_stream(rustix::stdio::stdin())?;
+    // Sparse files may have holes of any size.
     let mut tar = TarReader::new(input, ARCHIVE).with_all_holes();
     if let Some(owner) = owner {
         tar = tar.with_owner(owner.uid, owner.gid);

@@ -10,6 +10,7 @@ use crate::{seccomp, user};
 
 /// Resolves a user with this content of `/etc/passwd` and `/etc/group`.
 ///
+/// # Panics
 /// If an ID is out of range, the primary group is not the first one, or the home is not absolute.
 pub fn resolve_user(name: &str, passwd: &[u8], group: &[u8]) {
     let open = |path: &str| -> Result<Option<Box<dyn Read>>> {

@@ -54,13 +54,13 @@ pub(crate) enum Message {
 /// Sent by the shim to a process that enters a running container, after it has added the process to
 /// the cgroups.
 pub(crate) const ADMITTED: u8 = b'a';
-/// Sent by the shim to the init process when it shall execute the program.
+/// Sent by the shim to the init process to start the program.
 pub(crate) const GO: u8 = b'g';
 
 /// Longest message in bytes; an error contains at most a path or two.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 10;
 
-/// State of the init process.
+/// The data and descriptors that the init process receives from the shim.
 pub(crate) struct Init<'a> {
     pub(crate) config: &'a ShimConfig,
     pub(crate) secrets: &'a ContainerSecrets,
@@ -106,9 +106,9 @@ impl Init<'_> {
         }
         syscall::die_with_parent().during(Step::Clone, "parent death signal")?;
         let output = [&self.stdout, &self.stderr];
-        let secrets = self.secrets.mounts.iter().map(|secret| &secret.mount);
+        let secret_mounts = self.secrets.mounts.iter().map(|secret| &secret.mount);
         let namespaces = self.user_namespace.into_iter().flat_map(UserNamespace::descriptors);
-        let kept = secrets.chain(self.file_systems).chain(namespaces);
+        let kept = secret_mounts.chain(self.file_systems).chain(namespaces);
         close_inherited(&self.channel, self.stdin.as_ref(), output, kept)?;
         setsid().during(Step::Clone, "session")?;
         apparmor::confine_next_program(spec)?;
@@ -145,12 +145,14 @@ impl Init<'_> {
             (None, Some(_)) => Input::Connected,
             (None, None) => Input::Null,
         };
+        // The descriptors for the setup are closed before the process drops its privileges.
         drop(rootfs);
         prepare_process(&user, self.config)?;
         if let Some(namespace) = self.user_namespace {
             namespace.enter()?;
         }
         become_user(&user, spec, &input)?;
+        // The standard streams have their own descriptors of the terminal now.
         drop(terminal);
         // Set again, because the kernel resets it when the user changes.
         syscall::die_with_parent().during(Step::Clone, "parent death signal")?;
@@ -182,11 +184,12 @@ impl Init<'_> {
         }
     }
 
+    /// Sets the hostname, unless the container keeps that of the host. Returns it in both cases.
     fn set_hostname(&self) -> Result<String> {
         let name = hostname(self.config);
         let spec = &self.config.spec;
-        let uses_host_name = spec.hostname.is_empty() && spec.network == Namespace::Host;
-        if uses_host_name || spec.shares_hostname {
+        let inherits_from_host = spec.hostname.is_empty() && spec.network == Namespace::Host;
+        if inherits_from_host || spec.shares_hostname {
             return Ok(name);
         }
         rustix::system::sethostname(name.as_bytes()).during(Step::Hostname, &name)?;
@@ -291,7 +294,7 @@ fn working_directory(spec: &RuntimeSpec) -> &str {
     if spec.cwd.is_empty() { "/" } else { &spec.cwd }
 }
 
-/// Waits for a message of the shim.
+/// Waits for the byte `expected` from the shim: [`ADMITTED`] or [`GO`].
 fn wait_for(channel: &OwnedFd, expected: u8) -> Result<()> {
     let mut byte = [0];
     loop {
@@ -310,7 +313,7 @@ fn write_sysctls(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
     for (name, value) in &spec.sysctls {
         let invalid = |error| RuntimeError::refuse(Step::Sysctl, name, error);
         let sysctl = name.parse::<Sysctl>().map_err(invalid)?;
-        let (is_own, reason) = match sysctl {
+        let (is_private, reason) = match sysctl {
             Sysctl::Network => {
                 (spec.network != Namespace::Host, "it belongs to the network of the host")
             }
@@ -319,7 +322,7 @@ fn write_sysctls(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
                 "it belongs to the host or to another container",
             ),
         };
-        if !is_own {
+        if !is_private {
             return Err(RuntimeError::refuse(Step::Sysctl, name, reason));
         }
         let path = format!("sys/{}", name.replace('.', "/"));

@@ -24,7 +24,7 @@ pub enum Unsupported {
 }
 
 impl Resources {
-    /// Whether a limit for the swap is requested.
+    /// Whether a limit for the swap is requested. `u64::MAX` requests unlimited swap.
     pub(super) fn limits_swap(&self) -> bool {
         self.memory_and_swap_bytes.is_some_and(|with_swap| with_swap != u64::MAX)
     }
@@ -65,8 +65,8 @@ impl Cgroup {
 
     /// Sets the limits, with a default for the PID limit. Returns the unsupported ones.
     pub(super) fn set_limits(&self, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
-        if let (None, Some(member)) = (resources.pids_max, self.member("pids")) {
-            member.write_if_supported("pids.max", reserve::container_pids_max())?;
+        if let (None, Some(dir)) = (resources.pids_max, self.dir_of("pids")) {
+            dir.write_if_supported("pids.max", reserve::container_pids_max())?;
         }
         match self.version {
             Version::V1 => v1::limit(self, resources),
@@ -74,35 +74,36 @@ impl Cgroup {
         }
     }
 
-    /// Restores the defaults of the kernel for all that `resources` does not limit.
+    /// Restores the kernel's default of each limit that `resources` omits, and of all disk limits.
     fn reset_absent_limits(&self, resources: &Resources) -> Result<()> {
         let (defaults, device_defaults) = match self.version {
             Version::V1 => (v1::defaults(resources), v1::DEVICE_DEFAULTS),
             Version::V2 => (v2::defaults(resources), v2::DEVICE_DEFAULTS),
         };
         for (file, value) in defaults {
-            if let Some(member) = self.member_with(file) {
-                member.write_if_supported(file, value)?;
+            if let Some(dir) = self.dir_with_file(file) {
+                dir.write_if_supported(file, value)?;
             }
         }
         for (file, value) in device_defaults {
-            let Some(member) = self.member_with(file) else {
+            let Some(dir) = self.dir_with_file(file) else {
                 continue;
             };
-            let lines = member.read(file).unwrap_or_default();
+            // The line of a disk starts with `MAJOR:MINOR`.
+            let lines = dir.read(file).unwrap_or_default();
             let devices = lines.lines().filter_map(|line| line.split(' ').next());
             for device in devices.filter(|device| device.contains(':')) {
-                member.write_if_supported(file, format!("{device} {value}"))?;
+                dir.write_if_supported(file, format!("{device} {value}"))?;
             }
         }
         for (file, wanted) in cpusets(resources) {
             // The kernel refuses an empty list for a cgroup with processes, so an earlier
             // restriction is lifted by writing the whole list of the parent.
-            if let Some((member, all)) = self.parent_cpuset(file)
+            if let Some((dir, all)) = self.parent_cpuset(file)
                 && wanted.is_empty()
-                && member.read(file).is_ok_and(|own| !["", &all].contains(&own.trim()))
+                && dir.read(file).is_ok_and(|own| !own.trim().is_empty() && own.trim() != all)
             {
-                member.write(file, all, Step::Cgroup)?;
+                dir.write(file, all, Step::Cgroup)?;
             }
         }
         Ok(())
@@ -124,17 +125,17 @@ impl Cgroup {
 
     /// The directory with this `cpuset` file, and the list that the parent cgroup permits in it.
     fn parent_cpuset(&self, file: &str) -> Option<(&CgroupDir, String)> {
-        let member = self.member_with(file)?;
-        let all = member.read(&match self.version {
+        let dir = self.dir_with_file(file)?;
+        let all = dir.read(&match self.version {
             Version::V1 => format!("../{file}"),
             Version::V2 => format!("../{file}.effective"),
         });
-        Some((member, all.ok()?.trim().to_owned()))
+        Some((dir, all.ok()?.trim().to_owned()))
     }
 
-    /// The cgroup of the controller to which a control file belongs.
-    fn member_with(&self, file: &str) -> Option<&CgroupDir> {
-        self.member(file.split('.').next()?)
+    /// The directory that has this control file, whose name starts with its controller.
+    fn dir_with_file(&self, file: &str) -> Option<&CgroupDir> {
+        self.dir_of(file.split('.').next()?)
     }
 }
 
@@ -145,7 +146,7 @@ fn enable_controllers(hierarchies: &Hierarchies, parent: &str, limits: &Resource
     }
 }
 
-/// The lists of processors and of memory nodes, with their control files.
+/// The requested CPUs and NUMA memory nodes, each after its control file. An empty list means all.
 pub(super) fn cpusets(resources: &Resources) -> [(&'static str, &str); 2] {
     [("cpuset.cpus", &resources.cpuset_cpus), ("cpuset.mems", &resources.cpuset_mems)]
 }

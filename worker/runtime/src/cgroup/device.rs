@@ -42,39 +42,45 @@ pub(super) fn rules(container_rules: &[DeviceRule]) -> impl Iterator<Item = &Dev
 /// The rules as eBPF program for version 2. The kernel calls it for each access with `{ u32
 /// access_and_kind, u32 major, u32 minor }`; 1 permits the access.
 pub(super) fn program(container_rules: &[DeviceRule]) -> Vec<u64> {
-    // Registers: r0 result, r1 context, r2 kind, r3 access, r4 major, r5 minor. `instruction` takes
-    // the operation, destination register, source register, offset and immediate value.
     let mut program = vec![
-        instruction(LOAD_WORD, 2, 1, 0, 0),
-        instruction(MOVE, 3, 2, 0, 0),
-        instruction(AND_VALUE, 2, 0, 0, 0xffff),
-        instruction(SHIFT_RIGHT_VALUE, 3, 0, 0, 16),
-        instruction(LOAD_WORD, 4, 1, 4, 0),
-        instruction(LOAD_WORD, 5, 1, 8, 0),
+        instruction(LOAD_WORD, KIND, CONTEXT, 0, 0),
+        instruction(MOVE, ACCESS, KIND, 0, 0),
+        instruction(AND_VALUE, KIND, 0, 0, 0xffff),
+        instruction(SHIFT_RIGHT_VALUE, ACCESS, 0, 0, 16),
+        instruction(LOAD_WORD, MAJOR, CONTEXT, 4, 0),
+        instruction(LOAD_WORD, MINOR, CONTEXT, 8, 0),
     ];
     for rule in rules(container_rules) {
-        let mut checks = vec![(JUMP_NOT_EQUAL, 2, kind_code(rule.kind))];
+        let mut checks = vec![(JUMP_NOT_EQUAL, KIND, kind_code(rule.kind))];
         let access = access_bits(&rule.access);
         if access != ALL_ACCESS {
             // The rule does not apply if other access bits are set.
-            checks.push((JUMP_BITS, 3, ALL_ACCESS & !access));
+            checks.push((JUMP_BITS, ACCESS, ALL_ACCESS & !access));
         }
-        checks.extend(rule.major.map(|major| (JUMP_NOT_EQUAL, 4, major)));
-        checks.extend(rule.minor.map(|minor| (JUMP_NOT_EQUAL, 5, minor)));
+        checks.extend(rule.major.map(|major| (JUMP_NOT_EQUAL, MAJOR, major)));
+        checks.extend(rule.minor.map(|minor| (JUMP_NOT_EQUAL, MINOR, minor)));
         let count = checks.len();
         for (index, (code, register, value)) in checks.into_iter().enumerate() {
             // On a mismatch, skip the remaining checks and the two permitting instructions.
             let skip = u16::try_from(count - index - 1 + 2).expect("a rule is 4 tests at most");
             program.push(instruction(code, register, 0, skip, value));
         }
-        program.push(instruction(MOVE_VALUE, 0, 0, 0, 1));
+        program.push(instruction(MOVE_VALUE, RESULT, 0, 0, 1));
         program.push(instruction(EXIT, 0, 0, 0, 0));
     }
     // No rule has matched, so the access is denied.
-    program.push(instruction(MOVE_VALUE, 0, 0, 0, 0));
+    program.push(instruction(MOVE_VALUE, RESULT, 0, 0, 0));
     program.push(instruction(EXIT, 0, 0, 0, 0));
     program
 }
+
+// Registers. The kernel defines the meaning of the first two.
+const RESULT: u8 = 0;
+const CONTEXT: u8 = 1;
+const KIND: u8 = 2;
+const ACCESS: u8 = 3;
+const MAJOR: u8 = 4;
+const MINOR: u8 = 5;
 
 // Operation codes, from linux/bpf.h and linux/bpf_common.h: class | operation | source.
 const LOAD_WORD: u8 = 0x61;
@@ -89,6 +95,7 @@ const EXIT: u8 = 0x95;
 /// All of the kernel's bits `BPF_DEVCG_ACC_*`: mknod, read and write.
 const ALL_ACCESS: u32 = 0b111;
 
+/// Converts the letters `m`, `r` and `w` to the bits `BPF_DEVCG_ACC_*`.
 fn access_bits(access: &str) -> u32 {
     access.bytes().fold(0, |bits, byte| {
         bits | match byte {
@@ -107,7 +114,7 @@ fn kind_code(kind: DeviceKind) -> u32 {
     }
 }
 
-/// Encodes an instruction for little-endian machines.
+/// Encodes an instruction for little-endian machines. `to` and `from` are registers; 0 if unused.
 fn instruction(code: u8, to: u8, from: u8, offset: u16, value: u32) -> u64 {
     u64::from(code)
         | u64::from(to) << 8
@@ -150,6 +157,8 @@ mod tests {
 
     #[test]
     fn device_program_matches_device_list() {
+        let denied = 0;
+        let permitted = 1;
         let block = 1;
         let character = 2;
         let mknod = 1;
@@ -157,24 +166,24 @@ mod tests {
         let write = 4;
         let tun = DeviceRule { access: Cow::Borrowed("r"), ..super::character(10, Some(200)) };
         let program = program(&[tun]);
-        for (kind, access, major, minor, allowed) in [
-            (character, read | write, 1, 3, 1),
-            (character, read | write | mknod, 1, 9, 1),
-            (character, read, 1, 1, 0),  // mem
-            (character, write, 1, 2, 0), // kmem
-            (character, read, 5, 2, 1),
-            (character, read | write, 136, 77, 1),
-            (character, mknod, 200, 9, 1),
-            (character, mknod | read, 200, 9, 0),
-            (block, mknod, 8, 0, 1),
-            (block, read, 8, 0, 0),
-            (block, read, 1, 3, 0),
-            (character, read, 10, 229, 0), // fuse
-            (character, read, 10, 200, 1), // tun
-            (character, write, 10, 200, 0),
+        for (kind, access, major, minor, expected) in [
+            (character, read | write, 1, 3, permitted),
+            (character, read | write | mknod, 1, 9, permitted),
+            (character, read, 1, 1, denied),  // mem
+            (character, write, 1, 2, denied), // kmem
+            (character, read, 5, 2, permitted),
+            (character, read | write, 136, 77, permitted),
+            (character, mknod, 200, 9, permitted),
+            (character, mknod | read, 200, 9, denied),
+            (block, mknod, 8, 0, permitted),
+            (block, read, 8, 0, denied),
+            (block, read, 1, 3, denied),
+            (character, read, 10, 229, denied),    // fuse
+            (character, read, 10, 200, permitted), // tun
+            (character, write, 10, 200, denied),
         ] {
-            let response = run(&program, kind, access, major, minor);
-            assert_eq!(response, allowed, "kind {kind} access {access} {major}:{minor}");
+            let result = run(&program, kind, access, major, minor);
+            assert_eq!(result, expected, "kind {kind} access {access} {major}:{minor}");
         }
     }
 

@@ -56,7 +56,7 @@ impl Version {
         }
     }
 
-    /// Whether all processes of a cgroup are frozen; `None` while the kernel freezes them.
+    /// Whether all processes of a cgroup are frozen; `None` if unreadable or still freezing.
     pub(super) fn is_frozen(self, dir: impl AsFd) -> Option<bool> {
         match self {
             Self::V1 => match read_file(dir, "freezer.state").ok()?.trim() {
@@ -90,14 +90,15 @@ impl Hierarchies {
     /// Uses the visible cgroup mounts of this process, or else mounts the hierarchies again.
     pub(crate) fn detect() -> Result<Self> {
         let read = |path: &str| std::fs::read_to_string(path).during(Step::FindCgroups, path);
-        let known = parse_v1_hierarchies(&read("/proc/self/cgroup")?);
-        let mounts = parse_mounts(&read("/proc/self/mountinfo")?, &known);
+        let v1_hierarchies = parse_v1_hierarchies(&read("/proc/self/cgroup")?);
+        let mounts = parse_mounts(&read("/proc/self/mountinfo")?, &v1_hierarchies);
         match Self::of_mounts(&mounts, is_visible) {
             Some(found) => Ok(found),
-            None => Self::detached(&known),
+            None => Self::detached(&v1_hierarchies),
         }
     }
 
+    /// Selects the visible hierarchies, and prefers version 1. `None` if none is usable.
     fn of_mounts(
         mounts: &[CgroupMount],
         is_visible: impl Fn(&CgroupMount) -> bool,
@@ -110,8 +111,8 @@ impl Hierarchies {
             match mount.version {
                 Version::V2 => v2 = v2.or(Some(Hierarchy { controllers, root })),
                 Version::V1 => {
-                    let is_wanted = is_wanted(&controllers);
-                    if is_wanted && v1.iter().all(|known| known.controllers != controllers) {
+                    let is_new = v1.iter().all(|earlier| earlier.controllers != controllers);
+                    if is_new && has_needed_controller(&controllers) {
                         v1.push(Hierarchy { controllers, root });
                     }
                 }
@@ -123,10 +124,10 @@ impl Hierarchies {
         v2.map(|hierarchy| Self { version: Version::V2, hierarchies: vec![hierarchy] })
     }
 
-    /// Creates detached mounts. `known` has the controllers of each version 1 hierarchy.
-    fn detached(known: &[Vec<String>]) -> Result<Self> {
+    /// Creates detached mounts. Each of `v1_hierarchies` is given as the list of its controllers.
+    fn detached(v1_hierarchies: &[Vec<String>]) -> Result<Self> {
         let mut hierarchies = Vec::new();
-        for controllers in known.iter().filter(|controllers| is_wanted(controllers)) {
+        for controllers in v1_hierarchies.iter().filter(|names| has_needed_controller(names)) {
             let subject = controllers.join(",");
             let root = mount_detached("cgroup", controllers).during(Step::FindCgroups, subject)?;
             let controllers = controllers.clone();
@@ -250,10 +251,10 @@ impl Hierarchy {
         Ok((dir, is_new))
     }
 
-    /// Creates a cgroup that accepts processes.
+    /// Creates a cgroup that accepts processes. An existing one is completed, and returns `EXIST`.
     pub(super) fn make_child(&self, parent: &OwnedFd, name: &str) -> rustix::io::Result<()> {
         let made = mkdirat(parent, name, Mode::from_raw_mode(0o755));
-        if self.controllers.iter().any(|known| known == "cpuset")
+        if self.controllers.iter().any(|controller| controller == "cpuset")
             && matches!(made, Ok(()) | Err(Errno::EXIST))
         {
             inherit_cpuset(parent, &open_dir(parent, name)?)?;
@@ -280,6 +281,7 @@ impl Hierarchy {
         wanted: &[&'static str],
     ) -> Result<Vec<&'static str>> {
         let mut dir = self.root()?;
+        // Only the last level counts: a controller that an ancestor lacks is missing there too.
         let mut missing = enable(&dir, wanted);
         for name in parent.split('/') {
             dir = open_dir(&dir, name).during(Step::Cgroup, format!("{parent} of {self}"))?;
@@ -305,7 +307,7 @@ fn inherit_cpuset(parent: &OwnedFd, dir: &OwnedFd) -> rustix::io::Result<()> {
 fn enable(dir: impl AsFd, wanted: &[&'static str]) -> Vec<&'static str> {
     let dir = dir.as_fd();
     let enabled = read_file(dir, "cgroup.subtree_control").unwrap_or_default();
-    let is_enabled = |name: &&str| enabled.split_ascii_whitespace().any(|known| known == *name);
+    let is_enabled = |name: &&str| enabled.split_ascii_whitespace().any(|word| word == *name);
     let mut missing = Vec::new();
     for name in wanted {
         if !is_enabled(name)
@@ -326,7 +328,7 @@ impl fmt::Display for Hierarchy {
     }
 }
 
-fn is_wanted(controllers: &[String]) -> bool {
+fn has_needed_controller(controllers: &[String]) -> bool {
     controllers.iter().any(|name| V1_CONTROLLERS.contains(&name.as_str()))
 }
 
@@ -351,11 +353,12 @@ struct CgroupMount {
 /// The cgroup file systems in a `/proc/PID/mountinfo`. Format: proc(5).
 ///
 /// The options of a version 1 mount contain its controllers, but also others, such as `seclabel`
-/// with SELinux. Therefore only the controllers of `known` hierarchies count.
-fn parse_mounts(mountinfo: &str, known: &[Vec<String>]) -> Vec<CgroupMount> {
+/// with SELinux. Therefore only the controllers in `v1_hierarchies` count.
+fn parse_mounts(mountinfo: &str, v1_hierarchies: &[Vec<String>]) -> Vec<CgroupMount> {
     let parse_line = |line: &str| -> Option<CgroupMount> {
         let (mount, file_system) = line.split_once(" - ")?;
         let point = unescape(mount.split(' ').nth(4)?);
+        // These fields are the type, the source and the options.
         let mut fields = file_system.split(' ');
         let version = match fields.next()? {
             "cgroup" => Version::V1,
@@ -368,7 +371,7 @@ fn parse_mounts(mountinfo: &str, known: &[Vec<String>]) -> Vec<CgroupMount> {
             names.all(|name| options.contains(&name.as_str()))
         };
         let controllers = match version {
-            Version::V1 => known.iter().find(has_all).cloned().unwrap_or_default(),
+            Version::V1 => v1_hierarchies.iter().find(has_all).cloned().unwrap_or_default(),
             Version::V2 => Vec::new(),
         };
         Some(CgroupMount { version, point: point.into(), controllers })
@@ -459,9 +462,9 @@ mod tests {
 
     #[test]
     fn named_and_unified_hierarchies_are_ignored() {
-        let known = parse_v1_hierarchies(PROC_CGROUP);
-        let known: Vec<String> = known.iter().map(|controllers| controllers.join("+")).collect();
-        assert_eq!(known, ["memory", "net_cls", "cpu+cpuacct"]);
+        let hierarchies = parse_v1_hierarchies(PROC_CGROUP);
+        let names: Vec<String> = hierarchies.iter().map(|v1| v1.join("+")).collect();
+        assert_eq!(names, ["memory", "net_cls", "cpu+cpuacct"]);
     }
 
     #[test]

@@ -29,15 +29,16 @@ impl Cgroup {
         let mut next_index = 0;
         std::iter::from_fn(move || {
             // Each hierarchy contains all processes, so searching one is sufficient.
-            let member = self.members.first()?;
+            let top_dir = self.dirs.first()?;
             loop {
                 let path = paths.get(next_index)?.clone();
                 next_index += 1;
                 // The container can remove a nested cgroup at any time.
-                let Ok(dir) = open_dir(&member.dir, &path) else {
+                let Ok(dir) = open_dir(&top_dir.fd, &path) else {
                     continue;
                 };
-                let entries = Dir::read_from(&dir).into_iter().flatten().flatten();
+                // A directory or an entry that cannot be read is skipped.
+                let entries = Dir::read_from(&dir).into_iter().flatten().filter_map(Result::ok);
                 for entry in entries.filter(|entry| entry.file_type() == FileType::Directory) {
                     let name = entry.file_name().to_string_lossy();
                     if paths.len() < CGROUPS_MAX && !matches!(&*name, "." | "..") {
@@ -68,10 +69,10 @@ mod tests {
         }
         let cgroup = Cgroup {
             version: Version::V2,
-            members: vec![CgroupDir {
+            dirs: vec![CgroupDir {
                 controllers: vec![],
                 name: String::new(),
-                dir: std::fs::File::open(&top).unwrap().into(),
+                fd: std::fs::File::open(&top).unwrap().into(),
             }],
         };
         assert_eq!(cgroup.all_pids(), [1, 3, 5, 7]);

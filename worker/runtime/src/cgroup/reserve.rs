@@ -39,6 +39,7 @@ fn total_memory_max(machine: u64) -> u64 {
     machine.saturating_sub(reserved).max(machine / 2)
 }
 
+/// PIDs for all containers together. An eighth is reserved for the host.
 fn total_pids_max(machine: u64) -> u64 {
     machine - machine / 8
 }
@@ -76,14 +77,14 @@ mod tests {
 
     #[test]
     fn pids_are_reserved_for_the_host() {
-        for (machine, total, single) in [
+        for (machine, total, per_container) in [
             (4_194_304, 3_670_016, 16_384),
             (32_768, 28_672, 16_384),
             (7_000, 6_125, 3_500),
             (1, 1, 1),
         ] {
             assert_eq!(total_pids_max(machine), total);
-            assert_eq!(per_container_pids_max(machine), single);
+            assert_eq!(per_container_pids_max(machine), per_container);
         }
     }
 
@@ -91,6 +92,6 @@ mod tests {
     fn limits_are_read_from_this_machine() {
         let limits = node_limits();
         assert!(limits.memory_bytes > 32 * MIB, "{limits:?}");
-        assert!(Some(container_pids_max()) < limits.pids_max);
+        assert!(container_pids_max() < limits.pids_max.unwrap());
     }
 }

@@ -56,26 +56,26 @@ struct Source<T> {
     controller: &'static str,
     file: &'static str,
     /// Parses the content of the file into the result.
-    add: fn(&str, &mut T),
+    parse: fn(&str, &mut T),
 }
 
 const fn source<T>(
     controller: &'static str,
     file: &'static str,
-    add: fn(&str, &mut T),
+    parse: fn(&str, &mut T),
 ) -> Source<T> {
-    Source { controller, file, add }
+    Source { controller, file, parse }
 }
 
-/// Unit of `cpuacct.stat` in milliseconds, which Linux has on all supported architectures.
+/// Milliseconds of a tick, the unit of `cpuacct.stat`. It is equal on all supported architectures.
 const TICK_MS: u64 = 10;
 
-fn add_periods(text: &str, usage: &mut Usage) {
+fn parse_periods(text: &str, usage: &mut Usage) {
     usage.periods = number_after(text, "nr_periods").unwrap_or(0);
     usage.throttled_periods = number_after(text, "nr_throttled").unwrap_or(0);
 }
 
-static V1: [Source<Usage>; 7] = [
+static V1_USAGE: [Source<Usage>; 7] = [
     source("cpuacct", "cpuacct.usage", |text, usage| {
         usage.cpu = Duration::from_nanos(number_or_zero(text));
     }),
@@ -88,7 +88,7 @@ static V1: [Source<Usage>; 7] = [
         usage.cpu_kernel = time("system");
     }),
     source("cpu", "cpu.stat", |text, usage| {
-        add_periods(text, usage);
+        parse_periods(text, usage);
         usage.throttled = Duration::from_nanos(number_after(text, "throttled_time").unwrap_or(0));
     }),
     source("memory", "memory.usage_in_bytes", |text, usage| {
@@ -108,14 +108,14 @@ static V1: [Source<Usage>; 7] = [
     }),
 ];
 
-static V2: [Source<Usage>; 5] = [
+static V2_USAGE: [Source<Usage>; 5] = [
     source("cpu", "cpu.stat", |text, usage| {
         let time = |name| Duration::from_micros(number_after(text, name).unwrap_or(0));
         usage.cpu = time("usage_usec");
         usage.cpu_user = time("user_usec");
         usage.cpu_kernel = time("system_usec");
         usage.throttled = time("throttled_usec");
-        add_periods(text, usage);
+        parse_periods(text, usage);
     }),
     source("memory", "memory.current", |text, usage| {
         usage.memory_bytes = number_or_zero(text);
@@ -171,20 +171,21 @@ impl Hierarchies {
     /// not available.
     pub(crate) fn usage(&self, parent: &str) -> Result<BTreeMap<String, Usage>> {
         match self.version {
-            Version::V1 => self.read(parent, &V1),
-            Version::V2 => self.read(parent, &V2),
+            Version::V1 => self.read_containers(parent, &V1_USAGE),
+            Version::V2 => self.read_containers(parent, &V2_USAGE),
         }
     }
 
     /// Limits of all containers below `parent`, by ID.
     pub(crate) fn limits(&self, parent: &str) -> Result<BTreeMap<String, Limits>> {
         match self.version {
-            Version::V1 => self.read(parent, &V1_LIMITS),
-            Version::V2 => self.read(parent, &V2_LIMITS),
+            Version::V1 => self.read_containers(parent, &V1_LIMITS),
+            Version::V2 => self.read_containers(parent, &V2_LIMITS),
         }
     }
 
-    fn read<T: Default + Send>(
+    /// Parses `sources` for each container below `parent`, and returns the results by ID.
+    fn read_containers<T: Default + Send>(
         &self,
         parent: &str,
         sources: &'static [Source<T>],
@@ -215,13 +216,13 @@ impl Hierarchies {
             }
             directories.push((dir, sources));
         }
-        Ok(read_all(&directories, &Vec::from_iter(ids)))
+        Ok(read_in_parallel(&directories, &Vec::from_iter(ids)))
     }
 }
 
-/// Reads control files of containers from the directories with their cgroups, on all processors:
-/// the kernel needs about 0.1 ms for each container.
-fn read_all<T: Default + Send>(
+/// Reads the control files of the containers `ids` on all processors, because each container takes
+/// about 0.1 ms. `directories` has the parent cgroup in each hierarchy, with the files to read.
+fn read_in_parallel<T: Default + Send>(
     directories: &[(OwnedFd, Vec<&Source<T>>)],
     ids: &[String],
 ) -> BTreeMap<String, T> {
@@ -233,8 +234,8 @@ fn read_all<T: Default + Send>(
                 for source in sources {
                     // The container can end at any time, and a controller can be missing.
                     let path = format!("{id}/{}", source.file);
-                    if let Some(text) = read(dir, &path, &mut buffer) {
-                        (source.add)(text, &mut values);
+                    if let Some(text) = read_into(dir, &path, &mut buffer) {
+                        (source.parse)(text, &mut values);
                     }
                 }
             }
@@ -257,13 +258,13 @@ fn read_all<T: Default + Send>(
 }
 
 /// Reads a control file with few system calls, because there are several for each container.
-fn read<'a>(dir: impl AsFd, path: &str, buffer: &'a mut [u8]) -> Option<&'a str> {
+fn read_into<'a>(dir: impl AsFd, path: &str, buffer: &'a mut [u8]) -> Option<&'a str> {
     let file = openat(dir, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).ok()?;
     let mut len = 0;
     loop {
         match rustix::io::read(&file, &mut buffer[len..]).ok()? {
             0 => return std::str::from_utf8(&buffer[..len]).ok(),
-            read => len += read,
+            count => len += count,
         }
     }
 }
@@ -285,7 +286,7 @@ mod tests {
         let mut values = T::default();
         for (source, (file, text)) in sources.iter().zip(files) {
             assert_eq!(source.file, *file);
-            (source.add)(text, &mut values);
+            (source.parse)(text, &mut values);
         }
         values
     }
@@ -339,7 +340,7 @@ mod tests {
                 "8:0 Read 10\n8:0 Write 4\n8:0 Total 14\n8:16 Read 20\nTotal 34\n",
             ),
         ];
-        assert_eq!(parse(&V1, &v1), expected);
+        assert_eq!(parse(&V1_USAGE, &v1), expected);
         let v2 = [
             (
                 "cpu.stat",
@@ -351,7 +352,7 @@ mod tests {
             ("pids.current", "3\n"),
             ("io.stat", "8:0 rbytes=10 wbytes=4 rios=1\n8:16 rbytes=20 wbytes=0\n"),
         ];
-        assert_eq!(parse(&V2, &v2), expected);
+        assert_eq!(parse(&V2_USAGE, &v2), expected);
     }
 
     #[test]
@@ -362,15 +363,16 @@ mod tests {
         for id in &ids {
             let dir = parent.path().join(id);
             std::fs::create_dir(&dir).unwrap();
+            // The number of processes equals the ID, so that a mixed-up result is noticed.
             std::fs::write(dir.join("pids.current"), id).unwrap();
         }
         let dir = std::fs::File::open(parent.path()).unwrap();
-        let directories = [(dir.into(), V2.iter().collect())];
-        let usages = read_all(&directories, &ids);
+        let directories = [(dir.into(), V2_USAGE.iter().collect())];
+        let usages = read_in_parallel(&directories, &ids);
         assert_eq!(usages.len(), ids.len());
         for (id, usage) in usages {
             assert_eq!(usage.processes.to_string(), id);
         }
-        assert_eq!(read_all(&directories, &[]), BTreeMap::new());
+        assert_eq!(read_in_parallel(&directories, &[]), BTreeMap::new());
     }
 }

@@ -34,11 +34,11 @@ pub(super) fn defaults(resources: &Resources) -> Vec<(&'static str, &'static str
 }
 
 pub(super) fn limit_devices(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
-    if let Some(member) = cgroup.member("devices") {
+    if let Some(dir) = cgroup.dir_of("devices") {
         // `a` denies all devices, and the rules then allow some.
-        member.write("devices.deny", "a", Step::Cgroup)?;
+        dir.write("devices.deny", "a", Step::Cgroup)?;
         for rule in device::rules(&resources.devices) {
-            member.write("devices.allow", rule, Step::Cgroup)?;
+            dir.write("devices.allow", rule, Step::Cgroup)?;
         }
     }
     Ok(())
@@ -50,23 +50,24 @@ pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<U
     let mut unsupported = limit_io(cgroup, resources)?;
     unsupported.extend(limit_memory(cgroup, resources)?);
     if let Some(pids_max) = resources.pids_max {
-        controller(cgroup, "pids")?.write("pids.max", pids_max, Step::Cgroup)?;
+        required_dir(cgroup, "pids")?.write("pids.max", pids_max, Step::Cgroup)?;
     }
     Ok(unsupported)
 }
 
 fn limit_cpu(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
     if let Some(cpu) = resources.cpu {
-        let member = controller(cgroup, "cpu")?;
-        member.write("cpu.cfs_period_us", cpu.period_us, Step::Cgroup)?;
-        member.write("cpu.cfs_quota_us", cpu.quota_us, Step::Cgroup)?;
+        let dir = required_dir(cgroup, "cpu")?;
+        dir.write("cpu.cfs_period_us", cpu.period_us, Step::Cgroup)?;
+        dir.write("cpu.cfs_quota_us", cpu.quota_us, Step::Cgroup)?;
     }
     if let Some(shares) = resources.cpu_shares {
-        controller(cgroup, "cpu")?.write("cpu.shares", shares, Step::Cgroup)?;
+        required_dir(cgroup, "cpu")?.write("cpu.shares", shares, Step::Cgroup)?;
     }
+    // An empty list of CPUs or memory nodes means no restriction.
     let lists = cpusets(resources).into_iter();
     for (file, value) in lists.filter(|(_, value)| !value.is_empty()) {
-        controller(cgroup, "cpuset")?.write(file, value, Step::Cgroup)?;
+        required_dir(cgroup, "cpuset")?.write(file, value, Step::Cgroup)?;
     }
     Ok(())
 }
@@ -74,9 +75,9 @@ fn limit_cpu(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
 fn limit_io(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
     let mut unsupported = BTreeSet::new();
     if let Some(weight) = resources.io_weight {
-        let member = controller(cgroup, "blkio")?;
+        let dir = required_dir(cgroup, "blkio")?;
         let files = ["blkio.weight", "blkio.bfq.weight"];
-        if !member.write_weights(&files.map(|file| (file, weight.to_string())))? {
+        if !dir.write_weights(&files.map(|file| (file, weight.to_string())))? {
             unsupported.insert(Unsupported::IoWeight);
         }
     }
@@ -90,13 +91,13 @@ fn limit_io(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupport
             IoKind::Weight => {
                 let files = ["blkio.weight_device", "blkio.bfq.weight_device"];
                 let weights = files.map(|file| (file, value.clone()));
-                if !controller(cgroup, "blkio")?.write_weights(&weights)? {
+                if !required_dir(cgroup, "blkio")?.write_weights(&weights)? {
                     unsupported.insert(Unsupported::DeviceWeight);
                 }
                 continue;
             }
         };
-        controller(cgroup, "blkio")?.write(file, value, Step::Cgroup)?;
+        required_dir(cgroup, "blkio")?.write(file, value, Step::Cgroup)?;
     }
     Ok(unsupported)
 }
@@ -104,46 +105,45 @@ fn limit_io(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupport
 fn limit_memory(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
     let mut unsupported = BTreeSet::new();
     if let Some(bytes) = resources.memory_bytes {
-        let member = controller(cgroup, "memory")?;
-        if member.write("memory.limit_in_bytes", bytes, Step::Cgroup).is_err() {
+        let dir = required_dir(cgroup, "memory")?;
+        if dir.write("memory.limit_in_bytes", bytes, Step::Cgroup).is_err() {
             // The new limit may exceed the present limit with swap, which is therefore removed here
             // and set again below.
-            let _ = member.write("memory.memsw.limit_in_bytes", -1, Step::Cgroup);
-            member.write("memory.limit_in_bytes", bytes, Step::Cgroup)?;
+            let _ = dir.write("memory.memsw.limit_in_bytes", -1, Step::Cgroup);
+            dir.write("memory.limit_in_bytes", bytes, Step::Cgroup)?;
         }
         // As in Docker, a container may by default use as much swap as memory.
         let with_swap = resources.memory_and_swap_bytes.unwrap_or(bytes.saturating_mul(2));
         let value = match with_swap {
-            u64::MAX => "-1".to_owned(),
+            u64::MAX => "-1".to_owned(), // unlimited
             with_swap => with_swap.to_string(),
         };
         // Kernels without swap accounting lack the file; the memory limit holds regardless.
-        if !member.write_if_supported("memory.memsw.limit_in_bytes", value)?
-            && resources.limits_swap()
+        if !dir.write_if_supported("memory.memsw.limit_in_bytes", value)? && resources.limits_swap()
         {
             unsupported.insert(Unsupported::Swap);
         }
     }
     if let Some(bytes) = resources.memory_reservation_bytes {
-        let member = controller(cgroup, "memory")?;
+        let dir = required_dir(cgroup, "memory")?;
         let file = "memory.soft_limit_in_bytes";
-        member.write_if_supported(file, bytes)?;
+        dir.write_if_supported(file, bytes)?;
         // Recent kernels accept the value and ignore it, which only reading it back reveals.
         // Kernels that apply it round it down to pages.
-        let stored = member.read(file).unwrap_or_default();
+        let stored = dir.read(file).unwrap_or_default();
         if !stored.trim().parse().is_ok_and(|stored: u64| stored <= bytes) {
             unsupported.insert(Unsupported::Reservation);
         }
     }
     if let Some(swappiness) = resources.memory_swappiness {
-        let member = controller(cgroup, "memory")?;
-        member.write("memory.swappiness", swappiness, Step::Cgroup)?;
+        let dir = required_dir(cgroup, "memory")?;
+        dir.write("memory.swappiness", swappiness, Step::Cgroup)?;
     }
     Ok(unsupported)
 }
 
-fn controller<'a>(cgroup: &'a Cgroup, name: &str) -> Result<&'a CgroupDir> {
-    cgroup.member(name).ok_or_else(|| {
-        RuntimeError::refuse(Step::Cgroup, name, "the cgroup controller is not available")
+fn required_dir<'a>(cgroup: &'a Cgroup, controller: &str) -> Result<&'a CgroupDir> {
+    cgroup.dir_of(controller).ok_or_else(|| {
+        RuntimeError::refuse(Step::Cgroup, controller, "the cgroup controller is not available")
     })
 }

@@ -9,6 +9,9 @@ use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::{IoKind, Resources};
 use crate::syscall;
 
+/// The prefix of a weight that applies to all devices.
+const ALL_DEVICES: &str = "";
+
 /// Control files with a line for each block device, and the value that removes such a line.
 pub(super) const DEVICE_DEFAULTS: &[(&str, &str)] = &[
     ("io.max", "rbps=max wbps=max riops=max wiops=max"),
@@ -43,10 +46,12 @@ pub(super) fn enable_controllers(
     let needs_cpuset = !resources.cpuset_cpus.is_empty() || !resources.cpuset_mems.is_empty();
     // The controller `io` also counts the input and output of containers without limits.
     let mut wanted = vec!["cpu", "memory", "pids", "io"];
-    wanted.extend(needs_cpuset.then_some("cpuset"));
+    if needs_cpuset {
+        wanted.push("cpuset");
+    }
     let missing = hierarchy.enable_controllers(parent, &wanted)?;
-    let is_needed = |name: &&&str| match **name {
-        "cpuset" => true,
+    let is_needed = |name: &str| match name {
+        "cpuset" => needs_cpuset,
         "io" => !resources.io_limits.is_empty(),
         "cpu" => resources.cpu.is_some() || resources.cpu_shares.is_some(),
         "memory" => {
@@ -55,7 +60,7 @@ pub(super) fn enable_controllers(
         "pids" => resources.pids_max.is_some(),
         _ => false,
     };
-    match missing.iter().find(is_needed) {
+    match missing.into_iter().find(|name| is_needed(name)) {
         Some(name) => Err(RuntimeError::refuse(
             Step::Cgroup,
             name,
@@ -66,19 +71,19 @@ pub(super) fn enable_controllers(
 }
 
 pub(super) fn limit_devices(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
-    let Some(member) = cgroup.members.first() else {
+    let Some(dir) = cgroup.dirs.first() else {
         return Ok(());
     };
-    syscall::attach_device_program(&member.dir, &device::program(&resources.devices))
+    syscall::attach_device_program(&dir.fd, &device::program(&resources.devices))
         .during(Step::Cgroup, "device program")
 }
 
 /// Sets the limits. Returns those that the kernel does not support.
 pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
-    let Some(member) = cgroup.members.first() else {
+    let Some(dir) = cgroup.dirs.first() else {
         return Ok(BTreeSet::new());
     };
-    let write = |file: &str, value: String| member.write(file, value, Step::Cgroup);
+    let write = |file: &str, value: String| dir.write(file, value, Step::Cgroup);
     if let Some(cpu) = resources.cpu {
         write("cpu.max", format!("{} {}", cpu.quota_us, cpu.period_us))?;
     }
@@ -90,7 +95,7 @@ pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<U
             write(file, value.to_owned())?;
         }
     }
-    let mut unsupported = limit_io(member, resources)?;
+    let mut unsupported = limit_io(dir, resources)?;
     if resources.memory_swappiness.is_some() {
         unsupported.insert(Unsupported::Swappiness);
     }
@@ -99,11 +104,11 @@ pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<U
         // As in Docker, a container may by default use as much swap as memory.
         let with_swap = resources.memory_and_swap_bytes.unwrap_or(bytes.saturating_mul(2));
         let swap = match with_swap {
-            u64::MAX => "max".to_owned(),
+            u64::MAX => "max".to_owned(), // unlimited
             with_swap => with_swap.saturating_sub(bytes).to_string(),
         };
         // Kernels without swap lack the file; the memory limit holds regardless.
-        if !member.write_if_supported("memory.swap.max", swap)? && resources.limits_swap() {
+        if !dir.write_if_supported("memory.swap.max", swap)? && resources.limits_swap() {
             unsupported.insert(Unsupported::Swap);
         }
     }
@@ -116,10 +121,10 @@ pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<U
     Ok(unsupported)
 }
 
-fn limit_io(member: &CgroupDir, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
+fn limit_io(dir: &CgroupDir, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
     let mut unsupported = BTreeSet::new();
     if let Some(weight) = resources.io_weight
-        && !write_weight(member, "", weight.into())?
+        && !write_weight(dir, ALL_DEVICES, weight.into())?
     {
         unsupported.insert(Unsupported::IoWeight);
     }
@@ -131,25 +136,25 @@ fn limit_io(member: &CgroupDir, resources: &Resources) -> Result<BTreeSet<Unsupp
             IoKind::ReadOperations => "riops",
             IoKind::WriteOperations => "wiops",
             IoKind::Weight => {
-                if !write_weight(member, &device, limit.rate)? {
+                if !write_weight(dir, &device, limit.rate)? {
                     unsupported.insert(Unsupported::DeviceWeight);
                 }
                 continue;
             }
         };
         let value = format!("{device}{key}={}", limit.rate);
-        member.write("io.max", value, Step::Cgroup)?;
+        dir.write("io.max", value, Step::Cgroup)?;
     }
     Ok(unsupported)
 }
 
-/// Sets an I/O weight. `device` is the prefix `"MAJOR:MINOR "`, or empty for the default weight of
-/// all devices. Returns whether the kernel supports weights.
-fn write_weight(member: &CgroupDir, device: &str, weight: u64) -> Result<bool> {
+/// Sets an I/O weight. `device` is the prefix `"MAJOR:MINOR "` or [`ALL_DEVICES`]. Returns whether
+/// the kernel supports weights.
+fn write_weight(dir: &CgroupDir, device: &str, weight: u64) -> Result<bool> {
     // The BFQ scheduler takes the weight of version 1, from 10 to 1000. `io.weight` has a scale
     // from 1 to 10000.
     let scaled_weight = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
-    member.write_weights(&[
+    dir.write_weights(&[
         ("io.bfq.weight", format!("{device}{weight}")),
         ("io.weight", format!("{device}{scaled_weight}")),
     ])
@@ -191,14 +196,17 @@ mod tests {
         ] {
             let cgroup = tempfile::tempdir().unwrap();
             let file = |name: &&str| cgroup.path().join(name);
-            existing.iter().for_each(|name| std::fs::write(file(name), "").unwrap());
-            let member = CgroupDir {
+            for name in existing {
+                std::fs::write(file(name), "").unwrap();
+            }
+            let dir = CgroupDir {
                 controllers: vec![],
                 name: "c".into(),
-                dir: std::fs::File::open(cgroup.path()).unwrap().into(),
+                fd: std::fs::File::open(cgroup.path()).unwrap().into(),
             };
             let resources = Resources { io_weight: Some(500), ..Resources::default() };
-            let result = limit_io(&member, &resources);
+            let result = limit_io(&dir, &resources);
+            // A weight is unsupported only if the kernel has none of the files.
             let unsupported = |kind| BTreeSet::from_iter(existing.is_empty().then_some(kind));
             assert_eq!(result.unwrap(), unsupported(Unsupported::IoWeight));
             let written = existing.iter().map(|name| std::fs::read_to_string(file(name)).unwrap());
@@ -207,7 +215,7 @@ mod tests {
                 io_limits: vec![IoLimit { major: 8, minor: 1, kind: IoKind::Weight, rate: 500 }],
                 ..Resources::default()
             };
-            let result = limit_io(&member, &with_device_weight);
+            let result = limit_io(&dir, &with_device_weight);
             assert_eq!(result.unwrap(), unsupported(Unsupported::DeviceWeight));
             for (name, weight) in existing.iter().zip(expected) {
                 let text = std::fs::read_to_string(file(name)).unwrap();

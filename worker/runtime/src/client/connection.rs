@@ -8,20 +8,19 @@ use rustix::fs::{CWD, Mode, OFlags, openat};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Interest};
 use tokio::net::UnixStream;
 
-use crate::control::{REPLY_BYTES_MAX, Reply, Request, line};
+use crate::control::{self, REPLY_BYTES_MAX, Reply, Request};
 use crate::state::SOCKET_FILE;
 
-/// One connection to a shim.
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: BufReader<UnixStream>,
-    /// Start of an incomplete response.
+    /// Start of an incomplete reply.
     partial_line: Vec<u8>,
 }
 
 impl Connection {
     pub(super) fn new(stream: UnixStream) -> Self {
-        // The buffer is small, because responses are short and a thousand connections can wait.
+        // The buffer is small, because replies are short and a thousand connections can wait.
         Self { stream: BufReader::with_capacity(1024, stream), partial_line: Vec::new() }
     }
 
@@ -34,34 +33,34 @@ impl Connection {
         Ok(Self::new(UnixStream::connect(path).await?))
     }
 
-    /// Sends a request and waits for the response. `UnexpectedEof`, `BrokenPipe` and
+    /// Sends a request and waits for the reply. `UnexpectedEof`, `BrokenPipe` and
     /// `ConnectionReset` mean that the shim has exited.
     pub(super) async fn call(&mut self, request: Request) -> io::Result<Reply> {
         self.send(&[request]).await?;
-        self.response().await
+        self.next_reply().await
     }
 
-    /// Sends requests. Each has its own response.
+    /// Sends requests. Each has its own reply.
     pub(super) async fn send(&mut self, requests: &[Request]) -> io::Result<()> {
-        let lines: Vec<u8> = requests.iter().flat_map(line).collect();
+        let lines: Vec<u8> = requests.iter().flat_map(control::line).collect();
         self.stream.get_mut().write_all(&lines).await
     }
 
-    /// Sends a request with descriptors.
+    /// Sends a request with descriptors, which travel with its first bytes.
     pub(super) async fn send_with(
         &mut self,
         request: &Request,
         descriptors: &[BorrowedFd<'_>],
     ) -> io::Result<()> {
-        let line = line(request);
+        let line = control::line(request);
         let stream = self.stream.get_mut();
         let send = || fd_socket::send(&*stream, &line, descriptors);
         let sent = stream.async_io(Interest::WRITABLE, send).await?;
         stream.write_all(&line[sent..]).await
     }
 
-    /// Returns the next response. Cancel safe.
-    pub(super) async fn response(&mut self) -> io::Result<Reply> {
+    /// Returns the next reply. Cancel safe.
+    pub(super) async fn next_reply(&mut self) -> io::Result<Reply> {
         let room = REPLY_BYTES_MAX.saturating_sub(self.partial_line.len());
         (&mut self.stream).take(room as u64).read_until(b'\n', &mut self.partial_line).await?;
         let text = std::mem::take(&mut self.partial_line);

@@ -1,4 +1,4 @@
-//! Handle to a container.
+//! Handle to a container: sends requests to its shim, and reads the files that the shim leaves.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -38,8 +38,8 @@ pub struct Container {
 /// Result of an executed program.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExecResult {
-    /// Exit code: 128 + signal number after a signal, and a shell's exit codes if it could not
-    /// start.
+    /// Exit code, as in a shell: 128 + signal number after a signal, 126 or 127 if it could not
+    /// be executed.
     pub code: i32,
     /// Start of its output; at most [`crate::control::EXEC_OUTPUT_BYTES_MAX`].
     pub output: String,
@@ -61,7 +61,6 @@ impl Container {
         Self { inner: Arc::new(Inner { shared, id: id.to_owned(), dir, pid }), mounts: None }
     }
 
-    /// ID of the container.
     pub fn id(&self) -> &str {
         &self.inner.id
     }
@@ -74,9 +73,7 @@ impl Container {
 
     /// PIDs of all its processes on the host, ascending. Blocks.
     pub fn processes(&self) -> Result<Vec<i32>, Error> {
-        let Inner { shared, id, .. } = &*self.inner;
-        let cgroup = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)
-            .map_err(|fault| self.failed(fault))?;
+        let cgroup = self.shared().open_cgroup(self.id()).map_err(|fault| self.failed(fault))?;
         Ok(cgroup.map_or_else(Vec::new, |cgroup| cgroup.all_pids()))
     }
 
@@ -84,11 +81,9 @@ impl Container {
     pub fn network(&self) -> Result<ContainerNetwork, Error> {
         let state = state::read::<ContainerProcesses>(&self.inner.dir, STATE_FILE)
             .map_err(|fault| self.failed(fault))?;
-        let network = state
-            .map(|state| ContainerNetwork::of(state.init))
-            .transpose()
-            .map_err(|error| self.io_error(error))?;
-        network.flatten().ok_or_else(|| Error::Ended(self.inner.id.clone()))
+        let ended = || Error::Ended(self.inner.id.clone());
+        let init = state.ok_or_else(ended)?.init;
+        ContainerNetwork::of(init).map_err(|error| self.io_error(error))?.ok_or_else(ended)
     }
 
     /// Directory of its logs, for [`crate::log::Reader`].
@@ -108,7 +103,7 @@ impl Container {
         match self.call(Request::State).await? {
             None => self.reap_after_shim().await.map(|_| Phase::Exited),
             Some(Reply::State { phase, .. }) => Ok(phase),
-            Some(other) => Err(self.unexpected(other)),
+            Some(other) => Err(self.protocol_error(other)),
         }
     }
 
@@ -136,19 +131,20 @@ impl Container {
         let update = move |cgroup: &Cgroup| {
             let Inner { shared, id, .. } = &*inner;
             let updated = cgroup.update(&shared.hierarchies, &shared.cgroup_parent(id), &resources);
+            // Limits that the kernel does not support are left out silently.
             updated.map(drop)
         };
         self.change_cgroup(update).await
     }
 
+    /// Applies `change` on a blocking thread. A missing cgroup means that the container has ended.
     async fn change_cgroup(
         &self,
         change: impl FnOnce(&Cgroup) -> Result<(), RuntimeError> + Send + 'static,
     ) -> Result<(), Error> {
         let inner = Arc::clone(&self.inner);
         let changed = blocking(move || {
-            let Inner { shared, id, .. } = &*inner;
-            let open = || Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id);
+            let open = || inner.shared.open_cgroup(&inner.id);
             match open()?.map(|cgroup| change(&cgroup)).transpose() {
                 // The container has ended in between.
                 Err(_) if matches!(open(), Ok(None)) => Ok(None),
@@ -190,15 +186,15 @@ impl Container {
         let stop = async {
             let mut connection = Connection::open(&self.inner.dir).await?;
             connection.send(&requests).await?;
-            match connection.response().await? {
-                Reply::Done { .. } => connection.response().await,
+            match connection.next_reply().await? {
+                Reply::Done { .. } => connection.next_reply().await,
                 other => Ok(other),
             }
         };
         match stop.await {
             Ok(Reply::Exited { status }) => Ok(status),
             Ok(Reply::Failed { fault }) => Err(self.failed(fault)),
-            Ok(other) => Err(self.unexpected(other)),
+            Ok(other) => Err(self.protocol_error(other)),
             Err(error) if is_gone(&error) => self.wait().await,
             Err(error) => Err(self.io_error(error)),
         }
@@ -214,15 +210,13 @@ impl Container {
             Some(Reply::Executed { code, output, timed_out }) => {
                 Ok(ExecResult { code, output, timed_out })
             }
-            Some(Reply::Failed { fault }) => Err(self.failed(fault)),
-            Some(Reply::Exited { .. }) => Err(Error::Ended(self.inner.id.clone())),
-            Some(other) => Err(self.unexpected(other)),
-            None => Err(self.ended().await),
+            Some(other) => Err(self.error_of_reply(other)),
+            None => Err(self.ended_error().await),
         }
     }
 
-    /// Executes a program in the running container, connected to this process. An error with a
-    /// [fault](Error::fault) means that it was not executed.
+    /// Executes a program in the running container, connected to this process. [`Error::Fault`]
+    /// means that it was not executed.
     pub async fn spawn(&self, program: &ExecSpec) -> Result<ExecProcess, Error> {
         let (ours, theirs) = NewStreams::new(program).map_err(|error| self.io_error(error))?;
         let theirs: Vec<_> = theirs.iter().map(|end| end.as_fd()).collect();
@@ -239,6 +233,7 @@ impl Container {
         process.detach().await.map_err(|error| self.io_error(error))
     }
 
+    /// Spawns a program. `ours` are the ends of its streams that stay here; `theirs` are sent.
     async fn spawn_with(
         &self,
         program: &ExecSpec,
@@ -246,12 +241,11 @@ impl Container {
         theirs: &[BorrowedFd<'_>],
     ) -> Result<ExecProcess, Error> {
         let request = Request::Spawn { program: program.clone() };
-        let (connection, response) = self.send_streams(&request, theirs).await?;
-        let Reply::Done { pid } = response else {
-            return Err(self.refused(response));
+        let (connection, reply) = self.send_streams(&request, theirs).await?;
+        let Reply::Done { pid } = reply else {
+            return Err(self.error_of_reply(reply));
         };
-        let connected = ours.connect(connection, None);
-        let mut process = connected.map_err(|error| self.io_error(error))?;
+        let mut process = ours.connect(connection, None).map_err(|error| self.io_error(error))?;
         process.pid = pid;
         Ok(process)
     }
@@ -265,15 +259,15 @@ impl Container {
             NewStreams::attached(has_input).map_err(|error| self.io_error(error))?;
         let theirs = theirs.each_ref().map(|end| end.as_fd());
         let request = Request::Attach { has_input };
-        let (connection, response) = self.send_streams(&request, &theirs).await?;
-        let Reply::Attached { at_ns } = response else {
-            return Err(self.refused(response));
+        let (connection, reply) = self.send_streams(&request, &theirs).await?;
+        let Reply::Attached { at_ns } = reply else {
+            return Err(self.error_of_reply(reply));
         };
         let attached = ours.connect(connection, Some(at_ns));
         attached.map_err(|error| self.io_error(error))
     }
 
-    /// Sends a request with the streams of a program. Returns the connection and the response.
+    /// Sends a request with the streams of a program. Returns the connection and the reply.
     async fn send_streams(
         &self,
         request: &Request,
@@ -287,12 +281,12 @@ impl Container {
         let sent = async {
             let mut connection = Connection::open(&self.inner.dir).await?;
             connection.send_with(request, streams).await?;
-            let response = connection.response().await?;
-            Ok((connection, response))
+            let reply = connection.next_reply().await?;
+            Ok((connection, reply))
         };
         match sent.await {
             Ok(connected) => Ok(connected),
-            Err(error) if is_gone(&error) => Err(self.ended().await),
+            Err(error) if is_gone(&error) => Err(self.ended_error().await),
             Err(error) => Err(self.io_error(error)),
         }
     }
@@ -307,7 +301,7 @@ impl Container {
         }
         match self.call(Request::Wait).await? {
             Some(Reply::Exited { status }) => Ok(status),
-            Some(other) => Err(self.unexpected(other)),
+            Some(other) => Err(self.protocol_error(other)),
             None => self.reap_after_shim().await,
         }
     }
@@ -324,7 +318,7 @@ impl Container {
         let status = self.wait().await?;
         let inner = Arc::clone(&self.inner);
         // The layer stays mounted until the shim has exited, so this waits for the shim.
-        blocking(move || reap::finish(&inner.shared, &inner.id, &inner.dir)).await?;
+        blocking(move || reap::end_processes(&inner.shared, &inner.id, &inner.dir)).await?;
         Ok((status, self.inner.dir.join(UPPER_DIR)))
     }
 
@@ -347,7 +341,7 @@ impl Container {
             Err(error) => return Err(self.io_error(error)),
         }
         let inner = Arc::clone(&self.inner);
-        blocking(move || reap::clear(&inner.shared, &inner.id, &inner.dir)).await
+        blocking(move || reap::remove_container(&inner.shared, &inner.id, &inner.dir)).await
     }
 
     /// Cleans up after a shim that exited without recording the exit status. Waits for a shim that
@@ -375,16 +369,16 @@ impl Container {
     /// Determines the exit status after the shim has exited, and cleans up.
     async fn reap_after_shim(&self) -> Result<ExitStatus, Error> {
         let inner = Arc::clone(&self.inner);
-        blocking(move || reap::settle(&inner.shared, &inner.id, &inner.dir)).await
+        blocking(move || reap::final_status(&inner.shared, &inner.id, &inner.dir)).await
     }
 
     /// Sends a request to the shim; `None` if it has exited.
     async fn call(&self, request: Request) -> Result<Option<Reply>, Error> {
-        let response = match Connection::open(&self.inner.dir).await {
+        let reply = match Connection::open(&self.inner.dir).await {
             Ok(mut connection) => connection.call(request).await,
             Err(error) => Err(error),
         };
-        match response {
+        match reply {
             Ok(reply) => Ok(Some(reply)),
             Err(error) if is_gone(&error) => Ok(None),
             Err(error) => Err(self.io_error(error)),
@@ -392,33 +386,28 @@ impl Container {
     }
 
     async fn call_expecting_done(&self, request: Request) -> Result<(), Error> {
-        let response = self.call(request).await?;
-        self.check_done(response).await
-    }
-
-    async fn check_done(&self, response: Option<Reply>) -> Result<(), Error> {
-        match response {
+        match self.call(request).await? {
             Some(Reply::Done { .. }) => Ok(()),
-            Some(other) => Err(self.refused(other)),
-            None => Err(self.ended().await),
+            Some(other) => Err(self.error_of_reply(other)),
+            None => Err(self.ended_error().await),
         }
     }
 
-    /// The error for a response that is not the expected one.
-    fn refused(&self, response: Reply) -> Error {
-        match response {
+    /// Converts a reply that reports a failure or an exit. Any other one is a protocol error.
+    fn error_of_reply(&self, reply: Reply) -> Error {
+        match reply {
             Reply::Failed { fault } => self.failed(fault),
             Reply::Exited { .. } => Error::Ended(self.inner.id.clone()),
             other @ (Reply::State { .. }
             | Reply::Done { .. }
             | Reply::Executed { .. }
             | Reply::Attached { .. }
-            | Reply::Disconnected) => self.unexpected(other),
+            | Reply::Disconnected) => self.protocol_error(other),
         }
     }
 
-    /// The error for a request to a container that has exited.
-    async fn ended(&self) -> Error {
+    /// Cleans up after a shim that has exited, and returns the error for a request to it.
+    async fn ended_error(&self) -> Error {
         match self.reap_after_shim().await {
             Ok(_) => Error::Ended(self.inner.id.clone()),
             Err(error) => error,
@@ -439,7 +428,7 @@ impl Container {
         failed_to("communicate with the shim of", &self.inner.dir)(error).into()
     }
 
-    fn unexpected(&self, reply: Reply) -> Error {
+    fn protocol_error(&self, reply: Reply) -> Error {
         Error::Protocol { id: self.inner.id.clone(), response: format!("{reply:?}") }
     }
 }

@@ -1,7 +1,6 @@
 //! Errors of container operations.
 
 use crate::error::RuntimeError;
-use crate::files::FileError;
 
 /// Errors of container operations.
 #[derive(Debug, thiserror::Error)]
@@ -13,7 +12,7 @@ pub enum Error {
         #[source]
         fault: RuntimeError,
     },
-    /// An operation on a file of the node failed, such as the state directory.
+    /// An operation on one of the node's own files failed, for example in the state directory.
     #[error(transparent)]
     File(#[from] files::FileError),
     /// A request to read or write files inside a container failed.
@@ -21,30 +20,25 @@ pub enum Error {
     Files {
         id: String,
         #[source]
-        source: FileError,
+        source: crate::files::FileError,
     },
-    /// The container ID is invalid.
     #[error("invalid container ID {0:?}: use 1 to 64 letters, digits, '.', '-' and '_'")]
     InvalidId(String),
-    /// The parent cgroup is invalid.
     #[error("invalid parent cgroup {0:?}: use a path like tenant.slice/tenant-a.slice")]
     InvalidCgroup(String),
     /// The node cannot give containers user namespaces with the configured ID range.
     #[error("user namespaces are not available: {reason}")]
     UserNamespaces { reason: String },
-    /// A container with this ID exists.
     #[error("container {0} already exists")]
     Exists(String),
-    /// The container has exited.
     #[error("container {0} has ended")]
     Ended(String),
-    /// The shim of the container does not support the request.
+    /// The shim of the container comes from an older release, which does not support the request.
     #[error(
         "container {0} was started by an earlier version of swarmd: replace its task, for example with \
          `swarmctl service update --force`"
     )]
     EarlierVersion(String),
-    /// The shim sent an unexpected response.
     #[error("container {id}: unexpected response of the shim: {response:?}")]
     Protocol { id: String, response: String },
 }

@@ -27,18 +27,18 @@ const KILLED_EXIT_CODE: i32 = 137;
 /// receives SIGHUP if this is dropped, or the container's own program after an attach.
 #[derive(Debug)]
 pub struct ExecProcess {
-    /// PID on the host. Unknown for the container's own program, and with shims of earlier
-    /// versions.
+    /// PID on the host. Unknown for the container's own program, and with an older shim.
     pub pid: Option<i32>,
     connection: Connection,
     input: Input,
     output: Option<Stream>,
     errors: Option<Stream>,
+    /// The master side of the program's terminal, if it has one.
     terminal: Option<OwnedFd>,
     /// When this process attached to the container's own program; `None` for a spawned program.
     attached_at_ns: Option<u64>,
     /// The final event, once the shim has announced it. Remaining output is returned before it.
-    end: Option<ExecEvent>,
+    final_event: Option<ExecEvent>,
     /// Output that may still be read after the exit, in bytes.
     rest_bytes: usize,
 }
@@ -122,7 +122,7 @@ impl NewStreams {
         connection: Connection,
         attached_at_ns: Option<u64>,
     ) -> io::Result<ExecProcess> {
-        let mut socket = None;
+        let mut input_socket = None;
         let mut terminal = None;
         let (input, output, errors) = match self {
             Self::Terminal(socket) => {
@@ -134,12 +134,15 @@ impl NewStreams {
             }
             Self::Pipes { input, output, errors } => (input, Some(output), Some(errors)),
             Self::Attached { input, has_input, output, errors } => {
-                let mut end = receive_end(&input)?;
-                if let Some(device) = end.take_if(|end| isatty(&*end)) {
-                    end = has_input.then(|| device.try_clone()).transpose()?;
-                    terminal = Some(device);
-                }
-                socket = Some(input);
+                let end = match receive_end(&input)? {
+                    Some(master) if isatty(&master) => {
+                        let end = if has_input { Some(master.try_clone()?) } else { None };
+                        terminal = Some(master);
+                        end
+                    }
+                    pipe => pipe,
+                };
+                input_socket = Some(input);
                 (end, Some(output), Some(errors))
             }
             Self::None => (None, None, None),
@@ -148,19 +151,19 @@ impl NewStreams {
         Ok(ExecProcess {
             pid: None,
             connection,
-            input: Input { stream: stream(input)?, socket, ..Input::default() },
+            input: Input { stream: stream(input)?, socket: input_socket, ..Input::default() },
             output: stream(output)?,
             errors: stream(errors)?,
             terminal,
             attached_at_ns,
-            end: None,
+            final_event: None,
             rest_bytes: REST_BYTES_MAX,
         })
     }
 }
 
 /// Receives the descriptor of a terminal or input, if one was sent. It need not wait, because the
-/// descriptor is sent before the response of the shim.
+/// descriptor is sent before the reply of the shim.
 fn receive_end(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
     socket.set_nonblocking(true)?;
     let mut received = Vec::new();
@@ -174,8 +177,10 @@ impl ExecProcess {
     /// Waits for the next event, and writes the input meanwhile. Cancel safe.
     pub async fn next(&mut self) -> io::Result<ExecEvent> {
         loop {
-            if let Some(end) = self.end.clone().filter(|_| self.may_finish()) {
-                return Ok(self.take_rest().unwrap_or(end));
+            if self.may_finish()
+                && let Some(final_event) = self.final_event.clone()
+            {
+                return Ok(self.take_rest().unwrap_or(final_event));
             }
             tokio::select! {
                 bytes = read(&mut self.output) => if let Some(bytes) = bytes {
@@ -185,8 +190,8 @@ impl ExecProcess {
                     return Ok(ExecEvent::Errors(bytes));
                 },
                 () = self.input.write() => return Ok(ExecEvent::InputWritten),
-                response = self.connection.response(), if self.end.is_none() => {
-                    self.end = self.final_event_of(response)?;
+                reply = self.connection.next_reply(), if self.final_event.is_none() => {
+                    self.final_event = self.final_event_of(reply)?;
                 }
             }
         }
@@ -195,14 +200,14 @@ impl ExecProcess {
     /// Whether the final event may be returned. Attached streams are read to their end first. The
     /// streams of a spawned program are not, because its background processes can keep them open.
     fn may_finish(&self) -> bool {
-        let is_at_end =
-            |stream: &Option<Stream>| stream.as_ref().is_none_or(|stream| stream.is_at_end);
-        self.attached_at_ns.is_none() || (is_at_end(&self.output) && is_at_end(&self.errors))
+        let is_at_eof =
+            |stream: &Option<Stream>| stream.as_ref().is_none_or(|stream| stream.is_at_eof);
+        self.attached_at_ns.is_none() || (is_at_eof(&self.output) && is_at_eof(&self.errors))
     }
 
-    /// The final event, if this response of the shim announces it.
-    fn final_event_of(&self, response: io::Result<Reply>) -> io::Result<Option<ExecEvent>> {
-        Ok(Some(match response {
+    /// The final event, if this reply of the shim announces it.
+    fn final_event_of(&self, reply: io::Result<Reply>) -> io::Result<Option<ExecEvent>> {
+        Ok(Some(match reply {
             Ok(Reply::Executed { code, .. }) => ExecEvent::Exited(code),
             Ok(Reply::Exited { status }) if self.attached_at_ns.is_some() => {
                 ExecEvent::Exited(status.code)
@@ -256,8 +261,7 @@ impl ExecProcess {
         Ok(terminal.map_or(Ok(()), |terminal| size.set(terminal))?)
     }
 
-    /// Sends a signal to the process group of an executed program, or to the container's own
-    /// program.
+    /// Sends a signal to a spawned program's process group, or to the container's own program.
     pub async fn signal(&mut self, signal: i32) -> io::Result<()> {
         let request = match self.attached_at_ns {
             None => Request::SignalSpawned { signal },
@@ -269,6 +273,7 @@ impl ExecProcess {
     /// Lets the program continue without this process.
     pub async fn detach(mut self) -> io::Result<()> {
         if self.attached_at_ns.is_some() {
+            // The container's own program does not depend on the connection.
             return Ok(());
         }
         let terminal: Vec<BorrowedFd<'_>> = self.terminal.iter().map(AsFd::as_fd).collect();
@@ -279,8 +284,10 @@ impl ExecProcess {
     /// Output that the program left in its pipes.
     fn take_rest(&mut self) -> Option<ExecEvent> {
         let mut take = |stream: &Option<Stream>| {
-            let stream = stream.as_ref().filter(|_| self.rest_bytes > 0)?;
-            let bytes = stream.try_read().ok().filter(|bytes| !bytes.is_empty())?;
+            if self.rest_bytes == 0 {
+                return None;
+            }
+            let bytes = stream.as_ref()?.try_read().ok().filter(|bytes| !bytes.is_empty())?;
             self.rest_bytes = self.rest_bytes.saturating_sub(bytes.len());
             Some(bytes)
         };
@@ -304,6 +311,7 @@ struct Input {
     /// Closing this socket notifies the shim that an attached client has closed its input.
     socket: Option<UnixStream>,
     pending: Vec<u8>,
+    /// Whether the input is closed as soon as `pending` is written.
     is_closing: bool,
 }
 
@@ -342,7 +350,7 @@ async fn read(stream: &mut Option<Stream>) -> Option<Vec<u8>> {
     let read = open.read().await;
     // A terminal returns an error after the last process has closed it.
     let bytes = read.ok().filter(|bytes| !bytes.is_empty());
-    open.is_at_end = bytes.is_none();
+    open.is_at_eof = bytes.is_none();
     bytes
 }
 
@@ -352,18 +360,18 @@ struct Stream {
     end: AsyncFd<OwnedFd>,
     /// Whether there is no further output. The descriptor is kept even then, because closing a
     /// terminal would send SIGHUP to its program.
-    is_at_end: bool,
+    is_at_eof: bool,
 }
 
 impl Stream {
     fn new(end: OwnedFd) -> io::Result<Self> {
         rustix::io::ioctl_fionbio(&end, true)?;
         let end = syscall::watch(end)?;
-        Ok(Self { end, is_at_end: false })
+        Ok(Self { end, is_at_eof: false })
     }
 
     async fn read(&self) -> io::Result<Vec<u8>> {
-        if self.is_at_end {
+        if self.is_at_eof {
             return std::future::pending().await;
         }
         loop {

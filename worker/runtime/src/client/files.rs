@@ -1,4 +1,4 @@
-//! Processes that read and write the files of containers.
+//! Reads and writes the files of containers. The shim program serves each request in a new process.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +21,7 @@ const PROCESSES_MAX: usize = 256;
 const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// Size of the pipes in bytes. Large pipes let the daemon and the process work at the same time.
 const PIPE_BYTES: usize = 1 << 20;
-/// Maximum size of an error in bytes.
+/// Maximum size in bytes of the [`FileError`] that the process writes as JSON to standard error.
 const ERROR_BYTES_MAX: u64 = 64 << 10;
 
 static PROCESSES: Semaphore = Semaphore::const_new(PROCESSES_MAX);
@@ -29,7 +29,7 @@ static PROCESSES: Semaphore = Semaphore::const_new(PROCESSES_MAX);
 /// A request for the files of a container. Dropping it ends the request.
 #[derive(Debug)]
 pub struct FileTransfer {
-    id: String,
+    container_id: String,
     process: Child,
     _permit: SemaphorePermit<'static>,
 }
@@ -52,9 +52,8 @@ impl Container {
             return Err(Error::Files { id, source });
         };
         let is_write = matches!(request, FileRequest::Write { .. });
-        let request = serde_json::to_string(request).expect("texts and flags become JSON");
-        let command = self.shared().program.command(shim::FILES, self.dir());
-        let mut command = Command::from(command);
+        let request_json = serde_json::to_string(request).expect("texts and flags become JSON");
+        let mut command = Command::from(self.shared().program.command(shim::FILES, self.dir()));
         if let Some(mounts) = &self.mounts {
             let mounts = serde_json::to_string(&**mounts)
                 .map_err(io::Error::from)
@@ -62,7 +61,7 @@ impl Container {
             command.env(MOUNTS_VARIABLE, mounts);
         }
         let process = command
-            .arg(request)
+            .arg(request_json)
             .stdin(if is_write { Stdio::piped() } else { Stdio::null() })
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -74,7 +73,7 @@ impl Container {
             // A failure is ignored, because the default size is only slower.
             let _ = rustix::pipe::fcntl_setpipe_size(output, PIPE_BYTES);
         }
-        Ok(FileTransfer { id, process, _permit: permit })
+        Ok(FileTransfer { container_id: id, process, _permit: permit })
     }
 
     /// Describes a file. Does not follow a symbolic link.
@@ -96,6 +95,7 @@ impl FileTransfer {
     pub fn take_input(&mut self) -> io::Result<File> {
         let input =
             self.process.stdin.take().ok_or(io::ErrorKind::NotConnected)?.into_owned_fd()?;
+        // A failure is ignored, because the default size is only slower.
         let _ = rustix::pipe::fcntl_setpipe_size(&input, PIPE_BYTES);
         Ok(input.into())
     }
@@ -139,7 +139,7 @@ impl FileTransfer {
     }
 
     fn failed(&self, source: FileError) -> Error {
-        let id = self.id.clone();
+        let id = self.container_id.clone();
         match source {
             FileError::EarlierVersion => Error::EarlierVersion(id),
             source => Error::Files { id, source },

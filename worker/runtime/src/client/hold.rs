@@ -2,12 +2,12 @@
 //! hold ends by itself if the daemon dies.
 //!
 //! A file in the directory of the container marks the hold, and the daemon touches it every second.
-//! If the touches stop, the shim removes the file and unpauses the container. Shims of earlier
-//! versions do not, so the next daemon also releases holds when it starts.
+//! If the touches stop, the shim removes the file and unpauses the container. Shims of older
+//! releases do not, so the next daemon also releases holds when it starts.
 //!
 //! ```text
 //! hold          creates the file, sends a request so that the shim notices it, freezes the cgroup
-//! extend_hold   touches the file; the shim compares its time every 10 seconds
+//! extend_hold   touches the file; the shim checks its time every 10 seconds
 //! release       thaws the cgroup, removes the file
 //! ```
 
@@ -26,7 +26,7 @@ impl Container {
         // Not synced, because no container survives a crash of the machine.
         let marker = self.dir().join(HELD_FILE);
         std::fs::write(&marker, b"").map_err(failed_to("create", &marker))?;
-        // This request makes the shim look for the marker.
+        // Any request makes the shim look for the marker, so the phase itself is not needed.
         let paused = match self.phase().await {
             Ok(_) => self.set_paused(true).await,
             Err(error) => Err(error),
@@ -73,9 +73,8 @@ pub(super) fn release_leftover(shared: &Shared, id: &str) {
     if !marker.exists() {
         return;
     }
-    let released = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)
-        .and_then(|cgroup| cgroup.map_or(Ok(()), |cgroup| cgroup.set_paused(false)));
-    match released {
+    let unpause = |cgroup: Option<Cgroup>| cgroup.map_or(Ok(()), |cgroup| cgroup.set_paused(false));
+    match shared.open_cgroup(id).and_then(unpause) {
         // If the marker cannot be removed, the next daemon tries again.
         Ok(()) => drop(files::remove(&marker)),
         Err(fault) => {

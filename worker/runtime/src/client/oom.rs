@@ -27,7 +27,7 @@ pub struct OomKills {
 }
 
 impl Container {
-    /// Starts to watch the OOM killer. Earlier kills of this run count as new.
+    /// Starts to watch the OOM killer. Kills since the start of the container count as new.
     pub async fn oom_kills(&self) -> OomKills {
         let container = self.clone();
         let opened = blocking(move || {
@@ -45,17 +45,16 @@ impl Container {
 
     /// The cgroup of the container; `None` after its end. Blocks.
     fn cgroup(&self) -> Option<Cgroup> {
-        let shared = self.shared();
-        let id = self.id();
-        let cgroup = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id);
-        cgroup.ok().flatten()
+        self.shared().open_cgroup(self.id()).ok().flatten()
     }
 }
 
 impl OomKills {
     /// Whether there were kills since the last call.
     pub fn take_new(&mut self) -> bool {
-        std::mem::replace(&mut self.reported_count, self.count) < self.count
+        let has_new = self.count > self.reported_count;
+        self.reported_count = self.count;
+        has_new
     }
 
     /// Waits for new kills. Never returns once the container has exited: see its exit status then.
@@ -64,7 +63,8 @@ impl OomKills {
             let Some(notifier) = &self.notifier else {
                 return std::future::pending().await;
             };
-            // The descriptor stays readable, but only the next notification wakes this task again.
+            // The descriptor need not be read: tokio polls it edge-triggered, so each notification
+            // wakes this task once.
             match notifier.readable().await {
                 Ok(mut ready) => ready.clear_ready(),
                 Err(_) => return std::future::pending().await,

@@ -10,7 +10,6 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::Error;
 use super::shared::Shared;
-use crate::cgroup::Cgroup;
 use crate::error::{RuntimeError, Step};
 use crate::state::{
     self, ContainerProcesses, EXIT_FILE, ExitStatus, Process, SHIM_LOG_FILE, STATE_FILE,
@@ -20,27 +19,27 @@ use crate::state::{
 const CRASH_REPORT_BYTES_MAX: usize = 2000;
 
 /// Time limit for a killed process, or a shim that has closed its socket, to exit.
-const END_MAX: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
+const EXIT_WAIT_MAX: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
 
 /// Returns the exit status of a container whose shim has exited. If the shim did not record it,
 /// kills the remaining processes, removes the cgroups and records [`Step::ShimDied`].
 ///
 /// A shim that is running but does not respond is an error, because its container must keep
 /// running.
-pub(super) fn settle(shared: &Shared, id: &str, dir: &Path) -> Result<ExitStatus, Error> {
+pub(super) fn final_status(shared: &Shared, id: &str, dir: &Path) -> Result<ExitStatus, Error> {
     let failed = |fault| Error::Fault { id: id.to_owned(), fault };
     if let Some(status) = state::read::<ExitStatus>(dir, EXIT_FILE).map_err(failed)? {
         if status.is_of_dead_shim() {
             // Another caller has recorded this status, and may still be killing the processes. The
             // container only counts as exited when they are gone.
-            clear_processes(shared, id, dir).map_err(failed)?;
+            remove_leftovers(shared, id, dir).map_err(failed)?;
         }
         return Ok(status);
     }
     // If the state file is unreadable, the closed socket is taken as proof that the shim is dead.
     if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
         && let Some(shim) = open_pidfd(state.shim)
-        && !ends_soon(&shim)
+        && !wait_for_exit(&shim)
     {
         let error =
             io::Error::new(io::ErrorKind::ConnectionReset, "it is running but does not respond");
@@ -57,7 +56,7 @@ pub(super) fn settle(shared: &Shared, id: &str, dir: &Path) -> Result<ExitStatus
     // (it checks after creating its container). On a full disk the cleanup continues anyway, and
     // the next caller records the status.
     let is_first_writer = state::write_first(dir, EXIT_FILE, &status).unwrap_or(true);
-    clear_processes(shared, id, dir).map_err(failed)?;
+    remove_leftovers(shared, id, dir).map_err(failed)?;
     if is_first_writer {
         return Ok(status);
     }
@@ -67,30 +66,31 @@ pub(super) fn settle(shared: &Shared, id: &str, dir: &Path) -> Result<ExitStatus
 
 /// Waits until the shim of an exited container has exited too, and removes remaining processes and
 /// cgroups. The container's files stay.
-pub(super) fn finish(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
+pub(super) fn end_processes(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
     if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
         && let Some(shim) = open_pidfd(state.shim)
     {
         // Clients receive the exit status before the shim ends.
-        ends_soon(&shim);
+        wait_for_exit(&shim);
     }
-    clear_processes(shared, id, dir).map_err(|fault| Error::Fault { id: id.to_owned(), fault })
+    remove_leftovers(shared, id, dir).map_err(|fault| Error::Fault { id: id.to_owned(), fault })
 }
 
 /// Removes everything of a container whose shim has exited.
-pub(super) fn clear(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
-    clear_processes(shared, id, dir).map_err(|fault| Error::Fault { id: id.to_owned(), fault })?;
+pub(super) fn remove_container(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
+    remove_leftovers(shared, id, dir).map_err(|fault| Error::Fault { id: id.to_owned(), fault })?;
     shared.trash.discard(dir);
     Ok(())
 }
 
-fn clear_processes(shared: &Shared, id: &str, dir: &Path) -> Result<(), RuntimeError> {
+/// Kills the shim and all processes of the container, and removes its cgroups.
+fn remove_leftovers(shared: &Shared, id: &str, dir: &Path) -> Result<(), RuntimeError> {
     // An unreadable state file must not keep the cgroup's processes alive.
     if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE) {
         kill(state.shim);
         kill(state.init);
     }
-    if let Some(cgroup) = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)? {
+    if let Some(cgroup) = shared.open_cgroup(id)? {
         cgroup.kill()?;
         cgroup.remove()?;
     }
@@ -110,14 +110,14 @@ fn kill(process: Process) {
     if let Some(descriptor) = open_pidfd(process) {
         // The process may exit in between. An unkillable process is reported by its cgroup.
         let _ = pidfd_send_signal(&descriptor, Signal::KILL);
-        ends_soon(&descriptor);
+        wait_for_exit(&descriptor);
     }
 }
 
-/// Whether a process has exited, or exits within [`END_MAX`]. A zombie counts as exited.
-fn ends_soon(descriptor: &OwnedFd) -> bool {
+/// Waits up to [`EXIT_WAIT_MAX`], and returns whether the process has exited or is a zombie.
+fn wait_for_exit(descriptor: &OwnedFd) -> bool {
     let mut watched = [PollFd::new(descriptor, PollFlags::IN)];
-    poll(&mut watched, Some(&END_MAX)).is_ok_and(|count| count > 0)
+    poll(&mut watched, Some(&EXIT_WAIT_MAX)).is_ok_and(|count| count > 0)
 }
 
 /// Returns the shim's log, or the error if there is none.

@@ -27,7 +27,7 @@ use crate::control::{self, Reply};
 use crate::error::{RuntimeError, Step};
 use crate::rootfs::{ContentFile, content_mount};
 use crate::secrets::ContainerSecrets;
-use crate::selinux::{Policy, is_enabled};
+use crate::selinux::Policy;
 use crate::shim::make_upper;
 use crate::spec::RuntimeSpec;
 use crate::state::{
@@ -42,10 +42,13 @@ const ID_BYTES_MAX: usize = 64;
 const CGROUP_NAME_BYTES_MAX: usize = 255;
 /// [`Container::pid`] of a container that has no recorded init process.
 const NO_PID: i32 = 0;
+/// Stands for the container ID in an error that concerns no single container.
+const NO_ID: &str = "-";
 
 /// Options of a [`Runtime`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeOptions {
+    /// The place from which the shim's executable is loaded.
     pub shim: ProgramSource,
     /// Directory with one subdirectory per container, created with mode 0700. Its file system must
     /// support overlayfs upper layers.
@@ -89,7 +92,7 @@ impl Runtime {
             .canonicalize()
             .map_err(failed_to("resolve the state directory", &state_dir))?;
         let hierarchies =
-            Hierarchies::detect().map_err(|fault| Error::Fault { id: String::from("-"), fault })?;
+            Hierarchies::detect().map_err(|fault| Error::Fault { id: NO_ID.to_owned(), fault })?;
         let program = Arc::new(ShimProgram::load(&shim)?);
         let runtime = Self {
             shared: Arc::new(Shared {
@@ -97,15 +100,15 @@ impl Runtime {
                 program,
                 state_dir,
                 cgroup_parent,
-                other_parents: Mutex::default(),
+                custom_cgroup_parents: Mutex::default(),
                 ids,
-                selinux: selinux_enabled.then(selinux::load_policy).flatten(),
+                selinux: if selinux_enabled { selinux::load_policy() } else { None },
                 hierarchies,
             }),
         };
         for id in runtime.list()? {
             if let Ok(parent) = std::fs::read_to_string(runtime.shared.dir(&id).join(CGROUP_FILE)) {
-                runtime.shared.note_parent(parent);
+                runtime.shared.add_custom_cgroup_parent(parent);
             }
         }
         if let Some(ids) = ids {
@@ -135,7 +138,7 @@ impl Runtime {
 
     /// Whether containers have no SELinux labels although the node has a policy.
     pub fn lacks_selinux_labels(&self) -> bool {
-        self.shared.selinux.is_none() && is_enabled()
+        self.shared.selinux.is_none() && crate::selinux::is_enabled()
     }
 
     /// Creates a read-only in-memory file system with these files for a container. Blocks.
@@ -144,7 +147,7 @@ impl Runtime {
         content_mount(files, self.shared.ids, label.as_deref())
     }
 
-    /// Creates a container up to the execution of its program.
+    /// Creates a container, whose program waits for [`Container::start`].
     ///
     /// Its namespaces exist afterwards (`/proc/PID/ns/net` of [`Container::pid`]). On errors
     /// nothing remains. If the future is dropped, the container may still be created:
@@ -178,10 +181,7 @@ impl Runtime {
     /// this node. Blocks.
     pub fn try_limits(&self, id: &str, spec: &RuntimeSpec) -> Result<BTreeSet<Unsupported>, Error> {
         check_names(id, spec)?;
-        let parent = match spec.cgroup_parent.as_str() {
-            "" => &self.shared.cgroup_parent,
-            parent => parent,
-        };
+        let parent = self.shared.cgroup_parent_for(spec);
         let hierarchies = &self.shared.hierarchies;
         let name = format!("trial-{id}");
         Cgroup::try_limits(hierarchies, parent, &name, &spec.resources)
@@ -209,18 +209,18 @@ impl Runtime {
         check_names(id, spec)?;
         let dir = self.shared.dir(id);
         let shared = Arc::clone(&self.shared);
-        let name = id.to_owned();
+        let owned_id = id.to_owned();
         let spec = spec.clone();
         let started = blocking(move || {
-            let config = shared.config(&name, &spec);
+            let config = shared.config(&owned_id, &spec);
             let dir = match kind {
                 ContainerDir::New => shared.make_dir(&config)?,
                 ContainerDir::Reused => shared.reuse_dir(&config)?,
             };
             shared.start_shim(&dir, &secrets, &config)
         });
-        let response = match started.await {
-            Ok(socket) => first_response(socket).await,
+        let reply = match started.await {
+            Ok(socket) => first_reply(socket).await,
             // The directory belongs to another container, and must not be discarded.
             Err(Error::Exists(id)) => return Err(Error::Exists(id)),
             Err(error) => {
@@ -228,7 +228,7 @@ impl Runtime {
                 return Err(error);
             }
         };
-        let fault = match response {
+        let fault = match reply {
             Ok(Reply::State { pid, .. }) => {
                 return Ok(Container::new(Arc::clone(&self.shared), id, pid));
             }
@@ -258,7 +258,7 @@ impl Runtime {
         if !dir.join(MADE_FILE).exists() {
             return Ok(None);
         }
-        let pid = match state::read::<state::ContainerProcesses>(&dir, state::STATE_FILE) {
+        let pid = match state::read::<state::ContainerProcesses>(&dir, STATE_FILE) {
             Ok(Some(state)) => state.init.pid,
             Ok(None) | Err(_) => NO_PID,
         };
@@ -267,7 +267,7 @@ impl Runtime {
         Ok(Some(container))
     }
 
-    /// Like [`Container::is_held`], without opening the container.
+    /// Whether [`Container::hold`] has paused the container. Does not contact its shim.
     pub fn is_held(&self, id: &str) -> bool {
         is_valid_id(id) && hold::is_held(&self.shared, id)
     }
@@ -289,7 +289,7 @@ impl Runtime {
     }
 
     /// Removes incomplete directories of a previous daemon, and unpauses the containers that it
-    /// left held ([`Container::hold`]). Must be called before containers are created. Blocks.
+    /// left paused by [`Container::hold`]. Must be called before containers are created. Blocks.
     pub fn remove_unfinished(&self) -> Result<(), Error> {
         let state_dir = &self.shared.state_dir;
         let failed = || failed_to("list containers in", state_dir);
@@ -308,9 +308,8 @@ impl Runtime {
     /// Kills the processes of a container that is still being created, for example because a volume
     /// does not respond. Its creation fails then. Blocks.
     pub fn interrupt(&self, id: &str) -> Result<(), Error> {
-        let shared = &self.shared;
-        let killed = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)
-            .and_then(|cgroup| cgroup.map_or(Ok(()), |cgroup| cgroup.kill()));
+        let opened = self.shared.open_cgroup(id);
+        let killed = opened.and_then(|cgroup| cgroup.map_or(Ok(()), |cgroup| cgroup.kill()));
         killed.map_err(|fault| Error::Fault { id: id.to_owned(), fault })
     }
 
@@ -326,13 +325,12 @@ impl Runtime {
     pub fn usage(&self) -> Result<BTreeMap<String, Usage>, Error> {
         let hierarchies = &self.shared.hierarchies;
         let usage = self.shared.by_container(|parent| hierarchies.usage(parent));
-        usage.map_err(|fault| Error::Fault { id: String::from("-"), fault })
+        usage.map_err(|fault| Error::Fault { id: NO_ID.to_owned(), fault })
     }
 
     /// Resource usage, limits and traffic of the running containers, by ID. Blocks.
     pub fn statistics(&self) -> Result<BTreeMap<String, ContainerStatistics>, Error> {
-        statistics::read(&self.shared)
-            .map_err(|fault| Error::Fault { id: String::from("-"), fault })
+        statistics::read(&self.shared).map_err(|fault| Error::Fault { id: NO_ID.to_owned(), fault })
     }
 
     /// Removes the parent cgroup of the containers if it is empty, for a node that leaves.
@@ -340,16 +338,16 @@ impl Runtime {
         self.shared
             .hierarchies
             .remove_parent(&self.shared.cgroup_parent)
-            .map_err(|fault| Error::Fault { id: String::from("-"), fault })
+            .map_err(|fault| Error::Fault { id: NO_ID.to_owned(), fault })
     }
 
     /// Cleans up after a failed creation. A reused directory keeps the files of earlier runs.
     async fn discard(&self, id: &str, dir: PathBuf, kind: ContainerDir) {
         let shared = Arc::clone(&self.shared);
-        let name = id.to_owned();
+        let owned_id = id.to_owned();
         let cleared = blocking(move || match kind {
-            ContainerDir::New => reap::clear(&shared, &name, &dir),
-            ContainerDir::Reused => reap::settle(&shared, &name, &dir).map(drop),
+            ContainerDir::New => reap::remove_container(&shared, &owned_id, &dir),
+            ContainerDir::Reused => reap::final_status(&shared, &owned_id, &dir).map(drop),
         })
         .await;
         if let Err(error) = cleared {
@@ -359,15 +357,17 @@ impl Runtime {
 }
 
 impl Shared {
+    /// The parent cgroup that a spec names, or the default if it names none.
+    fn cgroup_parent_for<'a>(&'a self, spec: &'a RuntimeSpec) -> &'a str {
+        if spec.cgroup_parent.is_empty() { &self.cgroup_parent } else { &spec.cgroup_parent }
+    }
+
     /// The configuration for a new shim.
     fn config(&self, id: &str, spec: &RuntimeSpec) -> ShimConfig {
         let mut config = ShimConfig {
             id: id.to_owned(),
-            cgroup_parent: match spec.cgroup_parent.as_str() {
-                "" => self.cgroup_parent.clone(),
-                parent => parent.to_owned(),
-            },
-            ids: self.ids.filter(|_| !spec.without_user_namespace),
+            cgroup_parent: self.cgroup_parent_for(spec).to_owned(),
+            ids: if spec.without_user_namespace { None } else { self.ids },
             selinux: None,
             spec: spec.clone(),
         };
@@ -378,12 +378,12 @@ impl Shared {
 
     /// Creates the directory of a container, and marks it as complete with `MADE_FILE`.
     fn make_dir(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
-        let dir = self.make_empty_dir(config)?;
+        let dir = self.make_unmarked_dir(config)?;
         std::fs::write(dir.join(MADE_FILE), "").map_err(failed_to("mark", &dir))?;
         Ok(dir)
     }
 
-    fn make_empty_dir(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
+    fn make_unmarked_dir(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
         let dir = self.dir(&config.id);
         match std::fs::DirBuilder::new().mode(0o700).create(&dir) {
             Ok(()) => {}
@@ -396,7 +396,7 @@ impl Shared {
         if !parent.is_empty() {
             let written = std::fs::write(dir.join(CGROUP_FILE), parent);
             written.map_err(failed_to("write the cgroup of", &dir))?;
-            self.note_parent(parent.clone());
+            self.add_custom_cgroup_parent(parent.clone());
         }
         Ok(dir)
     }
@@ -404,7 +404,7 @@ impl Shared {
     /// Creates the directory as if the container had exited: with writable layer and exit status.
     fn make_files(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
         let failed = |fault| Error::Fault { id: config.id.clone(), fault };
-        let dir = self.make_empty_dir(config)?;
+        let dir = self.make_unmarked_dir(config)?;
         make_upper(&dir, config).map_err(failed)?;
         state::write(&dir, EXIT_FILE, &ExitStatus::default()).map_err(failed)?;
         std::fs::write(dir.join(MADE_FILE), "").map_err(failed_to("mark", &dir))?;
@@ -419,8 +419,8 @@ impl Shared {
             self.trash.discard(&dir);
             self.make_files(config)?;
         }
-        reap::finish(self, &config.id, &dir)?;
-        // Overlayfs rejects the work directory of a volatile mount, so each run gets a new one.
+        reap::end_processes(self, &config.id, &dir)?;
+        // Overlayfs refuses to reuse the work directory of a `volatile` mount, so it is removed.
         let work = dir.join(WORK_DIR);
         files::remove_tree(&work).map_err(failed_to("remove", &work))?;
         // The exit status is removed last: after a crash in between, the next daemon would
@@ -463,9 +463,9 @@ impl Shared {
     }
 }
 
-async fn first_response(socket: BlockingUnixStream) -> std::io::Result<Reply> {
+async fn first_reply(socket: BlockingUnixStream) -> std::io::Result<Reply> {
     socket.set_nonblocking(true)?;
-    Connection::new(tokio::net::UnixStream::from_std(socket)?).response().await
+    Connection::new(tokio::net::UnixStream::from_std(socket)?).next_reply().await
 }
 
 /// Checks the names that become parts of paths.

@@ -14,12 +14,16 @@ pub(super) fn load_policy() -> Option<Policy> {
     policy.ok()
 }
 
-/// Selects labels with an MCS level that no running container in `state_dir` has. Blocks.
+/// Selects labels with an MCS level (the categories that separate containers from each other) that
+/// no running container in `state_dir` has. Blocks.
 pub(super) fn labels(policy: &Policy, config: &ShimConfig, state_dir: &Path) -> SelinuxLabels {
     let containers = std::fs::read_dir(state_dir).into_iter().flatten();
     let level_of_container = |entry: std::io::Result<std::fs::DirEntry>| {
-        let state = state::read::<ContainerProcesses>(&entry.ok()?.path(), STATE_FILE);
-        level_of(state.ok()??.init.pid)
+        let dir = entry.ok()?.path();
+        let Ok(Some(state)) = state::read::<ContainerProcesses>(&dir, STATE_FILE) else {
+            return None;
+        };
+        level_of(state.init.pid)
     };
     let used_levels = containers.filter_map(level_of_container).collect();
     policy.labels(&config.id, &config.spec.selinux, &used_levels)

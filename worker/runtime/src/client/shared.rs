@@ -8,13 +8,12 @@ use parking_lot::Mutex;
 
 use super::program::ShimProgram;
 use super::trash::Trash;
-use crate::cgroup::Hierarchies;
+use crate::cgroup::{Cgroup, Hierarchies};
 use crate::error::Result;
 use crate::selinux::Policy;
 use crate::state::CGROUP_FILE;
 use crate::user_namespace::IdRange;
 
-/// State of the runtime, which all containers use.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) program: Arc<ShimProgram>,
@@ -23,9 +22,10 @@ pub(super) struct Shared {
     /// The parent cgroup of containers whose spec names none.
     pub(super) cgroup_parent: String,
     /// Custom parent cgroups that containers have or had. Statistics are also read from these.
-    pub(super) other_parents: Mutex<BTreeSet<String>>,
+    pub(super) custom_cgroup_parents: Mutex<BTreeSet<String>>,
     /// Host IDs for the user namespaces of containers; `None` without user namespaces.
     pub(super) ids: Option<IdRange>,
+    /// `None` if containers have no SELinux labels.
     pub(super) selinux: Option<Policy>,
     pub(super) hierarchies: Hierarchies,
 }
@@ -41,19 +41,23 @@ impl Shared {
         custom.unwrap_or_else(|_| self.cgroup_parent.clone())
     }
 
-    /// Notes that a container has another parent cgroup.
-    pub(super) fn note_parent(&self, parent: String) {
-        self.other_parents.lock().insert(parent);
+    /// The cgroup of a container; `None` if it has none, as after its exit. Blocks.
+    pub(super) fn open_cgroup(&self, id: &str) -> Result<Option<Cgroup>> {
+        Cgroup::open(&self.hierarchies, &self.cgroup_parent(id), id)
     }
 
-    /// Reads a value for each container, by ID, from the parent cgroups of all of them.
+    pub(super) fn add_custom_cgroup_parent(&self, parent: String) {
+        self.custom_cgroup_parents.lock().insert(parent);
+    }
+
+    /// Calls `read` with each parent cgroup, and merges the values that it returns by container ID.
     pub(super) fn by_container<T>(
         &self,
         read: impl Fn(&str) -> Result<BTreeMap<String, T>>,
     ) -> Result<BTreeMap<String, T>> {
         let mut all = read(&self.cgroup_parent)?;
-        let others = self.other_parents.lock().clone();
-        for parent in others {
+        let custom_parents = self.custom_cgroup_parents.lock().clone();
+        for parent in custom_parents {
             let found = read(&parent)?.into_iter();
             // A custom parent can also contain cgroups of other programs, which are left out.
             all.extend(found.filter(|(id, _)| self.dir(id).exists()));
@@ -64,15 +68,13 @@ impl Shared {
 
 /// Runs blocking work outside of async threads.
 pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    // Without the box, the compiler would generate a hundred functions of the async runtime for
-    // each closure.
+    // Without the box, the compiler would generate a hundred functions of tokio for each closure.
     let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     match tokio::task::spawn_blocking(work).await {
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            // The runtime only cancels blocking work when it shuts down, and then drops the caller
-            // first.
+            // Tokio only cancels blocking work when it shuts down, and drops the caller first.
             Err(_) => std::future::pending().await,
         },
     }

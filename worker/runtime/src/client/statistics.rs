@@ -11,7 +11,6 @@ use crate::cgroup::{Limits, Usage};
 use crate::error::Result;
 use crate::state::{self, ContainerProcesses, STATE_FILE};
 
-/// Resource usage of a running container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContainerStatistics {
     pub usage: Usage,
@@ -19,7 +18,7 @@ pub struct ContainerStatistics {
     pub traffic: Traffic,
 }
 
-/// Counters of the network interfaces of a container. Zero in the network of the host.
+/// Counters of the network interfaces of a container. Zero if it uses the host's network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub received_bytes: u64,
@@ -42,15 +41,15 @@ pub(super) fn read(shared: &Shared) -> Result<BTreeMap<String, ContainerStatisti
         let Ok(Some(ContainerProcesses { init, .. })) = state else {
             continue;
         };
-        let process = PathBuf::from(format!("/proc/{}", init.pid));
+        let proc_dir = PathBuf::from(format!("/proc/{}", init.pid));
         // A process that has exited has no network.
-        let Some(network) = network_namespace(&process) else {
+        let Some(network) = network_namespace(&proc_dir) else {
             continue;
         };
         let traffic = if Some(network) == host_network {
             Traffic::default()
         } else {
-            traffic(&std::fs::read_to_string(process.join("net/dev")).unwrap_or_default())
+            parse_traffic(&std::fs::read_to_string(proc_dir.join("net/dev")).unwrap_or_default())
         };
         let statistics =
             ContainerStatistics { usage, limits: limits.remove(&id).unwrap_or_default(), traffic };
@@ -60,14 +59,14 @@ pub(super) fn read(shared: &Shared) -> Result<BTreeMap<String, ContainerStatisti
 }
 
 /// The inode number that identifies the network namespace of a process.
-fn network_namespace(process: &Path) -> Option<u64> {
-    let namespace = std::fs::metadata(process.join("ns/net"));
+fn network_namespace(proc_dir: &Path) -> Option<u64> {
+    let namespace = std::fs::metadata(proc_dir.join("ns/net"));
     namespace.ok().map(|file| file.ino())
 }
 
 /// Sums up the interfaces in `/proc/PID/net/dev`, except the loopback interface and the interfaces
 /// that implement bandwidth limits, whose traffic would be counted twice.
-fn traffic(interfaces: &str) -> Traffic {
+fn parse_traffic(interfaces: &str) -> Traffic {
     let mut sum = Traffic::default();
     for line in interfaces.lines() {
         // The first two lines are titles without a colon.
@@ -117,7 +116,7 @@ broken: x
             sent_packets: 4,
             ..Traffic::default()
         };
-        assert_eq!(traffic(interfaces), expected);
-        assert_eq!(traffic(""), Traffic::default());
+        assert_eq!(parse_traffic(interfaces), expected);
+        assert_eq!(parse_traffic(""), Traffic::default());
     }
 }

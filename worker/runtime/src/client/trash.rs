@@ -27,6 +27,8 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 /// Minimum size that each entry counts as, so that many or deeply nested empty files are not small.
 const ENTRY_BYTES_MIN: u64 = 4 << 10;
+/// The unit of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
 
 /// The directories of removed containers.
 #[derive(Debug)]
@@ -51,13 +53,12 @@ impl Trash {
         let leftovers: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
         let trash = Self { dir, program };
         if !leftovers.is_empty() {
-            drop(trash.remove(leftovers));
+            drop(trash.remove_in_background(leftovers));
         }
         Ok(trash)
     }
 
-    /// Removes the directory of a container. Blocks until a large one is removed, with a time
-    /// limit.
+    /// Removes the directory of a container. Waits for a large one, at most [`WAIT_MAX`].
     pub(super) fn discard(&self, dir: &Path) {
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         // The ID may be reused before the directory is removed.
@@ -70,12 +71,12 @@ impl Trash {
         };
         // An error means that the removal takes longer, or that the thread could not start, which
         // is logged.
-        let _ = self.remove(vec![to_remove]).recv_timeout(WAIT_MAX);
+        let _ = self.remove_in_background(vec![to_remove]).recv_timeout(WAIT_MAX);
     }
 
-    /// Removes directories in the background. The receiver is notified when that has finished, or
-    /// as soon as a directory in the trash turns out to be small.
-    fn remove(&self, dirs: Vec<PathBuf>) -> mpsc::Receiver<()> {
+    /// Removes directories on a new thread. The returned receiver, which can be dropped, is
+    /// notified at the end, or as soon as a directory in the trash turns out to be small.
+    fn remove_in_background(&self, dirs: Vec<PathBuf>) -> mpsc::Receiver<()> {
         let (notify, notified) = mpsc::sync_channel(1);
         let program = Arc::clone(&self.program);
         let trash = self.dir.clone();
@@ -119,7 +120,7 @@ fn room_after(dir: &Path, room: u64) -> Option<u64> {
     std::fs::read_dir(dir).ok()?.try_fold(room, |room, entry| {
         let entry = entry.ok()?;
         let metadata = entry.metadata().ok()?;
-        let room = room.checked_sub(ENTRY_BYTES_MIN.max(metadata.blocks() * 512))?;
+        let room = room.checked_sub(ENTRY_BYTES_MIN.max(metadata.blocks() * BLOCK_BYTES))?;
         if metadata.is_dir() { room_after(&entry.path(), room) } else { Some(room) }
     })
 }
@@ -131,7 +132,7 @@ mod tests {
     #[test]
     fn size_depth_and_number_of_files_count() {
         let many = (0..100).map(|number| (number.to_string(), 0)).collect();
-        for (name, files, expected) in [
+        for (name, file_sizes, is_expected_small) in [
             ("few", vec![("a/b".to_owned(), 5000), ("c".to_owned(), 1)], true),
             ("large", vec![("a/b".to_owned(), 300_000)], false),
             ("deep", vec![("d/".repeat(100) + "f", 0)], false),
@@ -140,12 +141,12 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             // The link is not followed, or no directory would be small.
             std::os::unix::fs::symlink("/", dir.path().join("link")).unwrap();
-            for (path, bytes) in files {
+            for (path, bytes) in file_sizes {
                 let path = dir.path().join(path);
                 std::fs::create_dir_all(path.parent().unwrap()).unwrap();
                 std::fs::write(path, vec![1; bytes]).unwrap();
             }
-            assert_eq!(is_small(dir.path()), expected, "{name}");
+            assert_eq!(is_small(dir.path()), is_expected_small, "{name}");
         }
     }
 }

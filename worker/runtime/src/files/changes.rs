@@ -3,7 +3,7 @@
 //! The comparison uses three trees of overlayfs: `upper` (the writable layer), `merged` (the
 //! container's view) and `image`. `upper` only selects the names to compare, so unchanged
 //! directories are not read. The files themselves come from `merged`, because an entry of `upper`
-//! can refer to a file of the image under another name.
+//! can refer to a file of the image under another name. A [`Node`] is a handle of any file.
 
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
@@ -17,7 +17,7 @@ const DEPTH_MAX: usize = 256;
 
 /// Paths that the runtime creates in every container if they are missing: its mount points, and the
 /// marker `/.dockerenv`. They do not count as changes.
-const MOUNT_POINTS: [&[u8]; 8] = [
+const RUNTIME_PATHS: [&[u8]; 8] = [
     b"/.dockerenv",
     b"/dev",
     b"/etc",
@@ -85,11 +85,9 @@ impl<'a, 'b> Comparison<'a, 'b> {
         };
         for name in names {
             let path = [path, b"/", &name].concat();
-            let upper = upper.map(|upper| child(upper, &name)).transpose()?;
-            let image = image.map(|image| child(image, &name)).transpose()?;
-            let merged = child(merged, &name)?;
-            let upper = upper.flatten();
-            let image = image.flatten();
+            let upper = child(upper, &name)?;
+            let image = child(image, &name)?;
+            let merged = child(Some(merged), &name)?;
             self.compare_file(&path, upper.as_ref(), merged, image.as_ref(), depth)?;
         }
         Ok(())
@@ -113,7 +111,7 @@ impl<'a, 'b> Comparison<'a, 'b> {
         let merged = Rc::new(merged);
         let change = match image {
             Some(image) => self.differs(&merged, image)?.then_some(Change::Modified),
-            None => (!is_mount_point(path, &merged)).then_some(Change::Added),
+            None => (!is_made_by_runtime(path, &merged)).then_some(Change::Added),
         };
         match change {
             Some(change) => self.emit(change, path, Some(&*merged))?,
@@ -166,8 +164,11 @@ impl<'a, 'b> Comparison<'a, 'b> {
     }
 }
 
-/// A file in a directory; `None` if there is none.
-fn child(directory: &Node, name: &[u8]) -> io::Result<Option<Node>> {
+/// A file in a directory; `None` if the directory or the file does not exist.
+fn child(directory: Option<&Node>, name: &[u8]) -> io::Result<Option<Node>> {
+    let Some(directory) = directory else {
+        return Ok(None);
+    };
     match Node::at(directory, name) {
         Ok(node) => Ok(Some(node)),
         Err(error)
@@ -179,14 +180,13 @@ fn child(directory: &Node, name: &[u8]) -> io::Result<Option<Node>> {
     }
 }
 
-/// Whether the runtime has created a file only to mount something on it.
-fn is_mount_point(path: &[u8], node: &Node) -> bool {
+/// Whether a file that the image lacks comes from the runtime instead of the container.
+fn is_made_by_runtime(path: &[u8], node: &Node) -> bool {
     if path == b"/etc/mtab" {
-        // The runtime adds this link too.
         let target = rustix::fs::readlinkat(node, c"", Vec::new());
         return target.is_ok_and(|target| target.as_bytes() == b"/proc/mounts");
     }
-    MOUNT_POINTS.contains(&path) && (node.is_directory() || node.stat().st_size == 0)
+    RUNTIME_PATHS.contains(&path) && (node.is_directory() || node.stat().st_size == 0)
 }
 
 /// Whether a directory of the writable layer hides the same directory of the image: in terms of

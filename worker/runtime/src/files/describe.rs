@@ -17,7 +17,7 @@ pub(super) enum LastLink {
     Keep,
 }
 
-/// Finds a file. Symbolic links before the last component of the path are always followed.
+/// Opens a handle of a file. Symbolic links before the last component are always followed.
 pub(super) fn find(root: &ContainerRoot, path: &str, link: LastLink) -> Result<Node> {
     let follow = match link {
         LastLink::Follow => OFlags::empty(),
@@ -111,6 +111,7 @@ mod tests {
             symlink(to, dir.path().join(link)).unwrap();
         }
         let root = ContainerRoot::at(dir.path()).unwrap();
+        // A file that is not a link has an empty target.
         for (path, expected) in [
             ("relative", "/dir/file"),
             ("/dir/up", "/dir/../dir/file"),
@@ -121,7 +122,7 @@ mod tests {
             let found = describe(&root, path).unwrap();
             assert_eq!(found.link_target, expected, "{path}");
         }
-        assert_eq!(describe(&root, "dir/file").unwrap().size, 4);
+        assert_eq!(describe(&root, "dir/file").unwrap().size, "text".len() as u64);
         assert_eq!(describe(&root, "/").unwrap().name, "/");
         assert_eq!(describe(&root, "none"), Err(FileError::NotFound));
         for path in ["loop", "dir/file/", "dir/file/x"] {

@@ -57,13 +57,16 @@ impl ContainerFiles {
         if let Some(running) = Self::enter_running()? {
             return Ok(running);
         }
-        let lock = || lock_files(Path::new("."), FlockOperation::LockExclusive);
-        let lock = (access != Access::Read).then(lock).transpose()?;
+        let lock = if access == Access::Read {
+            None
+        } else {
+            Some(lock_files(Path::new("."), FlockOperation::LockExclusive)?)
+        };
         // The container may have started while this process waited for the lock.
         if let Some(running) = Self::enter_running()? {
             return Ok(running);
         }
-        let files = Stored::read()?;
+        let files = read_stored_files()?;
         let mounts = match std::env::var(MOUNTS_VARIABLE) {
             Ok(json) => serde_json::from_str(&json).map_err(std::io::Error::from)?,
             // The daemon has sent no mounts, so those of the last run apply.
@@ -98,12 +101,12 @@ impl ContainerFiles {
                 return Ok(None);
             };
             let process = pidfd_open(pid, PidfdFlags::empty())?;
-            // The container's program can have changed its root.
+            // The root comes from the process, because the program can have called `chroot`.
             let root = ContainerRoot::at(format!("/proc/{}/root", init.pid))?;
             let uid_map = std::fs::read_to_string(format!("/proc/{}/uid_map", init.pid))?;
             // If the container shares the user namespace of the node, its map is that of the node.
             let is_of_node = uid_map == std::fs::read_to_string("/proc/self/uid_map")?;
-            let range = parse_uid_map(&uid_map).filter(|_| !is_of_node);
+            let range = if is_of_node { None } else { parse_uid_map(&uid_map) };
             // If the init process still exists, its PID was not reused while these files were
             // opened.
             Ok(init.exists().then_some((process, root, range)))
@@ -117,13 +120,14 @@ impl ContainerFiles {
         Ok(Some(Self { root, ids: ids_of(range), range, _write_guard: None }))
     }
 
-    /// Gives all files that this process creates from now on to the container's root.
+    /// Gives all files that this process creates from now on to the container's root user.
     pub(super) fn own_new_files(&self) -> Result<()> {
         Ok(self.range.map_or(Ok(()), own_new_files)?)
     }
 }
 
-/// Parses `/proc/PID/uid_map`. Returns `None` for the user namespace of the host.
+/// Parses `/proc/PID/uid_map`, whose columns are the first ID inside, the first ID outside and the
+/// number of IDs. Returns `None` for the user namespace of the host.
 fn parse_uid_map(map: &str) -> Option<IdRange> {
     let mut numbers = map.split_ascii_whitespace().skip(1);
     format!("{}:{}", numbers.next()?, numbers.next()?).parse().ok()
@@ -151,7 +155,7 @@ pub(crate) fn lock_files(
 }
 
 /// The files of a container without its mounts. Changes of a running container may be missing.
-pub(super) struct Stored {
+pub(super) struct Layers {
     /// Layer with the files that differ from the image.
     pub(super) upper: Node,
     /// The container's view: `upper` on top of the layers of the image.
@@ -160,15 +164,16 @@ pub(super) struct Stored {
     pub(super) ids: Ids,
 }
 
-impl Stored {
-    /// Reads the description of the container's files from the working directory.
-    pub(super) fn read() -> Result<StoredFiles> {
-        state::read(Path::new("."), FILES_FILE)?.ok_or(FileError::EarlierVersion)
-    }
+/// Reads the description of the container's files from the working directory.
+fn read_stored_files() -> Result<StoredFiles> {
+    state::read(Path::new("."), FILES_FILE)?.ok_or(FileError::EarlierVersion)
+}
 
-    /// Mounts the files in a mount namespace of this process.
-    pub(super) fn open(files: &StoredFiles) -> Result<Self> {
-        let View { upper, merged, image } = stopped::view(files)?;
+impl Layers {
+    /// Mounts the layers of the container in the working directory, in a private mount namespace.
+    pub(super) fn open() -> Result<Self> {
+        let files = read_stored_files()?;
+        let View { upper, merged, image } = stopped::view(&files)?;
         Ok(Self {
             upper: Node::new(upper)?,
             merged: Node::new(merged)?,

@@ -42,9 +42,8 @@ pub(crate) struct EnterContainer<'a> {
     pub(crate) program: &'a ExecSpec,
     /// PID of the container's init process.
     pub(crate) init: i32,
-    /// Socket to the shim: reports that this process has entered, receives the confirmation that it
-    /// is in the container's cgroups, and sends the PID of the program. Closes when the program is
-    /// executed.
+    /// Socket to the shim, for the messages in the diagram above. `ADMITTED` confirms that this
+    /// process is in the container's cgroups.
     pub(crate) channel: OwnedFd,
     pub(crate) streams: Streams,
 }
@@ -75,9 +74,11 @@ impl EnterContainer<'_> {
         close_inherited(&self.channel, input.as_ref(), outputs, std::iter::empty())?;
         apparmor::confine_next_program(&self.config.spec)?;
         selinux::confine_next_program(self.config.selinux.as_ref())?;
-        let init = enter_namespaces(self.init).during(Step::Exec, "enter the container")?;
-        let program = self.prepare_program(&init)?;
-        drop(init);
+        let init_pidfd = enter_namespaces(self.init).during(Step::Exec, "enter the container")?;
+        let program = self.prepare_program(&init_pidfd)?;
+        // The program must not have a descriptor of the init process.
+        drop(init_pidfd);
+        // Other processes of the same user cannot trace this one, or open its files in `/proc`.
         set_dumpable_behavior(DumpableBehavior::NotDumpable).during(Step::Exec, "protection")?;
         send(&self.channel, &Message::Ready, &[])?;
         wait_for(&self.channel, ADMITTED)?;
@@ -91,8 +92,8 @@ impl EnterContainer<'_> {
         }
     }
 
-    /// Prepares the program and its streams, and switches to its user. `init` is a pidfd.
-    fn prepare_program(&self, init: &OwnedFd) -> Result<exec::Program> {
+    /// Prepares the program and its streams, and switches to its user.
+    fn prepare_program(&self, init_pidfd: &OwnedFd) -> Result<exec::Program> {
         let spec = self.program.apply_to(&self.config.spec);
         umask(rustix::fs::Mode::from_raw_mode(0o022));
         let root = ContainerRoot::of_current_process().during(Step::Exec, "open /")?;
@@ -110,8 +111,9 @@ impl EnterContainer<'_> {
         };
         drop(root);
         prepare_process(&user, self.config)?;
-        if self.config.ids.is_some() {
-            user_namespace::join(init)?;
+        let has_user_namespace = self.config.ids.is_some();
+        if has_user_namespace {
+            user_namespace::join(init_pidfd)?;
         }
         become_user(&user, &spec, &input)?;
         Ok(program)
@@ -119,18 +121,18 @@ impl EnterContainer<'_> {
 }
 
 /// Enters the namespaces of a process, except its user namespace. The PID namespace only applies to
-/// children. Returns a descriptor of the process.
-fn enter_namespaces(init: i32) -> rustix::io::Result<OwnedFd> {
-    let init = Pid::from_raw(init).ok_or(rustix::io::Errno::SRCH)?;
-    let init = pidfd_open(init, PidfdFlags::empty())?;
+/// children. Returns a pidfd of the process.
+fn enter_namespaces(pid: i32) -> rustix::io::Result<OwnedFd> {
+    let pid = Pid::from_raw(pid).ok_or(rustix::io::Errno::SRCH)?;
+    let pidfd = pidfd_open(pid, PidfdFlags::empty())?;
     let all = ThreadNameSpaceType::MOUNT
         | ThreadNameSpaceType::PROCESS_ID
         | ThreadNameSpaceType::INTER_PROCESS_COMMUNICATION
         | ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME
         | ThreadNameSpaceType::CONTROL_GROUP
         | ThreadNameSpaceType::NETWORK;
-    move_into_thread_name_spaces(init.as_fd(), all)?;
-    Ok(init)
+    move_into_thread_name_spaces(pidfd.as_fd(), all)?;
+    Ok(pidfd)
 }
 
 /// Creates a pseudoterminal in the container, sends its master side through the socket that is the
@@ -138,9 +140,9 @@ fn enter_namespaces(init: i32) -> rustix::io::Result<OwnedFd> {
 fn connect_terminal(root: &ContainerRoot, size: TerminalSize) -> Result<()> {
     let terminals = root.open_terminals(Step::Stdio)?;
     let connect = || -> std::io::Result<()> {
-        let Terminal { controller, device } = Terminal::open(&terminals)?;
+        let Terminal { controller: master, device } = Terminal::open(&terminals)?;
         size.set(&device)?;
-        fd_socket::send(stdout(), &[0], &[controller.as_fd()])?;
+        fd_socket::send(stdout(), &[0], &[master.as_fd()])?;
         dup2_stdin(&device)?;
         dup2_stdout(&device)?;
         dup2_stderr(&device)?;

@@ -12,7 +12,7 @@ use crate::state::ShimConfig;
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Hostname of a container: the one in its spec, else the host's if it shares the host's network or
-/// hostname, else its short ID.
+/// hostname, else the start of its ID in Docker's API or, without one, of its own ID.
 pub(crate) fn hostname(config: &ShimConfig) -> String {
     if !config.spec.hostname.is_empty() {
         return config.spec.hostname.clone();
@@ -39,6 +39,7 @@ pub(super) fn with_defaults(
         .map(|(name, value)| format!("{name}={value}"));
     let terminal = spec.tty.then(|| "TERM=xterm".to_owned());
     let secrets = secrets.iter().map(|pair| &**pair);
+    // `None` keeps the position of a removed variable.
     let mut env: Vec<Option<String>> = Vec::new();
     // The index of each name in `env`. An image can have too many variables for a linear search.
     let mut positions = HashMap::new();
@@ -63,6 +64,11 @@ pub(super) fn with_defaults(
 mod tests {
     use super::*;
 
+    /// The environment without secrets, for the hostname `h` and the home directory `/root`.
+    fn environment(spec: &RuntimeSpec) -> Vec<String> {
+        with_defaults(spec, &[], "h", "/root")
+    }
+
     #[test]
     fn spec_and_image_override_default_environment() {
         let spec = |env: &[&str]| RuntimeSpec {
@@ -76,11 +82,11 @@ mod tests {
             (&["PATH=/p", "HOME="], &["PATH=/p", "HOSTNAME=h", "HOME=/root"]),
             (&["HOSTNAME", "NOTHING"], &[&path, "HOME=/root"]),
         ] {
-            assert_eq!(with_defaults(&spec(env), &[], "h", "/root"), expected, "{env:?}");
+            assert_eq!(environment(&spec(env)), expected, "{env:?}");
         }
         for (env, expected) in [(&[][..], "TERM=xterm"), (&["TERM=vt100"], "TERM=vt100")] {
             let spec = RuntimeSpec { tty: true, ..spec(env) };
-            assert_eq!(with_defaults(&spec, &[], "h", "/root").last().unwrap(), expected);
+            assert_eq!(environment(&spec).last().unwrap(), expected);
         }
     }
 
@@ -91,14 +97,15 @@ mod tests {
             env: (0..200_000).map(|n| format!("V{n}=x")).collect(),
             ..RuntimeSpec::default()
         };
-        assert_eq!(with_defaults(&spec, &[], "h", "/root").len(), 200_003);
+        let defaults = ["PATH", "HOSTNAME", "HOME"].len();
+        assert_eq!(environment(&spec).len(), 200_000 + defaults);
     }
 
     #[test]
     fn program_without_a_terminal_has_no_term() {
         let container = RuntimeSpec { tty: true, ..RuntimeSpec::default() };
         let spec = crate::spec::ExecSpec::default().apply_to(&container);
-        let env = with_defaults(&spec, &[], "h", "/root");
+        let env = environment(&spec);
         assert!(!env.iter().any(|pair| pair.starts_with("TERM=")), "{env:?}");
     }
 }

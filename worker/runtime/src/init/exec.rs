@@ -13,7 +13,7 @@ use crate::syscall;
 
 /// A prepared program. All validation that does not need the file system is done.
 pub(super) struct Program {
-    /// Candidate paths, in order.
+    /// The paths at which the program can be, in the order in which they are tried.
     candidates: Vec<CString>,
     args: Vec<CString>,
     env: Vec<CString>,
@@ -31,9 +31,9 @@ impl Program {
             CString::new(text)
                 .map_err(|_| RuntimeError::refuse(Step::Exec, format!("{text:?}"), reason))
         };
-        let path = env.iter().find_map(|pair| pair.strip_prefix("PATH=")).unwrap_or("");
+        let path_list = env.iter().find_map(|pair| pair.strip_prefix("PATH=")).unwrap_or("");
         let candidates: Result<Vec<_>> =
-            candidates(&name, path).iter().map(|path| c_string(path)).collect();
+            candidates(&name, path_list).iter().map(|path| c_string(path)).collect();
         Ok(Self {
             candidates: candidates?,
             args: spec.args.iter().map(|arg| c_string(arg)).collect::<Result<_>>()?,
@@ -81,11 +81,11 @@ fn check_inside_container(path: &CStr) -> rustix::io::Result<()> {
 }
 
 /// Paths at which a program with this name can be. Empty components of `PATH` are ignored.
-fn candidates(name: &str, path: &str) -> Vec<String> {
+fn candidates(name: &str, path_list: &str) -> Vec<String> {
     if name.contains('/') {
         return vec![name.to_owned()];
     }
-    path.split(':').filter(|dir| !dir.is_empty()).map(|dir| format!("{dir}/{name}")).collect()
+    path_list.split(':').filter(|dir| !dir.is_empty()).map(|dir| format!("{dir}/{name}")).collect()
 }
 
 #[cfg(test)]

@@ -10,14 +10,16 @@ use super::report;
 use crate::error::{ErrorContext, Result, Step};
 use crate::syscall::{self, Forked};
 
-/// Runs the program as a child of this process, and exits with its exit code.
+/// Runs the program as a child of this process, and exits with its exit code. `channel` is the
+/// socket on which the shim receives the error if the program cannot be executed.
 pub(super) fn run_as_child(
     channel: &OwnedFd,
     program: &Program,
 ) -> Result<std::convert::Infallible> {
     let all_signals: Vec<i32> = (1..=Signal::MAX).collect();
     syscall::block_signals(&all_signals).during(Step::Exec, "signals")?;
-    // The container's seccomp filter is loaded by now, and may refuse `clone3`.
+    // The container's seccomp filter is loaded by now, and may refuse `clone3`, which without
+    // flags and cgroup does the same as `fork`.
     let child = match syscall::clone3(0, None).or_else(|_| syscall::fork()) {
         Ok(Forked::Parent(pid)) => pid,
         Ok(Forked::Child) => {

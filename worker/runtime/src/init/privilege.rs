@@ -13,7 +13,7 @@ use crate::spec::{Rlimit, RuntimeSpec, Seccomp};
 use crate::syscall;
 use crate::user::User;
 
-/// Upper limit for capabilities, which are bits of a 64-bit mask.
+/// Maximum number of capabilities, which are bits of a 64-bit mask.
 const CAPABILITIES_MAX: u32 = 64;
 
 /// Makes the current cgroups the visible roots for the container.
@@ -33,10 +33,12 @@ pub(super) fn set_rlimits(rlimits: &[Rlimit]) -> Result<()> {
         let invalid = |error| RuntimeError::refuse(Step::Rlimit, &rlimit.name, error);
         let name = rlimit.name.parse::<UlimitName>().map_err(invalid)?;
         // In a user namespace, no process can exceed the hard limit of the node.
-        let ceiling = getrlimit(resource(name)).maximum.filter(|_| is_in_user_namespace());
+        let inherited = getrlimit(resource(name)).maximum;
+        let ceiling = if is_in_user_namespace() { inherited } else { None };
         // `u64::MAX` means unlimited, which rustix expresses as `None`.
         let capped = |limit: u64| {
-            Some(limit.min(ceiling.unwrap_or(u64::MAX))).filter(|limit| *limit != u64::MAX)
+            let limit = ceiling.map_or(limit, |ceiling| limit.min(ceiling));
+            if limit == u64::MAX { None } else { Some(limit) }
         };
         let limit =
             rustix::process::Rlimit { current: capped(rlimit.soft), maximum: capped(rlimit.hard) };
@@ -103,7 +105,7 @@ pub(super) fn drop_to(user: &User, spec: &RuntimeSpec) -> Result<()> {
     }
     let last_capability = drop_bounding_set(keep)?;
     match syscall::set_groups(&user.groups) {
-        // A user namespace with a single group forbids all changes of the groups.
+        // If the node's user namespace maps only group 0, it forbids all changes of the groups.
         Err(Errno::PERM) if this_process::last_id() == Some(0) => {}
         set => set.during(Step::Privileges, "groups")?,
     }
@@ -113,7 +115,8 @@ pub(super) fn drop_to(user: &User, spec: &RuntimeSpec) -> Result<()> {
     let subject = "capabilities";
     let permitted = capabilities(None).during(Step::Privileges, subject)?.permitted.bits();
     let mask = keep.intersection(CapabilitySet::known_to(last_capability)).bits() & permitted;
-    // The inheritable set is always empty (CVE-2022-24769, CVE-2022-29162).
+    // The sets are effective, permitted and inheritable. The last one is always empty
+    // (CVE-2022-24769, CVE-2022-29162).
     syscall::set_capabilities(mask, mask, 0).during(Step::Privileges, subject)
 }
 

@@ -26,25 +26,25 @@ const BUFFER_BYTES: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Compressor {
     /// The read end of a pipe, which reports end of file when the compressing process has exited.
-    running: Option<OwnedFd>,
+    exit_pipe: Option<OwnedFd>,
 }
 
 impl Compressor {
     /// Starts to compress the file with this number. Best effort.
     pub(super) fn start(&mut self, dir: &Path, number: u64) {
         if !self.is_running()
-            && let Ok(running) = fork_compression(dir, number)
+            && let Ok(exit_pipe) = fork_compression(dir, number)
         {
-            self.running = Some(running);
+            self.exit_pipe = Some(exit_pipe);
         }
     }
 
     fn is_running(&self) -> bool {
         let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
-        let Some(running) = &self.running else {
+        let Some(exit_pipe) = &self.exit_pipe else {
             return false;
         };
-        let mut ended = [PollFd::new(running, PollFlags::IN)];
+        let mut ended = [PollFd::new(exit_pipe, PollFlags::IN)];
         !poll(&mut ended, Some(&no_wait)).is_ok_and(|count| count > 0)
     }
 }
@@ -54,15 +54,16 @@ fn fork_compression(dir: &Path, number: u64) -> rustix::io::Result<OwnedFd> {
     let (ours, theirs) = pipe_with(PipeFlags::CLOEXEC)?;
     match syscall::fork()? {
         Forked::Parent(pid) => {
-            // The child exits at once. A grandchild compresses the file, and the shim reaps it
-            // later.
+            // The child exits at once. A grandchild compresses the file; the shim reaps it later.
             waitpid(Pid::from_raw(pid), WaitOptions::empty())?;
             Ok(ours)
         }
         Forked::Child => {
             if let Ok(Forked::Child) = syscall::fork() {
                 // The other descriptors belong to the shim and the container.
-                let _ = syscall::close_all_but(&[theirs.as_fd()]).map(|()| compress(dir, number));
+                if syscall::close_all_but(&[theirs.as_fd()]).is_ok() {
+                    let _ = compress(dir, number);
+                }
             }
             syscall::exit_now(0)
         }
@@ -143,6 +144,7 @@ impl Read for LogFile {
         match self {
             // `BufReader` has a fast path for this, which usually only copies from its buffer.
             Self::Plain(file) => file.read_exact(buffer),
+            // `Take` provides the default `read_exact`, which calls `read` below.
             Self::Compressed { .. } => self.take(u64::MAX).read_exact(buffer),
         }
     }

@@ -26,51 +26,58 @@ pub(super) struct Connection {
     tls: Option<Box<(TlsSession, TcpStream)>>,
     /// Whether this is a stream socket, on which messages need delimiters.
     pub(super) is_stream: bool,
-    /// Whether a message was ever sent successfully, which shows that the server is reachable.
-    pub(super) is_proven: bool,
+    /// Whether the peer is known to be reachable. For a server, the first successful send shows it.
+    pub(super) is_reachable: bool,
 }
 
 impl Connection {
     /// Connects to a server. The connection may not be complete yet.
     pub(super) fn open(address: &LogAddress) -> rustix::io::Result<Self> {
-        let mut tls = None;
-        let (socket, is_stream) = match address {
+        match address {
             LogAddress::Unix(path) => {
                 let address = SocketAddrUnix::new(path)?;
                 let socket = new_socket(AddressFamily::UNIX, SocketType::DGRAM)?;
                 match connect(&socket, &address) {
-                    Ok(()) => (socket, false),
+                    Ok(()) => Ok(Self::datagram(socket)),
                     // The server listens on a stream socket.
                     Err(Errno::PROTOTYPE) => {
                         let socket = new_socket(AddressFamily::UNIX, SocketType::STREAM)?;
                         connect(&socket, &address)?;
-                        (socket, true)
+                        Ok(Self::stream(socket))
                     }
-                    Err(errno) => return Err(errno),
+                    Err(errno) => Err(errno),
                 }
             }
             LogAddress::Udp(address) => {
                 let socket = new_socket(family(address), SocketType::DGRAM)?;
                 connect(&socket, address)?;
-                (socket, false)
+                Ok(Self::datagram(socket))
             }
-            LogAddress::Tcp(address) => (connect_tcp(address)?, true),
+            LogAddress::Tcp(address) => connect_tcp(address).map(Self::stream),
             LogAddress::Tls { address, host, options } => {
                 // The certificate and key files were valid when the container was created, and may
                 // be again soon. So this fails like a connection error, and the caller retries.
                 let session = TlsSession::new(host, options).map_err(|_| Errno::ACCESS)?;
                 let socket = connect_tcp(address)?;
-                let handle = rustix::io::fcntl_dupfd_cloexec(&socket, 3)?;
-                tls = Some(Box::new((session, handle.into())));
-                (socket, true)
+                // The descriptors below 3 are the standard streams.
+                let duplicate = rustix::io::fcntl_dupfd_cloexec(&socket, 3)?;
+                let tls = Box::new((session, TcpStream::from(duplicate)));
+                Ok(Self { tls: Some(tls), ..Self::stream(socket) })
             }
-        };
-        Ok(Self { socket, tls, is_stream, is_proven: false })
+        }
+    }
+
+    fn datagram(socket: OwnedFd) -> Self {
+        Self { socket, tls: None, is_stream: false, is_reachable: false }
+    }
+
+    fn stream(socket: OwnedFd) -> Self {
+        Self { is_stream: true, ..Self::datagram(socket) }
     }
 
     /// The connection to the process that writes the log files.
     pub(super) fn to_process(socket: OwnedFd) -> Self {
-        Self { socket, tls: None, is_stream: false, is_proven: true }
+        Self { is_reachable: true, ..Self::datagram(socket) }
     }
 
     /// The event after which more can be sent.
@@ -91,11 +98,11 @@ impl Connection {
                 if is_waiting { Errno::AGAIN } else { Errno::PIPE }
             })?,
         };
-        self.is_proven = true;
+        self.is_reachable = true;
         Ok(sent)
     }
 
-    /// Sends a message as a sealed memfd, which journald accepts if a datagram is too small.
+    /// Sends a message as a sealed memfd, which journald accepts if it exceeds a datagram.
     pub(super) fn send_file(&self, message: &[u8]) -> rustix::io::Result<usize> {
         let file = memfd_create("log", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
         let mut rest = message;

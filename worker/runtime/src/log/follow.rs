@@ -13,7 +13,7 @@ use super::reader::Reader;
 use super::record::Record;
 
 /// Time between reads if inotify is not available.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Reads a log and waits for new records at its end.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl Follower {
                 return Ok(record);
             }
             let Some(watch) = &self.watch else {
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             };
             // No record is missed: each write since the watch started has queued an event.
@@ -111,14 +111,17 @@ mod tests {
         }
         assert_eq!(inotify::init(inotify::CreateFlags::CLOEXEC).err(), Some(Errno::MFILE));
         let dir = tempfile::tempdir().unwrap();
-        let reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
+        let since_ns = 0;
+        let reader = Reader::open(dir.path(), Start::Oldest, since_ns).unwrap();
         let mut follower = Follower::new(dir.path(), reader).unwrap();
         let mut writer = Writer::new(dir.path().to_owned(), &LogOptions::default());
         let write = async {
+            // The follower finds an empty log first.
             tokio::task::yield_now().await;
+            let now_ns = 1;
             let mut records = Records::default();
-            records.add(1, Stream::Stdout, crate::log::LineEnd::Newline, &[b"late"]);
-            writer.write(1, records.as_bytes());
+            records.add(now_ns, Stream::Stdout, crate::log::LineEnd::Newline, &[b"late"]);
+            writer.write(now_ns, records.as_bytes());
         };
         let (next, ()) = tokio::join!(follower.next(), write);
         assert_eq!(next.unwrap().text, b"late");

@@ -55,6 +55,7 @@ impl Encoder {
                     SyslogFormat::Rfc3164 if is_local => format!("{tag}[{pid}]: "),
                     SyslogFormat::Rfc3164 => format!("{hostname} {tag}[{pid}]: "),
                     SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro => {
+                        // The dashes omit the message ID and the structured data.
                         format!("{hostname} {tag} {pid} - - ")
                     }
                 };
@@ -92,10 +93,9 @@ impl Encoder {
                 let start = match version {
                     SyslogFormat::Rfc3164 => {
                         let [month, day, hour, minute, second] = local_time(seconds);
-                        let month = usize::try_from(month)
-                            .ok()
-                            .and_then(|at| MONTHS.get(at))
-                            .unwrap_or(&MONTHS[0]);
+                        // Months count from 0.
+                        let month_index = usize::try_from(month).unwrap_or(0);
+                        let month = MONTHS.get(month_index).unwrap_or(&MONTHS[0]);
                         format!(
                             "<{priority}>{month} {day:>2} {hour:02}:{minute:02}:{second:02} {origin}"
                         )
@@ -156,11 +156,11 @@ mod tests {
     /// Noon in UTC, with a fraction.
     const TIME_NS: u64 = 1_700_049_600_123_456_789;
 
-    /// Encodes a line of the process with PID 7. An empty `address` means the local socket.
-    fn message(format: LogFormat, address: &str, stream: Stream, text: &str) -> String {
-        let address = match address {
-            "" => LogAddress::Unix("/dev/log".into()),
-            address => LogAddress::Udp(address.parse().unwrap()),
+    /// Encodes a line of the process with PID 7. Without a `server`, it is for the local socket.
+    fn message(format: LogFormat, server: Option<&str>, stream: Stream, text: &str) -> String {
+        let address = match server {
+            None => LogAddress::Unix("/dev/log".into()),
+            Some(address) => LogAddress::Udp(address.parse().unwrap()),
         };
         let header =
             Header { text_bytes: text.len(), stream, end: LineEnd::Newline, timestamp_ns: TIME_NS };
@@ -172,40 +172,18 @@ mod tests {
 
     #[test]
     fn syslog_messages_have_the_format_of_their_rfc() {
+        use Stream::{Stderr, Stdout};
+        use SyslogFormat::{Rfc3164, Rfc5424, Rfc5424Micro};
         let [month, day, hour, ..] = local_time(TIME_NS / 1_000_000_000);
         assert_eq!(month, 10, "November, counted from 0");
-        let local = format!("Nov {day:>2} {hour:02}:00:00");
-        let server = "10.0.0.1:514";
+        let time = format!("Nov {day:>2} {hour:02}:00:00");
+        let remote = Some("10.0.0.1:514");
         // The priority is 8 * facility + severity: 30 for standard output, 27 for standard error.
-        for (version, address, stream, tag, expected) in [
-            (
-                SyslogFormat::Rfc3164,
-                "",
-                Stream::Stdout,
-                "web",
-                format!("<30>{local} web[7]: hello"),
-            ),
-            (
-                SyslogFormat::Rfc3164,
-                server,
-                Stream::Stderr,
-                "a b\n",
-                format!("<27>{local} m1 a_b_[7]: hello"),
-            ),
-            (
-                SyslogFormat::Rfc5424,
-                server,
-                Stream::Stdout,
-                "web",
-                "<30>1 2023-11-15T12:00:00Z m1 web 7 - - hello".to_owned(),
-            ),
-            (
-                SyslogFormat::Rfc5424Micro,
-                "",
-                Stream::Stdout,
-                "",
-                "<30>1 2023-11-15T12:00:00.123456Z m1 - 7 - - hello".to_owned(),
-            ),
+        for (version, server, stream, tag, header) in [
+            (Rfc3164, None, Stdout, "web", format!("<30>{time} web[7]:")),
+            (Rfc3164, remote, Stderr, "a b\n", format!("<27>{time} m1 a_b_[7]:")),
+            (Rfc5424, remote, Stdout, "web", "<30>1 2023-11-15T12:00:00Z m1 web 7 - -".into()),
+            (Rfc5424Micro, None, Stdout, "", "<30>1 2023-11-15T12:00:00.123456Z m1 - 7 - -".into()),
         ] {
             let format = LogFormat::Syslog {
                 version,
@@ -213,7 +191,7 @@ mod tests {
                 hostname: "m1".to_owned(),
                 tag: tag.to_owned(),
             };
-            assert_eq!(message(format, address, stream, "hello"), expected);
+            assert_eq!(message(format, server, stream, "hello"), format!("{header} hello"));
         }
     }
 
@@ -225,6 +203,6 @@ mod tests {
         };
         let expected = "A=1\nB\n\u{3}\0\0\0\0\0\0\0x\ny\nPRIORITY=3\n\
              SYSLOG_TIMESTAMP=2023-11-15T12:00:00.123456789Z\nMESSAGE=oops\n";
-        assert_eq!(message(format, "", Stream::Stderr, "oops"), expected);
+        assert_eq!(message(format, None, Stream::Stderr, "oops"), expected);
     }
 }

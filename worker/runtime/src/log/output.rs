@@ -18,23 +18,24 @@ pub(super) const BATCH_BYTES_MAX: usize = 64 << 10;
 /// Maximum time for sending the remaining records after the container has exited, as in Docker.
 const FINISH_MS: u64 = 10_000;
 
-/// The destinations of a container's output.
 #[derive(Debug)]
 pub(crate) struct OutputLog {
     /// `None` if no files are kept, or if a separate process writes them.
     files: Option<Writer>,
-    /// Sends to the log server, or to that process.
+    /// Sends to the log server, or to the process that writes the files.
     sender: Option<Sender>,
 }
 
 impl OutputLog {
     /// Opens the destinations. `pid` identifies the container in messages to syslog.
     pub(crate) fn open(dir: PathBuf, options: &LogOptions, pid: i32) -> rustix::io::Result<Self> {
-        let mut files = (options.files_max > 0).then(|| Writer::new(dir, options));
+        let keeps_files = options.files_max > 0;
+        let mut files = keeps_files.then(|| Writer::new(dir, options));
+        // A buffer selects non-blocking mode, in which the container never waits for its logs.
         let buffer = options.buffer_bytes;
         let sender = match (&options.receiver, buffer) {
             (Some(receiver), _) => Some(Sender::to_server(receiver, buffer, pid)),
-            // Without a server, non-blocking mode decouples the container from the disk.
+            // Without a server, the buffer is between the container and the disk.
             (None, Some(buffer)) => match files.take() {
                 Some(files) => Some(Sender::to_process(start_writer(files)?, buffer)),
                 None => None,
@@ -53,7 +54,7 @@ impl OutputLog {
         }
     }
 
-    /// Whether the container may continue to write.
+    /// Whether more output can be accepted. If not, the container has to wait for the server.
     pub(crate) fn has_room(&self) -> bool {
         self.sender.as_ref().is_none_or(Sender::has_room)
     }

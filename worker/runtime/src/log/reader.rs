@@ -43,16 +43,9 @@ pub struct Reader {
     /// Skips records before this time, in nanoseconds since the epoch.
     since_ns: u64,
     /// Ends before the first record after this time.
-    until_ns: u64,
+    until_ns: Option<u64>,
     /// Memory for the text of the next record.
     spare: Vec<u8>,
-}
-
-/// Result of reading a record.
-enum Step {
-    Record(Record),
-    /// There is no complete record (yet).
-    End,
 }
 
 impl Reader {
@@ -67,9 +60,10 @@ impl Reader {
             read_bytes: None,
             held_back: None,
             since_ns,
-            until_ns: u64::MAX,
+            until_ns: None,
             spare: Vec::new(),
         };
+        // Files count from 1, and reading continues with the oldest file after a missing one.
         let oldest = Position { file: 0, offset: 0 };
         match start {
             Start::Oldest => Ok(reader_at(oldest)),
@@ -78,8 +72,9 @@ impl Reader {
                 // Reads ever larger parts of the end of the log, until one has enough lines.
                 let mut distance = tail::DISTANCE_MIN;
                 while let Some((file, offset)) = tail::before_end(dir, distance) {
-                    let (position, is_enough) = reader_at(Position { file, offset }).tail(lines)?;
-                    if is_enough {
+                    let (position, has_earlier_lines) =
+                        reader_at(Position { file, offset }).tail(lines)?;
+                    if has_earlier_lines {
                         return Ok(reader_at(position));
                     }
                     distance *= 8;
@@ -94,7 +89,7 @@ impl Reader {
     /// reading never ends while a container writes faster.
     #[must_use]
     pub fn until(self, until_ns: u64) -> Self {
-        Self { until_ns, ..self }
+        Self { until_ns: Some(until_ns), ..self }
     }
 
     /// Returns the next record; `None` if there is none yet. Can be called again after more was
@@ -102,7 +97,7 @@ impl Reader {
     #[expect(clippy::should_implement_trait, reason = "it can fail, and continue after `None`")]
     pub fn next(&mut self) -> io::Result<Option<Record>> {
         let next = self.next_written()?;
-        Ok(next.filter(|record| record.timestamp_ns <= self.until_ns))
+        Ok(next.filter(|record| self.until_ns.is_none_or(|until| record.timestamp_ns <= until)))
     }
 
     /// Takes back the text of a record, so that the next one needs no allocation.
@@ -110,6 +105,7 @@ impl Reader {
         self.spare = text;
     }
 
+    /// Like [`Self::next`], but ignores `until_ns`.
     fn next_written(&mut self) -> io::Result<Option<Record>> {
         if self.held_back.is_some() {
             return Ok(self.held_back.take());
@@ -118,22 +114,19 @@ impl Reader {
             if self.file.is_none() && !self.open_file()? {
                 return Ok(None);
             }
-            match self.read()? {
-                Step::Record(record) if record.timestamp_ns < self.since_ns => {}
-                Step::Record(record) => return Ok(Some(self.notice_or_record(record))),
-                Step::End => {
-                    // The next file is only started when this one is complete.
-                    if !self.has_later_file()? {
-                        return Ok(None);
-                    }
-                    // Records written between reading and checking must be read before the next
-                    // file.
-                    match self.read()? {
-                        Step::Record(record) if record.timestamp_ns < self.since_ns => {}
-                        Step::Record(record) => return Ok(Some(self.notice_or_record(record))),
-                        Step::End => self.leave_file(),
-                    }
+            let mut record = self.read_in_file()?;
+            if record.is_none() {
+                // The next file is only started when this one is complete.
+                if !self.has_later_file()? {
+                    return Ok(None);
                 }
+                // Records written between reading and checking must be read before the next file.
+                record = self.read_in_file()?;
+            }
+            match record {
+                Some(record) if record.timestamp_ns < self.since_ns => {}
+                Some(record) => return Ok(Some(self.notice_or_record(record))),
+                None => self.leave_file(),
             }
         }
     }
@@ -166,7 +159,7 @@ impl Reader {
         self.position
     }
 
-    /// Opens the file of the position, or the oldest later one if it was removed.
+    /// Opens the file of the position, or else the oldest later one. False if there is none.
     fn open_file(&mut self) -> io::Result<bool> {
         loop {
             match LogFile::open(&self.dir, self.position.file) {
@@ -201,20 +194,21 @@ impl Reader {
         self.position = Position { file: self.position.file + 1, offset: 0 };
     }
 
-    fn read(&mut self) -> io::Result<Step> {
+    /// The next record of the current file; `None` if it has no complete one yet.
+    fn read_in_file(&mut self) -> io::Result<Option<Record>> {
         loop {
             let Some(file) = &mut self.file else {
-                return Ok(Step::End);
+                return Ok(None);
             };
             let mut offset = self.position.offset;
             let Some(record) = read_record(file, &mut offset, &mut self.spare)? else {
                 // An incomplete record is read again later.
                 file.seek(self.position.offset)?;
-                return Ok(Step::End);
+                return Ok(None);
             };
             self.position.offset = offset;
             if record.stream != Stream::Notice || record.end != LineEnd::Continued {
-                return Ok(Step::Record(record));
+                return Ok(Some(record));
             }
             // A continued notice starts each file, and holds the size of all earlier files.
             let bytes = record.text.try_into().ok();
@@ -224,6 +218,7 @@ impl Reader {
 
     /// Position before the last `lines` complete lines, and whether more lines precede it.
     fn tail(mut self, lines: usize) -> io::Result<(Position, bool)> {
+        // The starts of the last `lines` lines. A huge request must not reserve all its memory.
         let mut starts = VecDeque::with_capacity(lines.min(4096) + 1);
         let mut at_line_start = true;
         let mut has_earlier_lines = lines == 0;
@@ -254,12 +249,14 @@ impl Reader {
 /// The size of all files before the last one, and the end of its last complete record.
 pub(super) fn end_of_file(dir: &Path, last: u64) -> io::Result<(u64, u64)> {
     let start = Position { file: last, offset: 0 };
-    let mut reader = Reader::open(dir, Start::At(start), 0)?;
+    let since_ns = 0;
+    let mut reader = Reader::open(dir, Start::At(start), since_ns)?;
     while reader.next()?.is_some() {}
     Ok((reader.earlier_bytes.unwrap_or_default(), reader.position.offset))
 }
 
-/// Reads the record at `offset`, the current position of the file, and advances `offset`.
+/// Reads the record at `offset`, the current position of the file, and advances `offset`. `None` if
+/// it is incomplete or damaged. Its text reuses the memory of `spare`.
 fn read_record(
     file: &mut impl Read,
     offset: &mut u64,

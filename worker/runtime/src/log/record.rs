@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Longest text of a record in bytes, as in Docker. Longer lines continue in the next record.
 pub const TEXT_BYTES_MAX: usize = 16 << 10;
 
-/// Bytes before the text.
+/// Size of a header: length (4 bytes), stream (1), end (1), checksum (2), time (8).
 pub(super) const HEADER_BYTES: usize = 16;
 
 /// Bits of the header byte that encodes the [`LineEnd`].
@@ -28,11 +28,10 @@ pub enum LineEnd {
     Newline,
     /// The line continues in the next record of this stream.
     Continued,
-    /// The program has ended without a newline. The next run starts another line.
+    /// The program has ended without a newline. A restarted container starts another line.
     Missing,
 }
 
-/// One line of output, or a part of a long one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// Time of reading, in nanoseconds since the epoch.
@@ -43,7 +42,7 @@ pub struct Record {
     pub text: Vec<u8>,
 }
 
-/// The fields before the text. The documentation of [`crate::log`] has their layout.
+/// The fields before the text of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) text_bytes: usize,
@@ -159,7 +158,7 @@ pub(super) fn possible_starts(bytes: &[u8]) -> impl Iterator<Item = usize> {
     memchr::memchr3_iter(1, 2, 3, bytes.get(4..).unwrap_or_default())
 }
 
-/// Size of the first records that fit into `room` bytes.
+/// Size in bytes of the longest prefix of whole records that fits into `room` bytes.
 pub(super) fn fitting(records: &[u8], room: usize) -> usize {
     if records.len() <= room {
         return records.len();

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use super::connection::Connection;
 use super::format::Encoder;
 use super::output::BATCH_BYTES_MAX;
-use super::record::{HEADER_BYTES, count, first, fitting};
+use super::record::{self, HEADER_BYTES};
 use crate::spec::{LogAddress, LogReceiver};
 use crate::syscall::monotonic_ms;
 
@@ -84,7 +84,7 @@ impl Sender {
             self.queue.extend_from_slice(records);
             return;
         }
-        while let Some((_, text)) = first(records) {
+        while let Some((_, text)) = record::first(records) {
             let (record, rest) = records.split_at(HEADER_BYTES + text.len());
             // An empty queue accepts even a record that exceeds the limit.
             if self.queued() == 0 || self.queued() + record.len() <= self.queue_bytes_max {
@@ -98,9 +98,11 @@ impl Sender {
 
     /// Whether the container waits if the server is slow. It never waits for an unreachable one.
     fn may_wait(&self) -> bool {
-        self.is_blocking && self.connection.as_ref().is_some_and(|connection| connection.is_proven)
+        self.is_blocking
+            && self.connection.as_ref().is_some_and(|connection| connection.is_reachable)
     }
 
+    /// Whether more records can be added. If not, the container has to wait.
     pub(super) fn has_room(&self) -> bool {
         !self.may_wait() || self.queued() < BLOCKING_BYTES_MAX
     }
@@ -115,12 +117,12 @@ impl Sender {
 
     /// The event after which [`Self::advance`] can continue.
     pub(super) fn event(&self) -> Option<PollFd<'_>> {
-        let connection = self.connection.as_ref().filter(|_| !self.is_idle())?;
-        Some(connection.event())
+        if self.is_idle() { None } else { self.connection.as_ref().map(Connection::event) }
     }
 
+    /// Monotonic time of the next attempt to connect, if records wait for one.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
-        self.retry_at_ms.filter(|_| !self.is_idle())
+        if self.is_idle() { None } else { self.retry_at_ms }
     }
 
     /// Sends waiting records until the server accepts no more.
@@ -156,7 +158,7 @@ impl Sender {
         let connection = self.connection.as_mut().ok_or(Errno::PIPE)?;
         if self.message.is_empty() {
             let waiting = &self.queue[self.head..];
-            let taken_bytes = match (&self.server, first(waiting)) {
+            let taken_bytes = match (&self.server, record::first(waiting)) {
                 (Some((_, encoder)), Some((header, text))) => {
                     encoder.encode(&header, text, &mut self.message);
                     if connection.is_stream {
@@ -168,7 +170,7 @@ impl Sender {
                 (_, oldest) => {
                     let minimum =
                         oldest.map_or(waiting.len(), |(_, text)| HEADER_BYTES + text.len());
-                    let size = fitting(waiting, BATCH_BYTES_MAX).max(minimum);
+                    let size = record::fitting(waiting, BATCH_BYTES_MAX).max(minimum);
                     self.message.extend_from_slice(&waiting[..size]);
                     size
                 }
@@ -211,48 +213,51 @@ impl Sender {
 
     /// Takes the number of dropped records once the queue is empty, so one notice covers them all.
     pub(super) fn take_dropped(&mut self) -> Option<u64> {
-        let is_final = self.dropped > 0 && self.is_idle();
-        is_final.then(|| std::mem::take(&mut self.dropped))
+        if self.dropped == 0 || !self.is_idle() {
+            return None;
+        }
+        Some(std::mem::take(&mut self.dropped))
     }
 
     /// Sends the remaining records while the server accepts some, but not longer than until
     /// `end_ms`. Returns the number of dropped ones.
     pub(super) fn flush(&mut self, end_ms: u64) -> u64 {
-        let mut stalled_at_ms = 0;
+        let mut give_up_at_ms = 0;
         let mut unsent_before = None;
         loop {
             let now_ms = monotonic_ms();
             self.advance(now_ms);
             let unsent = Some(self.queued() + self.message.len() - self.sent);
             if unsent != unsent_before {
-                stalled_at_ms = end_ms.min(now_ms + FLUSH_STALLED_MS);
+                give_up_at_ms = end_ms.min(now_ms + FLUSH_STALLED_MS);
                 unsent_before = unsent;
             }
-            let Some(event) = self.event().filter(|_| now_ms < stalled_at_ms) else {
-                break;
-            };
-            wait_for(event, stalled_at_ms - now_ms);
+            match self.event() {
+                Some(event) if now_ms < give_up_at_ms => wait_for(event, give_up_at_ms - now_ms),
+                Some(_) | None => break,
+            }
         }
+        // A message to a server is one record, and one to the process is a batch of records.
         let in_message = match &self.server {
             Some(_) => u64::from(!self.message.is_empty()),
-            None => count(&self.message),
+            None => record::count(&self.message),
         };
-        let unsent = in_message + count(&self.queue[self.head..]);
+        let unsent_records = in_message + record::count(&self.queue[self.head..]);
         self.message.clear();
         self.queue.clear();
         self.head = 0;
         self.sent = 0;
-        std::mem::take(&mut self.dropped) + unsent
+        std::mem::take(&mut self.dropped) + unsent_records
     }
 
     /// Flushes and closes the connection. Waits for a process that writes files until `end_ms`.
     pub(super) fn close(mut self, end_ms: u64) {
         self.flush(end_ms);
         if let Some(connection) = &mut self.connection {
-            let end = connection.finish();
+            let closed = connection.finish();
             if self.server.is_none() {
                 // The process exits after it has read everything, which closes the connection.
-                wait_for(end, end_ms.saturating_sub(monotonic_ms()));
+                wait_for(closed, end_ms.saturating_sub(monotonic_ms()));
             }
         }
     }

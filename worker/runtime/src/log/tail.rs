@@ -5,7 +5,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use super::record::{HEADER_BYTES, TEXT_BYTES_MAX, first, possible_starts};
+use super::record::{self, HEADER_BYTES, TEXT_BYTES_MAX};
 use super::{MAGIC, compressed_name, file_name, file_numbers};
 
 const RECORD_BYTES_MAX: usize = HEADER_BYTES + TEXT_BYTES_MAX;
@@ -20,11 +20,11 @@ pub(super) const DISTANCE_MIN: u64 = SEARCH_BYTES as u64;
 pub(super) fn before_end(dir: &Path, mut distance: u64) -> Option<(u64, u64)> {
     for number in file_numbers(dir).ok()?.into_iter().rev() {
         let plain = File::open(dir.join(file_name(number)));
-        let size = plain
-            .as_ref()
-            .map_or_else(|_| dir.join(compressed_name(number)).metadata(), File::metadata)
-            .ok()?
-            .len();
+        let metadata = match &plain {
+            Ok(file) => file.metadata(),
+            Err(_) => dir.join(compressed_name(number)).metadata(),
+        };
+        let size = metadata.ok()?.len();
         if size > distance {
             let offset = plain.ok().and_then(|file| {
                 record_after(&file, size.checked_sub(distance.max(DISTANCE_MIN))?)
@@ -44,15 +44,18 @@ pub(super) fn before_end(dir: &Path, mut distance: u64) -> Option<(u64, u64)> {
 fn record_after(file: &File, offset: u64) -> Option<u64> {
     let mut magic = [0; MAGIC.len()];
     let mut bytes = vec![0; SEARCH_BYTES];
-    file.read_exact_at(&mut magic, 0).ok().filter(|()| magic == *MAGIC)?;
+    if file.read_exact_at(&mut magic, 0).is_err() || magic != *MAGIC {
+        return None;
+    }
     file.read_exact_at(&mut bytes, offset).ok()?;
     let record_end = |at: usize| {
-        let (_, text) = first(&bytes[at..])?;
+        let (_, text) = record::first(&bytes[at..])?;
         Some(at + HEADER_BYTES + text.len())
     };
-    let starts = possible_starts(&bytes).take_while(|at| *at < RECORD_BYTES_MAX);
+    let starts = record::possible_starts(&bytes).take_while(|at| *at < RECORD_BYTES_MAX);
     let mut candidates: BTreeSet<usize> = starts.filter_map(record_end).collect();
     loop {
+        // The search fails if the next record may extend beyond the bytes that were read.
         let at = candidates.pop_first().filter(|at| at + RECORD_BYTES_MAX <= SEARCH_BYTES)?;
         if candidates.is_empty() {
             return Some(offset + at as u64);

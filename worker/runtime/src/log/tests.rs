@@ -1,8 +1,7 @@
 //! Splitting lines, rotation, and reading incomplete or removed files.
 //!
-//! Small numbers before texts and records are timestamps in nanoseconds. The last argument of
-//! `read_all` and `Reader::open` skips the records before that time, so 0 reads all. `new_writer`
-//! takes the size of a file in bytes, and the number of files.
+//! Small numbers before texts and records are timestamps in nanoseconds. `new_writer` takes the
+//! size of a file in bytes, and the number of files. A file of 200 bytes holds seven short lines.
 
 use std::io::Write;
 use std::path::Path;
@@ -35,8 +34,13 @@ fn write_lines(writer: &mut Writer, range: std::ops::Range<u64>) {
     }
 }
 
-fn read_all(dir: &Path, start: Start, since_ns: u64) -> Vec<String> {
-    read_rest(&mut Reader::open(dir, start, since_ns).unwrap())
+fn open_reader(dir: &Path, start: Start) -> Reader {
+    let since_ns = 0;
+    Reader::open(dir, start, since_ns).unwrap()
+}
+
+fn read_all(dir: &Path, start: Start) -> Vec<String> {
+    read_rest(&mut open_reader(dir, start))
 }
 
 fn read_rest(reader: &mut Reader) -> Vec<String> {
@@ -64,7 +68,7 @@ fn output_is_split_into_lines() {
     out.finish(8, &mut records);
     err.finish(8, &mut records);
     writer_without_rotation(dir.path()).write(8, records.as_bytes());
-    let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
+    let mut reader = open_reader(dir.path(), Start::Oldest);
     let mut seen = Vec::new();
     while let Some(Record { timestamp_ns, stream, end, text }) = reader.next().unwrap() {
         seen.push((timestamp_ns, stream, end, text));
@@ -94,7 +98,7 @@ fn records_contain_exactly_the_output() {
         splitter.take(1, output, &mut records);
         splitter.finish(2, &mut records);
         writer_without_rotation(dir.path()).write(2, records.as_bytes());
-        let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
+        let mut reader = open_reader(dir.path(), Start::Oldest);
         let mut read = Vec::new();
         let mut last = LineEnd::Newline;
         while let Some(record) = reader.next().unwrap() {
@@ -103,7 +107,7 @@ fn records_contain_exactly_the_output() {
             last = record.end;
         }
         assert_eq!(read, output);
-        assert_ne!(last, LineEnd::Continued, "the next run would continue it");
+        assert_ne!(last, LineEnd::Continued, "the last record ends its line");
     }
 }
 
@@ -113,7 +117,7 @@ fn rotation_keeps_the_newest_files() {
     let mut writer = new_writer(dir.path(), 200, 3);
     write_lines(&mut writer, 0..100);
     assert_eq!(file_numbers(dir.path()).unwrap().len(), 3);
-    let texts = read_all(dir.path(), Start::Oldest, 0);
+    let texts = read_all(dir.path(), Start::Oldest);
     assert_eq!(texts.last().unwrap(), "line 99");
     // Seven lines fit into a file, so two files are full and the third is started.
     assert!(texts.len() > 14 && texts.len() < 22, "{}", texts.len());
@@ -135,7 +139,7 @@ fn next_run_continues_the_last_file() {
             file.unwrap().write_all(&[7; 9]).unwrap();
         }
     }
-    let texts = read_all(dir.path(), Start::Oldest, 0);
+    let texts = read_all(dir.path(), Start::Oldest);
     assert_eq!(file_numbers(dir.path()).unwrap(), [1, 2, 3]);
     let expected: Vec<String> = (0..20).map(|run| format!("line {run}")).collect();
     assert_eq!(texts, expected);
@@ -145,7 +149,7 @@ fn next_run_continues_the_last_file() {
 fn tail_and_since() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = new_writer(dir.path(), 200, 3);
-    assert!(read_all(dir.path(), Start::Tail(5), 0).is_empty());
+    assert!(read_all(dir.path(), Start::Tail(5)).is_empty());
     write_lines(&mut writer, 0..100);
     for (start, since_ns, expected) in [
         (Start::Tail(0), 0, &[][..]),
@@ -155,14 +159,15 @@ fn tail_and_since() {
         (Start::Oldest, 98, &["line 98", "line 99"]),
         (Start::Oldest, 1000, &[]),
     ] {
-        assert_eq!(read_all(dir.path(), start, since_ns), expected, "{start:?} {since_ns}");
+        let mut reader = Reader::open(dir.path(), start, since_ns).unwrap();
+        assert_eq!(read_rest(&mut reader), expected, "{start:?} {since_ns}");
     }
     // More lines than exist, across all files.
-    assert_eq!(read_all(dir.path(), Start::Tail(1000), 0), read_all(dir.path(), Start::Oldest, 0));
+    assert_eq!(read_all(dir.path(), Start::Tail(1000)), read_all(dir.path(), Start::Oldest));
     // Every line of every file as start of the tail.
-    let all = read_all(dir.path(), Start::Oldest, 0);
+    let all = read_all(dir.path(), Start::Oldest);
     for lines in 1..all.len() {
-        assert_eq!(read_all(dir.path(), Start::Tail(lines), 0), all[all.len() - lines..]);
+        assert_eq!(read_all(dir.path(), Start::Tail(lines)), all[all.len() - lines..]);
     }
 }
 
@@ -180,14 +185,14 @@ fn tail_counts_lines_not_parts() {
         records.add(1, Stream::Stdout, end, &[text.as_bytes()]);
     }
     writer_without_rotation(dir.path()).write(1, records.as_bytes());
-    assert_eq!(read_all(dir.path(), Start::Tail(2), 0), ["b1", "b2", "b3", "c"]);
+    assert_eq!(read_all(dir.path(), Start::Tail(2)), ["b1", "b2", "b3", "c"]);
 }
 
 #[test]
 fn reader_continues_during_rotation() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = new_writer(dir.path(), 200, 4);
-    let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
+    let mut reader = open_reader(dir.path(), Start::Oldest);
     assert!(read_rest(&mut reader).is_empty());
     let mut seen = Vec::new();
     for start in (0..100).step_by(7) {
@@ -199,10 +204,10 @@ fn reader_continues_during_rotation() {
     // Another reader can continue at an earlier position.
     let position = reader.position();
     write_lines(&mut writer, 105..107);
-    assert_eq!(read_all(dir.path(), Start::At(position), 0), ["line 105", "line 106"]);
+    assert_eq!(read_all(dir.path(), Start::At(position)), ["line 105", "line 106"]);
     // If its file was removed, reading continues with the oldest one.
     let early = Position { file: 1, offset: 50 };
-    assert_eq!(read_all(dir.path(), Start::At(early), 0), read_all(dir.path(), Start::Oldest, 0));
+    assert_eq!(read_all(dir.path(), Start::At(early)), read_all(dir.path(), Start::Oldest));
 }
 
 #[test]
@@ -210,10 +215,10 @@ fn reader_sees_how_much_it_has_missed() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = new_writer(dir.path(), 200, 2);
     write_lines(&mut writer, 100..110);
-    let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
+    let mut reader = open_reader(dir.path(), Start::Oldest);
     assert_eq!(reader.next().unwrap().unwrap().text, b"line 100");
     write_lines(&mut writer, 110..130);
-    // Seven records of 24 bytes fit into a file. Removed files remain readable while they are open.
+    // The reader finishes its open file, although that was removed, and misses the next two.
     let mut expected: Vec<_> = (101..107).map(|number| format!("line {number}")).collect();
     let missing = "400 bytes of logs are missing, because they were removed before they were read";
     expected.push(missing.to_owned());
@@ -242,7 +247,7 @@ fn files_never_exceed_their_size() {
     long.add(2, Stream::Stdout, LineEnd::Newline, &[&[b'y'; 5000]]);
     writer.write(2, long.as_bytes());
     write_lines(&mut writer, 3..4);
-    let texts = read_all(dir.path(), Start::Tail(2), 0);
+    let texts = read_all(dir.path(), Start::Tail(2));
     assert_eq!((texts[0].len(), texts[1].as_str()), (5000, "line 3"));
 }
 
@@ -258,17 +263,18 @@ fn truncated_record_ends_only_its_file() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(file_name(1)), &whole[..length]).unwrap();
         std::fs::write(dir.path().join(file_name(2)), &whole).unwrap();
+        // File 1 yields its complete records, and file 2 all three.
         let complete = length.saturating_sub(START_BYTES) / (HEADER_BYTES + "line 0".len());
-        let texts = read_all(dir.path(), Start::Oldest, 0);
+        let texts = read_all(dir.path(), Start::Oldest);
         assert_eq!(texts.len(), complete + 3, "cut to {length} bytes");
         // Zeros and noise, as after a power failure, are not records.
-        for tail in [[0; 64], [0xa5; 64]] {
+        for garbage in [[0; 64], [0xa5; 64]] {
             let mut file = std::fs::OpenOptions::new()
                 .append(true)
                 .open(dir.path().join(file_name(1)))
                 .unwrap();
-            file.write_all(&tail).unwrap();
-            assert!(read_all(dir.path(), Start::Oldest, 0).len() >= 3);
+            file.write_all(&garbage).unwrap();
+            assert!(read_all(dir.path(), Start::Oldest).len() >= 3);
             file.set_len(length as u64).unwrap();
         }
     }
@@ -278,7 +284,7 @@ fn truncated_record_ends_only_its_file() {
 fn logs_of_a_newer_version_are_not_skipped() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join(file_name(1)), b"swlog 2\nlater").unwrap();
-    let error = Reader::open(dir.path(), Start::Oldest, 0).unwrap().next().unwrap_err().to_string();
+    let error = open_reader(dir.path(), Start::Oldest).next().unwrap_err().to_string();
     assert!(error.contains("newer version"), "{error}");
 }
 
@@ -290,7 +296,7 @@ fn dropped_output_is_reported() {
     write_lines(&mut writer, 0..2); // the directory is missing: as good as a full disk
     std::fs::create_dir(&log).unwrap();
     write_lines(&mut writer, 2..4);
-    let mut reader = Reader::open(&log, Start::Oldest, 0).unwrap();
+    let mut reader = open_reader(&log, Start::Oldest);
     let notice = reader.next().unwrap().unwrap();
     assert_eq!(notice.stream, Stream::Notice);
     // Two records, each with a header of 16 bytes and a text of 6.
@@ -303,14 +309,14 @@ fn reading_ends_while_the_container_writes_faster() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = writer_without_rotation(dir.path());
     write_lines(&mut writer, 1..4);
-    let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap().until(3);
+    let mut reader = open_reader(dir.path(), Start::Oldest).until(3);
     let mut seen = Vec::new();
     let mut written = 4;
     while let Some(record) = reader.next().unwrap() {
         seen.push(record.timestamp_ns);
         write_lines(&mut writer, written..written + 2);
         written += 2;
-        assert!(seen.len() <= 3, "reads lines that are newer than the request");
+        assert!(seen.len() <= 3, "reading stops at the requested time");
     }
     assert_eq!(seen, [1, 2, 3]);
 }
@@ -320,8 +326,9 @@ fn compressed_files_are_read_like_others() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = new_writer(dir.path(), 2000, 5);
     write_lines(&mut writer, 0..200);
-    let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
-    let expected = read_rest(&mut Reader::open(dir.path(), Start::Oldest, 0).unwrap());
+    let mut reader = open_reader(dir.path(), Start::Oldest);
+    let expected = read_all(dir.path(), Start::Oldest);
+    // This reader stops in the first file, before that is compressed.
     for _ in 0..10 {
         reader.next().unwrap();
     }
@@ -336,19 +343,19 @@ fn compressed_files_are_read_like_others() {
         assert!(!dir.path().join(file_name(*number)).exists());
     }
     assert_eq!(file_numbers(dir.path()).unwrap(), numbers);
-    assert_eq!(read_all(dir.path(), Start::Oldest, 0), expected);
-    let last = expected.len() - 150;
-    assert_eq!(read_all(dir.path(), Start::Tail(150), 0), expected[last..]);
+    assert_eq!(read_all(dir.path(), Start::Oldest), expected);
+    let tail_start = expected.len() - 150;
+    assert_eq!(read_all(dir.path(), Start::Tail(150)), expected[tail_start..]);
     // Positions stay valid, also for a file that is already open.
     let position = Start::At(reader.position());
-    assert_eq!(read_all(dir.path(), position, 0), expected[10..]);
+    assert_eq!(read_all(dir.path(), position), expected[10..]);
     assert_eq!(read_rest(&mut reader), expected[10..]);
     // Damage ends only its file.
     let first = dir.path().join(compressed_name(complete[0]));
     let whole = std::fs::read(&first).unwrap();
     for damaged in [&whole[..whole.len() / 2], &[0; 100], &[]] {
         std::fs::write(&first, damaged).unwrap();
-        let texts = read_all(dir.path(), Start::Oldest, 0);
+        let texts = read_all(dir.path(), Start::Oldest);
         assert!(texts.len() < expected.len() && expected.ends_with(&texts[texts.len() - 20..]));
     }
     // Rotation removes a file while it is compressed.
@@ -374,11 +381,13 @@ fn tail_starts_near_the_end_also_if_output_looks_like_records() {
         }
         // The search ends beyond the first MiB of file 1, or in a later file.
         assert!(tail::before_end(dir.path(), tail::DISTANCE_MIN).unwrap() > (1, 1 << 20));
+        // One file in the middle is compressed. With the largest size, there is no file 2.
         drop(compress(dir.path(), 2));
-        let all = read_all(dir.path(), Start::Oldest, 0);
+        let all = read_all(dir.path(), Start::Oldest);
+        // Around 45 to 75 lines, the first search of the reader no longer finds enough of them.
         for lines in [0, 1, 600, 1999, 2000, 5000].into_iter().chain(45..75) {
             // Each line consists of two records: the forged text, and `line N`.
-            let found = read_all(dir.path(), Start::Tail(lines), 0);
+            let found = read_all(dir.path(), Start::Tail(lines));
             assert!(
                 found == all[all.len().saturating_sub(2 * lines)..],
                 "{lines} of {file_bytes_max}"

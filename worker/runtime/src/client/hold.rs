@@ -26,7 +26,7 @@ impl Container {
         // Not synced, because no container survives a crash of the machine.
         let marker = self.dir().join(HELD_FILE);
         std::fs::write(&marker, b"").map_err(failed_to("create", &marker))?;
-        // Any request makes the shim look for the marker, so the phase itself is not needed.
+        // This request makes the shim look for the marker; the phase itself is not needed.
         let paused = match self.phase().await {
             Ok(_) => self.set_paused(true).await,
             Err(error) => Err(error),

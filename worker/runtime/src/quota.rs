@@ -1,4 +1,4 @@
-//! Limits the size of the writable layer with a project quota.
+//! Limits the size of a container's writable layer with a project quota of ext4 or XFS.
 #![allow(unsafe_code, reason = "rustix has no interface for project quotas")]
 
 use std::fs::File;
@@ -24,9 +24,8 @@ struct FileAttributes {
 #[derive(Default)]
 #[repr(C)]
 struct Limits {
-    /// In KiB.
-    hard: u64,
-    soft: u64,
+    hard_kib: u64,
+    soft_kib: u64,
     /// Current usage, inode limits and grace times, which this module does not set.
     unused_fields: [u64; 6],
     /// Bit mask of the fields that the kernel applies.
@@ -37,29 +36,29 @@ struct Limits {
 const GET_ATTRIBUTES: libc::c_ulong = 0x801c_581f;
 const SET_ATTRIBUTES: libc::c_ulong = 0x401c_5820;
 /// `FS_XFLAG_PROJINHERIT`: new files belong to the project of their directory.
-const INHERIT: u32 = 0x200;
+const INHERIT_PROJECT: u32 = 0x200;
 /// The system call `quotactl_fd`, with the same number on all architectures.
 const QUOTACTL_FD: libc::c_long = 443;
 /// `QCMD(Q_SETQUOTA, PRJQUOTA)`: sets the limits of a project.
 const SET_PROJECT_LIMITS: libc::c_uint = (0x80_0008 << 8) | 2;
-/// `QIF_BLIMITS`: only the block limits `hard` and `soft` are applied.
-const DATA_LIMITS: u32 = 1;
+/// `QIF_BLIMITS`: only the block limits `hard_kib` and `soft_kib` are applied.
+const BLOCK_LIMITS: u32 = 1;
 
-/// Limits the size of everything that will be in an empty directory.
+/// Limits the total size of all files that will be created in `dir`, which must be empty.
 pub(crate) fn limit(dir: &Path, bytes: u64) -> Result<()> {
     let set_limit = || -> std::io::Result<()> {
         let file = File::open(dir)?;
         let project = join_project(&file, dir)?;
         let limits = Limits {
-            hard: bytes.div_ceil(1024),
-            soft: bytes.div_ceil(1024),
-            valid: DATA_LIMITS,
+            hard_kib: bytes.div_ceil(1024),
+            soft_kib: bytes.div_ceil(1024),
+            valid: BLOCK_LIMITS,
             ..Limits::default()
         };
         let command = SET_PROJECT_LIMITS;
-        let file = file.as_raw_fd();
+        let fd = file.as_raw_fd();
         // SAFETY: the kernel reads the structure, which outlives the call.
-        check(unsafe { libc::syscall(QUOTACTL_FD, file, command, project, &raw const limits) })
+        check(unsafe { libc::syscall(QUOTACTL_FD, fd, command, project, &raw const limits) })
     };
     set_limit().map_err(|error| {
         let reason = match error.raw_os_error() {
@@ -84,27 +83,27 @@ pub(crate) fn share(dir: &Path, limited_dir: &Path) -> Result<()> {
 
 /// Whether [`limit`] has limited a directory.
 pub(crate) fn is_limited(dir: &Path) -> bool {
-    let attributes = File::open(dir).and_then(|file| attributes(&file));
-    attributes.is_ok_and(|found| project_of(dir).is_ok_and(|own| found.project == own))
+    let attributes = File::open(dir).and_then(|file| read_attributes(&file));
+    attributes.is_ok_and(|found| own_project_id(dir).is_ok_and(|own| found.project == own))
 }
 
 /// Adds the open directory `file` to the project of the directory `owner`. Returns the project ID.
 fn join_project(file: &File, owner: &Path) -> std::io::Result<u32> {
-    let mut attributes = attributes(file)?;
-    attributes.project = project_of(owner)?;
-    attributes.flags |= INHERIT;
+    let mut attributes = read_attributes(file)?;
+    attributes.project = own_project_id(owner)?;
+    attributes.flags |= INHERIT_PROJECT;
     // SAFETY: the request reads exactly this structure.
     check(unsafe { libc::ioctl(file.as_raw_fd(), SET_ATTRIBUTES, &raw const attributes) }.into())?;
     Ok(attributes.project)
 }
 
 /// The ID of a directory's own project: the low 32 bits of its inode number.
-fn project_of(dir: &Path) -> std::io::Result<u32> {
+fn own_project_id(dir: &Path) -> std::io::Result<u32> {
     let [a, b, c, d, ..] = std::fs::metadata(dir)?.ino().to_le_bytes();
     Ok(u32::from_le_bytes([a, b, c, d]))
 }
 
-fn attributes(file: &File) -> std::io::Result<FileAttributes> {
+fn read_attributes(file: &File) -> std::io::Result<FileAttributes> {
     let mut attributes = FileAttributes::default();
     // SAFETY: the request writes exactly this structure.
     check(unsafe { libc::ioctl(file.as_raw_fd(), GET_ATTRIBUTES, &raw mut attributes) }.into())?;

@@ -42,8 +42,8 @@ use crate::state::{ROOTFS_DIR, ShimConfig, UPPER_DIR, WORK_DIR};
 use crate::syscall::{self, Scope};
 use crate::user_namespace::{IdRange, UserNamespace, host_id};
 use attributes::{DetachedMount, write_protection};
-use mount::{Fresh, attach, attach_without_links, detached};
-use overlay::Upper;
+use mount::{NewMount, attach, attach_without_links, clone_mount};
+use overlay::UpperLayer;
 
 pub use content::ContentFile;
 pub(crate) use content::content_mount;
@@ -64,16 +64,16 @@ const RESTRICTED: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOSUID
 /// The completed file system of a container.
 pub(crate) struct Rootfs {
     pub(crate) root: ContainerRoot,
-    /// The container's own procfs, independent of its `/proc`.
+    /// The container's procfs, which stays usable whatever is later mounted on its `/proc`.
     pub(crate) proc: OwnedFd,
     /// The terminal, if the container has one.
     pub(crate) terminal: Option<Terminal>,
-    /// The container's cgroups, which are mounted after it was added to them.
+    /// The container's cgroups, which [`show_cgroups`] mounts later.
     cgroups: Vec<View>,
 }
 
 /// Builds the file system and makes it the root. The working directory is the container's directory
-/// before, and the new root afterwards.
+/// before, and the new root afterwards. `file_systems` is the result of [`mount_file_systems`].
 pub(crate) fn enter(
     config: &ShimConfig,
     hierarchies: &Hierarchies,
@@ -84,8 +84,8 @@ pub(crate) fn enter(
     let spec = &config.spec;
     let labels = config.selinux.as_ref();
     let file_label = config.file_label();
-    // The user's mounts are opened before `/` becomes a slave, because only bind mounts may
-    // propagate in both directions between the container and the host.
+    // The configured mounts are opened before `/` becomes a slave: afterwards, a shared bind mount
+    // could no longer propagate mounts from the container to the host.
     let mut mounts = open_mounts(spec, labels, config.ids)?;
     // As in Docker, volumes receive the later mounts of the host.
     let slave_propagation = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
@@ -108,11 +108,10 @@ pub(crate) fn enter(
     let cgroups = hierarchies.views(&config.cgroup_parent, &config.id)?;
     let mut etc = open_etc(namespace, spec.readonly_rootfs)?;
     let secrets = secret_mounts(secrets)?;
-    overlay::mount(&spec.layers, Upper::of(spec), file_label)?;
+    overlay::mount(&spec.layers, UpperLayer::of(spec), file_label)?;
     pivot()?;
     let root = ContainerRoot::of_current_process().during(Step::PivotRoot, "open /")?;
-    let is_replaced = |target: &str| is_replaced(spec, target);
-    etc.retain(|(target, _)| !is_replaced(target));
+    etc.retain(|(target, _)| !is_replaced(spec, target));
     for (target, _) in &etc {
         // A volume on `/etc` may be read-only, so these mount points are created in the image
         // first, from which `volume::fill` copies them to the volume.
@@ -120,9 +119,9 @@ pub(crate) fn enter(
     }
     volume::fill(&root, &volumes)?;
     etc::add_markers(&root, spec);
-    let terminal = mount_kernel(&root, config, &kernel, &is_replaced)?;
+    let terminal = mount_kernel(&root, config, &kernel)?;
     device::add_all(&root, config, &devices)?;
-    // A mount on `/etc` must not hide the generated files.
+    // The generated files are sorted with the other mounts, so a mount on `/etc` cannot hide them.
     mounts.extend(etc);
     for volume in volumes {
         mounts.push(volume.into_mount()?);
@@ -156,7 +155,7 @@ pub(crate) fn check_user_namespace(dir: &Path, namespace: &UserNamespace) -> Res
     prepare().during(Step::Overlay, dir.display())?;
     let layers = [dir.join(LAYER_DIR)];
     overlay::map_owners(namespace, layers.iter())?;
-    overlay::mount(&layers, Upper::Volatile, None)
+    overlay::mount(&layers, UpperLayer::Volatile, None)
 }
 
 fn make_private() -> rustix::io::Result<()> {
@@ -176,7 +175,7 @@ pub(crate) fn show_cgroups(rootfs: &mut Rootfs, config: &ShimConfig) -> Result<(
     mount::mount_cgroups(&rootfs.root, views, is_read_only, config.file_label())
 }
 
-/// Masks and write-protects paths. Last change of the file system.
+/// Masks and write-protects paths. This must be the last change of the file system.
 pub(crate) fn protect(rootfs: &Rootfs, config: &ShimConfig) -> Result<()> {
     let spec = &config.spec;
     mask::mask(&rootfs.root, &spec.masked_paths, config.file_label())?;
@@ -213,7 +212,7 @@ fn open_etc(
 ) -> Result<Vec<(&'static str, DetachedMount)>> {
     let files = etc::FILES.into_iter();
     let opened = files.map(|(target, file)| {
-        let source = detached(CWD, file).and_then(|source| {
+        let source = clone_mount(CWD, file).and_then(|source| {
             namespace.map_or(Ok(()), |namespace| namespace.map_owners(&source))?;
             let mut source = DetachedMount::new(source, Leaf::File);
             if is_read_only {
@@ -226,8 +225,8 @@ fn open_etc(
     opened.collect()
 }
 
-/// Mounts for secrets, each with its target. A single file can only be cloned from an attached
-/// mount, so its file system is temporarily attached to [`ROOTFS_DIR`].
+/// Mounts for secrets, each with its target and its kind of mount point. A single file can only be
+/// cloned from an attached mount, so its file system is temporarily attached to [`ROOTFS_DIR`].
 fn secret_mounts(secrets: &ContainerSecrets) -> Result<Vec<(String, OwnedFd, Leaf)>> {
     let mut mounts = vec![];
     for secret in &secrets.mounts {
@@ -243,7 +242,7 @@ fn secret_mounts(secrets: &ContainerSecrets) -> Result<Vec<(String, OwnedFd, Lea
                     .during(Step::Mount, ROOTFS_DIR)?;
                 attach(&secret.mount, &temporary_target).during(Step::Mount, ROOTFS_DIR)?;
                 for (path, target) in files {
-                    let file = detached(&secret.mount, path).during(Step::Mount, target)?;
+                    let file = clone_mount(&secret.mount, path).during(Step::Mount, target)?;
                     mounts.push((target.clone(), file, Leaf::File));
                 }
                 unmount(ROOTFS_DIR, UnmountFlags::DETACH).during(Step::Mount, ROOTFS_DIR)?;
@@ -254,28 +253,30 @@ fn secret_mounts(secrets: &ContainerSecrets) -> Result<Vec<(String, OwnedFd, Lea
 }
 
 fn pivot() -> Result<()> {
-    let pivot = || -> rustix::io::Result<()> {
+    let change_root = || -> rustix::io::Result<()> {
         chdir(ROOTFS_DIR)?;
         // The old root is now mounted on top of the new one, and is unmounted there.
         pivot_root(".", ".")?;
         unmount(".", UnmountFlags::DETACH)?;
         chdir("/")
     };
-    pivot().during(Step::PivotRoot, ROOTFS_DIR)
+    change_root().during(Step::PivotRoot, ROOTFS_DIR)
 }
 
 /// The mounts of the kernel that are created before the root is changed. In a user namespace, a new
 /// procfs or sysfs requires a visible one.
 struct KernelMounts {
     proc: OwnedFd,
+    /// `None` if a configured mount replaces it.
     sys: Option<OwnedFd>,
+    /// The `/dev/shm` of the host or of another container, if the IPC namespace is shared.
     shared_memory: Option<OwnedFd>,
 }
 
 impl KernelMounts {
     fn open(spec: &RuntimeSpec) -> Result<Self> {
         let make = |fs_type: &str, attributes| {
-            let made = Fresh::new(fs_type, RESTRICTED | attributes).make();
+            let made = NewMount::new(fs_type, RESTRICTED | attributes).make();
             made.during(Step::Mount, fs_type)
         };
         let mut sys_attributes = MountAttrFlags::empty();
@@ -294,21 +295,21 @@ fn mount_kernel(
     root: &ContainerRoot,
     config: &ShimConfig,
     kernel: &KernelMounts,
-    is_replaced: &dyn Fn(&str) -> bool,
 ) -> Result<Option<Terminal>> {
     let spec = &config.spec;
     let label = config.file_label();
     let no_exec = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NOEXEC;
     attach_without_links(&kernel.proc, root, "/proc")?;
     device::mount(root, label)?;
-    let mount_new = |target: &str, fresh: &Fresh| -> Result<Option<OwnedFd>> {
-        (!is_replaced(target)).then(|| fresh.mount_on(root, target)).transpose()
+    let mount_default = |target: &str, mount: &NewMount| -> Result<Option<OwnedFd>> {
+        if is_replaced(spec, target) { Ok(None) } else { mount.mount_on(root, target).map(Some) }
     };
     // A node in a user namespace may lack the group `tty`, and then uses its highest group.
     let tty_group = TTY_GROUP.min(this_process::last_id().unwrap_or(TTY_GROUP));
     let tty_group = host_id(config.ids, tty_group)?.to_string();
     let options = [("ptmxmode", "0666"), ("mode", "0620"), ("gid", &tty_group)];
-    let pts = mount_new("/dev/pts", &Fresh::new("devpts", no_exec).with(&options).labeled(label))?;
+    let devpts = NewMount::new("devpts", no_exec).options(&options).labeled(label);
+    let pts = mount_default("/dev/pts", &devpts)?;
     let terminal = match (spec.tty, pts) {
         (false, _) => None,
         (true, Some(pts)) => Some(Terminal::new(root, &pts, spec.terminal_size)?),
@@ -319,17 +320,17 @@ fn mount_kernel(
     };
     let size = spec.shm_size_bytes.to_string();
     let shm_options = [("mode", "1777"), ("size", size.as_str())];
-    let shm = Fresh::new("tmpfs", RESTRICTED).with(&shm_options).labeled(label);
+    let shm = NewMount::new("tmpfs", RESTRICTED).options(&shm_options).labeled(label);
     match &kernel.shared_memory {
-        Some(shared) if !is_replaced("/dev/shm") => {
+        Some(shared) if !is_replaced(spec, "/dev/shm") => {
             attach_without_links(shared, root, "/dev/shm")?;
         }
-        // A mount of the user replaces the shared `/dev/shm`.
+        // A configured mount replaces the shared `/dev/shm`.
         Some(_) => {}
         None if spec.without_shm => {}
-        None => drop(mount_new("/dev/shm", &shm)?),
+        None => drop(mount_default("/dev/shm", &shm)?),
     }
-    if let Some(queues) = mount_new("/dev/mqueue", &Fresh::new("mqueue", RESTRICTED))? {
+    if let Some(queues) = mount_default("/dev/mqueue", &NewMount::new("mqueue", RESTRICTED))? {
         // An mqueue has no mount option for the SELinux label, so its root directory is labeled.
         let set_label = || -> rustix::io::Result<()> {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -343,7 +344,7 @@ fn mount_kernel(
     Ok(terminal)
 }
 
-/// Whether a mount of the user replaces a default one.
+/// Whether a mount or volume in `spec` replaces the default mount at `target`.
 fn is_replaced(spec: &RuntimeSpec, target: &str) -> bool {
     let mounts = spec.mounts.iter().map(|mount| &mount.target);
     let mut targets = mounts.chain(spec.volumes.iter().map(|volume| &volume.target));

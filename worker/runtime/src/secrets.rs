@@ -1,4 +1,4 @@
-//! Secrets of a container, which are never written to a file.
+//! Secrets of a container, which are never written to disk.
 //!
 //! The daemon sends them to the shim through the socket on its standard input: the length of a
 //! header (4 bytes, little-endian) with the descriptors of the mounts, the header as JSON, and the
@@ -34,7 +34,7 @@ pub struct SecretMount {
     pub target: MountTarget,
 }
 
-/// Target of a mount.
+/// Where the container sees a [`SecretMount`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MountTarget {
@@ -57,12 +57,11 @@ impl ContainerSecrets {
         let env_bytes = self.env.iter().map(|variable| variable.len() as u64 + 1).sum();
         let targets = self.mounts.iter().map(|mount| mount.target.clone()).collect();
         let header = serde_json::to_vec(&Header { env_bytes, targets })?;
-        let length = u32::try_from(header.len()).ok();
-        let length = length.filter(|length| *length <= HEADER_BYTES_MAX);
-        let exceeds_limits = env_bytes > ENV_BYTES_MAX || self.mounts.len() > MOUNTS_MAX;
-        let (Some(length), false) = (length, exceeds_limits) else {
+        let length = u32::try_from(header.len()).unwrap_or(u32::MAX);
+        if length > HEADER_BYTES_MAX || env_bytes > ENV_BYTES_MAX || self.mounts.len() > MOUNTS_MAX
+        {
             return Err(io::Error::other("too many secrets for one container"));
-        };
+        }
         let fds: Vec<_> = self.mounts.iter().map(|mount| mount.mount.as_fd()).collect();
         let length = length.to_le_bytes();
         let sent = fd_socket::send(&socket, &length, &fds)?;
@@ -119,6 +118,7 @@ mod tests {
     #[test]
     fn secrets_roundtrip() {
         let (ours, theirs) = UnixStream::pair().unwrap();
+        // Any descriptor can stand in for a mount. Its content shows that the same one arrives.
         let file = tempfile::tempfile().unwrap();
         (&file).write_all(b"inside").unwrap();
         let target = MountTarget::Files(vec![("0".into(), "/etc/x".into())]);
@@ -146,6 +146,6 @@ mod tests {
         ContainerSecrets::default().send(&ours).unwrap();
         assert!(ContainerSecrets::receive(&theirs).unwrap().mounts.is_empty());
         drop(ours);
-        assert!(ContainerSecrets::receive(theirs).is_err(), "no server");
+        assert!(ContainerSecrets::receive(theirs).is_err(), "the sender has closed the socket");
     }
 }

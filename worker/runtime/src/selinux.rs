@@ -21,8 +21,10 @@ use crate::spec::Relabel;
 
 pub(crate) use policy::{Policy, is_enabled, level_of};
 
-/// Files that set the label of the next program's kernel keyrings, and of the program itself.
-const NEXT_PROGRAM_ATTRIBUTES: [&str; 2] = ["/proc/self/attr/keycreate", "/proc/self/attr/exec"];
+/// File that sets the label of the kernel keyrings that this process creates.
+const KEYRING_LABEL_FILE: &str = "/proc/self/attr/keycreate";
+/// File that sets the label of the next program that this process executes.
+const EXEC_LABEL_FILE: &str = "/proc/self/attr/exec";
 /// Extended attribute with the label of a file.
 const LABEL_XATTR: &str = "security.selinux";
 
@@ -56,7 +58,7 @@ pub(crate) fn confine_next_program(labels: Option<&SelinuxLabels>) -> Result<()>
         let attribute = openat(CWD, path, flags, Mode::empty())?;
         rustix::io::write(&attribute, process.as_bytes()).map(drop)
     };
-    match NEXT_PROGRAM_ATTRIBUTES.into_iter().try_for_each(write) {
+    match [KEYRING_LABEL_FILE, EXEC_LABEL_FILE].into_iter().try_for_each(write) {
         Err(Errno::INVAL) => {
             let reason = "the SELinux policy of this node does not permit this label";
             Err(RuntimeError::refuse(Step::Privileges, process, reason))
@@ -65,10 +67,10 @@ pub(crate) fn confine_next_program(labels: Option<&SelinuxLabels>) -> Result<()>
     }
 }
 
-/// Has the next program of this process run without the label of the container.
+/// Undoes [`confine_next_program`]: the next program runs without the label of the container.
 pub(crate) fn release_next_program() {
     // A line break clears `attr/exec`. Without SELinux the write fails, and nothing needs clearing.
-    let _ = std::fs::write(NEXT_PROGRAM_ATTRIBUTES[1], "\n");
+    let _ = std::fs::write(EXEC_LABEL_FILE, "\n");
 }
 
 /// Sets the label of an open file. Does nothing if `label` is `None`.
@@ -107,7 +109,7 @@ pub(crate) fn relabel(
 pub(crate) fn share(path: &Path, label: &str) -> rustix::io::Result<()> {
     let mut current_label = vec![0; label.len() + 1];
     let length = match lgetxattr(path, LABEL_XATTR, &mut current_label) {
-        // The file has a longer label, and thus another one, or none.
+        // The file has no label, or one that is longer than `label`.
         Err(Errno::RANGE | Errno::NODATA) => 0,
         Err(Errno::OPNOTSUPP) => return Ok(()),
         length => length?,
@@ -135,8 +137,8 @@ impl SelinuxLabels {
 }
 
 /// Sets the label of a file, or of a directory with everything below it. The directory itself comes
-/// last, so that its label means that all is done. Links are not followed, because containers may
-/// be changing the directory.
+/// last, so that [`share`] can conclude from its label that the tree is complete. Links are not
+/// followed, because containers may be changing the directory.
 pub(crate) fn relabel_tree(path: &Path, label: &str) -> rustix::io::Result<()> {
     let set = |path: &[u8]| {
         let value = label.as_bytes();
@@ -144,11 +146,8 @@ pub(crate) fn relabel_tree(path: &Path, label: &str) -> rustix::io::Result<()> {
     };
     let label_top = || set(path.as_os_str().as_bytes());
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let open = |dir: &dyn Fn() -> rustix::io::Result<OwnedFd>| {
-        let dir = dir()?;
-        Ok::<_, Errno>((Dir::read_from(&dir)?, dir))
-    };
-    let top = match open(&|| openat(CWD, path, flags, Mode::empty())) {
+    let with_entries = |dir: OwnedFd| Dir::read_from(&dir).map(|entries| (entries, dir));
+    let top = match openat(CWD, path, flags, Mode::empty()).and_then(with_entries) {
         Err(Errno::NOTDIR) => return label_top(),
         top => top?,
     };
@@ -165,16 +164,15 @@ pub(crate) fn relabel_tree(path: &Path, label: &str) -> rustix::io::Result<()> {
         }
         // A path in an open directory, which no one can redirect.
         let path = format!("/proc/self/fd/{}/", dir.as_raw_fd());
-        let labeled = set(&[path.as_bytes(), name.to_bytes()].concat());
-        let subdirectory = match entry.file_type() {
-            _ if labeled == Err(Errno::NOENT) => continue,
-            FileType::Directory | FileType::Unknown => {
-                open(&|| openat(&*dir, name, flags, Mode::empty()))
-            }
-            _other => Err(Errno::NOTDIR),
-        };
-        labeled?;
-        match subdirectory {
+        match set(&[path.as_bytes(), name.to_bytes()].concat()) {
+            // The entry was removed in the meantime.
+            Err(Errno::NOENT) => continue,
+            labeled => labeled?,
+        }
+        if !matches!(entry.file_type(), FileType::Directory | FileType::Unknown) {
+            continue;
+        }
+        match openat(&*dir, name, flags, Mode::empty()).and_then(with_entries) {
             Ok(subdirectory) => levels.push(subdirectory),
             // The entry is not a directory, or was removed or replaced in the meantime.
             Err(Errno::NOTDIR | Errno::NOENT | Errno::LOOP) => {}

@@ -2,7 +2,7 @@
 //! status.
 //!
 //! It has one thread and sleeps until an event occurs. The daemon may exit, crash or be replaced
-//! meanwhile; the container's directory contains everything for the next one.
+//! meanwhile; the container's directory contains everything that the next daemon needs.
 //!
 //! ```text
 //! daemon                    shim                         init process
@@ -45,7 +45,7 @@ use crate::user_namespace::{OwnNetwork, UserNamespace};
 use launch::Launched;
 pub(crate) use launch::make_upper;
 
-/// Signals read through a descriptor. All except the first are ignored, because terminals and
+/// Signals read through a descriptor. All except `SIGCHLD` are ignored, because terminals and
 /// service managers send signals meant for the daemon. Only the daemon stops a container.
 const SIGNALS: [i32; 7] = [
     libc::SIGCHLD,
@@ -60,7 +60,7 @@ const SIGNALS: [i32; 7] = [
 /// Makes the shim one of the last victims of the OOM killer, because its container ends with it.
 const OOM_SCORE_ADJ: &str = "-999";
 
-/// The argument that has the shim program remove a directory instead of running a container.
+/// The argument that makes the shim program remove a directory instead of running a container.
 pub const REMOVE: &str = "--remove";
 
 /// Removes the directory of a container in a process of its own.
@@ -75,11 +75,11 @@ pub fn remove(dir: &Path) -> ExitCode {
     }
 }
 
-/// The argument that has the shim program check whether containers can have user namespaces.
+/// The argument that makes the shim program check whether containers can have user namespaces.
 pub const CHECK_USER_NAMESPACES: &str = "--check-user-namespaces";
 
-/// Mounts a layer in a user namespace with these IDs, as a container would. `dir` is an empty
-/// directory on the file system of the containers.
+/// Mounts a layer in a user namespace with the host IDs `ids` (`START:COUNT`), as a container
+/// would. `dir` is an empty directory on the file system of the containers.
 #[must_use]
 pub fn check_user_namespaces(dir: &Path, ids: &str) -> ExitCode {
     let checked = ids
@@ -96,7 +96,7 @@ pub fn check_user_namespaces(dir: &Path, ids: &str) -> ExitCode {
     }
 }
 
-/// The argument that has the shim program serve a [`FileRequest`](crate::files::FileRequest).
+/// The argument that makes the shim program serve a [`FileRequest`](crate::files::FileRequest).
 pub const FILES: &str = "--files";
 
 /// Reads or writes the files of the container in `dir`.
@@ -104,6 +104,7 @@ pub const FILES: &str = "--files";
 pub fn serve_files(dir: &Path, request: &str) -> ExitCode {
     // If memory runs out, the kernel kills this process before any other.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    // Closes the descriptors that the parent has leaked: all except the standard streams.
     let prepared =
         syscall::close_from(3).map_err(std::io::Error::from).and_then(|()| Ok(chdir(dir)?));
     let served = prepared.map_err(FileError::from);
@@ -141,17 +142,17 @@ pub fn run(dir: &Path) -> ExitCode {
 
 /// Detaches from the daemon. Returns the socket to the daemon, which was standard input.
 fn detach() -> Result<OwnedFd> {
-    let detach = || -> rustix::io::Result<OwnedFd> {
+    let steps = || -> rustix::io::Result<OwnedFd> {
         setsid()?;
         let socket = rustix::io::fcntl_dupfd_cloexec(syscall::take_stdin(), 3)?;
-        // Keep standard input open, so that no later descriptor takes its number.
+        // Standard input was closed above. It is reopened, so that no later descriptor gets 0.
         dup2_stdin(rustix::stdio::stdout())?;
         rustix::io::fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
         syscall::become_subreaper()?;
         syscall::block_signals(&SIGNALS)?;
         Ok(socket)
     };
-    let socket = detach().during(Step::Shim, "detach")?;
+    let socket = steps().during(Step::Shim, "detach")?;
     rustix::thread::set_name(c"swarm-shim").during(Step::Shim, "name")?;
     // Requires a capability; without it the default score applies.
     let _ = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJ);
@@ -164,8 +165,7 @@ fn serve(socket: OwnedFd) -> Result<()> {
     let (launched, config) = match launch(&socket) {
         Ok(launched) => launched,
         Err(fault) => {
-            // The write fails if the daemon has exited. The next daemon finds that the shim has
-            // ended.
+            // The write fails if the daemon has exited. The next daemon notices the shim's exit.
             let _ = socket.write_all(&line(&Reply::Failed { fault: fault.clone() }));
             return Err(fault);
         }
@@ -188,11 +188,11 @@ fn launch(socket: &std::fs::File) -> Result<(Launched, ShimConfig)> {
 
 /// Reads the configuration: one line from the daemon.
 fn receive_config(socket: &std::fs::File) -> Result<ShimConfig> {
-    let mut line = Vec::new();
+    let mut json = Vec::new();
     BufReader::new(socket.take(CONFIG_BYTES_MAX))
-        .read_until(b'\n', &mut line)
+        .read_until(b'\n', &mut json)
         .during(Step::ReadSpec, "the daemon")?;
-    serde_json::from_slice(&line)
+    serde_json::from_slice(&json)
         .map_err(|error| RuntimeError::refuse(Step::ReadSpec, "the daemon", error))
 }
 

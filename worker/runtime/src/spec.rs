@@ -1,7 +1,7 @@
 //! Specification of a container, sent from the daemon to a shim.
 //!
-//! The meaning of every field is that of the OCI runtime specification, but not its structure. The
-//! `oci-spec` crate was evaluated and rejected: it uses strings and optional lists where this
+//! The fields mean the same as in the OCI runtime specification, but are structured differently.
+//! The `oci-spec` crate does not fit: it uses strings and optional lists where this
 //! runtime needs typed choices (a list of layers instead of a root path, a user name resolved in
 //! the image, capabilities as Docker's additions and removals), contains much that a task can never
 //! request, and adds 30 crates to the shim, which starts once per container.
@@ -79,7 +79,7 @@ pub struct RuntimeSpec {
     pub resources: Resources,
     /// Parent cgroup, relative to the root of each hierarchy. Empty means the runtime's default.
     pub cgroup_parent: String,
-    /// Whether it stays in the host's user namespace even if the node remaps the IDs of containers.
+    /// Whether the container stays in the host's user namespace even if the node remaps user IDs.
     pub without_user_namespace: bool,
     /// From -1000 (never killed by the OOM killer) to 1000 (first).
     pub oom_score_adj: i32,
@@ -90,9 +90,9 @@ pub struct RuntimeSpec {
     pub pid: Namespace,
     /// IPC namespace: System V IPC, message queues and `/dev/shm`.
     pub ipc: Namespace,
-    /// Whether it shares the host's UTS namespace, and so follows changes of the hostname.
+    /// Whether the container shares the host's UTS namespace, and so follows hostname changes.
     pub shares_hostname: bool,
-    /// Whether it has the cgroup namespace of the host.
+    /// Whether the container shares the host's cgroup namespace.
     pub shares_cgroups: bool,
     /// Lines added to `/etc/hosts`.
     pub extra_hosts: Vec<HostEntry>,
@@ -100,7 +100,7 @@ pub struct RuntimeSpec {
     pub dns: Option<Dns>,
     /// Size of `/dev/shm` in bytes.
     pub shm_size_bytes: u64,
-    /// Whether it has no `/dev/shm`.
+    /// Whether the container has no `/dev/shm`.
     pub without_shm: bool,
     /// Paths that appear empty.
     pub masked_paths: Vec<String>,
@@ -224,16 +224,15 @@ pub enum MountSource {
     Bind {
         /// Absolute path on the host; must exist.
         path: PathBuf,
-        /// Propagation of later mounts.
         #[serde(default)]
         propagation: Propagation,
         /// Whether mounts below it are included.
-        #[serde(default = "yes")]
+        #[serde(default = "default_recursive")]
         recursive: bool,
         /// Whether mounts below it stay writable if it is read-only.
         #[serde(default)]
         writable_below: bool,
-        /// New SELinux label of the source.
+        /// Whether the source gets a new SELinux label, and which one.
         #[serde(default)]
         relabel: Relabel,
     },
@@ -241,14 +240,14 @@ pub enum MountSource {
     Filesystem {
         /// Type, such as `nfs4`.
         fs_type: String,
-        /// Source for the type, possibly empty.
+        /// Device or remote path; empty if the type needs none.
         source: String,
         /// `key=value` or `flag` options, as for `mount`. The defaults are `nosuid` and `nodev`.
         options: Vec<String>,
     },
 }
 
-fn yes() -> bool {
+fn default_recursive() -> bool {
     true
 }
 
@@ -278,18 +277,19 @@ pub struct CapabilityChanges {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Seccomp {
+    /// Docker's default profile.
     #[default]
     Default,
     /// No filter.
     Unconfined,
-    /// A profile of the user.
+    /// A profile that the user has supplied.
     Custom(SeccompProfile),
 }
 
 /// A per-process limit, like `ulimit`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rlimit {
-    /// A [`UlimitName`](types::container_spec::UlimitName).
+    /// The text of a [`UlimitName`](types::container_spec::UlimitName), such as `nofile`.
     pub name: String,
     /// Current limit; `u64::MAX` means unlimited.
     pub soft: u64,
@@ -318,7 +318,7 @@ pub struct Resources {
     pub pids_max: Option<u64>,
     /// Processors that can be used, such as `0-2,4`; empty means all.
     pub cpuset_cpus: String,
-    /// Memory nodes that can be used; empty means all.
+    /// NUMA memory nodes that can be used; empty means all.
     pub cpuset_mems: String,
     /// Relative weight of block I/O, 10-1000.
     pub io_weight: Option<u16>,

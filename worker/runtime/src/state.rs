@@ -6,8 +6,8 @@
 //! | `state.json`  | shim, after creation   | [`ContainerProcesses`]                            |
 //! | `exit.json`   | shim, or daemon if the shim died | [`ExitStatus`]                          |
 //! | `files.json`  | shim                   | [`StoredFiles`]                                   |
-//! | `cgroup`      | daemon                 | parent cgroup, unless it is that of the runtime   |
-//! | `held`        | daemon                 | empty; exists while the daemon holds a pause      |
+//! | `cgroup`      | daemon                 | parent cgroup, unless it is the default one       |
+//! | `held`        | daemon                 | empty; exists during a pause by the daemon        |
 //! | `shim.sock`   | shim, mode 0600        | accepts [`crate::control::Request`]s              |
 //! | `shim.log`    | shim, only on a panic  | location of the panic                             |
 //! | `log/`        | shim                   | the container's logs, see [`crate::log`]          |
@@ -30,7 +30,7 @@ pub const MADE_FILE: &str = "made";
 pub const STATE_FILE: &str = "state.json";
 /// File with the [`ExitStatus`].
 pub const EXIT_FILE: &str = "exit.json";
-/// Exists while the daemon holds the container paused.
+/// Exists while the daemon has paused the container for its own work, such as reading a volume.
 pub(crate) const HELD_FILE: &str = "held";
 /// File with the [`StoredFiles`].
 pub const FILES_FILE: &str = "files.json";
@@ -51,7 +51,7 @@ pub const ROOTFS_DIR: &str = "rootfs";
 /// Directory of the generated `/etc` files.
 pub const ETC_DIR: &str = "etc";
 
-/// Maximum size of these files in bytes; a specification has some kilobytes.
+/// Maximum size in bytes of a JSON file that [`read`] accepts; they usually have some kilobytes.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// Maximum size of a [`ShimConfig`] in bytes.
 pub const CONFIG_BYTES_MAX: u64 = 4 << 20;
@@ -95,20 +95,16 @@ pub struct StoredFiles {
 impl StoredFiles {
     pub(crate) fn new(config: &ShimConfig) -> Self {
         let ShimConfig { ids, spec, .. } = config;
-        let volumes = spec.volumes.iter().filter(|_| spec.keeps_files);
-        let mounts = spec.mounts.iter().filter(|_| spec.keeps_files);
-        Self {
-            ids: *ids,
-            layers: spec.layers.clone(),
-            volumes: volumes
-                .filter(|volume| !matches!(volume.data, VolumeData::FileSystem(_)))
-                .cloned()
-                .collect(),
-            mounts: mounts
-                .filter(|mount| matches!(mount.source, MountSource::Bind { .. }))
-                .cloned()
-                .collect(),
+        let mut stored =
+            Self { ids: *ids, layers: spec.layers.clone(), volumes: vec![], mounts: vec![] };
+        // This flag marks a container that can start again.
+        if spec.keeps_files {
+            stored.volumes.clone_from(&spec.volumes);
+            stored.volumes.retain(|volume| !matches!(volume.data, VolumeData::FileSystem(_)));
+            stored.mounts.clone_from(&spec.mounts);
+            stored.mounts.retain(|mount| matches!(mount.source, MountSource::Bind { .. }));
         }
+        stored
     }
 }
 
@@ -180,7 +176,7 @@ pub struct ExitStatus {
 }
 
 impl ExitStatus {
-    /// Whether the shim died before the container, whose processes were killed then.
+    /// Whether the shim died before the container, whose processes were then killed.
     pub fn is_of_dead_shim(&self) -> bool {
         self.error.as_ref().is_some_and(|fault| fault.step == Step::ShimDied)
     }
@@ -243,7 +239,8 @@ mod tests {
 
     #[test]
     fn containers_of_earlier_versions_are_known() {
-        // Temporary copies of the container directories that each earlier version has stored.
+        // Temporary copies of the container directories that each earlier release has stored. The
+        // program of each container has printed `hello started`.
         for (version, dir) in stored::copies(&["manager/state/worker/containers"]) {
             for entry in std::fs::read_dir(dir.path().join("containers")).unwrap() {
                 let dir = entry.unwrap().path();
@@ -253,7 +250,8 @@ mod tests {
                 let state = read::<ContainerProcesses>(&dir, STATE_FILE).expect(&version);
                 assert!(state.is_some_and(|state| state.init.pid > 0), "{version}");
                 read::<ExitStatus>(&dir, EXIT_FILE).expect(&version);
-                let mut logs = Reader::open(&dir.join(LOG_DIR), Start::Oldest, 0).unwrap();
+                let since_ns = 0;
+                let mut logs = Reader::open(&dir.join(LOG_DIR), Start::Oldest, since_ns).unwrap();
                 let line = logs.next().unwrap().expect(&version);
                 assert_eq!(line.text, b"hello started", "{version}");
                 assert_eq!(line.end, LineEnd::Newline, "{version}");
@@ -280,17 +278,11 @@ mod tests {
     #[test]
     fn first_exit_status_wins() {
         let dir = tempfile::tempdir().unwrap();
-        let status = |code| ExitStatus {
-            code,
-            signal: None,
-            oom_killed: false,
-            finished_at_ns: 1,
-            error: None,
-        };
+        let status = |code| ExitStatus { code, finished_at_ns: 1, ..ExitStatus::default() };
         assert!(write_first(dir.path(), EXIT_FILE, &status(3)).unwrap());
         assert!(!write_first(dir.path(), EXIT_FILE, &status(137)).unwrap());
         let read: ExitStatus = read(dir.path(), EXIT_FILE).unwrap().unwrap();
         assert_eq!(read.code, 3);
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "no temporary file is left");
     }
 }

@@ -13,6 +13,7 @@ pub(crate) struct MountAttributes {
     pub(crate) set: u64,
     pub(crate) clear: u64,
     pub(crate) propagation: u64,
+    /// Descriptor of the user namespace for `MOUNT_ATTR_IDMAP`.
     pub(crate) user_namespace: u64,
 }
 
@@ -44,6 +45,7 @@ pub(crate) enum Forked {
     Parent(i32),
 }
 
+/// Converts the result -1 of a C function to the error in `errno`.
 fn check(result: libc::c_long) -> rustix::io::Result<libc::c_long> {
     if result == -1 {
         let errno = std::io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO);
@@ -71,8 +73,8 @@ pub(crate) fn monotonic_ms() -> u64 {
 /// Month (from 0), day, hour, minute and second of a Unix time in the time zone of this machine.
 pub(crate) fn local_time(seconds: u64) -> [i32; 5] {
     let time = libc::time_t::try_from(seconds).unwrap_or(0);
-    // SAFETY: both pointers are valid, and an all-zero structure is a valid one. The C library reads
-    // the environment, which this crate never changes.
+    // SAFETY: both pointers are valid, and an all-zero structure is a valid one. The C library
+    // reads the environment, which this crate never changes.
     let local = unsafe {
         let mut local: libc::tm = std::mem::zeroed();
         libc::localtime_r(&raw const time, &raw mut local);
@@ -192,9 +194,9 @@ pub(crate) fn unshare_thread_mounts() -> rustix::io::Result<()> {
     check(unsafe { libc::unshare(libc::CLONE_NEWNS | libc::CLONE_FS) }.into()).map(drop)
 }
 
-/// Closes all other descriptors of this process.
+/// Closes all descriptors of this process except `keep`.
 ///
-/// For a copy of the shim that ends by executing a program or by [`exit_now`]: the owners of the
+/// Only for a forked child that ends by executing a program or by [`exit_now`]: the owners of the
 /// closed descriptors are never dropped, and must not be used again.
 pub(crate) fn close_all_but(keep: &[BorrowedFd<'_>]) -> rustix::io::Result<()> {
     let mut keep: Vec<_> = keep.iter().map(|fd| fd.as_raw_fd().cast_unsigned()).collect();
@@ -210,13 +212,13 @@ pub(crate) fn close_all_but(keep: &[BorrowedFd<'_>]) -> rustix::io::Result<()> {
     close_from(first)
 }
 
-/// Closes all descriptors from `first` on. Nothing in this process may own them.
+/// Closes all descriptors from `first` on. No owner may use or drop them afterwards.
 pub(crate) fn close_from(first: u32) -> rustix::io::Result<()> {
-    // SAFETY: called before the process has opened any descriptors; see the doc comment.
+    // SAFETY: the caller guarantees that no owner uses these descriptors again.
     check(unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, 0) }).map(drop)
 }
 
-/// Takes ownership of standard input, the shim's first connection.
+/// Takes ownership of standard input, which in a shim is its socket to the daemon.
 pub(crate) fn take_stdin() -> OwnedFd {
     // SAFETY: called once, at the start of a process that never uses std::io::stdin.
     unsafe { OwnedFd::from_raw_fd(0) }
@@ -235,7 +237,7 @@ pub(crate) fn load_seccomp(program: &[FilterInstruction]) -> rustix::io::Result<
     .map(drop)
 }
 
-/// Creates a new session keyring instead of the daemon's.
+/// Replaces the session keyring that was inherited from the daemon with a new one.
 pub(crate) fn new_session_keyring() -> rustix::io::Result<()> {
     const KEYCTL_JOIN_SESSION_KEYRING: libc::c_long = 1;
     let anonymous = std::ptr::null::<libc::c_char>();
@@ -313,7 +315,7 @@ pub(crate) fn loopback_up() -> rustix::io::Result<()> {
     // SAFETY: an all-zero ifreq is a valid one; the kernel reads and writes only within it.
     unsafe {
         let mut request: libc::ifreq = std::mem::zeroed();
-        // Characters have a sign on x86, and none on ARM.
+        // The name is `lo`. `c_char` is signed on x86 and unsigned on ARM.
         request.ifr_name[0] = libc::c_char::from_ne_bytes([b'l']);
         request.ifr_name[1] = libc::c_char::from_ne_bytes([b'o']);
         check(libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFFLAGS, &raw mut request).into())?;
@@ -354,7 +356,7 @@ pub(crate) fn set_groups(groups: &[u32]) -> rustix::io::Result<()> {
     check(unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) }).map(drop)
 }
 
-/// Sets all user or group IDs of this thread, the only one of its process.
+/// Sets the real, effective and saved IDs of this thread, the only one of its process.
 pub(crate) fn set_ids(uid: u32, gid: u32) -> rustix::io::Result<()> {
     // SAFETY: these take plain numbers. The raw calls are used because the C library's would signal
     // other threads, of which there are none.
@@ -466,13 +468,13 @@ pub(crate) fn release_unused_memory() {
     unsafe {
         libc::malloc_trim(0);
     }
-    let page = rustix::param::page_size();
-    // Releases the 128 KiB of stack below this frame. `page` is a local variable, so its address
+    let page_size = rustix::param::page_size();
+    // Releases the 128 KiB of stack below this frame. The address of the local `page_size`
     // marks the frame; the margin of 1 KiB is for the rest of the frame and the `madvise` call.
-    let end = ((&raw const page).addr() - 1024) & !(page - 1);
+    let end = ((&raw const page_size).addr() - 1024) & !(page_size - 1);
     let bytes = 128 << 10;
     let start = std::ptr::without_provenance_mut(end - bytes);
-    // SAFETY: no frame uses these pages. The kernel maps nothing else directly below the main stack.
+    // SAFETY: no frame uses these pages. The kernel maps nothing directly below the main stack.
     unsafe { libc::madvise(start, bytes, libc::MADV_DONTNEED) };
 }
 

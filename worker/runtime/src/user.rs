@@ -1,9 +1,10 @@
 //! Resolves the user of a container with the image's `/etc/passwd` and `/etc/group`.
 //!
-//! These files are untrusted: they are read with limits, and a number is always interpreted as a
-//! number (CVE-2024-40635, CVE-2026-46680, CVE-2026-47262).
+//! These files are untrusted: they are read with limits, and a numeric user or group is an ID,
+//! never a name (CVE-2024-40635, CVE-2026-46680, CVE-2026-47262).
 
 use std::io::{BufRead, BufReader, Read};
+use std::ops::ControlFlow;
 
 use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
@@ -28,7 +29,7 @@ pub(crate) struct User {
     pub(crate) home: String,
 }
 
-/// Opens a file of the image; called for each pass over it.
+/// Opens a file of the image by its path; `None` if it does not exist.
 pub(crate) type Open<'a> = &'a dyn Fn(&str) -> Result<Option<Box<dyn Read>>>;
 
 /// Returns the user of a specification.
@@ -50,6 +51,7 @@ pub(crate) fn resolve(text: &str, additional: &[String], open: Open<'_>) -> Resu
     let numeric_uid = parse_id(user_key)?;
     let mut entry = None;
     each_line(open, "/etc/passwd", |line| {
+        // A line is `name:password:UID:GID:comment:home:shell`.
         let fields: Vec<&str> = line.split(':').collect();
         if let [name, _, uid, gid, _, home, ..] = fields.as_slice()
             && let (Ok(uid), Ok(gid)) = (uid.parse::<u32>(), gid.parse::<u32>())
@@ -59,7 +61,7 @@ pub(crate) fn resolve(text: &str, additional: &[String], open: Open<'_>) -> Resu
         {
             entry = Some(((*name).to_owned(), uid, gid, (*home).to_owned()));
         }
-        entry.is_none()
+        if entry.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     let (name, uid, gid, home) = match (entry, numeric_uid) {
         (Some(entry), _) => entry,
@@ -75,11 +77,11 @@ pub(crate) fn resolve(text: &str, additional: &[String], open: Open<'_>) -> Resu
     };
     let home = if home.starts_with('/') { home } else { String::from("/") };
     let explicit_group = group_part.filter(|group| !group.is_empty());
-    let names: Vec<&str> =
+    let requested_groups: Vec<&str> =
         explicit_group.into_iter().chain(additional.iter().map(String::as_str)).collect();
     // With an explicit group, Docker ignores the user's group memberships.
     let member = explicit_group.is_none().then_some(name.as_str());
-    let (requested_gids, member_of) = find_groups(&names, member, open)?;
+    let (requested_gids, member_of) = find_groups(&requested_groups, member, open)?;
     let gid = if explicit_group.is_some() { requested_gids[0] } else { gid };
     let mut groups = vec![gid];
     groups.extend(member_of);
@@ -98,12 +100,14 @@ fn find_groups(
     member: Option<&str>,
     open: Open<'_>,
 ) -> Result<(Vec<u32>, Vec<u32>)> {
+    // A number is its own ID. A name has `None` until its line is found.
     let mut ids = Vec::with_capacity(names.len());
     for name in names {
         ids.push(parse_id(name)?);
     }
     let mut member_of = Vec::new();
     each_line(open, "/etc/group", |line| {
+        // A line is `name:password:GID:members`.
         let mut fields = line.split(':');
         if let (Some(name), Some(id), Some(members)) = (fields.next(), fields.nth(1), fields.next())
             && let Ok(id) = id.parse::<u32>()
@@ -120,7 +124,7 @@ fn find_groups(
                 member_of.push(id);
             }
         }
-        true
+        ControlFlow::Continue(())
     })?;
     let missing = |name: &str| {
         RuntimeError::refuse(
@@ -152,8 +156,12 @@ fn parse_id(text: &str) -> Result<Option<u32>> {
     }
 }
 
-/// Calls `each` for the lines of a file until it returns false.
-fn each_line(open: Open<'_>, path: &str, mut each: impl FnMut(&str) -> bool) -> Result<()> {
+/// Calls `each` for the lines of a file until it breaks. Skips comments and overlong lines.
+fn each_line(
+    open: Open<'_>,
+    path: &str,
+    mut each: impl FnMut(&str) -> ControlFlow<()>,
+) -> Result<()> {
     let Some(file) = open(path)? else {
         return Ok(());
     };
@@ -169,27 +177,12 @@ fn each_line(open: Open<'_>, path: &str, mut each: impl FnMut(&str) -> bool) -> 
             return Ok(());
         }
         if line.last() != Some(&b'\n') && count == LINE_BYTES_MAX {
-            skip_line(&mut reader).during(Step::User, path)?;
+            reader.skip_until(b'\n').during(Step::User, path)?;
             continue;
         }
         let text = String::from_utf8_lossy(&line);
         let text = text.trim_end_matches(['\n', '\r']);
-        if !text.starts_with('#') && !each(text) {
-            return Ok(());
-        }
-    }
-}
-
-fn skip_line(reader: &mut impl BufRead) -> std::io::Result<()> {
-    loop {
-        let buffer = reader.fill_buf()?;
-        if buffer.is_empty() {
-            return Ok(());
-        }
-        let end = buffer.iter().position(|byte| *byte == b'\n');
-        let count = end.map_or(buffer.len(), |at| at + 1);
-        reader.consume(count);
-        if end.is_some() {
+        if !text.starts_with('#') && each(text).is_break() {
             return Ok(());
         }
     }
@@ -223,6 +216,7 @@ adm:x:4:other,web
 big:x:4294967295:web
 ";
 
+    /// Resolves a user with these contents of the two files. An empty text is a missing file.
     fn resolve_in(passwd: &str, group: &str, user: &str, additional: &[&str]) -> Option<User> {
         let open = |path: &str| -> Result<Option<Box<dyn Read>>> {
             let text = if path == "/etc/passwd" { passwd } else { group };

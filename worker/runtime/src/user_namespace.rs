@@ -1,10 +1,10 @@
 //! User namespaces: root of a container is an unprivileged user of the host.
 //!
-//! Each container has its own user namespace. All of them map the same range of host IDs, so files
-//! on disk keep their owners: the kernel converts these in idmapped mounts.
+//! Each container has its own user namespace. All of them map the same range of host IDs. Files on
+//! disk keep their owners, which the kernel converts when a container uses an idmapped mount.
 //!
 //! The init process prepares the container with the privileges of the host, and enters the user
-//! namespace last. Until then it creates files for the container's root.
+//! namespace last. Until then, the files that it creates belong to the container's root user.
 
 use std::fmt;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -36,7 +36,7 @@ pub struct IdRange {
 const COUNT_MIN: u32 = 1 << 16;
 
 impl Default for IdRange {
-    /// The highest IDs: no distribution gives them to users, subordinate IDs or directory services.
+    /// The highest IDs, which no distribution uses for users, `/etc/subuid` or directory services.
     fn default() -> Self {
         let start = 0x7800_0000;
         Self { start, count: ID_MAX - start + 1 }
@@ -97,22 +97,22 @@ impl IdRange {
         Err(RuntimeError::refuse(Step::User, id, reason))
     }
 
-    /// The owner of an overlapping range in `/etc/subuid` or `/etc/subgid`, whose processes could
-    /// control containers. Ranges of `swarmd` are reserved for it.
+    /// Searches the text of `/etc/subuid` or `/etc/subgid` for a user with an overlapping range,
+    /// who could control containers. Ranges of the user `swarmd` are meant for containers.
     pub(crate) fn other_owner(self, subordinate_ids: &str) -> Option<&str> {
         let start = u64::from(self.start);
         let end = u64::from(self.start) + u64::from(self.count);
         subordinate_ids.lines().find_map(|line| {
             let mut fields = line.trim().split(':');
             let owner = fields.next().filter(|owner| *owner != "swarmd")?;
-            let (first, count): (u64, u64) =
-                (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+            let first: u64 = fields.next()?.parse().ok()?;
+            let count: u64 = fields.next()?.parse().ok()?;
             (first < end && start < first.saturating_add(count)).then_some(owner)
         })
     }
 }
 
-/// The user or group on the host for one in a container. Without a range they are the same.
+/// The user or group on the host for one in a container. Without `ids` they are the same.
 pub fn host_id(ids: Option<IdRange>, id: u32) -> Result<u32> {
     if let Some(last) = this_process::last_id().filter(|last| id > *last) {
         let reason = format!("this node runs in a user namespace with the IDs 0 to {last}");
@@ -161,6 +161,7 @@ impl UserNamespace {
         create().during(Step::Clone, "in a user namespace")
     }
 
+    /// Writes the ID maps of the new process `pid`, and opens its namespaces.
     fn open(pid: i32, ids: IdRange, has_network: bool) -> std::io::Result<Self> {
         let map = format!("0 {} {}", ids.start, ids.count);
         std::fs::write(format!("/proc/{pid}/uid_map"), &map)?;
@@ -195,8 +196,8 @@ impl UserNamespace {
         move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))
     }
 
-    /// Makes the files of a detached mount belong to the container's users with the same IDs as on
-    /// disk.
+    /// Makes a detached mount idmapped: a file whose owner on disk has the ID N belongs to the user
+    /// N of the container.
     pub(crate) fn map_owners(&self, mount: &OwnedFd) -> rustix::io::Result<()> {
         let attributes = MountAttributes {
             set: u64::from(MountAttrFlags::MOUNT_ATTR_IDMAP.bits()),
@@ -245,19 +246,20 @@ pub(crate) fn join(process: &OwnedFd) -> Result<()> {
         .during(Step::Privileges, "user namespace")
 }
 
-/// Creates a process in a new user namespace, with some rlimits lifted meanwhile. The kernel caps
-/// their total in the namespace at the limits of its creator, which would restrict `--ulimit`.
+/// Creates a process in a new user namespace, with three rlimits lifted meanwhile. The kernel caps
+/// a namespace's total use of these resources at its creator's limits, which would restrict the
+/// container's `--ulimit`.
 fn clone_unlimited(has_network: bool) -> rustix::io::Result<Forked> {
-    const SUMMED: [Resource; 3] = [Resource::Memlock, Resource::Msgqueue, Resource::Sigpending];
+    const CAPPED: [Resource; 3] = [Resource::Memlock, Resource::Msgqueue, Resource::Sigpending];
     let unlimited = Rlimit { current: None, maximum: None };
-    let previous_limits = SUMMED.map(getrlimit);
-    for resource in SUMMED {
+    let previous_limits = CAPPED.map(getrlimit);
+    for resource in CAPPED {
         // Without the right to raise it, the inherited limit applies.
         let _ = setrlimit(resource, unlimited);
     }
     let network = if has_network { libc::CLONE_NEWNET } else { 0 };
     let forked = syscall::clone3(libc::CLONE_NEWUSER | network, None);
-    for (resource, limit) in SUMMED.into_iter().zip(previous_limits) {
+    for (resource, limit) in CAPPED.into_iter().zip(previous_limits) {
         let _ = setrlimit(resource, limit);
     }
     forked
@@ -300,6 +302,7 @@ mod tests {
     #[test]
     fn subordinate_ids_of_users_are_found() {
         let ids: IdRange = "200000:65536".parse().unwrap();
+        // The range ends with 265535. Each line is `USER:FIRST:COUNT`.
         for (file, expected) in [
             ("", None),
             ("ada:100000:65536\n", None),

@@ -28,10 +28,10 @@ pub struct VolumeMount {
 pub enum VolumeData {
     /// An existing directory that contains only the volume.
     Directory(PathBuf),
-    /// An existing file or directory that the host also uses. It is not idmapped, so root of a
-    /// container in a user namespace does not own the files of the host's root.
+    /// An existing file or directory that the host also uses. Its owners are not mapped, so root
+    /// of a container in a user namespace does not own the files of the host's root user.
     HostDirectory(PathBuf),
-    /// A file system that is mounted for this container, from the network of the host.
+    /// A file system that is mounted for this container, in the network namespace of the host.
     FileSystem(FileSystem),
     /// Read-only directories of an image, the topmost first.
     Image(Vec<PathBuf>),
@@ -45,7 +45,7 @@ pub enum VolumeData {
 }
 
 impl VolumeData {
-    /// The directories of an image.
+    /// The layer directories, if the volume is made from an image.
     pub(crate) fn layers(&self) -> Option<&[PathBuf]> {
         match self {
             Self::Image(layers) | Self::Overlay { layers, .. } => Some(layers),

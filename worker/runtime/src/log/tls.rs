@@ -30,15 +30,14 @@ impl TlsSession {
     pub(super) fn new(host: &str, options: &SyslogTls) -> Result<Self, String> {
         let read = |path: &String| PemFile::read(Path::new(path));
         let to_message = |error: tls_client::PemFileError| error.to_string();
-        let trusted = match &options.ca {
-            _ if options.skip_verify => TrustedCertificates::default(),
-            None => tls_client::system_certificates(),
-            Some(ca) => {
-                let mut trusted = TrustedCertificates::default();
-                let added = read(ca).and_then(|ca| ca.add_to(&mut trusted));
-                added.map_err(to_message)?;
-                trusted
-            }
+        let trusted = if options.skip_verify {
+            TrustedCertificates::default()
+        } else if let Some(ca) = &options.ca {
+            let mut trusted = TrustedCertificates::default();
+            read(ca).and_then(|ca| ca.add_to(&mut trusted)).map_err(to_message)?;
+            trusted
+        } else {
+            tls_client::system_certificates()
         };
         let client_identity = options
             .client
@@ -54,11 +53,12 @@ impl TlsSession {
         let mut client = config
             .and_then(|config| ClientConnection::new(Arc::new(config), name))
             .map_err(|error| error.to_string())?;
+        // `send` passes a whole message of any size to rustls at once.
         client.set_buffer_limit(None);
         Ok(Self { client, pending_message_bytes: 0 })
     }
 
-    /// The event after which [`Self::send`] can continue.
+    /// The poll event of the socket after which [`Self::send`] can continue.
     pub(super) fn event(&self) -> PollFlags {
         if self.client.is_handshaking() && !self.client.wants_write() {
             PollFlags::IN
@@ -82,6 +82,7 @@ impl TlsSession {
             if self.pending_message_bytes > 0 {
                 return Ok(std::mem::take(&mut self.pending_message_bytes));
             }
+            // This only encrypts the message. The next iteration sends it.
             self.client.writer().write_all(message)?;
             self.pending_message_bytes = message.len();
         }

@@ -1,7 +1,8 @@
 //! Appends records to rotated files.
 //!
 //! Files that cannot be written, for example because the disk is full, never block a container: the
-//! output is counted and dropped, and a notice follows when writing works again.
+//! output is counted and dropped. When writing works again, a *notice* reports the loss: a record
+//! that does not come from the container.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -59,18 +60,19 @@ impl Writer {
             return Ok(());
         };
         self.file_number = number;
-        let (earlier_bytes, end) = end_of_file(&self.dir, number)?;
-        if end > 0 {
+        let (earlier_bytes, last_record_end) = end_of_file(&self.dir, number)?;
+        if last_record_end > 0 {
             let mut options = std::fs::OpenOptions::new();
             let file = options.append(true).open(self.dir.join(file_name(number)))?;
-            file.set_len(end)?;
+            file.set_len(last_record_end)?;
             self.earlier_bytes = earlier_bytes;
-            self.file_bytes = end;
+            self.file_bytes = last_record_end;
             self.file = Some(file);
         }
         Ok(())
     }
 
+    /// Appends encoded records. `timestamp_ns` is only for the notice about earlier losses.
     pub(crate) fn write(&mut self, timestamp_ns: u64, records: &[u8]) {
         if self.lost_bytes > 0 && !records.is_empty() {
             let lost = std::mem::take(&mut self.lost_bytes);
@@ -99,9 +101,9 @@ impl Writer {
         let mut size = fitting(records, self.room());
         if self.file.is_none() || size == 0 {
             self.start_next_file()?;
-            let size_min =
+            let first_record_bytes =
                 first(records).map_or(records.len(), |(_, text)| HEADER_BYTES + text.len());
-            size = fitting(records, self.room()).max(size_min);
+            size = fitting(records, self.room()).max(first_record_bytes);
         }
         let file = self.file.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let result = file.write_all(&records[..size]);
@@ -129,7 +131,8 @@ impl Writer {
             .open(self.dir.join(file_name(number)))?;
         let earlier_bytes = self.earlier_bytes + self.file_bytes;
         // The first record of a file holds the size of all earlier files, from which readers
-        // compute how much they have missed.
+        // compute how much they have missed. It has no time (0), and is an unfinished line, so that
+        // readers that do not know it never show it.
         let mut size_notice = Records::default();
         size_notice.add(0, Stream::Notice, LineEnd::Continued, &[&earlier_bytes.to_le_bytes()]);
         file.write_all(&[MAGIC, size_notice.as_bytes()].concat())?;
@@ -142,14 +145,14 @@ impl Writer {
         self.file = Some(file);
         self.earlier_bytes = earlier_bytes;
         self.file_bytes = (MAGIC.len() + size_notice.as_bytes().len()) as u64;
-        if let Some(oldest) = number.checked_sub(u64::from(self.files_max)) {
+        if let Some(expired) = number.checked_sub(u64::from(self.files_max)) {
             // The file may already be gone.
-            let _ = std::fs::remove_file(self.dir.join(file_name(oldest)));
-            let _ = std::fs::remove_file(self.dir.join(compressed_name(oldest)));
+            let _ = std::fs::remove_file(self.dir.join(file_name(expired)));
+            let _ = std::fs::remove_file(self.dir.join(compressed_name(expired)));
         }
         Ok(())
     }
 }
 
-// The size of a header is part of the format on disk.
+// The size of a record's header is part of the format on disk, which the parent module describes.
 const _: () = assert!(HEADER_BYTES == 16, "the format says so");

@@ -2,9 +2,9 @@
 //!
 //! Since Linux 5.12, `mount_setattr` changes a detached mount with all mounts below it. Older
 //! kernels only have `mount`, which changes one attached mount at a path. There a [`DetachedMount`]
-//! remembers its changes, and applies them as soon as it is attached: to `self/fd/N` in a new
-//! procfs, so that the container controls no part of the path. The mounts below it are found in
-//! `self/mountinfo`.
+//! remembers its changes, and applies them as soon as it is attached. Its path is then `self/fd/N`
+//! in a new procfs, so that the container controls no part of the path. The mounts below it are
+//! found in `self/mountinfo`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,13 +18,12 @@ use rustix::mount::{
 };
 use rustix::process::fchdir;
 
-use super::mount::{Fresh, attach};
+use super::mount::{NewMount, attach};
 use crate::cgroup::unescape;
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::syscall::{MountAttributes, Scope, mount_setattr};
 
-/// Read-only, nosuid, nodev and noexec have the same bits in `statvfs`, `mount` and
-/// `mount_setattr`.
+/// Bits of read-only, nosuid, nodev and noexec, equal in `statvfs`, `mount` and `mount_setattr`.
 const RESTRICTIONS: u64 = 0xf;
 /// From `linux/statfs.h`.
 const ST_NOSYMFOLLOW: u64 = 0x2000;
@@ -85,12 +84,13 @@ pub(super) fn change_attached(mount: &OwnedFd, attributes: MountAttributes) -> i
 /// Replaces `mount_setattr` on old kernels. The working directory is temporarily a new procfs.
 fn change_by_path(mount: &OwnedFd, attributes: MountAttributes, scope: Scope) -> io::Result<()> {
     let previous_cwd = ContainerRoot::at(".")?;
-    fchdir(Fresh::new("proc", MountAttrFlags::empty()).make()?)?;
+    fchdir(NewMount::new("proc", MountAttrFlags::empty()).make()?)?;
     let changed = change_in_proc(mount, attributes, scope);
     fchdir(previous_cwd)?;
     changed
 }
 
+/// Does the work of [`change_by_path`]. The working directory must be a procfs.
 fn change_in_proc(mount: &OwnedFd, attributes: MountAttributes, scope: Scope) -> io::Result<()> {
     // This comes first, so that a private mount receives no further mounts of the host.
     if attributes.propagation != 0 {
@@ -122,24 +122,27 @@ fn restrict(mount: &OwnedFd, added: u64) -> rustix::io::Result<()> {
 /// if another mount covers it. Otherwise this fails, because a running container could have hidden
 /// the mount by renaming a directory.
 fn restrict_below(top_id: u64, added: u64) -> io::Result<()> {
-    let table = std::fs::read("self/mountinfo")?;
+    let mountinfo = std::fs::read("self/mountinfo")?;
     let table: BTreeMap<_, _> =
-        String::from_utf8_lossy(&table).lines().filter_map(parse_mount).collect();
+        String::from_utf8_lossy(&mountinfo).lines().filter_map(parse_mount).collect();
     let ancestors = |id: u64| -> Vec<u64> {
         let parent = |id: &u64| table.get(id).map(|(parent_id, _)| *parent_id);
+        // The limit ends a cycle, such as a root mount that is its own parent.
         std::iter::successors(parent(&id), parent).take(table.len()).collect()
     };
     let below: Vec<_> = table.iter().filter(|(id, _)| ancestors(**id).contains(&top_id)).collect();
     for &(&id, (_, path)) in &below {
         let flags = OFlags::PATH | OFlags::CLOEXEC;
         let found = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS);
-        if let Some(mount) = found.ok().filter(|found| mount_id(found) == Ok(id)) {
+        if let Ok(mount) = found
+            && mount_id(&mount) == Ok(id)
+        {
             restrict(&mount, added)?;
             continue;
         }
         let ancestor_ids = ancestors(id);
-        let is_covered = below.iter().any(|(other, (_, other_path))| {
-            **other != id && !ancestor_ids.contains(other) && path.starts_with(other_path)
+        let is_covered = below.iter().any(|(other_id, (_, other_path))| {
+            **other_id != id && !ancestor_ids.contains(other_id) && path.starts_with(other_path)
         });
         if !is_covered {
             let path = path.display();

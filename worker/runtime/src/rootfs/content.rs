@@ -13,7 +13,7 @@ use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, chownat, fchmod, fchown, mkdir
 use rustix::io::Errno;
 use rustix::mount::{FsPickFlags, MountAttrFlags, fsconfig_reconfigure, fsconfig_set_flag, fspick};
 
-use super::mount::Fresh;
+use super::mount::NewMount;
 use crate::error::{ErrorContext, Result, Step};
 use crate::syscall::{MountAttributes, Scope, mount_setattr};
 use crate::user_namespace::{IdRange, host_id};
@@ -31,14 +31,15 @@ const WRITERS_POLL: Duration = Duration::from_millis(1);
 pub struct ContentFile<'a> {
     /// Path in the file system without leading `/`. Parent directories are created.
     pub path: String,
+    /// Owner, as the container sees it.
     pub uid: u32,
     pub gid: u32,
     pub mode: u32,
     pub data: &'a [u8],
 }
 
-/// Creates a read-only in-memory file system with these files for the users of a container, with an
-/// SELinux label.
+/// Creates a read-only in-memory file system with these files and this SELinux label. `ids` maps
+/// the owners of the files to IDs of the host, if the container has a user namespace.
 pub(crate) fn content_mount(
     files: &[ContentFile<'_>],
     ids: Option<IdRange>,
@@ -92,18 +93,18 @@ fn create_mount(files: &[ContentFile<'_>], label: Option<&str>) -> rustix::io::R
         | MountAttrFlags::MOUNT_ATTR_NODEV
         | MountAttrFlags::MOUNT_ATTR_NOEXEC;
     // Generous size for all files and their parent directories.
-    let pages = |file: &ContentFile<'_>| {
+    let file_pages = |file: &ContentFile<'_>| {
         file.data.len().div_ceil(PAGE_BYTES) + file.path.split('/').count() + 1
     };
-    let pages: usize = files.iter().map(pages).sum();
+    let pages: usize = files.iter().map(file_pages).sum();
     let size = ((pages + 1) * PAGE_BYTES).to_string();
     let options = [("mode", "755"), ("size", size.as_str()), ("noswap", "")];
-    let tmpfs = Fresh::new("tmpfs", attributes).with(&options);
+    let tmpfs = NewMount::new("tmpfs", attributes).options(&options);
     match tmpfs.labeled(label).make() {
-        // Before Linux 6.4, tmpfs rejects `noswap`. A ramfs is never swapped, and takes only
-        // `mode`.
+        // Before Linux 6.4, tmpfs rejects `noswap`. A ramfs is never swapped, and only takes
+        // the first option, `mode`.
         Err(Errno::INVAL) => {
-            Fresh::new("ramfs", attributes).with(&options[..1]).labeled(label).make()
+            NewMount::new("ramfs", attributes).options(&options[..1]).labeled(label).make()
         }
         made => made,
     }
@@ -113,16 +114,14 @@ fn chown(file: impl AsFd, uid: u32, gid: u32) -> rustix::io::Result<()> {
     fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
 }
 
+/// Creates a file for `uid` and `gid`, and its parent directories for `root_id`: IDs of the host.
 fn write_file(
     mount: &OwnedFd,
     file: &ContentFile<'_>,
     (uid, gid): (u32, u32),
     root_id: u32,
 ) -> std::io::Result<()> {
-    let (dirs, name) = match file.path.rsplit_once('/') {
-        Some((dirs, name)) => (dirs, name),
-        None => ("", file.path.as_str()),
-    };
+    let (dirs, name) = file.path.rsplit_once('/').unwrap_or(("", &file.path));
     let flags = OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let mut dir = openat(mount.as_fd(), ".", flags, Mode::empty())?;
     for part in dirs.split('/').filter(|part| !part.is_empty()) {
@@ -168,7 +167,8 @@ mod tests {
             .stdout(open().unwrap())
             .spawn()
             .unwrap();
-        assert_eq!(make_read_only(&mount, WRITERS_POLL), Err(Errno::BUSY));
+        let short_wait = WRITERS_POLL;
+        assert_eq!(make_read_only(&mount, short_wait), Err(Errno::BUSY));
         drop(child.stdin.take());
         assert_eq!(make_read_only(&mount, WRITERS_WAIT_MAX), Ok(()));
         assert_eq!(open().err(), Some(Errno::ROFS));

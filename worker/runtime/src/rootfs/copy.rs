@@ -21,19 +21,19 @@ use rustix::io::Errno;
 
 pub(super) use self::draft::{Syncing, fill_empty};
 
-const DIRECTORY: OFlags =
+const DIRECTORY_FLAGS: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Maximum size of the names of all extended attributes of a file, and of a value
 /// (`XATTR_SIZE_MAX`).
 const XATTR_BYTES_MAX: usize = 64 << 10;
 
-/// A directory that is being copied.
+/// A directory that is being copied: one level of the depth-first walk.
 struct Level {
     entries: Dir,
     from: OwnedFd,
     to: OwnedFd,
-    /// Its path in the volume, with a slash at the end.
+    /// Its path in the volume, with a slash at the end; empty for the root.
     path: Vec<u8>,
 }
 
@@ -79,7 +79,7 @@ struct TreeCopy {
 }
 
 impl TreeCopy {
-    /// Copies an entry. Returns a directory whose content must be copied next.
+    /// Copies an entry. If it is a directory, returns it, because its content must be copied next.
     fn copy_entry(&mut self, level: &Level, name: &CStr) -> io::Result<Option<Level>> {
         let from = &level.from;
         let to = &level.to;
@@ -88,8 +88,8 @@ impl TreeCopy {
             FileType::Directory => {
                 mkdirat(to, name, Mode::from_raw_mode(0o700))?;
                 let path = [&level.path, name.to_bytes(), b"/"].concat();
-                let from = openat(from, name, DIRECTORY, Mode::empty())?;
-                let to = openat(to, name, DIRECTORY, Mode::empty())?;
+                let from = openat(from, name, DIRECTORY_FLAGS, Mode::empty())?;
+                let to = openat(to, name, DIRECTORY_FLAGS, Mode::empty())?;
                 return Ok(Some(Level::new(from, to, path)?));
             }
             FileType::RegularFile => self.copy_file(level, name, &stat)?,
@@ -110,8 +110,8 @@ impl TreeCopy {
     }
 
     fn copy_file(&mut self, level: &Level, name: &CStr, stat: &Stat) -> io::Result<()> {
-        let key = (stat.st_dev, stat.st_ino);
-        if let Some((path, first_name)) = self.hard_links.get(&key) {
+        let inode = (stat.st_dev, stat.st_ino);
+        if let Some((path, first_name)) = self.hard_links.get(&inode) {
             let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
             let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
             let dir = openat2(&self.volume, path.as_c_str(), flags, Mode::empty(), resolve)?;
@@ -127,8 +127,9 @@ impl TreeCopy {
         io::copy(&mut from, &mut to)?;
         copy_attributes(&from, &to)?;
         if stat.st_nlink > 1 {
+            // The `.` makes the empty path of the root a valid one.
             let dir = CString::new([level.path.as_slice(), b"."].concat())?;
-            self.hard_links.insert(key, (dir, name.to_owned()));
+            self.hard_links.insert(inode, (dir, name.to_owned()));
         }
         Ok(())
     }
@@ -154,7 +155,7 @@ fn copy_xattrs(from: impl AsFd, to: impl AsFd) -> rustix::io::Result<()> {
     };
     let mut value = vec![0; XATTR_BYTES_MAX];
     for name in names[..length].split(|byte| *byte == 0) {
-        // The node determines SELinux labels, and overlayfs its own attributes.
+        // The SELinux label depends on the machine, and `trusted.overlay.*` belongs to overlayfs.
         let is_reserved = name == b"security.selinux" || name.starts_with(b"trusted.overlay.");
         if name.is_empty() || is_reserved {
             continue;

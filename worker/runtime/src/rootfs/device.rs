@@ -1,6 +1,6 @@
 //! The container's `/dev`: a small tmpfs with the default devices.
 //!
-//! A node in a user namespace cannot create devices. It binds its own ones instead, as runc does.
+//! A node in a user namespace cannot create devices. It bind-mounts its own, as runc does.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use rustix::mount::MountAttrFlags;
 use this_process::is_in_user_namespace;
 
-use super::mount::{Fresh, attach, detached};
+use super::mount::{NewMount, attach, clone_mount};
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::{DeviceKind, DeviceNode};
@@ -44,13 +44,17 @@ const LINKS: [(&str, &str); 6] = [
 /// Mount points for other file systems that every container has.
 const DIRECTORIES: [&str; 2] = ["pts", "mqueue"];
 
-/// Creates `/dev` and fills it before it is attached.
+/// Mounts `/dev` with this SELinux label, and creates the default devices, links and directories.
 pub(super) fn mount(root: &ContainerRoot, label: Option<&str>) -> Result<()> {
     let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_STRICTATIME;
     let options = [("mode", "755"), ("size", "65536k")];
-    let dev =
-        Fresh::new("tmpfs", attributes).with(&options).labeled(label).mount_on(root, "/dev")?;
-    for (name, major, minor) in DEVICES.into_iter().filter(|_| !is_in_user_namespace()) {
+    let dev = NewMount::new("tmpfs", attributes)
+        .options(&options)
+        .labeled(label)
+        .mount_on(root, "/dev")?;
+    // In a user namespace, `add_all` attaches the default devices instead.
+    let created_devices = if is_in_user_namespace() { &[][..] } else { &DEVICES[..] };
+    for &(name, major, minor) in created_devices {
         let make = || -> rustix::io::Result<()> {
             let mode = Mode::from_raw_mode(0o666);
             mknodat(&dev, name, FileType::CharacterDevice, mode, makedev(major, minor))?;
@@ -71,7 +75,7 @@ pub(super) fn mount(root: &ContainerRoot, label: Option<&str>) -> Result<()> {
 }
 
 /// On a node in a user namespace, clones the node's devices as bind mounts, each with its target.
-/// Other nodes create device nodes, so the list is empty. Called before the root is changed.
+/// Other nodes can create devices, so their list is empty. Called before the root is changed.
 pub(super) fn open_for_binding(added: &[DeviceNode]) -> Result<Vec<(String, OwnedFd)>> {
     if !is_in_user_namespace() {
         return Ok(Vec::new());
@@ -89,7 +93,7 @@ pub(super) fn open_for_binding(added: &[DeviceNode]) -> Result<Vec<(String, Owne
             let reason = "a node in a user namespace can only use the devices in its own /dev";
             return Err(RuntimeError::refuse(Step::Device, target, reason));
         };
-        let mount = detached(rustix::fs::CWD, source).during(Step::Device, &target)?;
+        let mount = clone_mount(rustix::fs::CWD, source).during(Step::Device, &target)?;
         Ok((target, mount))
     });
     opened.collect()
@@ -110,7 +114,7 @@ fn find_device(path: &Path, kind: FileType, device_number: u64) -> Option<PathBu
         .find_map(|entry| find_device(&entry.path(), kind, device_number))
 }
 
-/// Attaches the result of [`open_for_binding`], or creates the devices that a user has added.
+/// Creates the devices of the spec or, in a user namespace, attaches those of [`open_for_binding`].
 pub(super) fn add_all(
     root: &ContainerRoot,
     config: &ShimConfig,
@@ -132,7 +136,7 @@ fn file_type(device: &DeviceNode) -> FileType {
     }
 }
 
-/// Creates a device node of the host in the container. It replaces an existing file.
+/// Creates the file for a device of the host in the container, replacing an existing file.
 fn create(root: &ContainerRoot, device: &DeviceNode, ids: Option<IdRange>) -> Result<()> {
     let (parent, name) = device.path.rsplit_once('/').unwrap_or(("", &device.path));
     let parent = if parent.is_empty() { "/" } else { parent };

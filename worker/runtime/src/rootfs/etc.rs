@@ -12,7 +12,7 @@ use crate::selinux;
 use crate::spec::{Namespace, RuntimeSpec};
 use crate::state::ShimConfig;
 
-/// Paths of the files in the container, and in the container's directory.
+/// Each file as its path in the container, and its path in the container's directory on the host.
 pub(super) const FILES: [(&str, &str); 3] = [
     ("/etc/hosts", "etc/hosts"),
     ("/etc/hostname", "etc/hostname"),
@@ -32,6 +32,7 @@ ff02::2\tip6-allrouters
 /// Adds `/.dockerenv` and `/etc/mtab`, as in a container of Docker. Errors are ignored: an image
 /// can have something else at these paths, and the container also runs without them.
 pub(super) fn add_markers(root: &ContainerRoot, spec: &RuntimeSpec) {
+    // Only containers with an ID in Docker's API get these files.
     if spec.docker_id.is_empty() {
         return;
     }
@@ -47,7 +48,7 @@ pub(super) fn add_markers(root: &ContainerRoot, spec: &RuntimeSpec) {
 pub(crate) fn write(config: &ShimConfig, hostname: &str) -> Result<()> {
     let spec = &config.spec;
     let read_host_file = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-    let base = match spec.network {
+    let base_hosts = match spec.network {
         Namespace::Host => read_host_file("/etc/hosts"),
         Namespace::Own | Namespace::Join(_) => LOOPBACK_HOSTS.to_owned(),
     };
@@ -58,12 +59,13 @@ pub(crate) fn write(config: &ShimConfig, hostname: &str) -> Result<()> {
             without_loopback_servers(&read_host_file("/etc/resolv.conf"))
         }
     };
-    let texts = [hosts_file(base, spec, hostname), format!("{hostname}\n"), resolv];
-    for ((target, file), text) in FILES.into_iter().zip(texts) {
+    // In the order of `FILES`.
+    let texts = [hosts_file(base_hosts, spec, hostname), format!("{hostname}\n"), resolv];
+    for ((target, path), text) in FILES.into_iter().zip(texts) {
         let write = || -> std::io::Result<()> {
             let mut options = std::fs::OpenOptions::new();
             let mut file =
-                options.write(true).create(true).truncate(true).mode(0o644).open(file)?;
+                options.write(true).create(true).truncate(true).mode(0o644).open(path)?;
             std::io::Write::write_all(&mut file, text.as_bytes())?;
             Ok(selinux::set_label(&file, config.file_label())?)
         };
@@ -76,7 +78,7 @@ fn hosts_file(mut text: String, spec: &RuntimeSpec, hostname: &str) -> String {
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
     }
-    // A container without an address resolves its own name to the loopback address.
+    // Unless `extra_hosts` has an address for the hostname, it resolves to the loopback address.
     let has_hostname_entry =
         spec.extra_hosts.iter().any(|entry| entry.names.iter().any(|name| name == hostname));
     if spec.network == Namespace::Own && !has_hostname_entry {
@@ -139,8 +141,8 @@ mod tests {
             options: vec!["ndots:0".into()],
         };
         assert_eq!(dns.to_string(), "nameserver 127.0.0.11\nsearch a b\noptions ndots:0\n");
-        let machine = "# c\nnameserver 127.0.0.53\nnameserver 9.9.9.9\nnameserver ::1\nsearch x\n";
-        assert_eq!(without_loopback_servers(machine), "# c\nnameserver 9.9.9.9\nsearch x\n");
+        let of_host = "# c\nnameserver 127.0.0.53\nnameserver 9.9.9.9\nnameserver ::1\nsearch x\n";
+        assert_eq!(without_loopback_servers(of_host), "# c\nnameserver 9.9.9.9\nsearch x\n");
         assert_eq!(without_loopback_servers(""), "");
     }
 }

@@ -14,7 +14,7 @@ use rustix::process::{Pid, PidfdFlags, WaitOptions, chroot, fchdir, getcwd, pidf
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use rustix::thread::UnshareFlags;
 
-use super::mount::{attach, detached_tree};
+use super::mount::{attach, clone_tree};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::selinux;
 use crate::spec::Hook;
@@ -22,13 +22,13 @@ use crate::state::{ROOTFS_DIR, ShimConfig};
 use crate::syscall::{self, Forked};
 
 /// Time limit for a hook without its own.
-const TIMEOUT_SECONDS: u32 = 30;
+const DEFAULT_TIMEOUT_SECONDS: u32 = 30;
 /// Maximum length of the output in an error message.
 const OUTPUT_BYTES_MAX: u64 = 1000;
 
 /// The host as seen by hooks, opened before the root is changed.
 pub(super) struct Host {
-    /// A copy of all mounts for each hook.
+    /// One detached copy of the host's mounts for each hook, because each can be attached once.
     trees: Vec<OwnedFd>,
     /// Path of the container's directory, which is the bundle in OCI terms.
     bundle: String,
@@ -41,7 +41,7 @@ impl Host {
     pub(super) fn open(config: &ShimConfig) -> Result<Self> {
         let open = || -> std::io::Result<Self> {
             let bundle = getcwd(Vec::new())?.to_string_lossy().into_owned();
-            // The process is in its own PID namespace, but this /proc is the host's.
+            // Hooks need the PID on the host, which `getpid` hides. This `/proc` is the host's.
             let pid = std::fs::read_link("/proc/self")?;
             let pid: u32 = pid.to_string_lossy().parse().unwrap_or_default();
             let version = "1.2.0";
@@ -56,7 +56,7 @@ impl Host {
                 "annotations": config.spec.annotations,
             });
             let root = openat(CWD, "/", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-            let trees = config.spec.hooks.iter().map(|_| detached_tree(&root));
+            let trees = config.spec.hooks.iter().map(|_| clone_tree(&root));
             Ok(Self {
                 trees: trees.collect::<rustix::io::Result<_>>()?,
                 bundle,
@@ -90,7 +90,7 @@ impl Host {
             }
             Forked::Parent(pid) => pid,
         };
-        let status = wait_or_kill(pid, hook.timeout_seconds.unwrap_or(TIMEOUT_SECONDS));
+        let status = wait_or_kill(pid, hook.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS));
         let reason = match status.during(Step::Hook, &hook.path)? {
             Some(0) => return Ok(()),
             Some(code) => format!("exit code {code}"),
@@ -106,7 +106,7 @@ impl Host {
         Err(RuntimeError::refuse(Step::Hook, &hook.path, reason))
     }
 
-    /// Makes the host's file system the root and executes the hook. Returns only on errors.
+    /// Makes `tree`, the host's file system, the root and executes the hook. Returns on errors.
     fn execute(
         &self,
         hook: &Hook,
@@ -121,26 +121,28 @@ impl Host {
             syscall::unshare(UnshareFlags::NEWNS)?;
             // Opened here, because only mounts of the current namespace can be changed.
             let root = openat(CWD, "/", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-            let container = detached_tree(&root)?;
+            let container_tree = clone_tree(&root)?;
             attach(tree, &root)?;
             fchdir(tree)?;
             chroot(".")?;
             let rootfs_path = format!("{}/{ROOTFS_DIR}", self.bundle);
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            attach(container, openat(CWD, rootfs_path, flags, Mode::empty())?)?;
+            attach(container_tree, openat(CWD, rootfs_path, flags, Mode::empty())?)?;
             syscall::reset_signals()
         };
         if let Err(errno) = enter() {
             return RuntimeError::errno(Step::Hook, &hook.path, errno);
         }
-        // The program is part of the host, and not confined like those of the container.
+        // A hook belongs to the host, so it runs without the container's AppArmor profile and
+        // SELinux label. The write fails on a host without AppArmor.
         let _ = std::fs::write("/proc/self/attr/apparmor/exec", "exec unconfined");
         selinux::release_next_program();
-        let to_c = |texts: &[String]| -> std::result::Result<Vec<CString>, _> {
+        let c_strings = |texts: &[String]| -> std::result::Result<Vec<CString>, _> {
             texts.iter().map(|text| CString::new(text.as_str())).collect()
         };
         let path = CString::new(hook.path.as_str());
-        let (Ok(path), Ok(args), Ok(env)) = (path, to_c(&hook.args), to_c(&hook.env)) else {
+        let (Ok(path), Ok(args), Ok(env)) = (path, c_strings(&hook.args), c_strings(&hook.env))
+        else {
             return RuntimeError::refuse(Step::Hook, &hook.path, "it contains a NUL byte");
         };
         let args = if args.is_empty() { vec![path.clone()] } else { args };
@@ -148,18 +150,17 @@ impl Host {
     }
 }
 
-/// Waits for the exit code (255 after a signal), or kills the process on timeout and returns
-/// `None`.
+/// Returns the exit code (255 after a signal), or kills the process on timeout and returns `None`.
 fn wait_or_kill(pid: i32, seconds: u32) -> rustix::io::Result<Option<i32>> {
     let pid = Pid::from_raw(pid).ok_or(rustix::io::Errno::SRCH)?;
     let process = pidfd_open(pid, PidfdFlags::empty())?;
     let timeout = Timespec { tv_sec: seconds.into(), tv_nsec: 0 };
     let mut ended = [PollFd::new(&process, PollFlags::IN)];
-    let is_ended = poll(&mut ended, Some(&timeout))? > 0;
-    if !is_ended {
+    let has_ended = poll(&mut ended, Some(&timeout))? > 0;
+    if !has_ended {
         syscall::kill(pid.as_raw_pid(), libc::SIGKILL)?;
     }
     let status = waitpid(Some(pid), WaitOptions::empty())?;
     let code = status.map(|(_, status)| status.exit_status().unwrap_or(255));
-    Ok(code.filter(|_| is_ended))
+    Ok(if has_ended { code } else { None })
 }

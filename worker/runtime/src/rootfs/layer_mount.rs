@@ -10,19 +10,19 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, OFlags};
 use rustix::process::chdir;
 
-use super::mount::detached;
+use super::mount::clone_mount;
 use super::{ROOTFS_DIR, make_private, overlay};
 use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::syscall;
-use crate::user::resolve;
+use crate::user;
 
-/// A directory as root for paths that images and users control.
+/// The root of an image's files. Untrusted paths and links are resolved inside of it.
 #[derive(Debug)]
 pub struct LayerMount(ContainerRoot);
 
 impl LayerMount {
-    /// Uses a single directory.
+    /// Uses a directory of the host as the root, without mounting anything.
     pub fn directory(path: &Path) -> Result<Self> {
         let root = ContainerRoot::at(path);
         Ok(Self(root.during(Step::Overlay, path.display())?))
@@ -44,7 +44,7 @@ impl LayerMount {
     /// must also contain the empty directories `work` and `rootfs`.
     pub fn writable(layers: &[PathBuf], dir: &Path) -> Result<Self> {
         in_mount_namespace(dir, || {
-            overlay::mount(layers, overlay::Upper::Image, None)?;
+            overlay::mount(layers, overlay::UpperLayer::ForImage, None)?;
             mounted_root()
         })
     }
@@ -55,7 +55,8 @@ impl LayerMount {
         self.0.open(format!("/{path}").as_str(), flags)
     }
 
-    /// The user and group ID for `user[:group]`, with the names of the image.
+    /// The user and group ID for `user[:group]`, with the names of the image. As in
+    /// Docker's `--chown`, a single number is both.
     pub fn owner(&self, text: &str) -> Result<(u32, u32)> {
         if let Ok(number) = text.parse() {
             return Ok((number, number));
@@ -64,7 +65,7 @@ impl LayerMount {
             let file = self.0.open_file(Step::User, path)?;
             Ok(file.map(|file| Box::new(file) as Box<dyn Read>))
         };
-        let user = resolve(text, &[], &open)?;
+        let user = user::resolve(text, &[], &open)?;
         Ok((user.uid, user.gid))
     }
 }
@@ -76,7 +77,7 @@ impl AsFd for LayerMount {
 }
 
 fn mounted_root() -> Result<LayerMount> {
-    let root = detached(CWD, ROOTFS_DIR).during(Step::Overlay, ROOTFS_DIR)?;
+    let root = clone_mount(CWD, ROOTFS_DIR).during(Step::Overlay, ROOTFS_DIR)?;
     Ok(LayerMount(ContainerRoot::of(root)))
 }
 
@@ -115,9 +116,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let layers: Vec<PathBuf> = ["a", "b"].map(|name| dir.path().join(name)).to_vec();
         // The user `app` has the UID 7 in the topmost layer, and 17 in the one below.
-        for (number, layer) in layers.iter().enumerate() {
+        for (layer, uid) in layers.iter().zip([7, 17]) {
             std::fs::create_dir_all(layer.join("etc")).unwrap();
-            std::fs::write(layer.join("etc/passwd"), format!("app:x:{number}7:8::/:\n")).unwrap();
+            std::fs::write(layer.join("etc/passwd"), format!("app:x:{uid}:8::/:\n")).unwrap();
         }
         for name in ["upper", "work", "rootfs"] {
             std::fs::create_dir(dir.path().join(name)).unwrap();
@@ -131,9 +132,9 @@ mod tests {
         drop(mount);
         assert!(dir.path().join("upper/etc/new").exists());
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
-        assert!(!mounts.contains(dir.path().to_str().unwrap()));
-        let view = LayerMount::read_only(&layers, dir.path()).unwrap();
-        assert!(view.open("../../etc/passwd", OFlags::PATH).is_ok());
-        assert!(openat(&view, "etc/new", flags, Mode::RUSR).is_err());
+        assert!(!mounts.contains(dir.path().to_str().unwrap()), "no mount is left");
+        let read_only = LayerMount::read_only(&layers, dir.path()).unwrap();
+        assert!(read_only.open("../../etc/passwd", OFlags::PATH).is_ok(), "`..` stays inside");
+        assert!(openat(&read_only, "etc/new", flags, Mode::RUSR).is_err());
     }
 }

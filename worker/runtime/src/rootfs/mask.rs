@@ -9,15 +9,14 @@ use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, openat};
 use rustix::mount::{MountAttrFlags, OpenTreeFlags, open_tree};
 
 use super::attributes::{DetachedMount, change_attached, write_protection};
-use super::mount::{Fresh, attach, detached_tree};
+use super::mount::{NewMount, attach, clone_tree};
 use crate::container_root::{ContainerRoot, Leaf, is_directory};
 use crate::error::{ErrorContext, Result, Step};
 use crate::syscall::Scope;
 
-/// Makes paths appear empty, and skips missing ones. A component `*` matches any visible directory.
+/// Makes paths appear empty, and skips missing ones. A component `*` matches any directory whose
+/// name has no leading dot. `label` is the SELinux label of the covering directories.
 pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) -> Result<()> {
-    // One empty tmpfs covers the first directory, and clones of it cover all further ones.
-    let mut empty_dir: Option<OwnedFd> = None;
     let mut expanded = Vec::with_capacity(paths.len());
     for path in paths {
         match path.split_once("/*/") {
@@ -25,30 +24,28 @@ pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) 
             None => expanded.push(path.clone()),
         }
     }
+    // One empty tmpfs covers the first directory, and clones of it cover all further ones.
+    let mut empty_dir: Option<OwnedFd> = None;
     for path in &expanded {
         let Some(at) = root.find(Step::Mask, path)? else {
             continue;
         };
-        let cover = if is_directory(&at).during(Step::Mask, path)? {
-            match &empty_dir {
-                Some(existing) => detached_tree(existing).during(Step::Mask, path)?,
-                None => {
-                    let made = make_empty(label).during(Step::Mask, path)?;
-                    attach(&made, &at).during(Step::Mask, path)?;
-                    empty_dir = Some(made);
-                    continue;
-                }
-            }
+        if !is_directory(&at).during(Step::Mask, path)? {
+            let null = clone_tree(root.open_null(Step::Mask)?).during(Step::Mask, path)?;
+            attach(&null, &at).during(Step::Mask, path)?;
+        } else if let Some(empty_dir) = &empty_dir {
+            let clone = clone_tree(empty_dir).during(Step::Mask, path)?;
+            attach(&clone, &at).during(Step::Mask, path)?;
         } else {
-            let null = root.open_null(Step::Mask)?;
-            detached_tree(null).during(Step::Mask, path)?
-        };
-        attach(&cover, &at).during(Step::Mask, path)?;
+            let first = make_empty(label).during(Step::Mask, path)?;
+            attach(&first, &at).during(Step::Mask, path)?;
+            empty_dir = Some(first);
+        }
     }
     Ok(())
 }
 
-/// Expands `parent/*/rest`: appends one path to `paths` for each visible directory in `parent`.
+/// Expands `parent/*/rest`: appends one path to `paths` for each directory that `*` matches.
 fn expand(root: &ContainerRoot, parent: &str, rest: &str, paths: &mut Vec<String>) -> Result<()> {
     let Some(directory) = root.find(Step::Mask, parent)? else {
         return Ok(());
@@ -73,7 +70,7 @@ pub(super) fn write_protect(root: &ContainerRoot, paths: &[String]) -> Result<()
         };
         let protect = || -> std::io::Result<()> {
             let leaf = if is_directory(&at)? { Leaf::Directory } else { Leaf::File };
-            let mut copy = DetachedMount::new(detached_tree(&at)?, leaf);
+            let mut copy = DetachedMount::new(clone_tree(&at)?, leaf);
             copy.change(write_protection(), Scope::Tree)?;
             copy.attach(&at)
         };
@@ -95,8 +92,8 @@ fn make_empty(label: Option<&str>) -> rustix::io::Result<OwnedFd> {
         | MountAttrFlags::MOUNT_ATTR_NODEV
         | MountAttrFlags::MOUNT_ATTR_NOEXEC;
     // One inode for the root; 0 would mean unlimited.
-    Fresh::new("tmpfs", attributes)
-        .with(&[("size", "4k"), ("nr_inodes", "1"), ("mode", "755")])
+    NewMount::new("tmpfs", attributes)
+        .options(&[("size", "4k"), ("nr_inodes", "1"), ("mode", "755")])
         .labeled(label)
         .make()
 }

@@ -1,4 +1,4 @@
-//! Creates detached mounts and attaches them by descriptor.
+//! Creates detached mounts, which are in no directory tree yet, and attaches them by descriptor.
 
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
@@ -20,19 +20,19 @@ use crate::syscall::{MountAttributes, Scope};
 use crate::user_namespace::{IdRange, host_id};
 
 /// Builder of a new instance of a file system, as opposed to a bind mount of an existing one.
-pub(super) struct Fresh<'a> {
+pub(super) struct NewMount<'a> {
     fs_type: &'a str,
     options: &'a [(&'a str, &'a str)],
     attributes: MountAttrFlags,
     label: Option<&'a str>,
 }
 
-impl<'a> Fresh<'a> {
+impl<'a> NewMount<'a> {
     pub(super) fn new(fs_type: &'a str, attributes: MountAttrFlags) -> Self {
         Self { fs_type, options: &[], attributes, label: None }
     }
 
-    pub(super) fn with(self, options: &'a [(&'a str, &'a str)]) -> Self {
+    pub(super) fn options(self, options: &'a [(&'a str, &'a str)]) -> Self {
         Self { options, ..self }
     }
 
@@ -83,7 +83,7 @@ pub(super) fn attach_without_links(
 }
 
 /// Clones the mount at a path as a detached mount.
-pub(super) fn detached(
+pub(super) fn clone_mount(
     dir: impl AsFd,
     path: impl rustix::path::Arg,
 ) -> rustix::io::Result<OwnedFd> {
@@ -91,7 +91,7 @@ pub(super) fn detached(
 }
 
 /// Clones the directory of a descriptor with all mounts below it.
-pub(super) fn detached_tree(fd: impl AsFd) -> rustix::io::Result<OwnedFd> {
+pub(super) fn clone_tree(fd: impl AsFd) -> rustix::io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH
@@ -105,7 +105,8 @@ pub(super) fn attach(mount: impl AsFd, at: impl AsFd) -> rustix::io::Result<()> 
     move_mount(mount, "", at, "", flags)
 }
 
-/// Creates or opens the source of a mount. Called before the root is changed.
+/// Creates or opens the source of a mount. Called before the root is changed. `ids` is the range of
+/// host IDs of the container's user namespace, if it has one.
 pub(super) fn open(
     mount: &RuntimeMount,
     labels: Option<&SelinuxLabels>,
@@ -120,8 +121,8 @@ pub(super) fn open(
             let mode = format!("{:o}", mode.unwrap_or(0o1777));
             let mut options = vec![("mode", mode.as_str())];
             options.extend(size.as_deref().map(|size| ("size", size)));
-            let attributes = RESTRICTED | read_only(mount.readonly);
-            let tmpfs = Fresh::new("tmpfs", attributes).with(&options);
+            let attributes = RESTRICTED | read_only_flag(mount.readonly);
+            let tmpfs = NewMount::new("tmpfs", attributes).options(&options);
             let made = tmpfs
                 .labeled(file_label)
                 .make()
@@ -146,10 +147,10 @@ pub(super) fn open(
             if !source.is_empty() {
                 pairs.push(("source", source));
             }
-            let attributes = attributes | read_only(mount.readonly);
-            let label = file_label.filter(|_| fs_type == "tmpfs");
-            let made = Fresh::new(fs_type, attributes)
-                .with(&pairs)
+            let attributes = attributes | read_only_flag(mount.readonly);
+            let label = if fs_type == "tmpfs" { file_label } else { None };
+            let made = NewMount::new(fs_type, attributes)
+                .options(&pairs)
                 .labeled(label)
                 .make()
                 .during(Step::Mount, format!("{fs_type} on {target}"))?;
@@ -253,7 +254,7 @@ pub(super) fn check_target(target: &str) -> Result<()> {
     }
 }
 
-/// Mounts the container's cgroups.
+/// Mounts the container's cgroups. `views` has its cgroup in each hierarchy.
 pub(super) fn mount_cgroups(
     root: &ContainerRoot,
     views: Vec<View>,
@@ -261,7 +262,7 @@ pub(super) fn mount_cgroups(
     label: Option<&str>,
 ) -> Result<()> {
     const TARGET: &str = "/sys/fs/cgroup";
-    let attributes = adding(RESTRICTED | read_only(is_read_only));
+    let attributes = adding(RESTRICTED | read_only_flag(is_read_only));
     let mut mounts = Vec::with_capacity(views.len());
     for view in views {
         let name = view.controllers.join(",");
@@ -271,15 +272,15 @@ pub(super) fn mount_cgroups(
         mount.change(attributes, Scope::Mount).during(Step::Mount, TARGET)?;
         mounts.push((name, controllers, mount));
     }
-    // Version 2 has a single hierarchy, which is mounted on the directory itself.
+    // Cgroup v2 has one hierarchy, without a list of controllers. It is mounted on `TARGET` itself.
     if let [(_, controllers, mount)] = mounts.as_slice()
         && controllers.is_empty()
     {
         let at = root.ensure_without_links(Step::Mount, TARGET)?;
         return mount.attach(&at).during(Step::Mount, TARGET);
     }
-    let dir = Fresh::new("tmpfs", RESTRICTED)
-        .with(&[("mode", "755")])
+    let dir = NewMount::new("tmpfs", RESTRICTED)
+        .options(&[("mode", "755")])
         .labeled(label)
         .mount_on(root, TARGET)?;
     for (name, controllers, mount) in &mounts {
@@ -297,7 +298,7 @@ pub(super) fn mount_cgroups(
     change_attached(&dir, attributes).during(Step::Mount, TARGET)
 }
 
-fn read_only(readonly: bool) -> MountAttrFlags {
+fn read_only_flag(readonly: bool) -> MountAttrFlags {
     if readonly { MountAttrFlags::MOUNT_ATTR_RDONLY } else { MountAttrFlags::empty() }
 }
 
@@ -308,13 +309,13 @@ mod tests {
     #[test]
     fn options_become_attributes_and_owners_on_the_host() {
         let options = ["mode=700", "noexec", "suid", "noatime", "uid=5"].map(String::from);
-        let host_id_range = "2013265920:65536".parse().ok();
+        let host_id_range = "100000:65536".parse().ok();
         let (attributes, fs_options) = split_options(&options, host_id_range).unwrap();
         let expected = MountAttrFlags::MOUNT_ATTR_NODEV
             | MountAttrFlags::MOUNT_ATTR_NOEXEC
             | MountAttrFlags::MOUNT_ATTR_NOATIME;
         assert_eq!(attributes, expected);
-        assert_eq!(fs_options, ["mode=700", "uid=2013265925"]);
+        assert_eq!(fs_options, ["mode=700", "uid=100005"]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use rustix::mount::{
     fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, mount as mount_with_data, move_mount,
 };
 
-use super::mount::{attach, detached};
+use super::mount::{attach, clone_mount};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::RuntimeSpec;
 use crate::state::{ROOTFS_DIR, UPPER_DIR, WORK_DIR};
@@ -27,7 +27,8 @@ const DATA_BYTES_MAX: usize = 4095;
 
 /// The writable layer of a mount.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Upper {
+pub(super) enum UpperLayer {
+    /// The mount is read-only.
     None,
     /// The layer is useless after a crash of the machine, so it is never synced.
     Volatile,
@@ -35,21 +36,21 @@ pub(super) enum Upper {
     Durable,
     /// Like [`Self::Volatile`], for a layer that becomes part of an image. It holds complete copies
     /// of changed files and renamed directories, instead of references to the lower layers.
-    Image,
+    ForImage,
 }
 
-impl Upper {
+impl UpperLayer {
     /// The options of overlayfs. Those without a value are flags.
     fn options(self) -> Vec<(&'static str, &'static str)> {
         let mut options = Vec::new();
-        if matches!(self, Self::Volatile | Self::Image) {
+        if matches!(self, Self::Volatile | Self::ForImage) {
             options.push(("volatile", ""));
         }
         if this_process::is_in_user_namespace() {
             // Only root of the host can set `trusted.*` attributes, so overlayfs must use `user.*`.
             // This option also turns off `redirect_dir` and `metacopy`.
             options.push(("userxattr", ""));
-        } else if self == Self::Image {
+        } else if self == Self::ForImage {
             options.extend(FULL_COPY_UP);
         }
         if self != Self::None {
@@ -59,20 +60,22 @@ impl Upper {
     }
 
     pub(super) fn of(spec: &RuntimeSpec) -> Self {
-        match (spec.makes_layer, spec.keeps_files) {
-            (true, _) => Self::Image,
-            (false, true) => Self::Durable,
-            (false, false) => Self::Volatile,
+        if spec.makes_layer {
+            Self::ForImage
+        } else if spec.keeps_files {
+            Self::Durable
+        } else {
+            Self::Volatile
         }
     }
 }
 
-/// Options of [`Upper::Image`], which turn off references to files of the lower layers.
+/// Options of [`UpperLayer::ForImage`], which turn off references to files of the lower layers.
 const FULL_COPY_UP: [(&str, &str); 2] = [("redirect_dir", "off"), ("metacopy", "off")];
 
 /// Mounts the layers, topmost first, on [`ROOTFS_DIR`] in the working directory, with [`UPPER_DIR`]
 /// as writable layer. All files get the SELinux label.
-pub(super) fn mount(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Result<()> {
+pub(super) fn mount(layers: &[PathBuf], upper: UpperLayer, label: Option<&str>) -> Result<()> {
     if layers.is_empty() || layers.len() > LAYERS_MAX {
         let reason = format!("{} layers: use 1 to {LAYERS_MAX}", layers.len());
         return Err(RuntimeError::refuse(Step::Overlay, ROOTFS_DIR, reason));
@@ -82,8 +85,8 @@ pub(super) fn mount(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Re
         return Err(RuntimeError::refuse(Step::Overlay, relative.display(), reason));
     }
     // Older kernels log a warning for each unknown option, so `lowerdir+` is not tried there.
-    let release = rustix::system::uname();
-    if !supports_lowerdir_append(&release.release().to_string_lossy()) {
+    let uname = rustix::system::uname();
+    if !supports_lowerdir_append(&uname.release().to_string_lossy()) {
         return mount_at_once(layers, upper, label);
     }
     match mount_one_by_one(layers, upper, label) {
@@ -95,7 +98,7 @@ pub(super) fn mount(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Re
 
 /// Mounts at least two layers without a writable one on [`ROOTFS_DIR`].
 pub(super) fn mount_read_only(layers: &[PathBuf]) -> Result<()> {
-    mount(layers, Upper::None, None)
+    mount(layers, UpperLayer::None, None)
 }
 
 /// Covers each layer with an idmapped mount of itself, whose files belong to the container's users.
@@ -106,7 +109,7 @@ pub(super) fn map_owners<'a>(
     // An image can be both the root file system and a volume, so duplicate layers are removed.
     for layer in layers.collect::<BTreeSet<_>>() {
         let cover = || -> rustix::io::Result<()> {
-            let mount = detached(CWD, layer)?;
+            let mount = clone_mount(CWD, layer)?;
             namespace.map_owners(&mount)?;
             let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
             attach(mount, openat(CWD, layer, flags, Mode::empty())?)
@@ -123,7 +126,8 @@ fn supports_lowerdir_append(release: &str) -> bool {
     (next(), next()) >= (Some(6), Some(7))
 }
 
-fn mount_one_by_one(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Result<()> {
+/// Mounts with `fsconfig`, which takes each layer in a call of its own.
+fn mount_one_by_one(layers: &[PathBuf], upper: UpperLayer, label: Option<&str>) -> Result<()> {
     let context =
         fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).during(Step::Overlay, "overlay")?;
     // Descriptors for paths that are too long; open until the mount exists.
@@ -151,14 +155,15 @@ fn mount_one_by_one(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Re
     create_and_attach().during(Step::Overlay, describe(layers))
 }
 
-fn mount_at_once(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Result<()> {
+/// Mounts with the older `mount`, which takes all layers in one string of options.
+fn mount_at_once(layers: &[PathBuf], upper: UpperLayer, label: Option<&str>) -> Result<()> {
     let mut open_dirs = Vec::new();
-    let mut data = options(layers.iter().map(|layer| escape(layer)), upper, label);
+    let mut data = option_string(layers.iter().map(|layer| escape(layer)), upper, label);
     if data.len() > DATA_BYTES_MAX {
         // The options exceed one page, so the limit 0 replaces every path with a short one.
         let short: Result<Vec<PathBuf>> =
             layers.iter().map(|layer| short_path(layer, 0, &mut open_dirs)).collect();
-        data = options(short?.iter().map(|layer| escape(layer)), upper, label);
+        data = option_string(short?.iter().map(|layer| escape(layer)), upper, label);
     }
     let data = CString::new(data).map_err(|_| {
         RuntimeError::refuse(Step::Overlay, describe(layers), "a path contains a NUL byte")
@@ -167,7 +172,11 @@ fn mount_at_once(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Resul
         .during(Step::Overlay, describe(layers))
 }
 
-fn options(layers: impl Iterator<Item = Vec<u8>>, upper: Upper, label: Option<&str>) -> Vec<u8> {
+fn option_string(
+    layers: impl Iterator<Item = Vec<u8>>,
+    upper: UpperLayer,
+    label: Option<&str>,
+) -> Vec<u8> {
     let mut data = Vec::new();
     if let Some(label) = label {
         // The label is quoted, because it can contain commas.
@@ -238,24 +247,24 @@ mod tests {
         assert_eq!(escape(Path::new(r"/a:b,c\d")), br"/a\:b\,c\\d");
         let data = |upper, label| {
             let layers = ["/a", "/b"].iter().map(|path| escape(Path::new(path)));
-            options(layers, upper, label)
+            option_string(layers, upper, label)
         };
         assert_eq!(
-            data(Upper::Volatile, None),
+            data(UpperLayer::Volatile, None),
             b"volatile,upperdir=upper,workdir=work,lowerdir=/a:/b"
         );
-        assert_eq!(data(Upper::Durable, None), b"upperdir=upper,workdir=work,lowerdir=/a:/b");
-        assert_eq!(data(Upper::None, None), b"lowerdir=/a:/b");
+        assert_eq!(data(UpperLayer::Durable, None), b"upperdir=upper,workdir=work,lowerdir=/a:/b");
+        assert_eq!(data(UpperLayer::None, None), b"lowerdir=/a:/b");
         let labeled = b"context=\"u:r:t:s0:c1,c2\",lowerdir=/a:/b";
-        assert_eq!(data(Upper::None, Some("u:r:t:s0:c1,c2")), labeled);
+        assert_eq!(data(UpperLayer::None, Some("u:r:t:s0:c1,c2")), labeled);
     }
 
     /// Mounts the layers in a thread with its own mount namespace, and returns the content of the
     /// file `which`; `None` without root.
     fn read_through_mount(
         layers: Vec<PathBuf>,
-        mount_layers: fn(&[PathBuf], Upper, Option<&str>) -> Result<()>,
-        upper: Upper,
+        mount_layers: fn(&[PathBuf], UpperLayer, Option<&str>) -> Result<()>,
+        upper: UpperLayer,
     ) -> Option<String> {
         use rustix::mount::{MountPropagationFlags, mount_change};
         if !rustix::process::geteuid().is_root() {
@@ -278,7 +287,7 @@ mod tests {
     }
 
     /// Creates layers, each with a file `which` that contains its index. The topmost layer has 0.
-    fn layers(dir: &Path, count: usize, name: &str) -> Vec<PathBuf> {
+    fn create_layers(dir: &Path, count: usize, name: &str) -> Vec<PathBuf> {
         (0..count)
             .map(|number| {
                 let layer = dir.join(format!("{name}{number}"));
@@ -292,16 +301,17 @@ mod tests {
     #[test]
     fn layers_are_stacked_in_order() {
         let dir = tempfile::tempdir().unwrap();
+        // This path exceeds `VALUE_BYTES_MAX`, and 40 of them exceed `DATA_BYTES_MAX`.
         let long = format!("{}/l", ["y".repeat(200), "z".repeat(200)].join("/"));
         for (count, name, upper) in [
-            (1, "a", Upper::Volatile),
-            (3, "with:colon,comma", Upper::Durable),
-            (3, "b", Upper::None),
-            (2, "c", Upper::Image),
-            (40, long.as_str(), Upper::Volatile),
+            (1, "a", UpperLayer::Volatile),
+            (3, "with:colon,comma", UpperLayer::Durable),
+            (3, "b", UpperLayer::None),
+            (2, "c", UpperLayer::ForImage),
+            (40, long.as_str(), UpperLayer::Volatile),
         ] {
             for mount_layers in [mount_one_by_one, mount_at_once] {
-                let layers = layers(dir.path(), count, name);
+                let layers = create_layers(dir.path(), count, name);
                 if let Some(visible_layer) = read_through_mount(layers, mount_layers, upper) {
                     assert_eq!(visible_layer, "0", "{count} layers called {name}");
                 }

@@ -7,7 +7,7 @@ use rustix::fs::{CWD, Mode, OFlags, openat};
 use rustix::process::fchdir;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use super::mount::{detached, detached_tree};
+use super::mount::{clone_mount, clone_tree};
 use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::Namespace;
@@ -19,7 +19,7 @@ const PATH: &str = "/dev/shm";
 pub(super) fn open(ipc: &Namespace) -> Result<Option<OwnedFd>> {
     match ipc {
         Namespace::Own => Ok(None),
-        Namespace::Host => detached(CWD, PATH).during(Step::Mount, PATH).map(Some),
+        Namespace::Host => clone_mount(CWD, PATH).during(Step::Mount, PATH).map(Some),
         Namespace::Join(path) => {
             // The path is `/proc/PID/ns/ipc`, so the mount namespace of that process is next to it.
             let namespaces = path.parent().ok_or_else(|| {
@@ -49,7 +49,7 @@ fn clone_from_container(mount_namespace: &Path, subject: &str) -> Result<OwnedFd
     let cloned = ContainerRoot::of_current_process()
         .during(Step::Mount, subject)
         .and_then(|root| root.ensure_without_links(Step::Mount, PATH))
-        .and_then(|shared| detached_tree(shared).during(Step::Mount, subject));
+        .and_then(|shared| clone_tree(shared).during(Step::Mount, subject));
     enter(&own_namespace)?;
     // Entering a mount namespace resets the working directory.
     fchdir(&previous_cwd).during(Step::Mount, subject)?;

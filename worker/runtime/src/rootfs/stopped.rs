@@ -1,7 +1,7 @@
 //! Mounts the files of a container that does not run, for a process that reads or writes them.
 //!
 //! All mounts are in a mount namespace of this process, and end with it. Its working directory is
-//! that of the container.
+//! the container's directory on the host, which contains the writable layer.
 
 use std::io::ErrorKind;
 use std::os::fd::{AsFd, OwnedFd};
@@ -13,7 +13,7 @@ use rustix::process::{chdir, chroot, umask};
 use rustix::thread::UnshareFlags;
 use types::container_spec::plain_path;
 
-use super::overlay::Upper;
+use super::overlay::UpperLayer;
 use super::{ROOTFS_DIR, etc, make_private, mask, mount, overlay, volume};
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, Step};
@@ -33,9 +33,10 @@ const COPY_DIR: &str = "copy";
 pub(crate) enum Access<'a> {
     Read,
     Write,
-    /// Fills empty volumes, and makes no mount points.
+    /// Only copies files of the image to empty volumes. Creates no mount points.
     Fill,
-    /// Like [`Self::Fill`], and creates the mount points and the working directory `cwd`.
+    /// Like [`Self::Fill`], and creates the mount points and the working directory `cwd`, unless
+    /// that is empty.
     Prepare {
         cwd: &'a str,
     },
@@ -49,9 +50,9 @@ pub(crate) struct View {
 }
 
 /// Makes two read-only mounts: the image alone, and the image with the writable layer on top.
-pub(crate) fn view(files: &StoredFiles) -> Result<View> {
-    let _namespace = isolate(files, &[])?;
-    let image = match files.layers.as_slice() {
+pub(crate) fn view(stored: &StoredFiles) -> Result<View> {
+    let _user_namespace = isolate(stored, &[])?;
+    let image = match stored.layers.as_slice() {
         [only] => open_directory(only)?,
         layers => {
             overlay::mount_read_only(layers)?;
@@ -60,7 +61,7 @@ pub(crate) fn view(files: &StoredFiles) -> Result<View> {
             image
         }
     };
-    overlay::mount_read_only(&all_layers(files)?)?;
+    overlay::mount_read_only(&all_layers(stored)?)?;
     Ok(View {
         upper: open_directory(Path::new(UPPER_DIR))?,
         merged: open_directory(Path::new(ROOTFS_DIR))?,
@@ -70,21 +71,23 @@ pub(crate) fn view(files: &StoredFiles) -> Result<View> {
 
 /// Makes the files of a container the root of this process, with its volumes and bind mounts.
 pub(crate) fn enter(
-    files: &StoredFiles,
+    stored: &StoredFiles,
     file_mounts: &FileMounts,
     access: Access<'_>,
 ) -> Result<ContainerRoot> {
     // With the umask of the daemon, the users of the container could not enter new directories.
     umask(Mode::from_raw_mode(0o022));
     let file_systems = volume::mount_file_systems(&file_mounts.volumes)?;
-    let namespace = isolate(files, &file_mounts.volumes)?;
+    let namespace = isolate(stored, &file_mounts.volumes)?;
     let mut mounts = Vec::with_capacity(file_mounts.binds.len() + file_mounts.volumes.len());
     for bind in &file_mounts.binds {
-        mounts.push((bind.target.as_str(), mount::open(bind, None, files.ids)?));
+        mounts.push((bind.target.as_str(), mount::open(bind, None, stored.ids)?));
     }
     let volumes = volume::open(&file_mounts.volumes, &file_systems, namespace.as_ref(), None)?;
-    let root = enter_layers(files, access)?;
-    if let Some(namespace) = namespace.filter(|_| access != Access::Read) {
+    let root = enter_layers(stored, access)?;
+    if let Some(namespace) = namespace
+        && access != Access::Read
+    {
         namespace.own_new_files()?;
     }
     let fills_etc =
@@ -100,6 +103,7 @@ pub(crate) fn enter(
     for volume in volumes {
         mounts.push(volume.into_mount()?);
     }
+    // Parent directories are mounted before their subdirectories.
     mounts.sort_by_key(|(target, ..)| target.split('/').filter(|part| !part.is_empty()).count());
     for (target, source) in mounts {
         let at = match access {
@@ -124,18 +128,18 @@ pub(crate) fn enter(
 }
 
 /// Makes the layers of a container the root of this process.
-fn enter_layers(files: &StoredFiles, access: Access<'_>) -> Result<ContainerRoot> {
+fn enter_layers(stored: &StoredFiles, access: Access<'_>) -> Result<ContainerRoot> {
     let upper = match access {
-        Access::Read => Upper::None,
-        Access::Write => Upper::Durable,
-        // No sync is needed: if a crash of the machine loses the directories, the start makes them.
-        Access::Fill | Access::Prepare { .. } => Upper::Volatile,
+        Access::Read => UpperLayer::None,
+        Access::Write => UpperLayer::Durable,
+        // No sync is needed: the container's start creates directories again that a crash has lost.
+        Access::Fill | Access::Prepare { .. } => UpperLayer::Volatile,
     };
-    if upper == Upper::None {
-        overlay::mount_read_only(&all_layers(files)?)?;
+    if upper == UpperLayer::None {
+        overlay::mount_read_only(&all_layers(stored)?)?;
     } else {
         enter_copy_dir().during(Step::Overlay, COPY_DIR)?;
-        overlay::mount(&files.layers, upper, None)?;
+        overlay::mount(&stored.layers, upper, None)?;
     }
     let enter = || -> rustix::io::Result<ContainerRoot> {
         chdir(ROOTFS_DIR)?;
@@ -151,28 +155,28 @@ pub(crate) fn leave(container_dir: impl AsFd) -> std::io::Result<()> {
     files::remove_tree_at(container_dir.as_fd(), COPY_DIR)
 }
 
-/// Separates the mounts of this process from those of the host, and gives the layers to the
-/// container's users.
-fn isolate(files: &StoredFiles, volumes: &[VolumeMount]) -> Result<Option<UserNamespace>> {
+/// Separates the mounts of this process from those of the host. If the container has a user
+/// namespace, returns an equal one, and maps the owners of the layers to its users.
+fn isolate(stored: &StoredFiles, volumes: &[VolumeMount]) -> Result<Option<UserNamespace>> {
     syscall::unshare(UnshareFlags::NEWNS).during(Step::Mount, "namespace")?;
     make_private().during(Step::Mount, "make / private")?;
     make_dir(ROOTFS_DIR).during(Step::Mount, ROOTFS_DIR)?;
-    let namespace = files.ids.map(|ids| UserNamespace::create(ids, OwnNetwork::No)).transpose()?;
+    let namespace = stored.ids.map(|ids| UserNamespace::create(ids, OwnNetwork::No)).transpose()?;
     if let Some(namespace) = &namespace {
         let volumes = volumes.iter().filter_map(|volume| volume.data.layers());
-        overlay::map_owners(namespace, files.layers.iter().chain(volumes.flatten()))?;
+        overlay::map_owners(namespace, stored.layers.iter().chain(volumes.flatten()))?;
     }
     Ok(namespace)
 }
 
 /// The writable layer and those of the image.
-fn all_layers(files: &StoredFiles) -> Result<Vec<PathBuf>> {
+fn all_layers(stored: &StoredFiles) -> Result<Vec<PathBuf>> {
     let upper = std::fs::canonicalize(UPPER_DIR).during(Step::Overlay, UPPER_DIR)?;
-    Ok([&[upper], files.layers.as_slice()].concat())
+    Ok([&[upper], stored.layers.as_slice()].concat())
 }
 
 /// Changes to a directory in which overlayfs finds the writable layer and an empty work directory.
-/// The container's own work directory can be marked as not cleanly unmounted.
+/// Overlayfs could refuse the container's own work directory, as not cleanly unmounted.
 fn enter_copy_dir() -> std::io::Result<()> {
     // A previous process may have been killed.
     files::remove_tree(Path::new(COPY_DIR))?;

@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 
 use rustix::fs::{Mode, OFlags, fstat, minor, openat};
 
-use super::mount::{attach, detached_tree};
+use super::mount::{attach, clone_tree};
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::TerminalSize;
@@ -39,21 +39,21 @@ impl Terminal {
             size.set(&terminal.controller).during(Step::Stdio, "terminal")?;
         }
         let console = root.ensure(Step::Stdio, "/dev/console", Leaf::File)?;
-        let mount = || attach(detached_tree(&terminal.device)?, &console);
+        let mount = || attach(clone_tree(&terminal.device)?, &console);
         mount().during(Step::Stdio, "/dev/console")?;
         Ok(terminal)
     }
 }
 
-/// Opens the container's end of the terminal by its path in the current mount namespace, so that
-/// programs can find its name.
+/// Opens `device`, the slave side of a terminal, again by its path in the current mount namespace,
+/// so that programs can find its name with `ttyname`.
 pub(crate) fn open_terminal(root: &ContainerRoot, device: &OwnedFd) -> Result<OwnedFd> {
-    let stat = fstat(device).during(Step::Stdio, "terminal")?;
-    let path = format!("/dev/pts/{}", minor(stat.st_rdev));
+    let expected = fstat(device).during(Step::Stdio, "terminal")?;
+    let path = format!("/dev/pts/{}", minor(expected.st_rdev));
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::NOFOLLOW;
     let opened = root.open(path.as_str(), flags).during(Step::Stdio, &path)?;
     let found = fstat(&opened).during(Step::Stdio, &path)?;
-    if (found.st_dev, found.st_ino) != (stat.st_dev, stat.st_ino) {
+    if (found.st_dev, found.st_ino) != (expected.st_dev, expected.st_ino) {
         let reason = "it is not the container's terminal";
         return Err(RuntimeError::refuse(Step::Stdio, path, reason));
     }

@@ -1,9 +1,9 @@
 //! Mounts volumes and fills empty ones with the files of the image.
 //!
-//! The shim mounts file systems, because the container's init process is in another network
-//! namespace, from which servers cannot be reached. The init process opens everything else while it
-//! still sees the host. Paths in a volume are resolved inside it: its content belongs to containers
-//! that may be running (CVE-2017-1002101, CVE-2021-25741).
+//! The shim mounts volumes that are file systems, such as NFS, because the container's init process
+//! is in another network namespace, from which their servers cannot be reached. The init process
+//! opens all other volumes while it still sees the host. Paths in a volume are resolved inside it:
+//! its content belongs to containers that may be running (CVE-2017-1002101, CVE-2021-25741).
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
@@ -17,7 +17,7 @@ use rustix::process::{Pid, WaitOptions, chdir, fchdir, waitpid};
 
 use super::attributes::{DetachedMount, write_protection};
 use super::copy::{Syncing, fill_empty};
-use super::mount::{Fresh, attach, check_target, detached_tree};
+use super::mount::{NewMount, attach, check_target, clone_tree};
 use super::overlay;
 use crate::container_root::{ContainerRoot, Leaf, is_directory};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
@@ -34,8 +34,9 @@ const MOUNT_TIMEOUT: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
 pub(super) struct OpenVolume<'a> {
     spec: &'a VolumeMount,
     mount: OwnedFd,
+    /// Whether it needs a file or a directory as mount point.
     leaf: Leaf,
-    /// Whether it is on another file system than the container, which other machines may mount.
+    /// Whether it is outside the container's own file system, so other machines may mount it too.
     is_external: bool,
 }
 
@@ -56,7 +57,7 @@ impl<'a> OpenVolume<'a> {
     }
 }
 
-/// Mounts the file systems of volumes, in this order.
+/// Returns a detached mount for each volume that is a file system, in the order of `volumes`.
 pub(crate) fn mount_file_systems(volumes: &[VolumeMount]) -> Result<Vec<OwnedFd>> {
     let mut mounts = vec![];
     for volume in volumes {
@@ -76,8 +77,7 @@ fn mount_with_timeout(file_system: &FileSystem, subject: &str) -> Result<OwnedFd
     let pid = match syscall::fork().during(Step::Mount, subject)? {
         Forked::Child => {
             let _ = syscall::die_with_parent();
-            // The reply is the errno (4 bytes), or 0 with the mount. The parent notices if it is
-            // lost.
+            // The reply is the errno (4 bytes), or 0 with the mount. The parent notices its loss.
             let _ = match create_mount(file_system) {
                 Ok(mount) => fd_socket::send(&theirs, &[0; 4], &[mount.as_fd()]),
                 Err(errno) => fd_socket::send(&theirs, &errno.raw_os_error().to_le_bytes(), &[]),
@@ -88,9 +88,9 @@ fn mount_with_timeout(file_system: &FileSystem, subject: &str) -> Result<OwnedFd
     };
     drop(theirs);
     let mut ready = [PollFd::new(&ours, PollFlags::IN)];
-    let responds = poll(&mut ready, Some(&MOUNT_TIMEOUT)).is_ok_and(|count| count > 0);
+    let has_replied = poll(&mut ready, Some(&MOUNT_TIMEOUT)).is_ok_and(|count| count > 0);
     let pid = Pid::from_raw(pid);
-    if !responds {
+    if !has_replied {
         if let Some(pid) = pid {
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
         }
@@ -117,7 +117,7 @@ fn create_mount(file_system: &FileSystem) -> rustix::io::Result<OwnedFd> {
     if !file_system.device.is_empty() {
         options.push(("source", &file_system.device));
     }
-    Fresh::new(&file_system.fs_type, attributes).with(&options).make()
+    NewMount::new(&file_system.fs_type, attributes).options(&options).make()
 }
 
 /// Separates the options that apply to any mount from those of the file system.
@@ -132,8 +132,7 @@ fn split_options(options: &str) -> (MountAttrFlags, Vec<(&str, &str)>) {
             "noatime" => attributes |= MountAttrFlags::MOUNT_ATTR_NOATIME,
             "nodiratime" => attributes |= MountAttrFlags::MOUNT_ATTR_NODIRATIME,
             "strictatime" => attributes |= MountAttrFlags::MOUNT_ATTR_STRICTATIME,
-            // These are the defaults, except for `dev`, which is ignored: volumes are always
-            // `nodev`.
+            // These are the defaults, except for `dev`. It is ignored: volumes are always `nodev`.
             "defaults" | "rw" | "suid" | "exec" | "dev" | "nodev" | "relatime" | "_netdev" => {}
             option => fs_options.push(option.split_once('=').unwrap_or((option, ""))),
         }
@@ -150,7 +149,7 @@ pub(super) fn open<'a>(
     labels: Option<&SelinuxLabels>,
 ) -> Result<Vec<OpenVolume<'a>>> {
     let mut file_systems = file_systems.iter();
-    let mut open = Vec::with_capacity(volumes.len());
+    let mut opened = Vec::with_capacity(volumes.len());
     for volume in volumes {
         let target = &volume.target;
         check_target(target)?;
@@ -165,10 +164,9 @@ pub(super) fn open<'a>(
             }
             VolumeData::FileSystem(_) => {
                 let mount = file_systems.next().ok_or(Errno::BADF).during(Step::Mount, target)?;
-                clone_staged(volume, || {
-                    let mount_point = ContainerRoot::at(ROOTFS_DIR)?;
-                    attach(mount, &mount_point)
-                })?
+                let mount_point = ContainerRoot::at(ROOTFS_DIR).during(Step::Mount, target)?;
+                attach(mount, mount_point).during(Step::Mount, target)?;
+                clone_part_and_unmount(volume)?
             }
             VolumeData::Image(layers) => match layers.as_slice() {
                 [only] => {
@@ -176,13 +174,13 @@ pub(super) fn open<'a>(
                 }
                 layers => {
                     overlay::mount_read_only(layers)?;
-                    clone_staged(volume, || Ok(()))?
+                    clone_part_and_unmount(volume)?
                 }
             },
             VolumeData::Overlay { layers, scratch } => in_directory(scratch, || {
                 let label = labels.map(|labels| labels.files.as_str());
-                overlay::mount(layers, overlay::Upper::Image, label)?;
-                clone_staged(volume, || Ok(()))
+                overlay::mount(layers, overlay::UpperLayer::ForImage, label)?;
+                clone_part_and_unmount(volume)
             })?,
         };
         if let Some(namespace) = namespace
@@ -197,14 +195,14 @@ pub(super) fn open<'a>(
             Leaf::File
         };
         let container_dir = stat(".").during(Step::Mount, ".")?;
-        open.push(OpenVolume {
+        opened.push(OpenVolume {
             is_external: fstat(&mount).during(Step::Mount, target)?.st_dev != container_dir.st_dev,
             spec: volume,
             mount,
             leaf,
         });
     }
-    Ok(open)
+    Ok(opened)
 }
 
 /// Runs `work` with another working directory.
@@ -216,13 +214,9 @@ fn in_directory<T>(dir: &Path, work: impl FnOnce() -> Result<T>) -> Result<T> {
     result
 }
 
-/// Clones the volume's subpath from the mount on [`ROOTFS_DIR`], and unmounts that: the kernel
-/// clones only from attached mounts. `mount` attaches it there, unless the caller already has.
-fn clone_staged(
-    volume: &VolumeMount,
-    mount: impl Fn() -> rustix::io::Result<()>,
-) -> Result<OwnedFd> {
-    mount().during(Step::Mount, &volume.target)?;
+/// Clones the requested part of a volume, and unmounts the volume. The caller has mounted it on
+/// [`ROOTFS_DIR`], because the kernel clones only from attached mounts.
+fn clone_part_and_unmount(volume: &VolumeMount) -> Result<OwnedFd> {
     let volume_root = ContainerRoot::at(ROOTFS_DIR).during(Step::Mount, ROOTFS_DIR);
     let cloned = volume_root.and_then(|volume_root| clone_part(&volume_root, volume));
     unmount(ROOTFS_DIR, UnmountFlags::DETACH).during(Step::Mount, ROOTFS_DIR)?;
@@ -234,7 +228,7 @@ fn clone_part(volume_root: &ContainerRoot, volume: &VolumeMount) -> Result<Owned
     let target = &volume.target;
     let subpath = &volume.subpath;
     if subpath.is_empty() {
-        return detached_tree(volume_root).during(Step::Mount, target);
+        return clone_tree(volume_root).during(Step::Mount, target);
     }
     // In an image, absolute links refer to its own root.
     if !matches!(volume.data, VolumeData::Image(_)) && volume_root.is_left_by(subpath) {
@@ -245,7 +239,7 @@ fn clone_part(volume_root: &ContainerRoot, volume: &VolumeMount) -> Result<Owned
         let reason = format!("the volume has no file or directory {subpath:?}");
         return Err(RuntimeError::refuse(Step::Mount, target, reason));
     };
-    detached_tree(found).during(Step::Mount, target)
+    clone_tree(found).during(Step::Mount, target)
 }
 
 /// Fills empty volumes with the files of the image. The image must be the root of this process,

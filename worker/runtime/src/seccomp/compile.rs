@@ -1,7 +1,8 @@
-//! Compiles the profile into a classic BPF program.
+//! Compiles the default seccomp profile into a classic BPF program. For each architecture it has a
+//! *search*: instructions that find the action for a call number by bisection.
 
 use super::profile::{Action, REFUSED, UNKNOWN};
-use super::table::{ARM_PRIVATE, NONE, SYSTEM_CALLS, SystemCall};
+use super::table::{ABSENT, ARM_PRIVATE, SYSTEM_CALLS, SystemCall};
 use crate::capability::CapabilitySet;
 use crate::syscall::FilterInstruction as Instruction;
 
@@ -47,13 +48,13 @@ pub(crate) fn compile(capabilities: CapabilitySet) -> Vec<Instruction> {
 }
 
 fn compile_for(architectures: &[Architecture], capabilities: CapabilitySet) -> Vec<Instruction> {
-    let search = |(architecture, number_of): &Architecture| {
+    let search_for = |(architecture, number_of): &Architecture| {
         let mut search = Vec::with_capacity(256);
         let ranges = ranges(*number_of, capabilities);
-        search_into(&mut search, &ranges, &|program, action| push_action(program, *action));
+        append_search(&mut search, &ranges, &|program, action| push_action(program, *action));
         (*architecture, search)
     };
-    combine(architectures.iter().map(search).collect())
+    combine(architectures.iter().map(search_for).collect())
 }
 
 /// Builds the filter from one search per architecture. Other architectures kill the process.
@@ -64,15 +65,15 @@ pub(super) fn combine(searches: Vec<(u32, Vec<Instruction>)>) -> Vec<Instruction
         // For another architecture, the jump skips the search and the load of the call number.
         let length = u32::try_from(search.len() + 1).expect("a search is limited in length");
         program.push(jump(JUMP_EQUAL, architecture, 1, 0));
-        program.push(jump(JUMP, length, 0, 0));
+        program.push(statement(JUMP, length));
         program.push(load(NUMBER));
         program.append(&mut search);
     }
-    program.push(jump(RETURN, KILL_PROCESS, 0, 0));
+    program.push(statement(RETURN, KILL_PROCESS));
     program
 }
 
-/// Checks a filter like the kernel, which rejects jumps behind its end.
+/// Checks a filter like the kernel, which rejects jumps beyond its end.
 ///
 /// # Panics
 /// If the kernel would reject the filter.
@@ -94,7 +95,7 @@ type Range = (u32, Action);
 fn ranges(number_of: fn(&SystemCall) -> u32, capabilities: CapabilitySet) -> Vec<Range> {
     let numbered = |call: &SystemCall| {
         let number = number_of(call);
-        (number != NONE).then(|| (number, call.class.action(capabilities)))
+        (number != ABSENT).then(|| (number, call.class.action(capabilities)))
     };
     let mut calls: Vec<_> = SYSTEM_CALLS.iter().filter_map(numbered).collect();
     calls.sort_unstable_by_key(|(number, _)| *number);
@@ -120,7 +121,7 @@ fn ranges(number_of: fn(&SystemCall) -> u32, capabilities: CapabilitySet) -> Vec
 
 /// Appends a binary search for the call number in the accumulator. Each range is its first number
 /// and its action, for which `append_action` appends the instructions.
-pub(super) fn search_into<A>(
+pub(super) fn append_search<A>(
     program: &mut Vec<Instruction>,
     ranges: &[(u32, A)],
     append_action: &dyn Fn(&mut Vec<Instruction>, &A),
@@ -130,7 +131,7 @@ pub(super) fn search_into<A>(
         let (pivot, _) = high[0];
         let at = program.len();
         program.push(jump(JUMP_GREATER_EQUAL, pivot, 0, 0));
-        search_into(program, low, append_action);
+        append_search(program, low, append_action);
         let distance = program.len() - at - 1;
         match u8::try_from(distance) {
             Ok(distance) => program[at].jump_true = distance,
@@ -138,28 +139,28 @@ pub(super) fn search_into<A>(
                 // A conditional jump skips at most 255 instructions, so a `JUMP` is added.
                 let distance = u32::try_from(distance).expect("a search is limited in length");
                 program[at].jump_false = 1;
-                program.insert(at + 1, jump(JUMP, distance, 0, 0));
+                program.insert(at + 1, statement(JUMP, distance));
             }
         }
-        search_into(program, high, append_action);
+        append_search(program, high, append_action);
         return;
     };
     append_action(program, action);
 }
 
 fn push_action(program: &mut Vec<Instruction>, action: Action) {
-    let allow = jump(RETURN, ALLOW, 0, 0);
-    let refuse = |errno: u16| jump(RETURN, ERRNO | u32::from(errno), 0, 0);
+    let allow = statement(RETURN, ALLOW);
+    let refuse = |errno: u16| statement(RETURN, ERRNO | u32::from(errno));
     let not_permitted = refuse(libc::EPERM as u16);
     match action {
         Action::Allow => program.push(allow),
         Action::Refuse(errno) => program.push(refuse(errno)),
         Action::AllowUnlessFirstIs(values) => {
-            find_first_argument(program, values);
+            skip_if_first_argument_in(program, values);
             program.extend([allow, not_permitted]);
         }
         Action::AllowIfFirstIs(values) => {
-            find_first_argument(program, values);
+            skip_if_first_argument_in(program, values);
             program.extend([not_permitted, allow]);
         }
         Action::AllowIfFirstLacks(bits) => program.extend([
@@ -171,8 +172,8 @@ fn push_action(program: &mut Vec<Instruction>, action: Action) {
     }
 }
 
-/// Appends a search for the first argument in these values, which skips one instruction on success.
-fn find_first_argument(program: &mut Vec<Instruction>, values: &[u32]) {
+/// Appends comparisons that skip the instruction after them if the first argument is in `values`.
+fn skip_if_first_argument_in(program: &mut Vec<Instruction>, values: &[u32]) {
     program.push(load(FIRST_ARGUMENT));
     for (index, value) in values.iter().enumerate() {
         let match_distance = u8::try_from(values.len() - index).expect("few values");
@@ -181,11 +182,15 @@ fn find_first_argument(program: &mut Vec<Instruction>, values: &[u32]) {
 }
 
 pub(super) const fn load(offset: u32) -> Instruction {
-    Instruction { code: LOAD, jump_true: 0, jump_false: 0, operand: offset }
+    statement(LOAD, offset)
 }
 
-/// Creates any instruction, also a return. `jump_true` and `jump_false` are the numbers of
-/// instructions that a conditional jump skips.
+/// Creates an instruction without a condition, like `BPF_STMT`.
+pub(super) const fn statement(code: u16, operand: u32) -> Instruction {
+    jump(code, operand, 0, 0)
+}
+
+/// Creates a conditional jump, which skips `jump_true` or `jump_false` instructions.
 pub(super) const fn jump(code: u16, operand: u32, jump_true: u8, jump_false: u8) -> Instruction {
     Instruction { code, jump_true, jump_false, operand }
 }

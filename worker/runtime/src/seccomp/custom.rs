@@ -1,4 +1,4 @@
-//! Compiles a profile of a user.
+//! Compiles a seccomp profile that a user has supplied into a classic BPF program.
 //!
 //! The first rule that matches a system call determines its action.
 
@@ -10,9 +10,9 @@ use types::seccomp::{
 
 use super::compile::{
     ALLOW, ARCHITECTURES, ERRNO, FIRST_ARGUMENT, JUMP_EQUAL, JUMP_GREATER_EQUAL, KILL_PROCESS,
-    RETURN, combine, jump, load, search_into,
+    RETURN, append_search, combine, jump, load, statement,
 };
-use super::table::{ARM_PRIVATE, NONE, SYSTEM_CALLS};
+use super::table::{ABSENT, ARM_PRIVATE, SYSTEM_CALLS};
 use crate::capability::{self, CapabilitySet};
 use crate::error::{Result, RuntimeError, Step};
 use crate::syscall::FilterInstruction as Instruction;
@@ -36,7 +36,7 @@ const LOG: u32 = 0x7ffc_0000;
 
 /// The seccomp return values for one system call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Answer {
+struct Decision {
     /// Conditions with a return value. The first entry whose conditions are all true applies.
     conditional: Vec<(Vec<SeccompArgument>, u32)>,
     otherwise: u32,
@@ -54,50 +54,50 @@ pub(crate) fn compile(
             rules.entry(name).or_default().push(rule);
         }
     }
-    let otherwise = response(profile.default_action, profile.default_errno_ret);
-    // Programs fall back to older calls after `ENOSYS`, but not after `EPERM`.
+    let otherwise = return_value(profile.default_action, profile.default_errno_ret);
+    // For calls newer than `SYSTEM_CALLS`: programs use older ones after `ENOSYS`, but not `EPERM`.
     let unknown = match profile.default_action {
         SeccompAction::Errno => ERRNO | libc::ENOSYS as u32,
         _ => otherwise,
     };
-    let default = |otherwise| Answer { conditional: Vec::new(), otherwise };
+    let always = |otherwise| Decision { conditional: Vec::new(), otherwise };
     let mut searches = Vec::new();
     for (index, (architecture, number_of)) in ARCHITECTURES.iter().enumerate() {
         // The first architecture is the native one, the second that of 32-bit programs.
         if index > 0 && !allows_32_bit(profile) {
             continue;
         }
-        let answer = |name| match rules.get(name) {
-            Some(rules) => answer(rules, otherwise),
-            None => default(otherwise),
+        let decision_for = |name| match rules.get(name) {
+            Some(rules) => decide(rules, otherwise),
+            None => always(otherwise),
         };
         let mut calls: Vec<_> = SYSTEM_CALLS
             .iter()
-            .filter(|call| number_of(call) != NONE)
-            .map(|call| (number_of(call), answer(call.name)))
+            .filter(|call| number_of(call) != ABSENT)
+            .map(|call| (number_of(call), decision_for(call.name)))
             .collect();
         calls.sort_unstable_by_key(|(number, _)| *number);
-        let mut ranges = vec![(0, default(otherwise))];
+        // Each range is its first call number, with the decision for all calls up to the next one.
+        let mut ranges = vec![(0, always(otherwise))];
         let mut next_number = 0;
-        for (number, answer) in calls {
+        for (number, decision) in calls {
             if number > next_number {
+                // Gaps are removed calls, except that future calls fill the one before ARM's own.
                 let is_removed = number < ARM_PRIVATE;
-                ranges.push((next_number, default(if is_removed { otherwise } else { unknown })));
+                ranges.push((next_number, always(if is_removed { otherwise } else { unknown })));
             }
-            ranges.push((number, answer));
+            ranges.push((number, decision));
             next_number = number + 1;
         }
-        ranges.push((next_number, default(unknown)));
-        ranges.push((X32_CALLS, default(ERRNO | libc::ENOSYS as u32)));
+        ranges.push((next_number, always(unknown)));
+        ranges.push((X32_CALLS, always(ERRNO | libc::ENOSYS as u32)));
         // The last of several ranges with the same start applies.
         ranges.reverse();
         ranges.dedup_by_key(|(start, _)| *start);
         ranges.reverse();
         ranges.dedup_by(|(_, later), (_, earlier)| later == earlier);
         let mut search = Vec::new();
-        search_into(&mut search, &ranges, &|program, answer: &Answer| {
-            answer_into(program, answer);
-        });
+        append_search(&mut search, &ranges, &append_decision);
         searches.push((*architecture, search));
     }
     let program = combine(searches);
@@ -128,6 +128,7 @@ fn allows_32_bit(profile: &SeccompProfile) -> bool {
     listed.any(|name| name == compatible) || mapped.any(|name| name == compatible)
 }
 
+/// Whether the `includes` and `excludes` of a rule select this container and this machine.
 fn applies(rule: &SeccompRule, capabilities: CapabilitySet) -> bool {
     let has = |name: &String| capability::holds(capabilities, name);
     let SeccompFilter { caps, arches, min_kernel } = &rule.excludes;
@@ -154,7 +155,7 @@ fn is_kernel_at_least(version: &str) -> bool {
     numbers(&release) >= numbers(version)
 }
 
-fn response(action: SeccompAction, errno: Option<u16>) -> u32 {
+fn return_value(action: SeccompAction, errno: Option<u16>) -> u32 {
     let errno = errno.map_or(libc::EPERM as u32, u32::from);
     match action {
         SeccompAction::KillThread => KILL_THREAD,
@@ -167,36 +168,37 @@ fn response(action: SeccompAction, errno: Option<u16>) -> u32 {
     }
 }
 
-fn answer(rules: &[&SeccompRule], otherwise: u32) -> Answer {
-    let mut answer = Answer { conditional: Vec::new(), otherwise };
+/// Combines the rules for one system call, up to the first one without conditions.
+fn decide(rules: &[&SeccompRule], otherwise: u32) -> Decision {
+    let mut decision = Decision { conditional: Vec::new(), otherwise };
     for rule in rules {
-        let response = response(rule.action, rule.errno_ret);
+        let return_value = return_value(rule.action, rule.errno_ret);
         if rule.args.is_empty() {
-            answer.otherwise = response;
+            decision.otherwise = return_value;
             break;
         }
         let mut indexes: Vec<u8> = rule.args.iter().map(|argument| argument.index).collect();
         indexes.sort_unstable();
         if indexes.windows(2).any(|pair| pair[0] == pair[1]) {
             // As in runc, a rule that compares an argument twice matches if any condition is true.
-            let conditions = rule.args.iter().map(|argument| (vec![*argument], response));
-            answer.conditional.extend(conditions);
+            let conditions = rule.args.iter().map(|argument| (vec![*argument], return_value));
+            decision.conditional.extend(conditions);
         } else {
-            answer.conditional.push((rule.args.clone(), response));
+            decision.conditional.push((rule.args.clone(), return_value));
         }
     }
-    answer
+    decision
 }
 
-fn answer_into(program: &mut Vec<Instruction>, answer: &Answer) {
-    for (conditions, response) in &answer.conditional {
+fn append_decision(program: &mut Vec<Instruction>, decision: &Decision) {
+    for (conditions, return_value) in &decision.conditional {
         let start = program.len();
         for condition in conditions {
-            condition_into(program, condition);
+            append_condition(program, condition);
         }
-        program.push(jump(RETURN, *response, 0, 0));
+        program.push(statement(RETURN, *return_value));
         let end = program.len();
-        // Replaces `MISMATCH`. It fits a byte: 6 conditions of 6 instructions, and the return.
+        // Points each `MISMATCH` to the next rule, at most 6 conditions of 6 instructions away.
         for (at, instruction) in program.iter_mut().enumerate().skip(start) {
             let distance = u8::try_from(end - at - 1).expect("a rule has at most 6 conditions");
             for target in [&mut instruction.jump_true, &mut instruction.jump_false] {
@@ -206,7 +208,7 @@ fn answer_into(program: &mut Vec<Instruction>, answer: &Answer) {
             }
         }
     }
-    program.push(jump(RETURN, answer.otherwise, 0, 0));
+    program.push(statement(RETURN, decision.otherwise));
 }
 
 /// Placeholder for the distance to the end of a rule.
@@ -214,17 +216,18 @@ const MISMATCH: u8 = u8::MAX;
 
 /// Appends the comparison of an argument. If the condition is true, the filter continues after
 /// these instructions; otherwise it jumps by [`MISMATCH`] to the next rule.
-fn condition_into(program: &mut Vec<Instruction>, condition: &SeccompArgument) {
+fn append_condition(program: &mut Vec<Instruction>, condition: &SeccompArgument) {
     let halves = |value: u64| ((value & u64::from(u32::MAX)) as u32, (value >> 32) as u32);
     let (low, high) = halves(condition.value);
     let offset = FIRST_ARGUMENT + 8 * u32::from(condition.index);
     let load_low = load(offset);
     let load_high = load(offset + 4);
-    // The upper halves decide unless they are equal. Two instructions compare the lower halves.
-    let is_equal = jump(JUMP_EQUAL, high, 0, MISMATCH);
+    // The upper halves decide unless they are equal. The last two arguments of `jump` are the
+    // numbers of instructions to skip if its comparison is true, and if it is false.
+    let same_high = jump(JUMP_EQUAL, high, 0, MISMATCH);
     let compared: &[Instruction] = match condition.op {
         SeccompOperator::Equal => {
-            &[load_high, is_equal, load_low, jump(JUMP_EQUAL, low, 0, MISMATCH)]
+            &[load_high, same_high, load_low, jump(JUMP_EQUAL, low, 0, MISMATCH)]
         }
         SeccompOperator::NotEqual => {
             &[load_high, jump(JUMP_EQUAL, high, 0, 2), load_low, jump(JUMP_EQUAL, low, MISMATCH, 0)]
@@ -237,7 +240,7 @@ fn condition_into(program: &mut Vec<Instruction>, condition: &SeccompArgument) {
             &[
                 load_high,
                 jump(JUMP_GREATER, high, 3, 0),
-                is_equal,
+                same_high,
                 load_low,
                 jump(code, low, 0, MISMATCH),
             ]
@@ -259,10 +262,10 @@ fn condition_into(program: &mut Vec<Instruction>, condition: &SeccompArgument) {
             let (wanted_low, wanted_high) = halves(condition.value_two);
             &[
                 load_high,
-                jump(AND, high, 0, 0),
+                statement(AND, high),
                 jump(JUMP_EQUAL, wanted_high, 0, MISMATCH),
                 load_low,
-                jump(AND, low, 0, 0),
+                statement(AND, low),
                 jump(JUMP_EQUAL, wanted_low, 0, MISMATCH),
             ]
         }

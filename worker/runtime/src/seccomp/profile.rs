@@ -5,9 +5,7 @@ use crate::capability::CapabilitySet;
 /// Condition for permitting a system call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Class {
-    /// Always permitted.
-    Free,
-    /// Never permitted.
+    Always,
     Never,
     /// Requires any of these capabilities.
     Needs(CapabilitySet),
@@ -40,10 +38,10 @@ pub(super) enum Action {
 
 /// Action for calls that the profile does not permit.
 pub(super) const REFUSED: Action = Action::Refuse(libc::EPERM as u16);
-/// Action for calls newer than the table, so that programs use older ones.
+/// Action for calls newer than the table of system calls, so that programs use older ones.
 pub(super) const UNKNOWN: Action = Action::Refuse(libc::ENOSYS as u16);
 
-/// `AF_ALG`, the kernel's cryptography, a way into the page cache of other containers
+/// `AF_ALG`, the kernel's cryptography, which can reach the page cache of other containers
 /// (CVE-2026-31431), and `AF_VSOCK`, which reaches the hypervisor.
 const FAMILIES_REFUSED: [u32; 2] = [38, 40];
 /// `PER_LINUX` and `PER_LINUX32`, each with and without `UNAME26`, and the value that only queries.
@@ -56,7 +54,7 @@ impl Class {
     pub(super) fn action(self, capabilities: CapabilitySet) -> Action {
         let is_admin = capabilities.intersects(CapabilitySet::SYS_ADMIN);
         match self {
-            Self::Free => Action::Allow,
+            Self::Always => Action::Allow,
             Self::Never => REFUSED,
             Self::Needs(required) if capabilities.intersects(required) => Action::Allow,
             Self::Needs(_) => REFUSED,

@@ -8,7 +8,7 @@ use types::container_spec::SelinuxContext;
 
 use super::SelinuxLabels;
 
-/// Number of categories in a policy.
+/// Number of categories in a policy. A level such as `s0:c1,c2` has two of them.
 const CATEGORIES: u64 = 1024;
 
 /// A label: `user:role:type:level`. Some policies have no levels.
@@ -16,6 +16,7 @@ const CATEGORIES: u64 = 1024;
 struct Label {
     user: String,
     role: String,
+    /// The SELinux type.
     kind: String,
     level: Option<String>,
 }
@@ -40,6 +41,7 @@ impl Label {
         })
     }
 
+    /// Replaces the level. A label of a policy without levels stays without one.
     fn with_level(&self, level: &str) -> Self {
         let level = self.level.is_some().then(|| level.to_owned());
         Self { level, ..self.clone() }
@@ -104,7 +106,8 @@ impl Policy {
         })
     }
 
-    /// The labels of a container. `used_levels` contains the levels of all other containers.
+    /// The labels of the container `id`. `context` has the parts that its user has requested; empty
+    /// parts get the default. `used_levels` contains the levels of all other containers.
     pub(crate) fn labels(
         &self,
         id: &str,
@@ -196,8 +199,8 @@ ro_file="system_u:object_r:container_ro_file_t:s0""#;
         let default_labels = labels(&default, &[]);
         let level = unused_level("web.1", &BTreeSet::new());
         let categories = level.strip_prefix("s0:c").unwrap().split_once(",c");
-        let (a, b) = categories.unwrap();
-        assert!(a.parse::<u64>().unwrap() < b.parse::<u64>().unwrap());
+        let (lower, higher) = categories.unwrap();
+        assert!(lower.parse::<u64>().unwrap() < higher.parse::<u64>().unwrap());
         let expected = SelinuxLabels {
             process: Some(format!("system_u:system_r:container_t:{level}")),
             files: format!("system_u:object_r:container_file_t:{level}"),
@@ -205,7 +208,7 @@ ro_file="system_u:object_r:container_ro_file_t:s0""#;
             layers: "system_u:object_r:container_ro_file_t:s0".to_owned(),
         };
         assert_eq!(default_labels, expected);
-        assert_ne!(labels(&default, &[level]), default_labels, "another one has this level");
+        assert_ne!(labels(&default, &[level]), default_labels, "a used level is avoided");
 
         let custom = SelinuxContext {
             user: "u".to_owned(),

@@ -1,4 +1,4 @@
-//! Clients that are connected to the container's own program.
+//! Clients that are attached to the container's main program, as by `docker attach`.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -18,11 +18,12 @@ pub(super) struct AttachedClients {
 }
 
 pub(super) struct AttachedClient {
+    /// ID of its connection in [`Clients`].
     id: u64,
-    output: OutputCopy,
-    errors: OutputCopy,
-    /// Socket that the client closes together with its input.
-    input: OwnedFd,
+    stdout: OutputCopy,
+    stderr: OutputCopy,
+    /// Passes the program's input descriptor to the client, which closes it when its input ends.
+    input_socket: OwnedFd,
     /// Whether the program's input ends with that of the client.
     pub(super) ends_input: bool,
     /// Whether the program waits when this client reads slowly. If not, the client is disconnected.
@@ -52,7 +53,7 @@ impl AttachedClients {
         }
     }
 
-    /// Whether the program may continue to write.
+    /// Whether the program may continue to write: no client has a backlog.
     pub(super) fn has_room(&self) -> bool {
         !self.all.iter().any(AttachedClient::has_backlog)
     }
@@ -63,12 +64,12 @@ impl AttachedClients {
             .all
             .iter()
             .filter(|client| client.ends_input)
-            .map(|client| PollFd::new(&client.input, PollFlags::IN));
+            .map(|client| PollFd::new(&client.input_socket, PollFlags::IN));
         inputs.chain(self.full_pipes())
     }
 
     fn full_pipes(&self) -> impl Iterator<Item = PollFd<'_>> {
-        let copies = self.all.iter().flat_map(|client| [&client.output, &client.errors]);
+        let copies = self.all.iter().flat_map(|client| [&client.stdout, &client.stderr]);
         let full = copies.filter(|copy| !copy.backlog.is_empty());
         full.map(|copy| PollFd::new(&copy.pipe, PollFlags::OUT))
     }
@@ -78,12 +79,13 @@ impl AttachedClients {
     pub(super) fn advance(&mut self, clients: &mut Clients) -> bool {
         let mut has_ended_input = false;
         self.all.retain_mut(|client| {
-            let is_too_slow = client.flush() && !client.blocks_program;
+            let has_backlog = client.flush();
+            let is_too_slow = has_backlog && !client.blocks_program;
             if is_too_slow {
                 clients.send_reply(client.id, &Reply::Disconnected);
             }
             let is_connected = !is_too_slow && clients.is_connected(client.id);
-            if client.ends_input && !(is_connected && is_open(&client.input)) {
+            if client.ends_input && !(is_connected && is_open(&client.input_socket)) {
                 client.ends_input = false;
                 has_ended_input = true;
             }
@@ -95,6 +97,7 @@ impl AttachedClients {
     /// Writes the remaining output after the container has exited, and closes the pipes. The shim
     /// must not wait for clients that read slowly, so a forked process writes the rest to them.
     pub(super) fn finish(&mut self) {
+        // Only the clients that still have a backlog remain.
         self.all.retain_mut(AttachedClient::flush);
         if !self.all.is_empty()
             && let Ok(Forked::Child) = syscall::fork()
@@ -109,7 +112,7 @@ impl AttachedClients {
         let client_descriptors: Vec<BorrowedFd<'_>> = self
             .all
             .iter()
-            .flat_map(|client| [&client.output.pipe, &client.errors.pipe, &client.input])
+            .flat_map(|client| [&client.stdout.pipe, &client.stderr.pipe, &client.input_socket])
             .map(AsFd::as_fd)
             .collect();
         // The other descriptors belong to the shim.
@@ -135,18 +138,19 @@ impl AttachedClient {
         program_input: Option<BorrowedFd<'_>>,
     ) -> Result<Self> {
         let descriptors = <[OwnedFd; 3]>::try_from(descriptors);
-        let [output, errors, input] = descriptors.map_err(|received| {
+        let [stdout, stderr, input_socket] = descriptors.map_err(|received| {
             let reason = format!("{} descriptors instead of 3", received.len());
             RuntimeError::refuse(Step::Stdio, "attach", reason)
         })?;
         if let Some(program_input) = program_input {
-            fd_socket::send(&input, &[0], &[program_input]).during(Step::Stdio, "attach")?;
+            // A descriptor can only be sent along with data, here an arbitrary byte.
+            fd_socket::send(&input_socket, &[0], &[program_input]).during(Step::Stdio, "attach")?;
         }
         Ok(Self {
             id,
-            output: OutputCopy::new(output)?,
-            errors: OutputCopy::new(errors)?,
-            input,
+            stdout: OutputCopy::new(stdout)?,
+            stderr: OutputCopy::new(stderr)?,
+            input_socket,
             ends_input: false,
             blocks_program: false,
         })
@@ -154,18 +158,18 @@ impl AttachedClient {
 
     pub(super) fn write(&mut self, stream: Stream, bytes: &[u8]) {
         match stream {
-            Stream::Stdout => self.output.write(bytes),
-            Stream::Stderr | Stream::Notice => self.errors.write(bytes),
+            Stream::Stdout => self.stdout.write(bytes),
+            Stream::Stderr | Stream::Notice => self.stderr.write(bytes),
         }
     }
 
     fn has_backlog(&self) -> bool {
-        !(self.output.backlog.is_empty() && self.errors.backlog.is_empty())
+        !(self.stdout.backlog.is_empty() && self.stderr.backlog.is_empty())
     }
 
     /// Writes waiting output. Returns whether some is left.
     fn flush(&mut self) -> bool {
-        for copy in [&mut self.output, &mut self.errors] {
+        for copy in [&mut self.stdout, &mut self.stderr] {
             let backlog = std::mem::take(&mut copy.backlog);
             copy.write(&backlog);
         }

@@ -1,4 +1,4 @@
-//! Connections of daemons to a shim.
+//! The connections to a shim's control socket. Requests and replies are lines of JSON.
 
 use std::io::{ErrorKind, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -23,28 +23,29 @@ struct Client {
     stream: UnixStream,
     /// Start of an incomplete request.
     unparsed: Vec<u8>,
-    /// Descriptors received with it.
+    /// Descriptors that have arrived for the next request.
     descriptors: Vec<OwnedFd>,
     /// Whether it is an attach or exec session, which does not count towards [`CLIENTS_MAX`].
-    has_program_streams: bool,
+    is_session: bool,
     /// Number of requests that wait for the container's exit.
     exit_waits: usize,
 }
 
 /// A request of a connection.
 pub(super) struct ClientRequest {
+    /// ID of the connection, for the reply.
     pub(super) client: u64,
     pub(super) request: Request,
     pub(super) descriptors: Vec<OwnedFd>,
 }
 
 impl Clients {
-    pub(super) fn streams(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+    pub(super) fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.clients.iter().map(|client| client.stream.as_fd())
     }
 
     pub(super) fn has_room(&self) -> bool {
-        let counted = self.clients.iter().filter(|client| !client.has_program_streams);
+        let counted = self.clients.iter().filter(|client| !client.is_session);
         counted.count() < CLIENTS_MAX
     }
 
@@ -53,9 +54,9 @@ impl Clients {
     }
 
     /// Marks a client as an attach or exec session, which does not count towards [`CLIENTS_MAX`].
-    pub(super) fn set_program_streams(&mut self, id: u64) {
+    pub(super) fn mark_as_session(&mut self, id: u64) {
         if let Some(client) = self.clients.iter_mut().find(|client| client.id == id) {
-            client.has_program_streams = true;
+            client.is_session = true;
         }
     }
 
@@ -75,13 +76,14 @@ impl Clients {
                     stream,
                     unparsed: Vec::new(),
                     descriptors: Vec::new(),
-                    has_program_streams: false,
+                    is_session: false,
                     exit_waits: 0,
                 });
             }
         }
     }
 
+    /// Returns the complete requests that have arrived, and removes closed or invalid connections.
     pub(super) fn read(&mut self) -> Vec<ClientRequest> {
         let mut requests = Vec::new();
         self.clients.retain_mut(|client| client.read(&mut requests).is_ok());
@@ -101,7 +103,7 @@ impl Clients {
         }
     }
 
-    /// Notifies all waiting clients of the exit.
+    /// Sends `reply` once for each request that waits for the container's exit.
     pub(super) fn report_exit(&mut self, reply: &Reply) {
         let line = line(reply);
         for client in &mut self.clients {

@@ -1,8 +1,7 @@
 //! Programs executed in the container at a client's request.
 //!
 //! The shim forks an *entering process*, which joins the container and forks the program's process
-//! as a child of the shim. A program is either *started* with a time limit, as for a health check,
-//! or *spawned* with the streams of its client, as for `docker exec`.
+//! as a child of the shim.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -24,7 +23,7 @@ use crate::syscall::{self, Forked};
 
 /// Bytes per read.
 const READ_BYTES: usize = 4 << 10;
-/// Number of reads between other work of the shim.
+/// Maximum number of reads per program in one turn of the shim's main loop.
 const TURN_READS_MAX: usize = 64;
 /// Time between SIGHUP and SIGKILL for a program whose client has disconnected.
 const HANGUP_GRACE_MS: u64 = 10_000;
@@ -37,15 +36,22 @@ pub(super) struct RunningContainer<'a> {
     pub(super) cgroup: &'a Cgroup,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Has a time limit, and the shim collects its output, as for a health check.
+    Timed,
+    /// Uses the streams of its client and ends with the connection, as for `docker exec`.
+    Session,
+}
+
 struct Exec {
     /// `None` after the client has detached or disconnected.
     client: Option<u64>,
-    /// Whether the client has spawned the program, which then ends with the connection.
-    is_spawned: bool,
-    /// PID of the entering process, then of the program.
+    kind: Kind,
+    /// PID of the entering process, or of the program once `has_program_pid` is set.
     pid: i32,
     has_program_pid: bool,
-    /// Socket to the entering process and the program's process. It closes on execution.
+    /// Socket to the entering process and the program's process. It closes when `execve` succeeds.
     channel: Option<OwnedFd>,
     /// The reason why the program could not be executed.
     fault: Option<RuntimeError>,
@@ -57,6 +63,7 @@ struct Exec {
     output: Vec<u8>,
     /// Monotonic time of SIGKILL: the end of the time limit, or of the grace period after SIGHUP.
     kill_at_ms: Option<u64>,
+    /// Whether SIGKILL was sent at `kill_at_ms`.
     timed_out: bool,
 }
 
@@ -66,14 +73,15 @@ pub(super) struct Execs(Vec<Exec>);
 
 impl Execs {
     /// Starts a program with a time limit. The client receives a response when it exits.
-    pub(super) fn start(
+    pub(super) fn start_timed(
         &mut self,
         client: u64,
         container: &RunningContainer<'_>,
         args: Vec<String>,
         timeout_ms: u64,
     ) -> Result<()> {
-        check_exec_limit(self.0.iter().filter(|exec| !exec.is_spawned).count(), EXECS_MAX)?;
+        let running = self.0.iter().filter(|exec| exec.kind == Kind::Timed).count();
+        check_exec_limit(running, EXECS_MAX)?;
         let program = ExecSpec { args, ..ExecSpec::default() };
         let (pipe, streams) = shim_read_streams()?;
         let exec = container.enter(client, &program, streams)?;
@@ -87,14 +95,15 @@ impl Execs {
 
     /// Starts a program with the streams of the client, or without any. The client receives a
     /// response when it was executed, and another one when it exits.
-    pub(super) fn spawn(
+    pub(super) fn start_session(
         &mut self,
         client: u64,
         container: &RunningContainer<'_>,
         program: &ExecSpec,
         descriptors: Vec<OwnedFd>,
     ) -> Result<()> {
-        check_exec_limit(self.0.iter().filter(|exec| exec.is_spawned).count(), SPAWNED_MAX)?;
+        let running = self.0.iter().filter(|exec| exec.kind == Kind::Session).count();
+        check_exec_limit(running, SPAWNED_MAX)?;
         let (pipe, streams) = match client_streams(program, descriptors)? {
             Some(streams) => (None, streams),
             None => {
@@ -103,14 +112,14 @@ impl Execs {
             }
         };
         let exec = container.enter(client, program, streams)?;
-        self.0.push(Exec { is_spawned: true, pipe, ..exec });
+        self.0.push(Exec { kind: Kind::Session, pipe, ..exec });
         Ok(())
     }
 
-    /// The program that a client has spawned.
-    fn spawned_by(&mut self, client: u64) -> Result<&mut Exec> {
-        let mut spawned = self.0.iter_mut().filter(|exec| exec.is_spawned);
-        let found = spawned.find(|exec| exec.client == Some(client));
+    /// The running program of a client's session.
+    fn session_of(&mut self, client: u64) -> Result<&mut Exec> {
+        let mut sessions = self.0.iter_mut().filter(|exec| exec.kind == Kind::Session);
+        let found = sessions.find(|exec| exec.client == Some(client));
         found.ok_or_else(|| {
             let reason = "this connection has none that is running";
             RuntimeError::refuse(Step::Exec, "exec process", reason)
@@ -119,12 +128,12 @@ impl Execs {
 
     /// Sends a signal to the program of a client.
     pub(super) fn signal(&mut self, client: u64, signal: i32) -> Result<()> {
-        self.spawned_by(client)?.signal(signal).during(Step::Signal, signal)
+        self.session_of(client)?.signal(signal).during(Step::Signal, signal)
     }
 
-    /// Lets a program continue without its client. Its terminal is read until it ends.
+    /// Lets a program continue without its client. The shim then drains its terminal, if any.
     pub(super) fn detach(&mut self, client: u64, terminal: Option<OwnedFd>) -> Result<()> {
-        let exec = self.spawned_by(client)?;
+        let exec = self.session_of(client)?;
         if let Some(terminal) = terminal {
             rustix::io::ioctl_fionbio(&terminal, true).during(Step::Stdio, "terminal")?;
             exec.pipe = Some(terminal);
@@ -135,7 +144,7 @@ impl Execs {
 
     /// Ends the programs whose clients have disconnected.
     pub(super) fn hang_up(&mut self, clients: &Clients, now_ms: u64) {
-        for exec in self.0.iter_mut().filter(|exec| exec.is_spawned) {
+        for exec in self.0.iter_mut().filter(|exec| exec.kind == Kind::Session) {
             if exec.client.is_some_and(|id| !clients.is_connected(id)) {
                 exec.client = None;
                 exec.kill_at_ms = Some(now_ms + HANGUP_GRACE_MS);
@@ -187,8 +196,8 @@ impl Execs {
             (None, code) => code.unwrap_or(255),
         };
         let reply = match exec.fault {
-            Some(fault) if exec.is_spawned => Reply::Failed { fault },
-            None if exec.is_spawned && !exec.has_program_pid => {
+            Some(fault) if exec.kind == Kind::Session => Reply::Failed { fault },
+            None if exec.kind == Kind::Session && !exec.has_program_pid => {
                 let reason = "it exited before it was ready, possibly because it ran out of memory";
                 Reply::Failed { fault: RuntimeError::refuse(Step::Clone, "exec process", reason) }
             }
@@ -251,7 +260,7 @@ impl RunningContainer<'_> {
         }
         Ok(Exec {
             client: Some(client),
-            is_spawned: false,
+            kind: Kind::Timed,
             pid: entering_pid,
             has_program_pid: false,
             channel: Some(channel),
@@ -274,7 +283,7 @@ fn check_exec_limit(running: usize, max: usize) -> Result<()> {
     Err(RuntimeError::refuse(Step::Exec, "exec process", reason))
 }
 
-/// Output that the shim reads, and the streams that write it.
+/// Creates a pipe: its reading end for the shim, and the program's streams, which write to it.
 fn shim_read_streams() -> Result<(OwnedFd, Streams)> {
     let (pipe, output) = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
     rustix::io::ioctl_fionbio(&pipe, true).during(Step::Stdio, "pipe")?;
@@ -308,9 +317,10 @@ impl Exec {
     /// Reads available output, also beyond the limit, so that the program does not block. Programs
     /// can write faster than the shim reads, so it continues in the next turn.
     fn read(&mut self) {
-        let Some(pipe) = self.pipe.as_ref().filter(|_| !self.is_output_closed) else {
+        let Some(pipe) = &self.pipe else { return };
+        if self.is_output_closed {
             return;
-        };
+        }
         let mut buffer = [0; READ_BYTES];
         for _ in 0..TURN_READS_MAX {
             match rustix::io::read(pipe, &mut buffer) {
@@ -328,23 +338,23 @@ impl Exec {
         }
     }
 
-    /// Starts the program when the entering process is ready, and notes when it is executed.
-    /// Entering can take long, because it resolves files of the container, so this does not wait
-    /// for it.
+    /// Starts the program when the entering process is ready, and notes when it is executed. Does
+    /// not wait: entering can take long, because it resolves files of the container.
     fn advance(&mut self, clients: &mut Clients) {
         let Some(channel) = &self.channel else { return };
-        match read_available_message(channel) {
-            None => {}
-            Some(Ok(Some(Message::Ready))) if !self.has_program_pid => {
+        let Some(message) = read_available_message(channel) else { return };
+        match message {
+            Ok(Some(Message::Ready)) if !self.has_program_pid => {
                 let (pid, fault) = start_program(channel);
                 // Without a program, the exit of the entering process is the result.
                 self.pid = pid.unwrap_or(self.pid);
                 self.has_program_pid = pid.is_some();
                 self.fault = fault;
             }
-            Some(Ok(Some(Message::Failed(fault)))) => self.fault = Some(fault),
-            Some(Ok(Some(Message::Terminal | Message::Ready | Message::Program { .. }))) => {}
-            Some(Ok(None) | Err(_)) => self.finish_start(clients),
+            Ok(Some(Message::Failed(fault))) => self.fault = Some(fault),
+            Ok(Some(Message::Terminal | Message::Ready | Message::Program { .. })) => {}
+            // The channel has closed.
+            Ok(None) | Err(_) => self.finish_start(clients),
         }
     }
 
@@ -352,7 +362,7 @@ impl Exec {
     fn finish_start(&mut self, clients: &mut Clients) {
         let was_starting = self.channel.take().is_some();
         if was_starting
-            && self.is_spawned
+            && self.kind == Kind::Session
             && self.has_program_pid
             && self.fault.is_none()
             && let Some(client) = self.client
@@ -383,7 +393,7 @@ fn start_program(channel: &OwnedFd) -> (Option<i32>, Option<RuntimeError>) {
         Ok(Some(Message::Program { pid })) => Pid::from_raw(pid),
         Ok(_) | Err(_) => None,
     };
-    // The container could have sent the PID of any process.
+    // The container could have sent any PID. `waitid` only succeeds for a child of the shim.
     let flags = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     let child = pid.filter(|pid| waitid(WaitId::Pid(*pid), flags).is_ok());
     (child.map(Pid::as_raw_pid), fault)
@@ -396,7 +406,7 @@ mod tests {
     /// A health check of a hostile image can write faster than the shim reads.
     #[test]
     fn endless_output_does_not_block() {
-        let mut exec = exec(std::fs::File::open("/dev/zero").unwrap().into());
+        let mut exec = exec_with_output(std::fs::File::open("/dev/zero").unwrap().into());
         exec.read();
         assert_eq!(exec.output.len(), EXEC_OUTPUT_BYTES_MAX);
     }
@@ -405,7 +415,7 @@ mod tests {
     #[test]
     fn closed_output_is_no_longer_polled() {
         let (pipe, streams) = shim_read_streams().unwrap();
-        let mut execs = Execs(vec![exec(pipe)]);
+        let mut execs = Execs(vec![exec_with_output(pipe)]);
         assert_eq!(execs.descriptors().count(), 1);
         drop(streams);
         execs.0[0].read();
@@ -431,10 +441,10 @@ mod tests {
         assert!(fault.unwrap().to_string().contains("/missing"));
     }
 
-    fn exec(pipe: OwnedFd) -> Exec {
+    fn exec_with_output(pipe: OwnedFd) -> Exec {
         Exec {
             client: None,
-            is_spawned: false,
+            kind: Kind::Timed,
             pid: 0,
             has_program_pid: false,
             channel: None,

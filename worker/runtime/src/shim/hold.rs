@@ -1,6 +1,6 @@
-//! Unpauses a container whose daemon has exited or hangs while it holds the container paused.
+//! Ends a *hold*, a temporary pause of the container by the daemon, if the daemon exits or hangs.
 //!
-//! During such a pause, the daemon (`client/hold.rs`) keeps touching the marker file [`HELD_FILE`].
+//! During a hold, the daemon touches the marker file [`HELD_FILE`] every second.
 
 use std::time::SystemTime;
 
@@ -12,29 +12,38 @@ const CHECK_INTERVAL_MS: u64 = 10_000;
 
 #[derive(Default)]
 pub(super) struct HoldWatch {
-    /// The modification time of the marker at the last check, and the monotonic time of the next.
-    last_check: Option<(SystemTime, u64)>,
+    /// `None` while no marker is watched.
+    next_check: Option<Check>,
+}
+
+#[derive(Clone, Copy)]
+struct Check {
+    /// The modification time of the marker when the check was scheduled.
+    last_touch: SystemTime,
+    /// Monotonic time of the check.
+    due_ms: u64,
 }
 
 impl HoldWatch {
     /// Begins to watch the marker, if there is one.
     pub(super) fn start_watching(&mut self, now_ms: u64) {
-        if self.last_check.is_none() {
-            self.last_check = touched_at().map(|time| (time, now_ms + CHECK_INTERVAL_MS));
+        if self.next_check.is_none() {
+            let due_ms = now_ms + CHECK_INTERVAL_MS;
+            self.next_check = touched_at().map(|last_touch| Check { last_touch, due_ms });
         }
     }
 
     pub(super) fn deadline_ms(&self) -> Option<u64> {
-        self.last_check.map(|(_, deadline_ms)| deadline_ms)
+        self.next_check.map(|check| check.due_ms)
     }
 
+    /// If a check is due, unpauses the container unless the daemon has touched the marker.
     pub(super) fn advance(&mut self, cgroup: &Cgroup, now_ms: u64) {
-        let Some((last_touch, _)) = self.last_check.take_if(|(_, due_ms)| *due_ms <= now_ms) else {
+        let Some(check) = self.next_check.take_if(|check| check.due_ms <= now_ms) else {
             return;
         };
-        // The marker is removed first, so that a slow daemon never considers running programs
-        // paused.
-        if touched_at() == Some(last_touch) && std::fs::remove_file(HELD_FILE).is_ok() {
+        // The marker is removed first, so that a slow daemon never takes the hold for intact.
+        if touched_at() == Some(check.last_touch) && std::fs::remove_file(HELD_FILE).is_ok() {
             // The container may have ended.
             let _ = cgroup.set_paused(false);
         }

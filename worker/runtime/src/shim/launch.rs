@@ -33,11 +33,12 @@ use crate::user_namespace::{OwnNetwork, UserNamespace, host_id};
 
 /// A created container with the resources for supervising it.
 pub(super) struct Launched {
+    /// PID of the init process.
     pub(super) pid: i32,
     pub(super) cgroup: Cgroup,
     /// Socket to the init process, until its program runs.
     pub(super) channel: OwnedFd,
-    /// Keeps standard input open, if requested.
+    /// Writing end of the program's standard input, if the spec keeps that open.
     pub(super) stdin: Option<OwnedFd>,
     pub(super) stdout: OwnedFd,
     pub(super) stderr: OwnedFd,
@@ -49,8 +50,7 @@ pub(super) struct Launched {
 pub(super) fn launch(config: &ShimConfig, secrets: &ContainerSecrets) -> Result<Launched> {
     umask(Mode::from_raw_mode(0o022));
     make_dirs(config)?;
-    // The lock keeps `cp` from writing to the writable layer until it can see that the container
-    // runs.
+    // Keeps `docker cp` from writing to the writable layer until it sees that the container runs.
     let _files_lock = lock_files(Path::new("."), FlockOperation::NonBlockingLockExclusive)?;
     rootfs::write_etc(config, &init::hostname(config))?;
     let hierarchies = Hierarchies::detect()?;
@@ -86,16 +86,14 @@ fn launch_in_cgroup(
     hierarchies: &Hierarchies,
     cgroup: &Cgroup,
 ) -> Result<Parts> {
-    let (stdout, their_stdout) = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
-    let (stderr, their_stderr) = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
+    let pipe = || pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe");
+    let (stdout, child_stdout) = pipe()?;
+    let (stderr, child_stderr) = pipe()?;
     let file_systems = rootfs::mount_file_systems(&config.spec.volumes)?;
     let keeps_input = config.spec.open_stdin && !config.spec.tty;
-    let (their_stdin, stdin) = keeps_input
-        .then(|| pipe_with(PipeFlags::CLOEXEC))
-        .transpose()
-        .during(Step::Stdio, "pipe")?
-        .unzip();
-    let (channel, theirs) =
+    let input_pipe = if keeps_input { Some(pipe()?) } else { None };
+    let (child_stdin, stdin) = input_pipe.unzip();
+    let (channel, child_channel) =
         socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
             .during(Step::Shim, "channel")?;
     let network =
@@ -112,15 +110,15 @@ fn launch_in_cgroup(
             hierarchies,
             file_systems: &file_systems,
             user_namespace: user_namespace.as_ref(),
-            channel: theirs,
-            stdin: their_stdin,
-            stdout: their_stdout,
-            stderr: their_stderr,
+            channel: child_channel,
+            stdin: child_stdin,
+            stdout: child_stdout,
+            stderr: child_stderr,
         }
         .run(),
         Forked::Parent(pid) => pid,
     };
-    drop((theirs, their_stdin, their_stdout, their_stderr, user_namespace));
+    drop((child_channel, child_stdin, child_stdout, child_stderr, user_namespace));
     let published = wait_ready(&channel, pid).and_then(|terminal| Ok((terminal, publish(pid)?)));
     match published {
         Ok((terminal, listener)) => Ok(Parts {
@@ -135,7 +133,9 @@ fn launch_in_cgroup(
         Err(fault) => {
             // The init process may have exited; in either case it is reaped.
             let _ = syscall::kill(pid, libc::SIGKILL);
-            let _ = Pid::from_raw(pid).map(|pid| waitpid(Some(pid), WaitOptions::empty()));
+            if let Some(pid) = Pid::from_raw(pid) {
+                let _ = waitpid(Some(pid), WaitOptions::empty());
+            }
             Err(fault)
         }
     }
@@ -144,10 +144,10 @@ fn launch_in_cgroup(
 /// Clone flags for the new namespaces of the init process. With a user namespace, the network
 /// namespace already exists, because both are created together.
 fn new_namespaces(spec: &RuntimeSpec, has_user_namespace: bool) -> i32 {
-    let has_network = spec.network == Namespace::Own && !has_user_namespace;
+    let needs_network = spec.network == Namespace::Own && !has_user_namespace;
     let flags = [
         (true, libc::CLONE_NEWNS),
-        (has_network, libc::CLONE_NEWNET),
+        (needs_network, libc::CLONE_NEWNET),
         (spec.pid == Namespace::Own, libc::CLONE_NEWPID),
         (spec.ipc == Namespace::Own, libc::CLONE_NEWIPC),
         (!spec.shares_hostname, libc::CLONE_NEWUTS),
@@ -237,8 +237,8 @@ fn receive_message(
     }
 }
 
-/// Makes the container visible to daemons. The socket is created last, so that clients find
-/// everything.
+/// Makes the container visible to daemons. The control socket is created last, so that a client
+/// that can connect also finds the state file.
 fn publish(pid: i32) -> Result<UnixListener> {
     let container_dir = Path::new(".");
     let shim_pid = rustix::process::getpid().as_raw_pid();
@@ -291,10 +291,11 @@ fn make_dirs(config: &ShimConfig) -> Result<()> {
     Ok(())
 }
 
-/// Creates the writable layer in the directory of a container, if it does not exist.
+/// Writes the [`StoredFiles`] to a container's directory, and creates a missing writable layer.
 pub(crate) fn make_upper(dir: &Path, config: &ShimConfig) -> Result<()> {
     state::write(dir, FILES_FILE, &StoredFiles::new(config))?;
     let upper = dir.join(UPPER_DIR);
+    // It is prepared under another name, so that an existing layer is always complete.
     let new_upper = dir.join("upper.new");
     if upper.exists() {
         return Ok(());

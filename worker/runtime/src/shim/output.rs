@@ -19,10 +19,10 @@ pub(super) struct Output {
     pipe: Option<OwnedFd>,
     splitter: LineSplitter,
     /// Whether growing the pipe to [`LARGE_PIPE_BYTES`] has been tried.
-    is_large: bool,
+    tried_to_grow: bool,
 }
 
-/// Memory for copying output. Freed while a container is silent, because most rarely write.
+/// Memory for copying output. Freed between writes, because most containers write rarely.
 #[derive(Default)]
 pub(super) struct Buffers {
     bytes: Vec<u8>,
@@ -32,7 +32,7 @@ pub(super) struct Buffers {
 impl Output {
     pub(super) fn new(pipe: OwnedFd, stream: Stream) -> rustix::io::Result<Self> {
         rustix::io::ioctl_fionbio(&pipe, true)?;
-        Ok(Self { pipe: Some(pipe), splitter: LineSplitter::new(stream), is_large: false })
+        Ok(Self { pipe: Some(pipe), splitter: LineSplitter::new(stream), tried_to_grow: false })
     }
 
     pub(super) fn pipe(&self) -> Option<BorrowedFd<'_>> {
@@ -44,7 +44,7 @@ impl Output {
         client.write(self.splitter.stream(), self.splitter.begun());
     }
 
-    /// Copies available output. Returns its size in bytes.
+    /// Copies the output that one read returns. Returns its size in bytes; 0 if there is none.
     pub(super) fn pump(
         &mut self,
         buffers: &mut Buffers,
@@ -58,13 +58,14 @@ impl Output {
         match rustix::io::read(pipe, rustix::buffer::spare_capacity(bytes)) {
             Ok(0) => self.pipe = None,
             Ok(count) => {
-                if count >= READ_BYTES && !self.is_large {
-                    self.is_large = true;
+                if count >= READ_BYTES && !self.tried_to_grow {
+                    self.tried_to_grow = true;
                     // This fails for a terminal, or if the user's pipes have reached their limit.
                     let _ = rustix::pipe::fcntl_setpipe_size(pipe, LARGE_PIPE_BYTES);
                 }
                 attached.write(self.splitter.stream(), bytes);
                 let now = syscall::now_ns();
+                // Complete lines become records of the log. The splitter keeps the rest.
                 self.splitter.take(now, bytes, records);
                 log.write(now, records);
                 records.clear();
@@ -109,11 +110,11 @@ mod tests {
     #[test]
     fn endless_output_does_not_prevent_the_end() {
         let dir = tempfile::tempdir().unwrap();
-        let mut log = OutputLog::open(dir.path().to_owned(), &LogOptions::default(), 1).unwrap();
+        let pid = 1;
+        let mut log = OutputLog::open(dir.path().to_owned(), &LogOptions::default(), pid).unwrap();
         let endless = std::fs::File::open("/dev/zero").unwrap();
         let mut output = Output::new(endless.into(), Stream::Stdout).unwrap();
-        let (mut buffers, mut attached) = Default::default();
-        output.drain(&mut buffers, &mut log, &mut attached);
-        assert!(std::fs::read_dir(dir.path()).unwrap().count() > 0);
+        output.drain(&mut Buffers::default(), &mut log, &mut AttachedClients::default());
+        assert!(std::fs::read_dir(dir.path()).unwrap().count() > 0, "a log file is written");
     }
 }

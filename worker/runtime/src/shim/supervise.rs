@@ -44,7 +44,7 @@ struct Supervisor {
     clients: Clients,
     execs: Execs,
     attached: AttachedClients,
-    /// Keeps standard input open, if requested.
+    /// Writing end of the program's standard input, if the spec keeps that open.
     stdin: Option<OwnedFd>,
     /// Standard output, or the terminal if there is one, and standard error.
     outputs: [Output; 2],
@@ -54,8 +54,9 @@ struct Supervisor {
     fault: Option<RuntimeError>,
     /// Time at which the grace period of a stop ends.
     kill_at_ms: Option<u64>,
-    /// Time at which memory is returned.
+    /// Time at which unused memory is returned to the system.
     trim_at_ms: Option<u64>,
+    /// Ends a temporary pause (a *hold*) if the daemon that has paused the container dies.
     hold: HoldWatch,
 }
 
@@ -93,8 +94,7 @@ pub(super) fn supervise(launched: Launched, config: ShimConfig) -> Result<()> {
 }
 
 impl Supervisor {
-    /// Waits for an event and handles it. Returns the exit status of the init process after its
-    /// exit.
+    /// Waits for an event and handles it. Returns the status of the init process if it has exited.
     fn turn(&mut self) -> Result<Option<WaitStatus>> {
         self.wait_for_events()?;
         let now_ms = syscall::monotonic_ms();
@@ -119,7 +119,8 @@ impl Supervisor {
             self.serve(request);
         }
         self.execs.hang_up(&self.clients, now_ms);
-        if self.attached.advance(&mut self.clients) {
+        let has_input_ended = self.attached.advance(&mut self.clients);
+        if has_input_ended {
             self.stdin = None;
         }
         drain_signals(&self.signals);
@@ -149,7 +150,7 @@ impl Supervisor {
         watched.extend(self.execs.descriptors());
         // The channel to the init process is `None` once the program has been executed.
         watched.extend(self.channel.iter().map(|channel| channel.as_fd()));
-        watched.extend(self.clients.streams());
+        watched.extend(self.clients.sockets());
         let mut watched: Vec<_> =
             watched.into_iter().map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
         watched.extend(self.log.event());
@@ -196,6 +197,7 @@ impl Supervisor {
         }
     }
 
+    /// Handles a request. The arms that return early are answered later, by a start or an exit.
     fn serve(&mut self, request: ClientRequest) {
         let ClientRequest { client, request, descriptors } = request;
         let reply = match request {
@@ -206,18 +208,20 @@ impl Supervisor {
             Request::Signal { signal } => self.signal_init(signal),
             Request::Stop { signal, grace_ms } => self.stop(signal, grace_ms),
             Request::Exec { args, timeout_ms } => {
-                let started =
-                    self.exec(|execs, container| execs.start(client, container, args, timeout_ms));
+                let started = self.exec(|execs, container| {
+                    execs.start_timed(client, container, args, timeout_ms)
+                });
                 match started {
                     Ok(()) => return,
                     Err(fault) => Reply::Failed { fault },
                 }
             }
             Request::Spawn { program } => {
-                self.clients.set_program_streams(client);
-                let spawned = self
-                    .exec(|execs, container| execs.spawn(client, container, &program, descriptors));
-                match spawned {
+                self.clients.mark_as_session(client);
+                let started = self.exec(|execs, container| {
+                    execs.start_session(client, container, &program, descriptors)
+                });
+                match started {
                     Ok(()) => return,
                     Err(fault) => Reply::Failed { fault },
                 }
@@ -229,7 +233,7 @@ impl Supervisor {
                 Err(fault) => Reply::Failed { fault },
             },
             Request::State => {
-                // The daemon requests the state when it holds a pause, so that the shim watches it.
+                // The daemon also sends this request when it begins a hold, so the shim notices it.
                 self.hold.start_watching(syscall::monotonic_ms());
                 Reply::State { phase: self.phase, pid: self.pid }
             }
@@ -279,17 +283,20 @@ impl Supervisor {
     /// Connects a client to the container's own program.
     fn attach(&mut self, client: u64, has_input: bool, descriptors: Vec<OwnedFd>) -> Result<()> {
         let spec = &self.config.spec;
-        let stdin = self.stdin.as_ref().filter(|_| has_input);
+        let stdin = if has_input { self.stdin.as_ref() } else { None };
+        // A terminal has one descriptor for input and output.
         let program_input = if spec.tty { self.outputs[0].pipe() } else { stdin.map(AsFd::as_fd) };
         let mut attached = AttachedClient::new(client, descriptors, program_input)?;
-        // A client that attaches before the start runs the program like a command in its shell.
-        attached.blocks_program = self.phase == Phase::Created;
-        attached.ends_input = spec.stdin_once.unwrap_or(attached.blocks_program) && stdin.is_some();
+        // A client that attaches before the start runs the program like a command in its shell: the
+        // program waits for it to read and, unless `stdin_once` says otherwise, shares its EOF.
+        let is_before_start = self.phase == Phase::Created;
+        attached.blocks_program = is_before_start;
+        attached.ends_input = spec.stdin_once.unwrap_or(is_before_start) && stdin.is_some();
         for output in &self.outputs {
             output.send_incomplete_line(&mut attached);
         }
         self.attached.add(attached)?;
-        self.clients.set_program_streams(client);
+        self.clients.mark_as_session(client);
         self.clients.add_exit_waiter(client);
         Ok(())
     }

@@ -14,6 +14,7 @@ pub struct DeviceNode {
     pub major: u32,
     pub minor: u32,
     pub mode: u32,
+    /// Owner, as the container sees it.
     pub uid: u32,
     pub gid: u32,
 }
@@ -50,13 +51,12 @@ impl std::fmt::Display for DeviceRule {
 pub struct IoLimit {
     pub major: u32,
     pub minor: u32,
-    /// Operations that it limits.
     pub kind: IoKind,
-    /// Bytes or operations per second, or a weight from 10 to 1000.
+    /// Bytes or operations per second, or a weight from 10 to 1000, depending on `kind`.
     pub rate: u64,
 }
 
-/// Operations that an [`IoLimit`] limits.
+/// The quantity that an [`IoLimit`] sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IoKind {

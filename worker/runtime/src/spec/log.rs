@@ -36,11 +36,10 @@ impl Default for LogOptions {
     }
 }
 
-/// A service that receives logs.
+/// A log server that receives the output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReceiver {
     pub address: LogAddress,
-    /// Format of the messages.
     pub format: LogFormat,
 }
 
@@ -72,7 +71,7 @@ pub enum LogFormat {
         fields: Vec<(String, String)>,
     },
     Syslog {
-        /// Version of the format.
+        /// The variant of the syslog message format.
         version: SyslogFormat,
         /// The syslog facility code, such as 3 for `daemon`.
         facility: u8,

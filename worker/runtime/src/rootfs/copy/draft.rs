@@ -2,8 +2,8 @@
 //!
 //! Locks do not work on all network file systems, so the volume itself has the state:
 //!
-//! 1. Each container copies the files to a draft of its own, which does not count as content.
-//! 2. It renames the draft to [`COMPLETE`]. Only the first one succeeds.
+//! 1. Each container copies the files to its own *draft*, a directory that is not content.
+//! 2. It renames the draft to [`COMPLETE_DIR`]. Only the first one succeeds.
 //! 3. Each container that finds this directory removes all drafts, so that none can be renamed to
 //!    it later, and then moves the files from it to the root of the volume.
 
@@ -16,14 +16,14 @@ use rustix::fs::{AtFlags, Dir, Mode, fstat, futimens, mkdirat, openat, renameat,
 use rustix::io::Errno;
 use types::Timestamp;
 
-use super::{DIRECTORY, copy_attributes, copy_tree, is_child, times};
+use super::{DIRECTORY_FLAGS, copy_attributes, copy_tree, is_child, times};
 
 /// Start of the names of drafts.
-pub(super) const DRAFT: &str = ".swarm-copying-";
+pub(super) const DRAFT_PREFIX: &str = ".swarm-copying-";
 /// End of the names of drafts that are being removed.
-const DISCARDED: &[u8] = b"-discarded";
+const DISCARDED_SUFFIX: &[u8] = b"-discarded";
 /// The directory with a complete copy.
-pub(super) const COMPLETE: &str = ".swarm-copied";
+pub(super) const COMPLETE_DIR: &str = ".swarm-copied";
 
 /// Whether a copy is written to disk before other containers can use it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,18 +32,18 @@ pub(crate) enum Syncing {
     Skipped,
 }
 
-/// Copies the attributes and the content of `image` to `volume`, unless it has any content.
+/// Copies the attributes and the content of the directory `image` to `volume`, if that is empty.
 pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) -> io::Result<()> {
-    let volume = openat(volume, c".", DIRECTORY, Mode::empty())?;
-    if is_empty(&volume)? {
-        if is_empty(image)? {
+    let volume = openat(volume, c".", DIRECTORY_FLAGS, Mode::empty())?;
+    if is_empty_except_drafts(&volume)? {
+        if is_empty_except_drafts(image)? {
             return copy_attributes(image, &volume);
         }
         if let Err(error) = write_draft(image, &volume, syncing) {
             // The drafts of containers that have crashed may fill the disk.
             let discarded = discard_drafts(&volume);
             // If the volume has content now, another container was faster: the error is harmless.
-            if is_empty(&volume)? {
+            if is_empty_except_drafts(&volume)? {
                 return Err(error);
             }
             discarded?;
@@ -52,10 +52,11 @@ pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) ->
     publish(image, &volume)
 }
 
+/// Steps 1 and 2: copies `image` to a new draft, and renames that to [`COMPLETE_DIR`].
 fn write_draft(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) -> io::Result<()> {
     let name = loop {
         // The name uses the time, because random numbers can need `/dev`, which is not mounted yet.
-        let name = format!("{DRAFT}{}", Timestamp::now().0);
+        let name = format!("{DRAFT_PREFIX}{}", Timestamp::now().0);
         match mkdirat(volume, &name, Mode::from_raw_mode(0o700)) {
             Err(Errno::EXIST) => {}
             created => break created.map(|()| name)?,
@@ -63,20 +64,20 @@ fn write_draft(image: &OwnedFd, volume: &OwnedFd, syncing: Syncing) -> io::Resul
     };
     // Another container may have filled the volume before this draft existed, and so has not
     // discarded it. Completing this draft would then copy the files a second time.
-    if !is_empty(volume)? {
+    if !is_empty_except_drafts(volume)? {
         return Err(io::ErrorKind::DirectoryNotEmpty.into());
     }
-    let draft = openat(volume, &name, DIRECTORY, Mode::empty())?;
+    let draft = openat(volume, &name, DIRECTORY_FLAGS, Mode::empty())?;
     copy_tree(image, &draft)?;
     if syncing == Syncing::Required {
         syncfs(&draft)?;
     }
-    Ok(renameat(volume, &name, volume, COMPLETE)?)
+    Ok(renameat(volume, &name, volume, COMPLETE_DIR)?)
 }
 
-/// Moves the files in [`COMPLETE`], if it exists, to the root of the volume. Existing files stay.
+/// Step 3: moves the files in [`COMPLETE_DIR`], if any, to the volume's root. Existing files stay.
 fn publish(image: &OwnedFd, volume: &OwnedFd) -> io::Result<()> {
-    let complete = match openat(volume, COMPLETE, DIRECTORY, Mode::empty()) {
+    let complete = match openat(volume, COMPLETE_DIR, DIRECTORY_FLAGS, Mode::empty()) {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(()),
         opened => opened?,
     };
@@ -89,11 +90,12 @@ fn publish(image: &OwnedFd, volume: &OwnedFd) -> io::Result<()> {
         ignore_missing(moved)?;
     }
     copy_attributes(image, volume)?;
-    match remove_tree_at(volume.as_fd(), COMPLETE) {
+    match remove_tree_at(volume.as_fd(), COMPLETE_DIR) {
         Err(error) if error.kind() != io::ErrorKind::StaleNetworkFileHandle => return Err(error),
         // A stale NFS handle means that another container has removed the directory first.
         Ok(()) | Err(_) => {}
     }
+    // The removal has changed the times of the volume's root.
     Ok(futimens(volume, &times(&fstat(image)?))?)
 }
 
@@ -101,8 +103,8 @@ fn publish(image: &OwnedFd, volume: &OwnedFd) -> io::Result<()> {
 fn discard_drafts(volume: &OwnedFd) -> io::Result<()> {
     for name in names(volume, is_draft)? {
         let name = name.to_bytes();
-        let stem = name.strip_suffix(DISCARDED).unwrap_or(name);
-        let discarded = [stem, DISCARDED].concat();
+        let stem = name.strip_suffix(DISCARDED_SUFFIX).unwrap_or(name);
+        let discarded = [stem, DISCARDED_SUFFIX].concat();
         ignore_missing(renameat(volume, name, volume, discarded.as_slice()))?;
         // This fails while another container still writes to the draft. That container removes it.
         drop(remove_tree_at(volume.as_fd(), discarded.as_slice()));
@@ -119,11 +121,10 @@ fn ignore_missing(result: rustix::io::Result<()>) -> rustix::io::Result<()> {
 }
 
 fn is_draft(name: &CStr) -> bool {
-    name.to_bytes().starts_with(DRAFT.as_bytes())
+    name.to_bytes().starts_with(DRAFT_PREFIX.as_bytes())
 }
 
-/// Whether a directory contains nothing except drafts.
-fn is_empty(dir: &OwnedFd) -> rustix::io::Result<bool> {
+fn is_empty_except_drafts(dir: &OwnedFd) -> rustix::io::Result<bool> {
     for entry in Dir::read_from(dir)? {
         let entry = entry?;
         if is_child(entry.file_name()) && !is_draft(entry.file_name()) {

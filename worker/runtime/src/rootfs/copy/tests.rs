@@ -3,7 +3,7 @@
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::Path;
 
-use super::draft::{COMPLETE, DRAFT};
+use super::draft::{COMPLETE_DIR, DRAFT_PREFIX};
 use super::*;
 
 fn open(path: &Path) -> OwnedFd {
@@ -24,9 +24,9 @@ fn attributes_and_links_are_preserved() {
     std::fs::write(image.join("sub/file"), "text").unwrap();
     std::fs::hard_link(image.join("sub/file"), image.join("sub/deep/same")).unwrap();
     symlink("/etc/passwd", image.join("link")).unwrap();
-    let null = rustix::fs::makedev(1, 3);
+    let null_device = rustix::fs::makedev(1, 3);
     let mode = Mode::from_raw_mode(0o666);
-    mknodat(open(&image), "null", FileType::CharacterDevice, mode, null).unwrap();
+    mknodat(open(&image), "null", FileType::CharacterDevice, mode, null_device).unwrap();
     mknodat(open(&image), "fifo", FileType::Fifo, mode, 0).unwrap();
     chown(image.join("sub/file"), Some(999), Some(998)).unwrap();
     chown(&image, Some(999), Some(999)).unwrap();
@@ -88,15 +88,18 @@ fn read_files(dir: &Path) -> Vec<String> {
 
 #[test]
 fn interrupted_copies_are_completed_by_the_next_container() {
-    let draft = format!("{DRAFT}1");
-    // The text of a file shows its origin: `hal` is half-written, `first` is from the interrupted
+    let draft = format!("{DRAFT_PREFIX}1");
+    // The text of a file shows its origin: `part` is half-written, `first` is from the interrupted
     // container's complete copy, `program` was written by its program, and `image` is a new copy.
     for (leftovers, expected) in [
-        (format!("{draft}/a=hal"), "a=image b=image"),
-        (format!("{draft}-discarded/a=hal"), "a=image b=image"),
-        (format!("{COMPLETE}/a=first {COMPLETE}/b=first {draft}/a=hal"), "a=first b=first"),
-        (format!("a=first {COMPLETE}/b=first"), "a=first b=first"),
-        (format!("a=program {COMPLETE}/a=first {COMPLETE}/b=first"), "a=program b=first"),
+        (format!("{draft}/a=part"), "a=image b=image"),
+        (format!("{draft}-discarded/a=part"), "a=image b=image"),
+        (
+            format!("{COMPLETE_DIR}/a=first {COMPLETE_DIR}/b=first {draft}/a=part"),
+            "a=first b=first",
+        ),
+        (format!("a=first {COMPLETE_DIR}/b=first"), "a=first b=first"),
+        (format!("a=program {COMPLETE_DIR}/a=first {COMPLETE_DIR}/b=first"), "a=program b=first"),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let image = dir.path().join("image");
@@ -115,9 +118,10 @@ fn containers_that_fill_a_volume_at_once_see_all_files() {
     let image = dir.path().join("image");
     let files: Vec<String> = (10..40).map(|number| format!("{number}=image")).collect();
     write_files(&image, &files);
+    // The names have two digits, so they sort like numbers. The race is repeated on new volumes.
     for round in 0..20 {
         let volume = dir.path().join(round.to_string());
-        write_files(&volume, &[]);
+        std::fs::create_dir(&volume).unwrap();
         // Each of four containers fills the volume, and then overwrites one of the first four
         // files. No slower container may undo that change.
         let start = std::sync::Barrier::new(4);

@@ -1,18 +1,25 @@
-//! Runs the compiled filter in an interpreter and compares it with the table.
+//! Runs the compiled filter in an interpreter and compares it with the table of system calls.
 
 use super::super::profile::Class;
 use super::*;
 
-/// Interprets the filter for a call with this first argument, and returns its action.
+/// Interprets the filter for a call with this first argument, and returns its response.
 fn run(program: &[Instruction], architecture: u32, number: u32, first: u64) -> u32 {
+    run_counting(program, architecture, number, first).0
+}
+
+/// Like [`run`], and also returns the number of executed instructions.
+fn run_counting(program: &[Instruction], architecture: u32, number: u32, first: u64) -> (u32, u32) {
     let [low, high] = [first as u32, (first >> 32) as u32];
     // The 32-bit words of `struct seccomp_data`.
     let call = [number, architecture, 0, 0, low, high, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let mut accumulator = 0;
     let mut at = 0;
+    let mut steps = 0;
     loop {
         let Instruction { code, jump_true, jump_false, operand } = program[at];
         at += 1;
+        steps += 1;
         let branch = |taken: bool| usize::from(if taken { jump_true } else { jump_false });
         match code {
             LOAD => accumulator = call[operand as usize / 4],
@@ -20,7 +27,7 @@ fn run(program: &[Instruction], architecture: u32, number: u32, first: u64) -> u
             JUMP_EQUAL => at += branch(accumulator == operand),
             JUMP_GREATER_EQUAL => at += branch(accumulator >= operand),
             JUMP_BITS => at += branch(accumulator & operand != 0),
-            RETURN => return operand,
+            RETURN => return (operand, steps),
             other => panic!("unknown operation {other:#x}"),
         }
     }
@@ -31,6 +38,7 @@ const ENOSYS: u32 = ERRNO | libc::ENOSYS as u32;
 const X86: &[Architecture] = &[(X86_64, |call| call.x86_64), (I386, |call| call.i386)];
 const ARM64: &[Architecture] = &[(AARCH64, |call| call.aarch64), (ARM, |call| call.arm)];
 
+/// The response that the filter must give for an action of the default profile.
 fn expected(action: Action, first: u64) -> u32 {
     let low = first as u32;
     let allowed = match action {
@@ -53,7 +61,7 @@ fn filter_matches_the_table() {
         {
             let program = compile_for(architectures, capabilities);
             for (architecture, number_of) in architectures {
-                for call in SYSTEM_CALLS.iter().filter(|call| number_of(call) != NONE) {
+                for call in SYSTEM_CALLS.iter().filter(|call| number_of(call) != ABSENT) {
                     for first in first_arguments {
                         let number = number_of(call);
                         let response = run(&program, *architecture, number, first);
@@ -99,6 +107,7 @@ fn default_profile_matches_docker() {
     let number = |name: &str| call(name).x86_64;
     let default = compile_for(X86, CapabilitySet::DEFAULT);
     let all = compile_for(X86, CapabilitySet::ALL);
+    // The call, its first argument, and the responses with the default and with all capabilities.
     for (name, first, by_default, with_all) in [
         ("read", 0, ALLOW, ALLOW),
         ("mount", 0, EPERM, ALLOW),
@@ -160,11 +169,11 @@ fn table_matches_libc_without_duplicates() {
     }
     for (_, number_of) in X86.iter().chain(ARM64) {
         let mut numbers: Vec<_> =
-            SYSTEM_CALLS.iter().map(number_of).filter(|number| *number != NONE).collect();
+            SYSTEM_CALLS.iter().map(number_of).filter(|number| *number != ABSENT).collect();
         let count = numbers.len();
         numbers.sort_unstable();
         numbers.dedup();
-        assert_eq!(numbers.len(), count);
+        assert_eq!(numbers.len(), count, "each number occurs once");
     }
     assert!(SYSTEM_CALLS.is_sorted_by_key(|call| call.name));
     assert!(SYSTEM_CALLS.iter().any(|call| call.class == Class::Never));
@@ -180,6 +189,7 @@ fn custom_profile_rejects_x32_calls() {
     let (architecture, number_of) = ARCHITECTURES[0];
     let mount = SYSTEM_CALLS.iter().find(|call| call.name == "mount");
     let mount = number_of(mount.unwrap());
+    // The bit that marks the call numbers of the x32 ABI.
     let x32 = 0x4000_0000;
     for (number, expected) in [(mount, EPERM), (mount | x32, ENOSYS), (x32 - 1, ALLOW)] {
         assert_eq!(run(&program, architecture, number, 0), expected, "{number}");
@@ -190,44 +200,8 @@ fn custom_profile_rejects_x32_calls() {
 fn filter_is_short_and_balanced() {
     let program = compile_for(X86, CapabilitySet::DEFAULT);
     assert!(program.len() < 500, "{} instructions", program.len());
-    let mut steps_max = 0;
-    for number in 0..500 {
-        let mut steps = 0;
-        let mut at = 0;
-        let mut accumulator = 0;
-        loop {
-            let Instruction { code, jump_true, jump_false, operand } = program[at];
-            at += 1;
-            steps += 1;
-            let taken = match code {
-                LOAD if operand == NUMBER => {
-                    accumulator = number;
-                    continue;
-                }
-                LOAD if operand == ARCHITECTURE => {
-                    accumulator = X86_64;
-                    continue;
-                }
-                LOAD => {
-                    accumulator = 0;
-                    continue;
-                }
-                RETURN => break,
-                JUMP => {
-                    at += operand as usize;
-                    continue;
-                }
-                JUMP_EQUAL => accumulator == operand,
-                JUMP_GREATER_EQUAL => accumulator >= operand,
-                other => {
-                    assert_eq!(other, JUMP_BITS);
-                    accumulator & operand != 0
-                }
-            };
-            at += usize::from(if taken { jump_true } else { jump_false });
-        }
-        steps_max = steps_max.max(steps);
-    }
+    let steps = (0..500).map(|number| run_counting(&program, X86_64, number, 0).1);
+    let steps_max = steps.max().unwrap();
     assert!(steps_max <= 20, "{steps_max} instructions for one call");
 }
 

@@ -25,6 +25,7 @@ fn kernel_compares_arguments() {
     let just_above = BIG + 1;
     let far_above = 6 << 32;
     let far_below = 4 << 32 | 9;
+    // `MASKED_EQ` uses `BIG` as the mask and compares the result with `value_two`.
     for (op, value_two, matching, not_matching) in [
         ("EQ", 0, &[BIG][..], &[just_above, far_above, far_below, 7][..]),
         ("NE", 0, &[just_above, far_above, far_below, 7], &[BIG]),
@@ -63,6 +64,7 @@ fn first_matching_rule_applies() {
     let offset_is_3_or_4 = r#", "args": [{"index": 1, "value": 3, "op": "SCMP_CMP_EQ"},
                                {"index": 1, "value": 4, "op": "SCMP_CMP_EQ"}]"#;
     let offset_is_4 = r#", "args": [{"index": 1, "value": 4, "op": "SCMP_CMP_EQ"}]"#;
+    // The filter is for the default capabilities, which include CAP_CHOWN but not CAP_SYS_ADMIN.
     for (list, expected) in [
         (vec![rule(70, offset_is_3), rule(71, "")], 70),
         (vec![rule(70, offset_is_4), rule(71, "")], 71),
@@ -80,13 +82,13 @@ fn first_matching_rule_applies() {
 
 #[test]
 fn filter_is_limited_in_length() {
-    let condition = |value| {
+    let rule = |value| {
         format!(
             r#"{{"names": ["lseek", "read"], "action": "SCMP_ACT_LOG",
                 "args": [{{"index": 1, "value": {value}, "op": "SCMP_CMP_EQ"}}]}}"#
         )
     };
-    let rules: Vec<_> = (0..1000).map(condition).collect();
+    let rules: Vec<_> = (0..1000).map(rule).collect();
     let json =
         format!(r#"{{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{}]}}"#, rules.join(","));
     let error = compile(&profile(&json), CapabilitySet::DEFAULT).unwrap_err();

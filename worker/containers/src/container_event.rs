@@ -18,7 +18,7 @@ pub fn endpoint_id(task: TaskId, network: NetworkId) -> String {
     Digest::of(format!("{task} {network}").as_bytes()).hex()
 }
 
-/// Describes something that happens now to the container of a task.
+/// The event for `action`, such as `start`, on the container of a task, with the current time.
 pub(crate) fn container_event(task: &Task, image: &ImageConfig, action: &str) -> Event {
     let id = container_id(task.id);
     let event = Event::local(Timestamp::now(), EventKind::Container, action, id);
@@ -45,8 +45,9 @@ mod tests {
             labels: labels.map(|name| (name.to_owned(), "1".to_owned())).into(),
             ..ImageConfig::default()
         };
+        // `ServiceId::MIN` marks a local container, which has no task labels of its own.
         let local = Task { service_id: ServiceId::MIN, ..types::testing::task(1) };
         let event = container_event(&local, &image, "start");
-        assert_eq!(labels.map(|name| event.attribute(name)), ["1", ""]);
+        assert_eq!(labels.map(|name| event.attribute(name)), ["1", ""], "empty means absent");
     }
 }

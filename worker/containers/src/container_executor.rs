@@ -129,7 +129,7 @@ impl ContainerExecutor {
         &self.shared.networks
     }
 
-    /// Logs of a container. With `follow`, an empty batch follows the existing lines.
+    /// Logs of a container. With `options.follow`, an empty batch marks the end of existing lines.
     pub async fn logs(&self, task: TaskId, container: Container, options: LogOptions) -> LogStream {
         self.shared.logs(task, container, options).await
     }
@@ -151,7 +151,7 @@ impl ContainerExecutor {
     }
 
     /// Describes the container of a task, without its ID and name. `image` is the image of a local
-    /// container; for a task of a service, it is read from the record.
+    /// container; `None` reads it from the record. `with_size` also measures the container's files.
     pub async fn inspect(
         &self,
         task: Task,
@@ -173,8 +173,8 @@ impl ContainerExecutor {
         check.map(|_| self.shared.health.get(task).status)
     }
 
-    /// Describes something that happens now to the container of a task. `image` is only needed
-    /// after the container was removed.
+    /// The event for `action`, such as `start`, on the container of a task, with the current time.
+    /// `image` provides labels, and is only needed after the container and its record were removed.
     pub fn event(&self, task: &Task, image: Option<ImageId>, action: &str) -> Event {
         self.shared.event(task, image, action)
     }
@@ -184,7 +184,7 @@ impl ContainerExecutor {
         self.shared.events.report(event);
     }
 
-    /// Configures DNS in running containers again, by calling [`Executor::retain`] for all tasks.
+    /// Configures DNS in running containers again, which is a side effect of [`Executor::retain`].
     pub async fn resume_networks(&self) -> Result<(), executor::Error> {
         let known = self.shared.records.tasks().into_iter().collect();
         self.retain(&known).await
@@ -208,8 +208,8 @@ impl Executor for ContainerExecutor {
     async fn describe(&self) -> Result<NodeDescription, executor::Error> {
         // The changes are marked as seen first. Otherwise, after an error below,
         // `description_changed` would return at once, and the agent would retry without a pause.
-        drop(self.shared.described_images.lock().borrow_and_update());
-        drop(self.shared.described_volumes.lock().borrow_and_update());
+        self.shared.described_images.lock().mark_unchanged();
+        self.shared.described_volumes.lock().mark_unchanged();
         let shared = Arc::clone(&self.shared);
         blocking(move || {
             let mut description = machine::describe(
@@ -341,6 +341,7 @@ impl Executor for ContainerExecutor {
 
     async fn retain(&self, known: &BTreeSet<TaskId>) -> Result<(), executor::Error> {
         let _cleanup = self.shared.cleanup.lock().await;
+        // The agent does not know the containers without a service, which must stay too.
         let known = &(known | &*self.shared.locals.lock());
         let failed = |error: runtime::Error| executor::Error::fatal(&error);
         let runtime = &self.shared.runtime;
@@ -354,20 +355,20 @@ impl Executor for ContainerExecutor {
         let mut removals = stream::iter(unknown)
             .map(|id| remove_container(runtime, id))
             .buffer_unordered(REMOVALS_MAX);
-        let mut result = Ok(());
+        let mut all_removed = Ok(());
         while let Some(removed) = removals.next().await {
-            result = result.and(removed.map_err(failed));
+            all_removed = all_removed.and(removed.map_err(failed));
         }
-        let dns = |task| self.shared.records.get(task).unwrap_or_default().dns;
-        // DNS is configured even after a failed removal. Any recorded container may then still
-        // exist, so all of them keep their networks.
+        let dns_of = |task| self.shared.records.get(task).unwrap_or_default().dns;
+        // Retaining the networks also configures DNS, so it happens even after a failed removal.
+        // Any recorded container may then still exist, so all of them keep their networks.
         let mut existing = known.clone();
-        if result.is_err() {
+        if all_removed.is_err() {
             existing.extend(self.shared.records.tasks());
         }
-        self.shared.networks.retain(&existing, dns).await?;
+        self.shared.networks.retain(&existing, dns_of).await?;
         // After a failed removal, all records stay: they protect the images of existing containers.
-        result?;
+        all_removed?;
         let shared = Arc::clone(&self.shared);
         let known = known.clone();
         blocking(move || {
@@ -386,7 +387,7 @@ impl Executor for ContainerExecutor {
 }
 
 /// The images to report to the managers. If there are too many, the images that the managers want
-/// on this node come first, and then the newest.
+/// on this node come first, and then the newest, which the store lists first.
 fn node_images(store: &ImageStore) -> Vec<NodeImage> {
     let mut images = store.list();
     if images.len() > NODE_IMAGES_MAX {

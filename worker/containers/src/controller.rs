@@ -56,7 +56,6 @@ const CREATION_REPORTED_AFTER: Duration = Duration::from_secs(30);
 /// How long stopping a task waits for a running creation before it interrupts the creation.
 const CREATION_END_MAX: Duration = Duration::from_secs(5);
 
-/// Controller of a task.
 pub(crate) struct ContainerController {
     inner: Arc<Inner>,
 }
@@ -64,7 +63,7 @@ pub(crate) struct ContainerController {
 /// State of a task, which work in the background keeps alive.
 struct Inner {
     shared: Arc<Shared>,
-    /// Everything that the container needs.
+    /// Everything that the container needs, in the order in which it is acquired.
     resources: &'static [&'static dyn Resource],
     id: TaskId,
     task: watch::Sender<Arc<Task>>,
@@ -77,6 +76,7 @@ struct Inner {
     stopping: CancellationToken,
     observed: Mutex<Observed>,
     health: HealthLog,
+    /// The text that users see next to the state of the task, such as a failing health check.
     problem: Problem,
 }
 
@@ -88,7 +88,6 @@ enum Readiness {
     Listening(Ports),
 }
 
-/// Observed state of the container.
 #[derive(Clone, Default)]
 struct Observed {
     container: Option<Container>,
@@ -106,10 +105,10 @@ impl ContainerController {
         resources: &'static [&'static dyn Resource],
         local: Option<Arc<LocalOptions>>,
     ) -> Self {
-        let node = Arc::clone(&shared);
+        let reporter = Arc::clone(&shared);
         let initial_task = Arc::clone(&task);
         let report =
-            move |action: &str| node.events.report(node.event(&initial_task, None, action));
+            move |action: &str| reporter.events.report(reporter.event(&initial_task, None, action));
         let inner = Arc::new(Inner {
             health: shared.health.add(task.id, Box::new(report)),
             shared,
@@ -158,10 +157,11 @@ impl Controller for ContainerController {
             let shared = &self.inner.shared;
             let task = self.inner.task();
             shared.volume_tasks.wait_for_predecessor(&task, &shared.runtime).await?;
-            let turn = shared.turns.start().await;
+            // A turn is a permit that limits how many containers the node works on at once.
+            let turn = shared.turns.for_start().await;
             turn.run(self.inner.start(&container)).await?;
         }
-        if let Some(exit) = self.inner.check_exit(&container).await? {
+        if let Some(exit) = self.inner.note_exit_if_any(&container).await? {
             return task_result(&exit).map(drop);
         }
         if self.inner.local.is_some() {
@@ -176,6 +176,7 @@ impl Controller for ContainerController {
                     let health = &self.inner.health;
                     probe.until_healthy(&container, health, problem).await?;
                     let endpoints = self.inner.shared.networks.endpoints();
+                    // It must also listen on the ports of its routes. Exposed ports do not matter.
                     let ports = Ports::new(&self.inner.task(), &endpoints, &[]);
                     ports.until_routed(container.pid(), problem).await
                 }
@@ -186,15 +187,15 @@ impl Controller for ContainerController {
                 }
             }
         };
-        let healthy = tokio::select! {
-            healthy = ready => healthy,
+        let outcome = tokio::select! {
+            outcome = ready => outcome,
             exit = container.wait() => {
                 let exit = exit.map_err(temporary)?;
                 self.inner.note_exit(&exit).await;
                 return task_result(&exit).map(drop);
             }
         };
-        match healthy {
+        match outcome {
             Ok(()) => Ok(()),
             Err(why) => Err(self.end_unhealthy(&why).await?),
         }
@@ -211,7 +212,7 @@ impl Controller for ContainerController {
             match readiness {
                 Readiness::Healthy(probe) => {
                     let health = &self.inner.health;
-                    // As in Docker, only services replace unhealthy containers.
+                    // As in Docker, only services replace unhealthy containers. `watch` never ends.
                     if self.inner.local.is_some() {
                         match probe.watch(&container, health, problem).await {}
                     }
@@ -237,12 +238,12 @@ impl Controller for ContainerController {
         };
         let inner = Arc::clone(&self.inner);
         let task = self.inner.task();
-        let signal = blocking(move || match inner.shared.records.get(inner.id) {
+        let find_signal = move || match inner.shared.records.get(inner.id) {
             Some(record) => record.stop_signal,
             None => plan::stop_signal_of_spec(&inner.task()),
-        });
+        };
         let grace = task.spec.container.stop_grace();
-        let signal = signal.await;
+        let signal = blocking(find_signal).await;
         let is_running = container.exit_status().is_ok_and(|status| status.is_none());
         if is_running {
             self.inner.report("kill", |event| event.with("signal", signal));
@@ -266,7 +267,7 @@ impl Controller for ContainerController {
 
     async fn remove(&self) -> Result<(), Error> {
         let container = self.inner.find_after_creation().await?;
-        let turn = self.inner.shared.turns.change().await;
+        let turn = self.inner.shared.turns.for_create_or_remove().await;
         turn.run(self.inner.remove(container)).await
     }
 
@@ -317,7 +318,6 @@ impl ContainerController {
 }
 
 impl Inner {
-    /// The condition under which the container receives traffic.
     async fn readiness(self: &Arc<Self>) -> Readiness {
         let inner = Arc::clone(self);
         blocking(move || {
@@ -354,19 +354,19 @@ impl Inner {
         })
     }
 
-    /// Attaches a running container to the current networks of its task. The agent calls `wait`
-    /// again after a change of the task.
+    /// Attaches a running container to the current networks of its task, until this succeeds. Once
+    /// is enough, because the agent calls `wait`, and so this, again after a change of the task.
     async fn keep_connected(&self, container: &Container) -> Infallible {
         let task = self.task();
-        let mut last_error = String::new();
+        let mut last_error = None;
         loop {
             match self.shared.adjust_networks(&task, container).await {
                 Ok(()) => return std::future::pending().await,
                 Err(error) => {
                     let text = error.to_string();
-                    if text != last_error {
+                    if last_error.as_ref() != Some(&text) {
                         tracing::warn!(task = %self.id, error = text, "failed to update task networks");
-                        last_error = text;
+                        last_error = Some(text);
                     }
                 }
             }
@@ -385,7 +385,7 @@ impl Inner {
             }
             // A fault is an error that the shim reports, such as a missing program.
             Err(error) if error.fault().is_some() => {
-                self.check_exit(container).await?;
+                self.note_exit_if_any(container).await?;
                 let text = error.fault().map_or_else(String::new, ToString::to_string);
                 Err(Error::Fatal(format!("starting container failed: {text}")))
             }
@@ -426,6 +426,7 @@ impl Inner {
                 let id = self.id.to_string();
                 let interrupted = blocking(move || runtime.interrupt(&id)).await;
                 interrupted.map_err(temporary)?;
+                // Only the end of the creation matters here, and not its result.
                 drop(running.await);
             }
             *creation = None;
@@ -434,8 +435,8 @@ impl Inner {
         self.find().await
     }
 
-    /// Returns the container's exit, if it has exited.
-    async fn check_exit(&self, container: &Container) -> Result<Option<ExitStatus>, Error> {
+    /// If the container has exited, calls [`Self::note_exit`] and returns the exit.
+    async fn note_exit_if_any(&self, container: &Container) -> Result<Option<ExitStatus>, Error> {
         let exit = container.exit_status().map_err(temporary)?;
         if let Some(exit) = &exit {
             self.note_exit(exit).await;

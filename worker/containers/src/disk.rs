@@ -1,7 +1,7 @@
 //! Rejects new tasks while the disk is nearly full.
 //!
 //! Containers and the daemon share a file system, whose size is the only limit for containers. A
-//! node therefore reserves some space and accepts new tasks only above this threshold. Running
+//! node therefore reserves some space, and accepts new tasks only while more is free. Running
 //! tasks, heartbeats, the Raft log and removals continue.
 
 use std::path::Path;
@@ -45,19 +45,20 @@ impl Shared {
             unused.retain(|image| !shared.records.uses(&image.id));
             unused
         });
+        // The puller asks the managers. Without one, no image is known to be dispensable.
         let removable = match &self.puller {
             Some(puller) => puller.removable(task, unused.await).await,
             None => vec![],
         };
         let shared = Arc::clone(self);
         blocking(move || {
-            let check = || check(&shared.state_dir);
+            let has_room = || check(&shared.state_dir).is_ok();
             let in_use = |image: &ImageId| shared.records.uses(image);
-            let reclaimed = shared.images.reclaim(&removable, &in_use, &|| check().is_ok());
+            let reclaimed = shared.images.reclaim(&removable, &in_use, &has_room);
             if let Err(error) = reclaimed {
                 tracing::error!(%error, "failed to remove unused images from a full disk");
             }
-            check()
+            check(&shared.state_dir)
         })
         .await
     }

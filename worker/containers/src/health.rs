@@ -23,7 +23,7 @@ const START_INTERVAL_DEFAULT: Duration = Duration::from_secs(5);
 /// Docker's default number of consecutive failures.
 const RETRIES_DEFAULT: u32 = 3;
 
-/// A health check with all values set.
+/// The settings of a health check with defaults applied. It runs the individual checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Probe {
     args: Vec<String>,
@@ -91,10 +91,10 @@ impl Probe {
     ) -> Result<(), String> {
         let mut history = CheckHistory::default();
         loop {
-            match self.check(&mut history, container, log, problem).await {
-                HealthState::Healthy => return Ok(()),
-                HealthState::Unhealthy(why) => return Err(why),
-                HealthState::Unknown => {}
+            match self.next_check(&mut history, container, log, problem).await {
+                Verdict::Healthy => return Ok(()),
+                Verdict::Unhealthy(why) => return Err(why),
+                Verdict::Unchanged => {}
             }
         }
     }
@@ -107,10 +107,10 @@ impl Probe {
         problem: &Problem,
     ) -> String {
         let mut history = CheckHistory { was_healthy: true, ..CheckHistory::default() };
-        log.resume();
+        log.mark_healthy();
         loop {
-            let state = self.check(&mut history, container, log, problem).await;
-            if let HealthState::Unhealthy(why) = state {
+            let verdict = self.next_check(&mut history, container, log, problem).await;
+            if let Verdict::Unhealthy(why) = verdict {
                 return why;
             }
         }
@@ -125,39 +125,38 @@ impl Probe {
     ) -> Infallible {
         let mut history = CheckHistory::default();
         loop {
-            self.check(&mut history, container, log, problem).await;
+            self.next_check(&mut history, container, log, problem).await;
         }
     }
 
     /// Waits for the time of the next check, and runs it.
-    async fn check(
+    async fn next_check(
         &self,
         history: &mut CheckHistory,
         container: &Container,
         log: &HealthLog,
         problem: &Problem,
-    ) -> HealthState {
+    ) -> Verdict {
         tokio::time::sleep(self.next_delay(history, history.started.elapsed())).await;
-        // A container cannot respond while the daemon has paused it, such as for a volume export. A
-        // check during which the pause began does not count either.
+        // A held container is paused by the daemon, such as for a volume export, and cannot
+        // respond. A check during which the pause began does not count either.
         if container.is_held() {
-            return HealthState::Unknown;
+            return Verdict::Unchanged;
         }
         let result = self.run_check(container, log, problem).await;
         if container.is_held() {
-            return HealthState::Unknown;
+            return Verdict::Unchanged;
         }
-        let state = history.add(self, history.started.elapsed(), result);
-        let status = match &state {
-            HealthState::Healthy => Some(HealthStatus::Healthy),
-            HealthState::Unhealthy(_) => Some(HealthStatus::Unhealthy),
-            HealthState::Unknown => None,
+        let verdict = history.add(self, history.started.elapsed(), result);
+        let status = match &verdict {
+            Verdict::Healthy => Some(HealthStatus::Healthy),
+            Verdict::Unhealthy(_) => Some(HealthStatus::Unhealthy),
+            Verdict::Unchanged => None,
         };
         log.set(status, history.failures_in_row);
-        state
+        verdict
     }
 
-    /// Delay until the next check.
     fn next_delay(&self, history: &CheckHistory, since_start: Duration) -> Duration {
         if !history.was_healthy && since_start < self.start_period {
             self.start_interval
@@ -166,43 +165,42 @@ impl Probe {
         }
     }
 
-    /// Runs the check, and reports its output if it fails.
+    /// Runs the check and logs its result. A failure becomes the `problem` that users see.
     async fn run_check(
         &self,
         container: &Container,
         log: &HealthLog,
         problem: &Problem,
-    ) -> ProbeResult {
+    ) -> CheckResult {
         let start = Timestamp::now();
         let ended =
             container.exec(&self.args, self.timeout).await.map_err(|error| error.to_string());
         let result = self.evaluate(&ended);
         // As in Docker, a check that timed out or could not be executed has the exit code -1.
-        let (exit_code, output) = match (ended, &result) {
-            (Ok(ended), _) if !ended.timed_out => (ended.code, ended.output),
-            (Ok(ended), _) => (-1, timeout_output(self.timeout, &ended.output)),
-            (_, ProbeResult::Failed(why)) => (-1, why.clone()),
-            (_, ProbeResult::Good) => (0, String::new()),
+        let (exit_code, output) = match ended {
+            Ok(ended) if ended.timed_out => (-1, timeout_output(self.timeout, &ended.output)),
+            Ok(ended) => (ended.code, ended.output),
+            Err(error) => (-1, error),
         };
         log.add(HealthResult { start, end: Timestamp::now(), exit_code, output });
         match &result {
-            ProbeResult::Good => problem.clear(),
-            ProbeResult::Failed(why) => problem.set(format!("health check failed: {why}")),
+            CheckResult::Passed => problem.clear(),
+            CheckResult::Failed(why) => problem.set(format!("health check failed: {why}")),
         }
         result
     }
 
-    fn evaluate(&self, ended: &Result<ExecResult, String>) -> ProbeResult {
+    fn evaluate(&self, ended: &Result<ExecResult, String>) -> CheckResult {
         match ended {
             Ok(ended) if ended.timed_out => {
-                ProbeResult::Failed(format!("no response within {:?}", self.timeout))
+                CheckResult::Failed(format!("no response within {:?}", self.timeout))
             }
-            Ok(ended) if ended.code == 0 => ProbeResult::Good,
+            Ok(ended) if ended.code == 0 => CheckResult::Passed,
             Ok(ended) => {
                 let code = format!("exit code {}", ended.code);
-                ProbeResult::Failed(with_output(code, &ended.output))
+                CheckResult::Failed(with_output(code, &ended.output))
             }
-            Err(error) => ProbeResult::Failed(error.clone()),
+            Err(error) => CheckResult::Failed(error.clone()),
         }
     }
 }
@@ -221,17 +219,16 @@ fn with_output(reason: String, output: &str) -> String {
     }
 }
 
-/// Result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum ProbeResult {
-    Good,
+enum CheckResult {
+    Passed,
     Failed(String),
 }
 
-/// The verdict after a check. `Unknown` means that the status of the container stays as it is.
+/// The effect of a check on the status of the container.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum HealthState {
-    Unknown,
+enum Verdict {
+    Unchanged,
     Healthy,
     Unhealthy(String),
 }
@@ -250,23 +247,23 @@ impl Default for CheckHistory {
 }
 
 impl CheckHistory {
-    fn add(&mut self, probe: &Probe, since_start: Duration, response: ProbeResult) -> HealthState {
-        match response {
-            ProbeResult::Good => {
+    fn add(&mut self, probe: &Probe, since_start: Duration, result: CheckResult) -> Verdict {
+        match result {
+            CheckResult::Passed => {
                 self.was_healthy = true;
                 self.failures_in_row = 0;
-                HealthState::Healthy
+                Verdict::Healthy
             }
             // Failures during the start period do not count until the first success.
-            ProbeResult::Failed(_) if !self.was_healthy && since_start < probe.start_period => {
-                HealthState::Unknown
+            CheckResult::Failed(_) if !self.was_healthy && since_start < probe.start_period => {
+                Verdict::Unchanged
             }
-            ProbeResult::Failed(why) => {
+            CheckResult::Failed(why) => {
                 self.failures_in_row += 1;
                 if self.failures_in_row >= probe.retries {
-                    HealthState::Unhealthy(why)
+                    Verdict::Unhealthy(why)
                 } else {
-                    HealthState::Unknown
+                    Verdict::Unchanged
                 }
             }
         }
@@ -324,26 +321,26 @@ mod tests {
             retries: 2,
             ..Probe::new(Some(&check(&["CMD", "x"])), &ImageConfig::default()).unwrap()
         };
-        let bad = || ProbeResult::Failed("bad".into());
+        let bad = || CheckResult::Failed("bad".into());
         let at = Duration::from_secs;
-        // Each response has its time in seconds since the start of the container.
-        for (responses, verdict) in [
-            (vec![(1, bad()), (2, bad()), (3, bad())], HealthState::Unknown),
-            (vec![(11, bad())], HealthState::Unknown),
-            (vec![(11, bad()), (12, bad())], HealthState::Unhealthy("bad".into())),
-            (vec![(11, bad()), (12, ProbeResult::Good)], HealthState::Healthy),
+        // Each result has its time in seconds since the start of the container.
+        for (results, verdict) in [
+            (vec![(1, bad()), (2, bad()), (3, bad())], Verdict::Unchanged),
+            (vec![(11, bad())], Verdict::Unchanged),
+            (vec![(11, bad()), (12, bad())], Verdict::Unhealthy("bad".into())),
+            (vec![(11, bad()), (12, CheckResult::Passed)], Verdict::Healthy),
             (
-                vec![(1, ProbeResult::Good), (2, bad()), (3, bad())],
-                HealthState::Unhealthy("bad".into()),
+                vec![(1, CheckResult::Passed), (2, bad()), (3, bad())],
+                Verdict::Unhealthy("bad".into()),
             ),
-            (vec![(11, bad()), (12, ProbeResult::Good), (13, bad())], HealthState::Unknown),
+            (vec![(11, bad()), (12, CheckResult::Passed), (13, bad())], Verdict::Unchanged),
         ] {
             let mut history = CheckHistory::default();
-            let mut last = HealthState::Unknown;
-            for (seconds, response) in responses.clone() {
-                last = history.add(&probe, at(seconds), response);
+            let mut last = Verdict::Unchanged;
+            for (seconds, result) in results.clone() {
+                last = history.add(&probe, at(seconds), result);
             }
-            assert_eq!(last, verdict, "{responses:?}");
+            assert_eq!(last, verdict, "{results:?}");
         }
     }
 

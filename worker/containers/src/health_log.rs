@@ -40,12 +40,12 @@ impl HealthLog {
     }
 
     /// Marks a container as healthy without an event, because its task is already running.
-    pub(crate) fn resume(&self) {
+    pub(crate) fn mark_healthy(&self) {
         self.health.lock().status = HealthStatus::Healthy;
     }
 }
 
-/// Health of all containers with a controller.
+/// Health of the containers whose [`HealthLog`] still exists.
 #[derive(Debug, Default)]
 pub(crate) struct HealthLogs(Mutex<BTreeMap<TaskId, Weak<Mutex<Health>>>>);
 

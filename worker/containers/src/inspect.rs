@@ -30,16 +30,18 @@ struct Facts {
     task: Arc<Task>,
     container: Container,
     exit: Option<ExitStatus>,
+    /// The data that the daemon has stored for the container.
     record: Record,
     image_id: ImageId,
     image: ImageConfig,
     plan: Plan,
-    /// `None` unless it is running with networks of its own.
+    /// Its interfaces and published ports; `None` unless it is running with networks of its own.
     sandbox: Option<Sandbox>,
 }
 
 impl Shared {
-    /// See [`crate::ContainerExecutor::inspect`].
+    /// Describes a container, without its ID and name. `image` replaces the image in its record,
+    /// and `with_size` also measures its files.
     pub(crate) async fn inspect(
         self: &Arc<Self>,
         task: Arc<Task>,
@@ -76,17 +78,21 @@ impl Shared {
         let exit = container.exit_status().map_err(|error| Error::fatal(&error))?;
         let record = self.records.get(task.id).unwrap_or_default();
         let unknown = || Error::Fatal(format!("the image of container {} is unknown", task.id));
-        // The image exists as long as its containers.
         let image_id = image.or(record.image).ok_or_else(unknown)?;
+        // An image cannot be removed while it has containers.
         let image = self.images.config(&image_id).map_err(|error| Error::fatal(&error))?;
         let mut plan = plan::plan(&task, self.node(), &image, Vec::new())?;
-        plan::follow_node(&mut plan.spec.mounts, &task.spec.container.mounts, &self.state_dir);
+        plan::propagate_node_mounts(
+            &mut plan.spec.mounts,
+            &task.spec.container.mounts,
+            &self.state_dir,
+        );
         Ok(Facts { plan, sandbox, task, container, exit, record, image_id, image })
     }
 }
 
 impl Facts {
-    /// Directory of the container.
+    /// Directory of the container, which is the parent of its log directory.
     fn dir(&self) -> PathBuf {
         let log = self.container.log_dir();
         log.parent().unwrap_or(&log).to_owned()
@@ -150,7 +156,8 @@ impl Facts {
     fn config(&self) -> Config {
         let spec = &self.task.spec.container;
         let (entrypoint, cmd) = plan::command(&spec.command, &spec.args, &self.image);
-        let keys = |names: &[String]| names.iter().map(|name| (name.clone(), Empty {})).collect();
+        let to_json_set =
+            |names: &[String]| names.iter().map(|name| (name.clone(), Empty {})).collect();
         let stop_signal = if spec.stop_signal.is_empty() {
             self.image.stop_signal.clone()
         } else {
@@ -160,11 +167,11 @@ impl Facts {
         Config {
             hostname: names::own_name(&self.task, &self.plan.spec.hostname),
             user: self.plan.spec.user.clone(),
-            exposed_ports: keys(&self.image.exposed_ports),
+            exposed_ports: to_json_set(&self.image.exposed_ports),
             env: self.plan.spec.env.clone(),
             cmd: non_empty(cmd),
             healthcheck: health::merged(spec.healthcheck.as_ref(), &self.image),
-            volumes: non_empty(&self.image.volumes).map(|volumes| keys(&volumes)),
+            volumes: non_empty(&self.image.volumes).map(|volumes| to_json_set(&volumes)),
             working_dir: match plain_path(&self.plan.spec.cwd) {
                 // `plain_path` turns `/` into the empty text, but Docker shows the slash.
                 root if root.is_empty() => self.plan.spec.cwd.clone(),

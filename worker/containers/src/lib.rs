@@ -7,13 +7,14 @@
 //!
 //! A container without a service is a task too, see [`Task::is_local`](types::Task::is_local).
 //!
-//! Files in the state directory on disk and in the runtime directory on a tmpfs:
+//! `containers` is in the state directory on disk, and `records` in the run directory on a tmpfs:
 //!
 //! ```text
 //! containers/<task>/     runtime::Runtime: specification, writable layer, logs, exit status
 //! records/<task>.json    image, stop signal and labels of a container
 //! ```
 
+// Unit tests include `tests/tasks/machine.rs`, which uses this crate by its name.
 #[cfg(test)]
 extern crate self as swarm_containers;
 

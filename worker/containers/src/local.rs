@@ -1,6 +1,7 @@
-//! Containers of this node without a service: what distinguishes them from those of other tasks.
+//! Local containers, which belong to this node and to no service (`docker run`).
 //!
-//! They keep their files after their end, and another controller can start them again.
+//! Each is described by a [`Task`]. Unlike the container of a service, it keeps its files after it
+//! has exited, and a new controller can start it again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,6 +56,7 @@ impl ContainerExecutor {
         let mut images = vec![(image, spec.image.to_string())];
         images.extend(mounted);
         for (id, name) in images {
+            // There is no extra image index to consult, and no login for the registry.
             let verified = puller.verify_local(&name, id, None, None).await;
             verified.map_err(|error| Error::fatal(&error))?;
         }
@@ -66,7 +68,7 @@ impl ContainerExecutor {
     /// # Errors
     /// If its spec is invalid for its image, or the disk is full.
     pub async fn create_local(&self, task: Arc<Task>, options: LocalOptions) -> Result<(), Error> {
-        // A cleanup that has already begun does not know the new container, and would remove it.
+        // A running `Executor::retain` does not know the new container, and would remove it.
         let _cleanup = self.shared.cleanup.lock().await;
         let executor = self.clone();
         let new_task = Arc::clone(&task);
@@ -136,7 +138,7 @@ impl ContainerExecutor {
         Ok(())
     }
 
-    /// Attaches a running container to its current networks, see
+    /// Attaches a running container to the networks that were last set for it with
     /// [`network_services::Networks::set_container`].
     pub async fn adjust_local(&self, task: &Task, container: &Container) -> Result<(), Error> {
         self.shared.adjust_networks(task, container).await
@@ -146,9 +148,9 @@ impl ContainerExecutor {
     pub fn own_hosts(&self, task: &Task) -> Vec<HostEntry> {
         let networks = &self.shared.networks;
         let sandbox = networks.sandbox(task.id);
-        let own = sandbox.map(|sandbox| networks.hostname_addresses(&sandbox));
+        let addresses = sandbox.map(|sandbox| networks.hostname_addresses(&sandbox));
         let hostname = task.spec.container.hostname.as_str();
-        names::own_hosts(task, hostname, own.unwrap_or_default())
+        names::own_hosts(task, hostname, addresses.unwrap_or_default())
     }
 
     /// Reports that a container which has ended no longer uses its volumes.

@@ -39,8 +39,7 @@ impl From<Container> for ContainerFiles {
     }
 }
 
-/// A user of volumes with an ID of its own, so that plugins count it apart from a run of the
-/// container.
+/// The task ID under which volumes are attached for a copy. Dropping it releases them.
 struct VolumeUser {
     shared: Arc<Shared>,
     id: TaskId,
@@ -49,7 +48,8 @@ struct VolumeUser {
 impl VolumeUser {
     async fn new(shared: &Arc<Shared>) -> Self {
         let id = TaskId::generate(&mut OsRandom);
-        // A running cleanup does not know this ID, and would release its volumes, so wait for it.
+        // The cleanup of unknown tasks spares the IDs in `locals`. One that is already running does
+        // not know this ID and would release its volumes, so this waits for it.
         let _cleanup = shared.cleanup.lock().await;
         shared.locals.lock().insert(id);
         Self { shared: Arc::clone(shared), id }
@@ -81,7 +81,8 @@ impl ContainerExecutor {
         });
         let plan = planned.await?;
         if !plan.volumes.is_empty() {
-            self.mount_files(task, plan, Preparing::IfFilling).await?;
+            // Mounting fills the volumes. Dropping the result releases them again.
+            self.mount_files(task, plan, Setup::FillVolumes).await?;
         }
         Ok(())
     }
@@ -103,19 +104,20 @@ impl ContainerExecutor {
         });
         let mut plan = planned.await?;
         if is_new {
-            return self.mount_files(task, plan, Preparing::Always).await;
+            return self.mount_files(task, plan, Setup::FirstStart).await;
         }
         for request in &mut plan.volumes {
             request.options.no_copy = true;
         }
-        self.mount_files(task, plan, Preparing::IfFilling).await
+        self.mount_files(task, plan, Setup::FillVolumes).await
     }
 
+    /// Attaches the volumes of `plan`, and returns the container with them and its bind mounts.
     async fn mount_files(
         &self,
         task: &Task,
         plan: Plan,
-        preparing: Preparing,
+        setup: Setup,
     ) -> Result<ContainerFiles, Error> {
         let shared = &self.shared;
         let spec = plan.spec;
@@ -131,13 +133,12 @@ impl ContainerExecutor {
             binds: spec.mounts,
             readonly_rootfs: spec.readonly_rootfs,
         };
-        let binds = &mut mounts.binds;
-        binds.retain(|mount| matches!(mount.source, MountSource::Bind { .. }));
-        if preparing == Preparing::Always || mounts.volumes.iter().any(|volume| volume.copy) {
+        mounts.binds.retain(|mount| matches!(mount.source, MountSource::Bind { .. }));
+        if setup == Setup::FirstStart || mounts.volumes.iter().any(|volume| volume.copy) {
             let filling = container.clone().with_mounts(mounts.clone());
-            let request = match preparing {
-                Preparing::Always => FileRequest::Prepare { cwd: spec.cwd },
-                Preparing::IfFilling => FileRequest::Fill,
+            let request = match setup {
+                Setup::FirstStart => FileRequest::Prepare { cwd: spec.cwd },
+                Setup::FillVolumes => FileRequest::Fill,
             };
             let prepared = async { filling.transfer_files(&request)?.finish().await };
             prepared.await.map_err(|error| Error::fatal(&error))?;
@@ -155,13 +156,13 @@ impl ContainerExecutor {
     }
 }
 
-/// When a helper process prepares the files of the container.
+/// The changes that a helper process makes to the files of the container before they are used.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Preparing {
+enum Setup {
     /// Creates the directories of a first start, and fills empty volumes.
-    Always,
-    /// Only if an empty volume must receive the files of the image.
-    IfFilling,
+    FirstStart,
+    /// Only fills empty volumes with the files of the image, if any need them.
+    FillVolumes,
 }
 
 /// Plans a container with its mounted images. Blocks.

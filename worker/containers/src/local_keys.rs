@@ -1,5 +1,5 @@
-//! The keys that are trusted to sign the images of local containers and builds. They are stored on
-//! disk, because local containers and builds also work while no manager is reachable.
+//! The keys that are trusted to sign the images of builds and of containers without a service. The
+//! image puller checks the signatures. The keys are on disk, because both work without a manager.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Properties of containers without a service that those of tasks cannot have.
+//! Options of local containers, which belong to no service, and their effect on the runtime spec.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +28,7 @@ pub struct LocalOptions {
     pub cgroup_parent: String,
     /// Annotations for the hooks that prepare the container.
     pub annotations: Labels,
-    /// Whether it has the user namespace of the node.
+    /// Whether it stays in the user namespace of the node, even if the daemon remaps users.
     pub without_user_namespace: bool,
     /// Whether its programs can control the node.
     pub is_privileged: bool,
@@ -41,12 +41,14 @@ pub struct LocalOptions {
     pub shares_hostname: bool,
     /// Whether it has the cgroup namespace of the node.
     pub shares_cgroups: bool,
-    /// See [`RuntimeSpec::stdin_once`].
+    /// Whether standard input closes when an attached client closes its input. With `None`, this
+    /// applies only to clients that attach before the start.
     pub stdin_once: Option<bool>,
     /// Whether it has no `/dev/shm`.
     pub without_shm: bool,
     /// Replaces the default masked and read-only paths.
     pub system_paths: Option<SystemPaths>,
+    /// Period of its CPU quota; `None` for the default.
     pub cpu_period_us: Option<u64>,
     /// Shell for its health check; empty for the shell of the image.
     pub shell: Vec<String>,
@@ -123,6 +125,7 @@ impl LocalOptions {
         let mut targets = mounts.map(|mount| plain_path(&mount.target));
         let is_replaced =
             targets.any(|target| target == plain_path(CGROUPS) || target == plain_path("/sys"));
+        // Only cgroup v2 has this file.
         if is_replaced || !Path::new(CGROUPS).join("cgroup.controllers").exists() {
             return;
         }
@@ -141,7 +144,7 @@ impl LocalOptions {
         });
     }
 
-    /// Completes the plan of a container. Blocks.
+    /// Adds these options to the runtime spec of a container. Blocks.
     pub(crate) fn apply(&self, spec: &mut RuntimeSpec, task: &Task) -> Result<(), plan::Error> {
         self.apply_to_files(spec);
         spec.resources = plan::local_resources(&task.spec.resources, self.cpu_period_us);

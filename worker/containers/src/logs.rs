@@ -35,7 +35,7 @@ const BATCH_BYTES_MAX: usize = 32 << 10;
 /// reading a batch.
 const BATCHES_READ_MAX: usize = 16;
 /// Maximum length of a line. Longer ones are sent in parts, because a program may never end its
-/// line. Must be below half of the log broker's flow-control window (`CREDIT`).
+/// line. Must be below half of the flow-control window (`CREDIT`) of `manager/log-broker`.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 impl Shared {
@@ -50,6 +50,7 @@ impl Shared {
         let log = blocking(move || shared.log_record(task)).await;
         match log.unreadable {
             None => stream(container, options, log.details),
+            // The name of a log driver that keeps no files.
             Some(driver) => Box::pin(stream::iter([Ok(vec![unreadable_notice(&driver)])])),
         }
     }
@@ -61,7 +62,8 @@ impl Shared {
     }
 }
 
-/// Returns the selected logs of `container`. If requested, each line has the `details`.
+/// Returns the selected logs of `container`. With `options.details`, each line carries `details`:
+/// the labels and variables that the log driver selects.
 pub(crate) fn stream(container: Container, options: LogOptions, details: Labels) -> LogStream {
     Box::pin(stream::try_unfold(
         StreamState::Opening(container, options, details),
@@ -95,7 +97,6 @@ fn unreadable_notice(driver: &str) -> LogLine {
     }
 }
 
-/// State of a stream.
 enum StreamState {
     Opening(Container, LogOptions, Labels),
     Reading(Box<Reading>),
@@ -108,7 +109,7 @@ struct Reading {
     container: Container,
     options: LogOptions,
     reader: Reader,
-    lines: Lines,
+    joiner: LineJoiner,
     /// Batches that were read in advance. An empty batch marks the end.
     batches: VecDeque<Result<Vec<LogLine>, Error>>,
     /// Whether the container had exited before the log was read to its end.
@@ -119,7 +120,7 @@ struct Following {
     container: Container,
     options: LogOptions,
     follower: Follower,
-    lines: Lines,
+    joiner: LineJoiner,
     ended: BoxFuture<'static, Result<ExitStatus, runtime::Error>>,
 }
 
@@ -149,24 +150,24 @@ impl StreamState {
 impl Reading {
     fn open(container: Container, options: LogOptions, details: Labels) -> Result<Self, Error> {
         let has_ended = has_ended(&container)?;
-        // Without `follow`, reading stops at the present time. Otherwise it might never end,
-        // because a container can write faster than its log is read. An `until` of zero is unset.
         let now = Timestamp::now();
         let start = options.tail.map_or(Start::Oldest, |lines| {
             Start::Tail(usize::try_from(lines).unwrap_or(usize::MAX))
         });
         let reader = Reader::open(&container.log_dir(), start, options.since.0)
             .map_err(|error| Error::fatal(&error))?;
-        let until = match (options.until.0, options.follow) {
-            (0, true) => u64::MAX,
-            (0, false) => now.0,
-            (until, _) => until,
+        // An `until` of zero is unset. Without `follow`, reading then stops at the present time,
+        // because it might never end if the container writes faster than its log is read.
+        let until = match options.until.0 {
+            0 if options.follow => u64::MAX,
+            0 => now.0,
+            until => until,
         };
         Ok(Self {
             reader: reader.until(until),
             container,
             options,
-            lines: Lines::new(options, details),
+            joiner: LineJoiner::new(options, details),
             batches: VecDeque::new(),
             has_ended,
         })
@@ -189,16 +190,16 @@ impl Reading {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while batch.len() < BATCH_LINES_MAX && bytes < BATCH_BYTES_MAX {
-            let Some(line) = self.next()? else { break };
+            let Some(line) = self.next_line()? else { break };
             bytes += line.text.len();
             batch.push(line);
         }
         Ok(batch)
     }
 
-    fn next(&mut self) -> Result<Option<LogLine>, Error> {
+    fn next_line(&mut self) -> Result<Option<LogLine>, Error> {
         while let Some(record) = unless_removed(self.reader.next())? {
-            if let Some(line) = self.lines.push(record) {
+            if let Some(line) = self.joiner.push(record) {
                 return Ok(Some(line));
             }
         }
@@ -208,19 +209,19 @@ impl Reading {
     /// Determines the state after all existing output was read.
     fn at_end(mut self: Box<Self>) -> Result<(StreamState, Vec<LogLine>), Error> {
         if self.has_ended || !self.options.follow {
-            return Ok((StreamState::Done, self.lines.finish()));
+            return Ok((StreamState::Done, self.joiner.finish()));
         }
-        let Self { container, options, reader, mut lines, .. } = *self;
+        let Self { container, options, reader, mut joiner, .. } = *self;
         let follower = Follower::new(&container.log_dir(), reader);
         let Some(follower) = unless_removed(follower.map(Some))? else {
-            return Ok((StreamState::Done, lines.finish()));
+            return Ok((StreamState::Done, joiner.finish()));
         };
         let waiting = container.clone();
         let following = Following {
             container,
             options,
             follower,
-            lines,
+            joiner,
             ended: Box::pin(async move { waiting.wait().await }),
         };
         Ok((StreamState::Following(Box::new(following)), Vec::new()))
@@ -234,14 +235,14 @@ impl Following {
         let mut bytes = 0;
         let mut next = tokio::select! {
             record = self.follower.next() => unless_removed(record.map(Some))?,
-            // A container that cannot be waited for has no further output.
-            _ended = &mut self.ended => return Ok((self.at_end(), batch)),
+            // An error of the wait counts as an exit: no further output can be expected.
+            _ended = &mut self.ended => return Ok((self.read_rest(), batch)),
         };
         if next.is_none() {
-            return Ok((self.at_end(), batch));
+            return Ok((self.read_rest(), batch));
         }
         while let Some(record) = next {
-            if let Some(line) = self.lines.push(record) {
+            if let Some(line) = self.joiner.push(record) {
                 bytes += line.text.len();
                 batch.push(line);
             }
@@ -253,13 +254,13 @@ impl Following {
         Ok((StreamState::Following(self), batch))
     }
 
-    fn at_end(self: Box<Self>) -> StreamState {
-        let Self { container, options, follower, lines, .. } = *self;
+    fn read_rest(self: Box<Self>) -> StreamState {
+        let Self { container, options, follower, joiner, .. } = *self;
         StreamState::Reading(Box::new(Reading {
             container,
             options,
             reader: follower.into_reader(),
-            lines,
+            joiner,
             batches: VecDeque::new(),
             has_ended: true,
         }))
@@ -281,7 +282,7 @@ fn has_ended(container: &Container) -> Result<bool, Error> {
 
 /// Joins lines that the log contains in parts, and drops the stream that was not selected.
 #[derive(Debug)]
-struct Lines {
+struct LineJoiner {
     options: LogOptions,
     details: Labels,
     stdout: Option<PartialLine>,
@@ -295,7 +296,7 @@ struct PartialLine {
     text: Vec<u8>,
 }
 
-impl Lines {
+impl LineJoiner {
     fn new(options: LogOptions, details: Labels) -> Self {
         Self {
             options,
@@ -327,7 +328,7 @@ impl Lines {
             return None;
         }
         let line = line.into_line(stream, end, &self.details);
-        // If the output ends exactly after a part that was sent, the empty rest is no line.
+        // If the output ends right after a part that was already sent, the empty rest is dropped.
         (!line.is_partial || !line.text.is_empty()).then_some(line)
     }
 

@@ -12,8 +12,8 @@ use types::container_spec::{DOMAIN_NAME, HostAddress};
 use types::network::NetworkTarget;
 use types::{Task, Text};
 
-/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with
-/// `own_addresses`.
+/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with `own_addresses`.
+/// `sandbox` has its network interfaces; it is `None` on the networks `host` and `none`.
 pub(crate) fn hosts(
     task: &Task,
     hostname: &str,
@@ -72,23 +72,24 @@ fn is_on_host_network(task: &Task) -> bool {
 
 /// Content of `/etc/resolv.conf`: the embedded DNS server on user-defined networks, otherwise the
 /// user's servers or the node's. `None` means that a container on the host network uses the node's
-/// file. `machine` is that file, and `reachable` its variant for use outside of the host network.
+/// file. `node` is that file. `reachable` is its variant for containers with a network namespace of
+/// their own, which cannot reach servers on the node's loopback interface.
 pub(crate) fn resolver(
     task: &Task,
     sandbox: Option<&Sandbox>,
-    machine: &ResolvConf,
+    node: &ResolvConf,
     reachable: &ResolvConf,
 ) -> Option<Dns> {
     let has_embedded_dns = sandbox.is_some_and(|sandbox| !sandbox.named_networks().is_empty());
     let user = user_resolv_conf(&task.spec.container.dns);
     let conf = if has_embedded_dns {
-        ResolvConf::for_sandbox(machine, &user)
+        ResolvConf::for_sandbox(node, &user)
     } else if !is_on_host_network(task) {
         ResolvConf::without_embedded_dns(reachable, &user)
     } else if user == ResolvConf::default() {
         return None;
     } else {
-        ResolvConf::without_embedded_dns(machine, &user)
+        ResolvConf::without_embedded_dns(node, &user)
     };
     Some(Dns { nameservers: conf.servers, search: conf.search, options: conf.options })
 }
@@ -100,20 +101,17 @@ pub(crate) fn update_resolver(
     task: &Task,
     sandbox: Option<&Sandbox>,
 ) -> std::io::Result<()> {
-    let machine = host_resolv_conf();
+    let node = host_resolv_conf();
     let reachable = reachable_resolv_conf();
-    let servers = |sandbox| {
-        let dns = resolver(task, sandbox, &machine, &reachable);
-        dns.map(|dns| dns.nameservers)
-    };
-    let Some(dns) = resolver(task, sandbox, &machine, &reachable) else {
+    let Some(dns) = resolver(task, sandbox, &node, &reachable) else {
         return Ok(());
     };
     let current_servers = ResolvConf::parse(&std::fs::read_to_string(path)?).servers;
-    // No program has edited the file if it has the servers that the daemon writes with or without
-    // user-defined networks.
+    // No program has edited the file if it has the servers that the daemon writes: the embedded DNS
+    // server on user-defined networks, or those for a container without such networks.
     let is_generated = current_servers == [IpAddr::from(DNS_ADDRESS)]
-        || Some(&current_servers) == servers(None).as_ref();
+        || resolver(task, None, &node, &reachable)
+            .is_some_and(|plain| plain.nameservers == current_servers);
     if is_generated && current_servers != dns.nameservers {
         // The container has mounted this file, so it must be changed in place.
         std::fs::write(path, dns.to_string())

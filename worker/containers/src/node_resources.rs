@@ -41,7 +41,7 @@ impl NodeResources {
         Ok(Self(kinds))
     }
 
-    /// Numbers of resources for the scheduler.
+    /// How many resources of each kind the node has, for the scheduler.
     pub(crate) fn numbers(&self) -> GenericResources {
         let number = |amount: &Amount| match amount {
             Amount::Number(number) => *number,
@@ -78,7 +78,7 @@ impl NodeResources {
     }
 }
 
-/// Variables that name the resources of a container, as in Docker.
+/// Docker's variables `DOCKER_RESOURCE_KIND`, with the names of the resources or else their number.
 pub(crate) fn environment(requested: &GenericResources, names: &ReservedNames) -> Vec<String> {
     let variable = |(kind, number): (&String, &u64)| {
         let to_variable_char = |c: char| {
@@ -107,11 +107,14 @@ mod tests {
             GenericResources(kinds.collect())
         };
         assert_eq!(node.numbers(), request(&[("gpu", 3), ("ssd", 4)]));
-        let two = request(&[("gpu", 2), ("ssd", 1)]);
-        let first = node.select(&two, [].iter()).unwrap();
-        assert_eq!(environment(&two, &first), ["DOCKER_RESOURCE_GPU=a,b", "DOCKER_RESOURCE_SSD=1"]);
+        let two_gpus_and_ssd = request(&[("gpu", 2), ("ssd", 1)]);
+        let first = node.select(&two_gpus_and_ssd, [].iter()).unwrap();
+        assert_eq!(
+            environment(&two_gpus_and_ssd, &first),
+            ["DOCKER_RESOURCE_GPU=a,b", "DOCKER_RESOURCE_SSD=1"]
+        );
         let used = [first];
-        assert!(node.select(&two, used.iter()).unwrap_err().contains("gpu"));
+        assert!(node.select(&two_gpus_and_ssd, used.iter()).unwrap_err().contains("gpu"));
         let last = node.select(&request(&[("gpu", 1)]), used.iter()).unwrap();
         assert_eq!(last["gpu"], ["c"]);
     }

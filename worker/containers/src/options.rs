@@ -24,12 +24,12 @@ pub struct Options {
     /// Directory for container records on a tmpfs, created with mode 0700. Records contain task
     /// data and are only needed while the container runs.
     pub run_dir: PathBuf,
+    /// The program that becomes the parent process of each container.
     pub shim: ProgramSource,
     /// Parent cgroup of the containers, relative to the root of each hierarchy. Nodes on the same
     /// machine need different ones.
     pub cgroup_parent: String,
-    /// Host IDs of the containers' users. Without them, containers use the user namespace of the
-    /// host.
+    /// Host IDs to which the containers' users are mapped; `None` for the host's user namespace.
     pub userns_remap: Option<IdRange>,
     /// Whether containers have SELinux labels, if the node supports them.
     pub selinux_enabled: bool,

@@ -1,4 +1,4 @@
-//! Plans a container from the task's spec and its image.
+//! Plans a container: merges the task's spec and its image into the settings for the runtime.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -34,10 +34,9 @@ mod volumes;
 pub use host::share_device;
 pub(crate) use host::{add_all_devices, io_limits, resolve, resolve_binds};
 pub(crate) use log::log;
-pub(crate) use mounts::follow_node;
+pub(crate) use mounts::propagate_node_mounts;
 pub(crate) use volumes::{ImageMount, images};
 
-/// Plan of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// Specification for the runtime.
@@ -55,8 +54,8 @@ pub(crate) enum Error {
     Template { field: &'static str, source: task::Error },
     #[error("no command specified")]
     NoCommand,
-    /// An invalid value, which validation has missed because it is from an image, or from managers
-    /// of another version.
+    /// An invalid value that the managers have not rejected: it comes from an image, or they run
+    /// another release of the daemon.
     #[error("{field}: {reason}")]
     Value { field: String, reason: String },
     #[error("invalid mount config for type \"{kind}\": {reason}")]
@@ -70,16 +69,16 @@ pub(crate) enum Error {
     #[error(transparent)]
     Hostname(#[from] HostnameError),
     #[error("network {0} not found")]
-    Network(String),
+    UnknownNetwork(String),
     #[error("network \"host\" cannot be combined with other networks")]
-    Networks,
+    HostWithOtherNetworks,
 }
 
 fn check_field<T>(field: impl Display, value: Result<T, impl Display>) -> Result<T, Error> {
     value.map_err(|reason| Error::Value { field: field.to_string(), reason: reason.to_string() })
 }
 
-/// Plans the container of `task` from its image.
+/// Plans the container of `task`. `node` fills placeholders such as `{{.Node.Hostname}}`.
 pub(crate) fn plan(
     task: &Task,
     node: TaskNode<'_>,
@@ -192,10 +191,10 @@ pub fn whole_command(spec: &ContainerSpec, image: &ImageConfig) -> Vec<String> {
     args(&spec.command, &spec.args, image).unwrap_or_default()
 }
 
-/// Combines program and arguments.
+/// Joins the entrypoint and its arguments to the command line, which must not be empty.
 fn args(command: &[String], args: &[String], image: &ImageConfig) -> Result<Vec<String>, Error> {
-    let (program, arguments) = self::command(command, args, image);
-    let whole = [program, arguments].concat();
+    let (entrypoint, arguments) = self::command(command, args, image);
+    let whole = [entrypoint, arguments].concat();
     // A program that is an empty text is accepted, and only fails at the start, because `docker
     // create IMAGE ""` is a common way to copy files out of an image.
     if whole.is_empty() {
@@ -204,8 +203,8 @@ fn args(command: &[String], args: &[String], image: &ImageConfig) -> Result<Vec<
     Ok(whole)
 }
 
-/// Returns the entrypoint and its arguments. A command replaces the image's entrypoint and command,
-/// arguments alone replace its command.
+/// Returns the entrypoint and its arguments. The spec's `command` replaces both `ENTRYPOINT` and
+/// `CMD` of the image, whereas its `args` alone replace only `CMD`.
 pub(crate) fn command<'a>(
     command: &'a [String],
     args: &'a [String],
@@ -279,8 +278,8 @@ fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, Error> {
     Ok(Rlimit { name: ulimit.name.to_string(), soft, hard })
 }
 
-/// The limits of a local container. Its memory reservation becomes a soft limit of the kernel,
-/// whereas the reservation of a service only affects the scheduler.
+/// The limits of a container without a service. Its memory reservation becomes a soft limit of the
+/// kernel, whereas the reservation of a service only affects the scheduler.
 pub(crate) fn local_resources(
     requested: &ResourceRequirements,
     cpu_period_us: Option<u64>,
@@ -352,7 +351,7 @@ fn sysctls(
     Ok(sysctls)
 }
 
-/// Returns the network namespace of the container. Requires an attachment for each network.
+/// Returns the network namespace of the container. Fails if the task lacks a requested network.
 fn network(task: &Task) -> Result<Namespace, Error> {
     let allocated = attachments(task);
     for NetworkAttachmentSpec { target, .. } in &task.spec.networks {
@@ -362,7 +361,7 @@ fn network(task: &Task) -> Result<Namespace, Error> {
             NetworkTarget::Unresolved(_) => false,
         };
         if !is_available {
-            return Err(Error::Network(target.to_string()));
+            return Err(Error::UnknownNetwork(target.to_string()));
         }
     }
     let mut targets = task.spec.networks.iter().map(|network| &network.target);
@@ -371,7 +370,7 @@ fn network(task: &Task) -> Result<Namespace, Error> {
     } else if targets.all(|target| *target == NetworkTarget::Host) {
         Ok(Namespace::Host)
     } else {
-        Err(Error::Networks)
+        Err(Error::HostWithOtherNetworks)
     }
 }
 
@@ -384,7 +383,7 @@ fn stop_signal(requested: &Text<Signal>, of_image: &str) -> Result<i32, Error> {
     Ok(signal.number())
 }
 
-/// The stop signal without knowledge of the image.
+/// The stop signal if the image is unknown: that of the spec, or else SIGTERM.
 pub(crate) fn stop_signal_of_spec(task: &Task) -> i32 {
     let signal = stop_signal(&task.spec.container.stop_signal, "");
     signal.unwrap_or(Signal::TERM.number())

@@ -22,8 +22,8 @@ impl Problem {
         self.text.subscribe()
     }
 
-    /// Sets the problem, unless the last change was less than [`CHANGE_PAUSE`] ago. Callers set a
-    /// lasting problem repeatedly, so it appears later.
+    /// Sets the problem, unless the last change was less than [`CHANGE_PAUSE`] ago. A skipped
+    /// problem is not lost if it lasts, because callers set it again with each check.
     pub(crate) fn set(&self, text: String) {
         let mut changed_at = self.changed_at.lock();
         if *self.text.borrow() != text && changed_at.is_none_or(|at| at.elapsed() >= CHANGE_PAUSE) {
@@ -34,8 +34,8 @@ impl Problem {
 
     /// Clears the problem at once. Subscribers are only notified if there was one.
     pub(crate) fn clear(&self) {
-        let clear = |text: &mut String| !std::mem::take(text).is_empty();
-        self.text.send_if_modified(clear);
+        let clear_and_report_change = |text: &mut String| !std::mem::take(text).is_empty();
+        self.text.send_if_modified(clear_and_report_change);
     }
 }
 

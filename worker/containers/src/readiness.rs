@@ -1,5 +1,6 @@
 //! Readiness of containers without a health check: they are ready once they listen on a port.
-//! Containers with routes must listen even if they have a health check.
+//! Containers with routes (host names that the HTTP proxy forwards to a port) must listen even if
+//! they have a health check.
 //!
 //! Without this wait, clients would reach tasks whose program has not opened its sockets yet.
 
@@ -53,9 +54,9 @@ pub(crate) struct Ports {
     ports: BTreeSet<(Protocol, u16)>,
     /// Whether `ports` are published or routed, and not only exposed by the image.
     are_published: bool,
-    /// The ports of the routes that the task has recorded.
+    /// The ports of the routes that the service had when the task was created.
     routed: BTreeSet<(Protocol, u16)>,
-    /// See [`Task::listen_timeout`].
+    /// Set if a deployment has started the task: the time to listen on `routed`. Zero is unlimited.
     listen_timeout: Option<Duration>,
 }
 
@@ -70,6 +71,7 @@ impl Ports {
         let port_of = |route: &Route| (Protocol::Tcp, route.port);
         let routed: BTreeSet<_> = task.routes.iter().map(port_of).collect();
         published.extend(&routed);
+        // A task without routes of its own is reached through the current routes of its service.
         if routed.is_empty() {
             let routes = service.iter().flat_map(|service| &service.routing.routes);
             published.extend(routes.map(port_of));
@@ -89,14 +91,17 @@ impl Ports {
     /// timeout: it needs the ports of all routes, and fails when the timeout has passed. For other
     /// tasks one port is enough, so that a wrong route does not take down the other routes.
     pub(crate) async fn until_routed(&self, pid: i32, problem: &Problem) -> Result<(), String> {
+        if self.routed.is_empty() {
+            return Ok(());
+        }
         let started = Instant::now();
         let mut sockets = Sockets::of(pid);
-        while !self.routed.is_empty() {
+        loop {
             let open = sockets.listening().await;
             let is_any_enough = self.listen_timeout.is_none();
-            if self.routed.is_subset(open) || is_any_enough && !self.ports.is_disjoint(open) {
+            if self.routed.is_subset(open) || (is_any_enough && !self.ports.is_disjoint(open)) {
                 problem.clear();
-                break;
+                return Ok(());
             }
             let reason = describe(&(&self.routed - open));
             let elapsed = started.elapsed();
@@ -108,13 +113,11 @@ impl Ports {
             if elapsed >= REPORTED_AFTER {
                 problem.set(reason);
             }
-            tokio::time::sleep((elapsed / INTERVAL_DIVISOR).clamp(INTERVAL_MIN, INTERVAL_MAX))
-                .await;
+            tokio::time::sleep(check_interval(elapsed)).await;
         }
-        Ok(())
     }
 
-    /// Waits until the container with this process listens on the ports, or does not need to.
+    /// Waits until the container of process `pid` listens on all ports, or a timeout has passed.
     pub(crate) async fn until_ready(&self, pid: i32, problem: &Problem) {
         let started = Instant::now();
         let mut sockets = Sockets::of(pid);
@@ -129,15 +132,14 @@ impl Ports {
             if closed == 0 || Instant::now() >= deadline {
                 break;
             }
-            let interval = started.elapsed() / INTERVAL_DIVISOR;
-            tokio::time::sleep(interval.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+            tokio::time::sleep(check_interval(started.elapsed())).await;
         }
         if !self.ignores_published_ports(&mut sockets).await {
             problem.clear();
         }
     }
 
-    /// Reports while a running container listens on none of its published ports.
+    /// Sets `problem` as long as a running container listens on none of its published ports.
     pub(crate) async fn watch(&self, pid: i32, problem: &Problem) -> Infallible {
         let mut sockets = Sockets::of(pid);
         loop {
@@ -161,6 +163,10 @@ impl Ports {
     async fn closed_count(&self, sockets: &mut Sockets) -> usize {
         self.ports.difference(sockets.listening().await).count()
     }
+}
+
+fn check_interval(since_start: Duration) -> Duration {
+    (since_start / INTERVAL_DIVISOR).clamp(INTERVAL_MIN, INTERVAL_MAX)
 }
 
 fn describe(closed: &BTreeSet<(Protocol, u16)>) -> String {
@@ -194,9 +200,8 @@ impl Sockets {
         }
     }
 
-    /// Ports on which programs listen for other machines. The kernel searches all connections of
-    /// the node for them, which takes milliseconds. This is only repeated if the number of sockets
-    /// differs.
+    /// Ports on which programs listen for other machines. Reading them takes milliseconds, so the
+    /// result is reused while it is recent and the number of sockets stays the same.
     async fn listening(&mut self) -> &BTreeSet<(Protocol, u16)> {
         let counts = socket_counts(&self.net);
         let is_current = |(known, at): &(String, Instant)| {
@@ -311,7 +316,7 @@ mod tests {
             let ports = Ports::new(task, endpoints, &exposed).ports;
             ports.into_iter().map(|(_, port)| port).collect::<Vec<_>>()
         };
-        assert_eq!(ports(&task, &endpoints), [0u16; 0], "no one reaches it");
+        assert_eq!(ports(&task, &endpoints), [0u16; 0], "without a network, no one reaches it");
         task.attachments = vec![NetworkAttachment {
             network: NetworkId::from_number(1),
             addresses: vec![],

@@ -1,4 +1,5 @@
-//! Container records in addition to the runtime's files, and the images in use.
+//! Records: a JSON file for each container with the facts that a restarted daemon needs and that
+//! the runtime does not store. They also show which images and generic resources (GPUs) are in use.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,10 +17,8 @@ use types::{Labels, TaskId, Timestamp};
 use crate::node_resources::ReservedNames;
 use crate::{Error, NodeResources};
 
-/// Suffix of record files.
-const SUFFIX: &str = ".json";
+const FILE_SUFFIX: &str = ".json";
 
-/// Record of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) image: Option<ImageId>,
@@ -34,9 +33,10 @@ pub(crate) struct Record {
     pub(crate) labels: Labels,
     /// Whether the program may have started. A container lost before that can be created again.
     pub(crate) is_started: bool,
-    /// Zero if an earlier version of the daemon has created the container.
+    /// Zero if an older daemon has created the container.
     #[serde(default)]
     pub(crate) created_at: Timestamp,
+    /// Zero until the program is started.
     #[serde(default)]
     pub(crate) started_at: Timestamp,
     /// DNS settings, from which a restarted daemon configures the embedded DNS again.
@@ -89,7 +89,7 @@ struct Claim {
     slot: ServiceSlot,
 }
 
-/// A slot of a service. The slot of a global service is 0.
+/// The position of a replica in a service; 0 in a global service. The default means no service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ServiceSlot {
     pub(crate) service: String,
@@ -128,9 +128,8 @@ impl Records {
                 continue;
             };
             if let Some(record) = records.get(task) {
-                records.insert(task, &record);
-                // If the container has exited in the meantime, its controller releases its
-                // resources.
+                records.claim_recorded(task, &record);
+                // If the container has exited meanwhile, its controller releases them later.
                 records.reserved.lock().insert(task, record.resources);
             }
         }
@@ -144,7 +143,7 @@ impl Records {
         self.claims.lock().insert(task, Claim { images, slot });
     }
 
-    /// Tasks with a record.
+    /// Tasks with a record, or with claimed images.
     pub(crate) fn tasks(&self) -> Vec<TaskId> {
         self.claims.lock().keys().copied().collect()
     }
@@ -167,7 +166,7 @@ impl Records {
         claims.iter().map(|(task, claim)| (*task, claim.slot.clone())).collect()
     }
 
-    fn insert(&self, task: TaskId, record: &Record) {
+    fn claim_recorded(&self, task: TaskId, record: &Record) {
         let images = record.images();
         let slot = ServiceSlot::of(&record.labels);
         self.claims.lock().insert(task, Claim { images, slot });
@@ -203,7 +202,7 @@ impl Records {
     ///
     /// Not synced, because a crash of the machine also ends the container.
     pub(crate) fn put(&self, task: TaskId, record: &Record) -> io::Result<()> {
-        self.insert(task, record);
+        self.claim_recorded(task, record);
         files::replace_volatile(&self.path(task), &serde_json::to_vec(record)?)
     }
 
@@ -250,12 +249,12 @@ impl Records {
     }
 
     fn path(&self, task: TaskId) -> PathBuf {
-        self.dir.join(format!("{task}{SUFFIX}"))
+        self.dir.join(format!("{task}{FILE_SUFFIX}"))
     }
 }
 
 fn task_of(name: &str) -> Option<TaskId> {
-    name.strip_suffix(SUFFIX)?.parse().ok()
+    name.strip_suffix(FILE_SUFFIX)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -279,26 +278,27 @@ mod tests {
     #[test]
     fn records_and_images_are_restored() {
         let dir = tempfile::tempdir().unwrap();
-        let one = TaskId::from_number(1);
-        let two = TaskId::from_number(2);
+        let first_task = TaskId::from_number(1);
+        let second_task = TaskId::from_number(2);
         let records = Records::open(dir.path()).unwrap();
-        records.put(one, &record(b"x")).unwrap();
-        records.put(two, &record(b"y")).unwrap();
+        records.put(first_task, &record(b"x")).unwrap();
+        records.put(second_task, &record(b"y")).unwrap();
         assert!(records.uses(&image(b"x")));
         drop(records);
 
         let records = Records::open(dir.path()).unwrap();
-        assert_eq!(records.get(one), Some(record(b"x")));
+        assert_eq!(records.get(first_task), Some(record(b"x")));
         assert!(records.uses(&image(b"x")) && records.uses(&image(b"y")));
-        records.remove(one).unwrap();
-        records.remove(one).unwrap();
-        assert_eq!(records.get(one), None);
+        records.remove(first_task).unwrap();
+        records.remove(first_task).expect("a missing record is not an error");
+        assert_eq!(records.get(first_task), None);
         assert!(!records.uses(&image(b"x")));
         assert!(records.uses(&image(b"y")));
     }
 
     #[test]
     fn records_of_earlier_versions_are_read() {
+        // `stored` provides copies of the files that each earlier release has written.
         for (version, dir) in stored::copies(&["manager/run/records"]) {
             for entry in std::fs::read_dir(dir.path().join("records")).unwrap() {
                 let text = std::fs::read(entry.unwrap().path()).unwrap();
@@ -339,34 +339,35 @@ mod tests {
     #[test]
     fn generic_resources_are_reserved_until_exit() {
         let dir = tempfile::tempdir().unwrap();
-        let one = TaskId::from_number(1);
-        let two = TaskId::from_number(2);
+        let first_task = TaskId::from_number(1);
+        let second_task = TaskId::from_number(2);
         let node = NodeResources::parse(&["gpu=a".to_owned()]).unwrap();
         let request = GenericResources([("gpu".to_owned(), 1)].into());
         let records = Records::open(dir.path()).unwrap();
-        let resources = records.reserve(one, &node, &request).unwrap();
+        let resources = records.reserve(first_task, &node, &request).unwrap();
         let record = Record { resources: resources.clone(), ..record(b"x") };
-        records.put(one, &record).unwrap();
+        records.put(first_task, &record).unwrap();
+        // Each new `open` simulates a restart of the daemon.
         let records = Records::open(dir.path()).unwrap();
-        assert!(records.reserve(two, &node, &request).is_err());
-        assert_eq!(records.reserve(one, &node, &request), Ok(resources));
-        records.release(one).unwrap();
+        assert!(records.reserve(second_task, &node, &request).is_err());
+        assert_eq!(records.reserve(first_task, &node, &request), Ok(resources));
+        records.release(first_task).unwrap();
         let records = Records::open(dir.path()).unwrap();
-        assert!(records.reserve(two, &node, &request).is_ok());
+        assert!(records.reserve(second_task, &node, &request).is_ok());
     }
 
     #[test]
     fn unknown_and_invalid_records_are_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let one = TaskId::from_number(1);
-        let two = TaskId::from_number(2);
+        let first_task = TaskId::from_number(1);
+        let second_task = TaskId::from_number(2);
         let records = Records::open(dir.path()).unwrap();
-        records.put(one, &record(b"x")).unwrap();
-        records.put(two, &record(b"y")).unwrap();
+        records.put(first_task, &record(b"x")).unwrap();
+        records.put(second_task, &record(b"y")).unwrap();
         std::fs::write(dir.path().join(".tmp123"), "half").unwrap();
         std::fs::write(records.path(TaskId::from_number(3)), "{").unwrap();
         assert_eq!(Records::open(dir.path()).unwrap().get(TaskId::from_number(3)), None);
-        records.retain(|task| task == two).unwrap();
+        records.retain(|task| task == second_task).unwrap();
         assert!(!records.uses(&image(b"x")) && records.uses(&image(b"y")));
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }

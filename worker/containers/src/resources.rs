@@ -32,9 +32,9 @@ pub(crate) use self::volumes::unavailable;
 
 /// The resources, in the order in which they are acquired.
 pub(crate) static RESOURCES: &[&dyn Resource] = &[
-    // First, because a task that waits for the managers must not hold anything else.
+    // First, because a task must hold nothing else while it waits for the managers to send them.
     &secrets::Secrets,
-    // Begins the plan, to which the others add their part.
+    // Creates the plan (the settings for the runtime), to which the others add their part.
     &image::Image,
     &devices::Devices,
     // After the devices, because the log driver can add their environment variables to the logs.
@@ -52,10 +52,14 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
 #[boxed::future]
 pub(crate) trait Resource: Sync {
     /// Acquires the resource for a container that is about to be created.
-    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error>;
+    async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error>;
 
     /// Connects the created container, before its program starts.
-    async fn connect(&self, _new: &mut Preparation, _container: &Container) -> Result<(), Error> {
+    async fn connect(
+        &self,
+        _preparation: &mut Preparation,
+        _container: &Container,
+    ) -> Result<(), Error> {
         Ok(())
     }
 
@@ -70,7 +74,8 @@ pub(crate) trait Resource: Sync {
     }
 }
 
-/// The container of a task until it is connected. Each resource adds its part.
+/// The state of a new container from the first `acquire` to the last `connect`. Each resource adds
+/// its part.
 pub(crate) struct Preparation {
     pub(crate) shared: Arc<Shared>,
     pub(crate) task: Arc<Task>,
@@ -78,13 +83,14 @@ pub(crate) struct Preparation {
     pub(crate) local: Option<Arc<LocalOptions>>,
     /// Canceled when the task must stop.
     stopping: CancellationToken,
-    /// The permit to create a container now; see [`crate::turns`].
+    /// A permit that limits how many containers the node creates at once.
     pub(crate) turn: Turn,
     pub(crate) plan: Plan,
     pub(crate) secrets: ContainerSecrets,
     pub(crate) image: ImageConfig,
+    /// Its network interfaces and published ports; `None` if it has no networks of its own.
     pub(crate) sandbox: Option<Sandbox>,
-    /// Facts that the next daemon must know.
+    /// The facts that are stored for a restarted daemon.
     pub(crate) record: Record,
 }
 
@@ -111,7 +117,7 @@ impl Preparation {
 
     /// Waits for a turn to create the container, unless the task must stop.
     pub(crate) async fn begin_turn(&mut self) -> Result<(), Error> {
-        self.turn = self.unless_stopped(self.shared.turns.change()).await?;
+        self.turn = self.unless_stopped(self.shared.turns.for_create_or_remove()).await?;
         Ok(())
     }
 

@@ -26,10 +26,10 @@ use crate::records::Records;
 use crate::turns::Turns;
 use crate::volume_tasks::VolumeTasks;
 
-/// State shared by all controllers.
 pub(crate) struct Shared {
     /// Directory of the containers' writable layers.
     pub(crate) state_dir: PathBuf,
+    /// The keys that must have signed the images of containers without a service.
     pub(crate) local_keys: LocalKeys,
     pub(crate) runtime: Runtime,
     pub(crate) images: ImageStore,
@@ -37,15 +37,18 @@ pub(crate) struct Shared {
     pub(crate) image_permissions: ImagePermissions,
     /// Shows whether the images have changed since the last description of the node.
     pub(crate) described_images: Mutex<watch::Receiver<()>>,
+    /// The facts about each container that a restarted daemon needs.
     pub(crate) records: Records,
     pub(crate) volumes: VolumeStore,
     /// Shows whether the volumes have changed since the last description of the node.
     pub(crate) described_volumes: Mutex<watch::Receiver<()>>,
+    /// Tasks with named volumes, for which their successors wait.
     pub(crate) volume_tasks: VolumeTasks,
     pub(crate) health: HealthLogs,
     pub(crate) networks: Arc<Networks>,
     /// Owns work that must not be canceled with its caller, such as creating a container.
     pub(crate) tracker: TaskTracker,
+    /// Permits that limit how many containers are created, started and removed at once.
     pub(crate) turns: Turns,
     pub(crate) hostname: String,
     pub(crate) platform: Platform,
@@ -56,7 +59,8 @@ pub(crate) struct Shared {
     pub(crate) events: Journal,
     /// Secrets and configs from the managers.
     pub(crate) contents: Mutex<Contents>,
-    /// Local containers and running copies, which a cleanup keeps although no agent knows them.
+    /// IDs of containers without a service and of running `docker cp` requests. The agent does not
+    /// know them, but they must survive the removal of unknown containers.
     pub(crate) locals: Mutex<BTreeSet<TaskId>>,
     /// The networks of running containers, as their events have reported them.
     pub(crate) reported_networks: Mutex<BTreeMap<TaskId, BTreeSet<NetworkId>>>,
@@ -65,7 +69,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// See [`crate::ContainerExecutor::event`].
+    /// The event for `action` on the container of a task. `image` defaults to the recorded one.
     pub(crate) fn event(&self, task: &Task, image: Option<ImageId>, action: &str) -> Event {
         let image = image.or_else(|| self.records.image_of(task.id));
         // The image of a task that has ended may have been removed.

@@ -29,6 +29,7 @@ fn local_addresses<'a>(
     wanted_state: &'a str,
 ) -> impl Iterator<Item = SocketAddr> + 'a {
     table.lines().skip(1).filter_map(move |line| {
+        // The columns are the number, the local address, the remote address and the state.
         let mut fields = line.split_whitespace().skip(1);
         let (address, port) = fields.next()?.split_once(':')?;
         let state = fields.nth(1)?;

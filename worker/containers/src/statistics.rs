@@ -1,7 +1,7 @@
 //! Resource usage of the containers, by slot.
 //!
-//! Slots identify time series: a new task continues the series of its predecessor, so updates and
-//! restarts do not create new ones.
+//! A slot is the stable position of a replica in its service, and identifies a time series: a new
+//! task continues the series of its predecessor, so updates and restarts do not create new ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,6 @@ use crate::records::ServiceSlot;
 use crate::shared::Shared;
 
 impl Shared {
-    /// Resource usage by slot.
     pub(crate) async fn statistics(self: &Arc<Self>) -> Vec<ContainerStatistics> {
         by_slot(&self.usage().await, &self.records.slots())
     }
@@ -26,6 +25,7 @@ impl Shared {
         usage.filter_map(|(id, usage)| Some((id.parse().ok()?, usage.cpu))).collect()
     }
 
+    /// Resource usage by the name of the container, which is the ID of its task.
     async fn usage(self: &Arc<Self>) -> BTreeMap<String, Usage> {
         let shared = Arc::clone(self);
         let usage = blocking(move || shared.runtime.usage()).await;
@@ -42,7 +42,7 @@ fn by_slot(
 ) -> Vec<ContainerStatistics> {
     let mut sums = BTreeMap::<&ServiceSlot, ContainerStatistics>::new();
     for (id, usage) in usage {
-        // A container without a record is being removed.
+        // A container that is missing from `slots` is being removed.
         let slot = id.parse().ok().and_then(|task: TaskId| slots.get(&task));
         // Containers without a service belong to no series.
         let Some(slot) = slot.filter(|slot| !slot.service.is_empty()) else {
@@ -72,7 +72,7 @@ mod tests {
     fn containers_of_a_slot_are_added() {
         let slot = |service: &str, slot| ServiceSlot { service: service.to_owned(), slot };
         let tasks = [1, 2, 3, 4, 5].map(TaskId::from_number);
-        // Task 4 has no service, task 5 has no record, and `other` is no task: none of them counts.
+        // Task 4 has no service, task 5 has no slot, and `other` is no task: none of them counts.
         let slots = [slot("web", 1), slot("web", 1), slot("db", 1), slot("", 0)];
         let slots = tasks.into_iter().zip(slots).collect();
         let usage = Usage { cpu: Duration::from_secs(2), memory_bytes: 10, ..Usage::default() };

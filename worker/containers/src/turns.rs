@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// slow each other down (100 containers on 2 CPUs: 0.7 s with 2, 1.1 s with 4, 1.5 s with 8).
 const TURNS_PER_CPU: usize = 2;
 
-/// Maximum duration of a turn, a multiple of what a container needs on a busy node. Longer work
+/// Maximum duration of a turn: several times what a container needs on a busy node. Longer work
 /// waits for something else, such as a file system that does not respond.
 const TURN_MAX: Duration = Duration::from_millis(500);
 
@@ -39,15 +39,13 @@ impl Turns {
         Self { turns: semaphore(), queue: semaphore() }
     }
 
-    /// Waits for a turn to create or remove a container.
-    pub(crate) async fn change(&self) -> Turn {
+    pub(crate) async fn for_create_or_remove(&self) -> Turn {
         // The semaphores are never closed, so a permit always becomes available.
         let _queued = self.queue.clone().acquire_owned().await.ok();
-        Turn { _queued, ..self.start().await }
+        Turn { _queued, ..self.for_start().await }
     }
 
-    /// Waits for a turn to start a created container.
-    pub(crate) async fn start(&self) -> Turn {
+    pub(crate) async fn for_start(&self) -> Turn {
         Turn { _turn: self.turns.clone().acquire_owned().await.ok(), _queued: None }
     }
 }
@@ -78,14 +76,15 @@ mod tests {
         let count = turns.turns.available_permits();
         let mut stuck = Vec::new();
         for _ in 0..count {
-            let turn = turns.change().await;
+            let turn = turns.for_create_or_remove().await;
             stuck.push(Box::pin(turn.run(std::future::pending::<()>())));
         }
-        assert!(turns.start().now_or_never().is_none(), "all are busy");
+        assert!(turns.for_start().now_or_never().is_none(), "all are busy");
         let stuck = futures::future::join_all(stuck);
+        // These get their turns once the stuck work has given its own up, after `TURN_MAX`.
         let next = async {
-            drop(turns.start().await);
-            drop(turns.change().await);
+            drop(turns.for_start().await);
+            drop(turns.for_create_or_remove().await);
         };
         tokio::select! {
             _ = stuck => unreachable!("it never ends"),
@@ -98,12 +97,13 @@ mod tests {
         let turns = Turns::new();
         let mut busy = Vec::new();
         for _ in 0..turns.turns.available_permits() {
-            busy.push(turns.change().await);
+            busy.push(turns.for_create_or_remove().await);
         }
-        let mut creation = Box::pin(turns.change());
+        let mut creation = Box::pin(turns.for_create_or_remove());
         assert!(creation.as_mut().now_or_never().is_none());
-        let mut start = Box::pin(turns.start());
+        let mut start = Box::pin(turns.for_start());
         assert!(start.as_mut().now_or_never().is_none());
+        // One turn becomes free. The start gets it, although the creation has waited longer.
         busy.pop();
         let started = start.as_mut().now_or_never();
         assert!(started.is_some());

@@ -15,7 +15,7 @@ use types::{Task, TaskId, TaskState};
 /// temporary error.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Tasks with named volumes.
+/// The current version of each task with named volumes, as its controller publishes it.
 #[derive(Default)]
 pub(crate) struct VolumeTasks(Mutex<BTreeMap<TaskId, watch::Receiver<Arc<Task>>>>);
 
@@ -31,9 +31,9 @@ impl VolumeTasks {
         }
     }
 
-    /// Waits until the previous task in the slot of `task` has stopped. The managers replace a task
-    /// immediately if its node seems to be down. When the node returns, both tasks are on it, and
-    /// two databases must never use the same files.
+    /// Waits until the previous task of the same replica (slot) has stopped. The managers replace a
+    /// task immediately if its node seems to be down. When the node returns, both tasks are on it,
+    /// and two databases must never use the same files.
     pub(crate) async fn wait_for_predecessor(
         &self,
         task: &Task,
@@ -51,7 +51,7 @@ impl VolumeTasks {
             let earlier = Arc::clone(&other.borrow());
             let is_same_slot = earlier.id != task.id
                 && (earlier.service_id, earlier.slot) == (task.service_id, task.slot);
-            // A predecessor that should still run, as in a start-first update, shares the volume.
+            // There is no wait for a predecessor that should still run, as in a start-first update.
             if is_same_slot && earlier.desired_state > TaskState::Running {
                 let stopped =
                     tokio::time::timeout(PREDECESSOR_WAIT_MAX, until_exited(runtime, earlier.id));

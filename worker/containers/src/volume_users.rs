@@ -6,8 +6,8 @@ use types::TaskId;
 use crate::ContainerExecutor;
 
 impl ContainerExecutor {
-    /// Checks the containers that this daemon has not started, and reports to the volume store
-    /// which of them are not running.
+    /// Reports to the volume store which containers of an earlier daemon are not running. After a
+    /// restart, the store knows their volumes, but not their state.
     pub async fn note_idle_volume_users(&self) -> Result<(), Error> {
         let failed = |error: runtime::Error| Error::temporary(&error);
         for task in self.volumes().unchecked_users() {
@@ -27,8 +27,8 @@ impl ContainerExecutor {
         Ok(())
     }
 
-    /// Pauses a container, and returns it unless it has ended. The caller must unpause it with
-    /// [`runtime::Container::release`].
+    /// Holds a container: pauses it while one of its volumes is exported. Returns `None` if it has
+    /// ended. The caller must unpause it with [`runtime::Container::release`].
     pub async fn hold(&self, task: TaskId) -> Result<Option<runtime::Container>, Error> {
         let failed = |error: runtime::Error| Error::temporary(&error);
         let found = self.runtime().attach(task.as_str()).await;

@@ -15,7 +15,8 @@ use types::{SecretBytes, TaskId};
 /// written into the container.
 #[derive(Clone, Debug)]
 pub struct Contents {
-    key: Arc<OpenKey>,
+    /// This node's private key. To seal is to encrypt for it, and to open is to decrypt.
+    private_key: Arc<OpenKey>,
     versions: Arc<Mutex<BTreeMap<ContentKey, Content>>>,
 }
 
@@ -72,19 +73,19 @@ pub struct Opened {
 }
 
 impl Contents {
-    /// Creates an empty set with a new key.
+    /// Creates an empty set with a new key pair.
     ///
     /// # Panics
     /// If the system has no randomness.
     #[must_use]
     pub fn new() -> Self {
-        let key = OpenKey::generate().expect("the system has randomness");
-        Self { key: Arc::new(key), versions: Arc::default() }
+        let private_key = OpenKey::generate().expect("the system has randomness");
+        Self { private_key: Arc::new(private_key), versions: Arc::default() }
     }
 
     /// Public key with which managers encrypt contents for this node.
     pub fn seal_key(&self) -> SealKey {
-        self.key.seal_key()
+        self.private_key.seal_key()
     }
 
     /// Adds or replaces a version.
@@ -115,8 +116,8 @@ impl Contents {
         let version = used.version;
         let found = {
             let versions = self.versions.lock();
-            let own = versions.get(&own).map(|content| (own, content.clone()));
-            own.or_else(|| versions.get(&shared).map(|content| (shared, content.clone())))
+            let lookup = |key: ContentKey| versions.get(&key).map(|content| (key, content.clone()));
+            lookup(own).or_else(|| lookup(shared))
         };
         let waiting = |reason: &str| ContentError::Waiting {
             kind,
@@ -131,7 +132,7 @@ impl Contents {
             Data::Missing(reason) => return Err(waiting(&reason)),
             Data::Clear(data) => Plain::new(data.bytes().to_vec()),
             Data::Sealed(sealed) => {
-                let opened = self.key.open(&key.context(), sealed.bytes());
+                let opened = self.private_key.open(&key.context(), sealed.bytes());
                 opened.map_err(|error| ContentError::Unopened {
                     kind,
                     name: name.clone(),
@@ -145,12 +146,12 @@ impl Contents {
 
     /// Decrypts registry credentials for the image of a task.
     pub fn open_credentials(&self, task: TaskId, sealed: &[u8]) -> Result<Plain, seal::Error> {
-        self.key.open(&RegistryLogin::task_context(task), sealed)
+        self.private_key.open(&RegistryLogin::task_context(task), sealed)
     }
 
     /// Decrypts the certificate chain and the private key for the host name of a route.
     pub fn open_route_key(&self, host: &str, sealed: &[u8]) -> Result<Plain, seal::Error> {
-        self.key.open(&types::certificate::key_context(host), sealed)
+        self.private_key.open(&types::certificate::key_context(host), sealed)
     }
 }
 
@@ -207,6 +208,7 @@ mod tests {
         let contents = Contents::new();
         let shared = used().key();
         let other = ContentKey { version: 1, ..shared };
+        // The ciphertext is bound to version 1, but is stored as version 2.
         contents.put(shared, sealed(&contents, other, "old"));
         let error = contents.open(TaskId::from_number(7), &used()).unwrap_err();
         assert!(matches!(error, ContentError::Unopened { .. }), "{error}");

@@ -51,14 +51,14 @@ pub trait Controller: Send + Sync + 'static {
     /// Removes the container and all other resources of the task. Succeeds if there are none.
     async fn remove(&self) -> Result<(), Error>;
 
-    /// Current status of the container.
+    /// Current status of the container; `None` if the controller knows of no container.
     fn status(&self) -> Option<ContainerStatus>;
 
     /// The reason why the current request waits, or a problem of the running container, such as a
     /// failing health check. The text is empty if there is none.
     fn problem(&self) -> watch::Receiver<String>;
 
-    /// Logs of the container, ignoring `tail`, which the caller applies. Empty for a task without a
-    /// container. With `follow`, an empty batch marks the end of the existing lines.
+    /// Logs of the container, ignoring `options.tail`, which the caller applies. Empty without a
+    /// container. With `options.follow`, an empty batch marks the end of the existing lines.
     fn logs(&self, options: LogOptions) -> LogStream;
 }

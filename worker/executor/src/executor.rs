@@ -27,12 +27,13 @@ pub trait Executor: Send + Sync + 'static {
     /// agent also polls.
     async fn description_changed(&self);
 
+    /// Checks the requirements of a node, and returns the problems with their remedies.
     async fn check_host(&self) -> Vec<Finding>;
 
     /// Sets the source for the contents of secrets and configs.
     fn set_contents(&self, contents: Contents);
 
-    /// Sets the object that selects the sources of images.
+    /// Sets the object that asks the managers from which registry or node to download an image.
     fn set_image_sources(&self, sources: Arc<dyn ImageSources>);
 
     /// Allows another node to read an image, given by the digest of its index or manifest.
@@ -41,11 +42,11 @@ pub trait Executor: Send + Sync + 'static {
     /// Sets the images that the node must keep, and downloads the missing ones in the background.
     fn keep_images(&self, copies: Vec<ImageCopy>);
 
-    /// Sets the keys that must have signed the images of local containers and builds. The keys are
-    /// stored, so they also apply after a restart while no manager is reachable.
+    /// Sets the keys that must have signed the images of builds and of containers without a
+    /// service. They are stored, so they also apply after a restart while no manager is reachable.
     fn set_local_keys(&self, keys: Vec<TrustedKey>);
 
-    /// Resource usage of the containers, with one entry for each slot.
+    /// Resource usage of the containers, with one entry for each replica (slot) of a service.
     async fn statistics(&self) -> Vec<ContainerStatistics>;
 
     /// The processor time that the container of each task has used.

@@ -15,7 +15,7 @@ pub enum ImageSource {
     Registry {
         /// Credentials as JSON.
         credentials: Option<Plain>,
-        /// Hostnames of the nodes that had the image, if no registry had it.
+        /// For an image that came from no registry: the hostnames of the nodes that once had it.
         lost_on: Vec<String>,
     },
     /// Another node, which has the image or is downloading it.
@@ -31,7 +31,7 @@ pub struct SignatureSources {
     pub credentials: Option<Plain>,
 }
 
-/// Selects the sources of images, and knows which signatures they need.
+/// A node's requests to the managers about images: their sources, signatures and removal.
 #[boxed::future]
 pub trait ImageSources: Send + Sync + 'static {
     /// Returns a source for the image of a task. `failed` nodes could not provide it.

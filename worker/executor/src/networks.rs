@@ -1,4 +1,7 @@
 //! Interface between the agent and the networks of its machine.
+//!
+//! The managers send each node an endpoint table: the networks, services and task addresses that it
+//! needs. Nodes also probe each other directly (gossip). The proxy serves the HTTP routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,8 +21,8 @@ use crate::{Error, NetworkStatistics, ProxyStatistics};
 /// Peers that no gossip member can reach; `None` while the node does not run gossip.
 pub type DeadPeers = Option<Arc<BTreeSet<NodeId>>>;
 
-/// Local containers on networks of the swarm. `None` until the daemon has restored all containers
-/// of its previous run.
+/// Containers without a service on networks of the cluster. `None` until the daemon has restored
+/// all containers of its previous run.
 pub type ConnectedContainers = Option<Arc<BTreeMap<TaskId, ConnectedContainer>>>;
 
 /// Networks of a node, to which its executor attaches tasks.
@@ -31,9 +34,9 @@ pub trait NodeNetworks: Send + Sync + 'static {
     /// Waits until [`Self::describe`] has changed.
     async fn description_changed(&self);
 
-    /// Sets the node ID and the data path addresses, at most one per address family. `manager_port`
-    /// is the TCP port of this node while it is a manager. Called before all other methods and on
-    /// changes.
+    /// Sets the node ID and its addresses for the traffic of containers (`data_path`), at most one
+    /// per address family. `manager_port` is the TCP port of this node while it is a manager.
+    /// Called before all other methods and on changes.
     fn set_node_addresses(&self, node: NodeId, data_path: Vec<IpAddr>, manager_port: u16);
 
     /// Sets the public WireGuard keys of this node that the managers have stored. Other nodes use a
@@ -64,10 +67,10 @@ pub trait NodeNetworks: Send + Sync + 'static {
         attached: Vec<ContainerAttachments>,
     );
 
-    /// Replaces all keys of the proxy.
+    /// Replaces all keys that the proxy needs for HTTPS.
     fn set_route_keys(&self, keys: RouteKeys);
 
-    /// `None` if the node needs no proxy.
+    /// Counters of the proxy; `None` if the node needs no proxy.
     async fn proxy_statistics(&self) -> Option<ProxyStatistics>;
 
     /// Counters since the daemon started.

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Resource usage of the containers in a slot. During an update, a slot can have two.
+/// Resource usage of a slot, which is the stable position of a replica in its service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerStatistics {
     /// Name of the service.
     pub service: String,
     /// The slot; 0 in a global service.
     pub slot: u64,
+    /// Number of containers in the slot, which can be two during an update.
     pub containers: u64,
+    /// Processor time that they have used.
     pub cpu: Duration,
     /// Memory in bytes, without cached files that the kernel can drop.
     pub memory_bytes: u64,
@@ -35,7 +37,7 @@ pub struct NetworkStatistics {
     pub failed_changes: u64,
 }
 
-/// Counters of a machine's proxy since its start.
+/// Counters of a machine's HTTP proxy since its start.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProxyStatistics {
     /// Whether it runs and has all of its ports.
@@ -44,15 +46,15 @@ pub struct ProxyStatistics {
     pub routes: Vec<RouteStatistics>,
 }
 
-/// The requests of a route to one side of its service.
+/// The requests of a route (a host and a path) to one version of its service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RouteStatistics {
     pub service: types::ServiceId,
     /// Host and path.
     pub route: String,
-    /// Whether the side is the new version of a trial.
+    /// Whether this is the new version in a canary or blue-green deployment.
     pub is_candidate: bool,
-    /// By status class, from 1xx to 5xx.
+    /// Numbers of responses by status class, from 1xx to 5xx.
     pub responses: [u64; 5],
     /// Requests that failed without a 5xx status: they were left unanswered, were interrupted or
     /// ended with a gRPC error.
@@ -60,6 +62,6 @@ pub struct RouteStatistics {
     /// Histogram of durations: the upper bound of each bucket in seconds, and the number of
     /// requests in that bucket alone.
     pub durations: Vec<(f64, u64)>,
-    /// Sum of the durations of all requests.
+    /// Sum of the durations of all requests, in seconds.
     pub seconds: f64,
 }

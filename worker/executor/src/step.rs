@@ -16,7 +16,7 @@ use types::{Task, TaskState};
 
 use crate::{Controller, Error, Exit};
 
-/// Delay before a request that failed temporarily is repeated, as in SwarmKit.
+/// Delay before a request that failed temporarily is repeated, as in Docker's swarm mode.
 pub const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Next action for a task.
@@ -37,7 +37,8 @@ pub enum Action {
     Shutdown,
 }
 
-/// Returns the next action for a task in `state` that should reach `desired`.
+/// Returns the next action for a task in `state` that should reach `desired`. States compare in the
+/// order of the lifecycle, and the final ones come last.
 #[must_use]
 pub fn action(state: TaskState, desired: TaskState) -> Action {
     if state.is_terminal() {
@@ -73,7 +74,7 @@ pub enum Outcome {
     /// The task has a new state.
     Moved {
         state: TaskState,
-        /// Description of the step.
+        /// The status message for users. After a failure, it names the phase that has failed.
         message: &'static str,
         /// The error, or empty.
         err: String,

@@ -23,6 +23,9 @@ use crate::{
     Exit, ImageSources, LogStream, NetworkStatistics, NodeNetworks,
 };
 
+const SIGTERM_EXIT_CODE: i32 = 128 + 15;
+const SIGKILL_EXIT_CODE: i32 = 128 + 9;
+
 /// The simulated containers of a machine. Clones share them, so they keep running while the daemon
 /// restarts, like real containers.
 #[derive(Clone, Default)]
@@ -33,6 +36,7 @@ struct Container {
     number: u32,
     created_at: Instant,
     is_started: bool,
+    /// `None` until the container has ended.
     exit_code: watch::Sender<Option<i32>>,
 }
 
@@ -185,15 +189,13 @@ impl<T: SimulatedExecutor> Controller for SimulatedController<T> {
 
     async fn shutdown(&self) -> Result<(), Error> {
         self.machine.on_request("shutdown", self.task)?;
-        // 128 + SIGTERM.
-        self.machine.containers().end(self.task, 143);
+        self.machine.containers().end(self.task, SIGTERM_EXIT_CODE);
         Ok(())
     }
 
     async fn terminate(&self) -> Result<(), Error> {
         self.machine.on_request("terminate", self.task)?;
-        // 128 + SIGKILL.
-        self.machine.containers().end(self.task, 137);
+        self.machine.containers().end(self.task, SIGKILL_EXIT_CODE);
         Ok(())
     }
 

@@ -40,14 +40,14 @@ impl Inner {
             Some(container) => match container.phase().await.map_err(temporary)? {
                 // The previous daemon may have crashed before the container was connected.
                 Phase::Created => Some(container),
-                // A local container starts again with its files.
+                // A container without a service is created again, and keeps its files.
                 Phase::Exited if self.local.is_some() => None,
                 Phase::Exited if self.is_lost_unstarted(&container).await? => {
                     self.remove(Some(container)).await?;
                     None
                 }
                 Phase::Running | Phase::Exited => {
-                    return self.check_exit(&container).await.map(drop);
+                    return self.note_exit_if_any(&container).await.map(drop);
                 }
             },
         };
@@ -63,7 +63,7 @@ impl Inner {
         created
     }
 
-    /// Cleans up after an error. The files of a local container remain.
+    /// Cleans up after an error. The files of a container without a service remain.
     async fn undo_creation(&self) -> Result<(), Error> {
         let container = self.find().await?;
         if self.local.is_none() {
@@ -80,6 +80,7 @@ impl Inner {
         let has_room = self.shared.make_room(self.id).await;
         // The error is fatal, so that the task is replaced: another node may have enough space.
         has_room.map_err(Error::Fatal)?;
+        // A turn is a permit that limits how many containers the node creates at once.
         preparation.begin_turn().await?;
         for resource in self.resources {
             resource.acquire(preparation).await?;
@@ -100,19 +101,21 @@ impl Inner {
         let secrets = std::mem::take(&mut preparation.secrets);
         let runtime = &self.shared.runtime;
         let spec = &preparation.plan.spec;
-        let created = async {
+        let creating = async {
             match self.local {
+                // The files of a container without a service already exist.
                 Some(_) => runtime.restart(&id, spec, secrets).await,
                 None => runtime.create_with(&id, spec, secrets).await,
             }
         };
-        let created = Span::child("create container").run(created).await.map_err(creation_error)?;
+        let created =
+            Span::child("create container").run(creating).await.map_err(creation_error)?;
         self.report("create", |event| event);
         self.connect(preparation, created).await
     }
 
-    /// Connects the created container to its resources. Volumes come first: until their copy from
-    /// the image is marked as complete, another container could replace their files.
+    /// Connects the container to its resources in reverse order, so volumes come first: until their
+    /// copy from the image is marked as complete, another container could replace their files.
     async fn connect(
         &self,
         preparation: &mut Preparation,
@@ -173,7 +176,7 @@ impl Inner {
 pub(super) async fn kill_and_wait(container: &Container) -> Result<ExitStatus, Error> {
     match container.kill().await {
         Ok(()) | Err(runtime::Error::Ended(_)) => {}
-        // A failed signal can mean that the container is exiting right now.
+        // The shim has reported that the signal failed: the container may be exiting right now.
         Err(error) if error.fault().is_some() => {}
         Err(error) => return Err(temporary(error)),
     }

@@ -14,6 +14,7 @@ impl Facts {
         let planned = &self.plan.spec;
         let mut config = HostConfig::of_task(spec, &self.task.host_ports);
         if !self.task.is_local() {
+            // For tasks of services, Docker lists all mounts in `Mounts` and always sets `Init`.
             config.add_service(&spec.container);
         }
         config.log_config = LogDriver::of_task(spec.log_driver.as_ref(), &shared.log_driver).into();
@@ -28,6 +29,7 @@ impl Facts {
     fn network_mode(&self) -> String {
         let first = self.task.spec.networks.first();
         match first.map(|network| &network.target) {
+            // The exclusive targets are `host` and `none`.
             Some(target) if target.is_exclusive() => target.to_string(),
             Some(NetworkTarget::Bridge) => "bridge".to_owned(),
             Some(_) | None => "default".to_owned(),

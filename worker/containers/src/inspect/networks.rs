@@ -47,7 +47,7 @@ impl Facts {
         settings
     }
 
-    /// The exposed ports, and those that the host publishes.
+    /// The published ports with their bindings, and `None` for those that are only exposed.
     fn ports(&self) -> PortMap {
         let exposed = self.image.exposed_ports.iter();
         let mut ports: PortMap = exposed.map(|port| (port.clone(), None)).collect();
@@ -67,25 +67,22 @@ impl Facts {
 fn addresses(interface: &Interface, gateways: &[IpAddr], endpoint_id: String) -> Addresses {
     let text =
         |address: Option<IpAddr>| address.map_or_else(String::new, |address| address.to_string());
-    let gateway = |is_ipv4| {
-        let mut gateways = gateways.iter().copied();
-        text(gateways.find(|gateway| gateway.is_ipv4() == is_ipv4))
-    };
-    let prefix_length = |is_ipv4| {
+    let gateway =
+        |is_of_family: fn(&IpAddr) -> bool| text(gateways.iter().copied().find(is_of_family));
+    let prefix_length = |is_of_family: fn(&IpAddr) -> bool| {
         let mut addresses = interface.addresses.iter();
-        let found = addresses.find(|address| address.addr().is_ipv4() == is_ipv4);
+        let found = addresses.find(|address| is_of_family(&address.addr()));
         found.map_or(0, |address| address.prefix_len())
     };
     let mac = interface.mac.map(|byte| format!("{byte:02x}"));
-    // The boolean arguments below are `is_ipv4`.
     Addresses {
         endpoint_id,
-        gateway: gateway(true),
+        gateway: gateway(IpAddr::is_ipv4),
         ipv6_address: text(interface.ipv6()),
-        ipv6_prefix_length: prefix_length(false),
+        ipv6_prefix_length: prefix_length(IpAddr::is_ipv6),
         ipv4_address: text(interface.ipv4()),
-        ipv4_prefix_length: prefix_length(true),
-        ipv6_gateway: gateway(false),
+        ipv4_prefix_length: prefix_length(IpAddr::is_ipv4),
+        ipv6_gateway: gateway(IpAddr::is_ipv6),
         mac_address: mac.join(":"),
     }
 }

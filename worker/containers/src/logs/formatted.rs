@@ -1,5 +1,5 @@
-//! Reads existing logs directly into the format of a client. This avoids the cost of batches of
-//! lines: an allocation for each line, which another thread frees.
+//! Formats existing logs for a client while they are read, into large chunks of bytes. Passing the
+//! lines themselves would cost an allocation for each, which another thread would have to free.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ impl Shared {
                 format(chunk, &unreadable_notice(&driver));
                 return Ok(Rest(None));
             }
-            fill(Reading::open(container, options, log.details)?, format, chunk)
+            fill_chunk(Reading::open(container, options, log.details)?, format, chunk)
         }))
     }
 }
@@ -57,6 +57,7 @@ fn chunks(first_fill: Fill) -> BoxStream<'static, Result<Vec<u8>, Error>> {
             (chunk, filled)
         })
     };
+    // The state is the running fill, or `None` after the last one.
     let steps = stream::unfold(Some(start(first_fill)), move |filling| async move {
         let failed = |error| (Vec::new(), Err(Error::fatal(&error)));
         let (chunk, filled) = filling?.await.unwrap_or_else(failed);
@@ -71,10 +72,15 @@ fn chunks(first_fill: Fill) -> BoxStream<'static, Result<Vec<u8>, Error>> {
     steps.flatten().boxed()
 }
 
-fn fill(mut reading: Reading, format: LineFormat, chunk: &mut Vec<u8>) -> Result<Rest, Error> {
+/// Formats lines into `chunk` until it is complete or the log ends.
+fn fill_chunk(
+    mut reading: Reading,
+    format: LineFormat,
+    chunk: &mut Vec<u8>,
+) -> Result<Rest, Error> {
     while chunk.len() < CHUNK_BYTES {
-        let Some(line) = reading.next()? else {
-            for line in reading.lines.finish() {
+        let Some(line) = reading.next_line()? else {
+            for line in reading.joiner.finish() {
                 format(chunk, &line);
             }
             return Ok(Rest(None));
@@ -86,7 +92,7 @@ fn fill(mut reading: Reading, format: LineFormat, chunk: &mut Vec<u8>) -> Result
     let bytes = chunk.len() + chunk.len() / 8;
     Ok(Rest(Some(Box::new(move |chunk| {
         chunk.reserve(bytes);
-        fill(reading, format, chunk)
+        fill_chunk(reading, format, chunk)
     }))))
 }
 

@@ -8,12 +8,12 @@ fn record(timestamp_ns: u64, stream: Stream, end: LineEnd, text: &[u8]) -> Recor
 
 /// The timestamp, stream and text of each line that `options` select from the records.
 fn selected_lines(options: LogOptions, records: &[Record]) -> Vec<(u64, LogStreamName, String)> {
-    let mut lines = Lines::new(options, Labels::new());
+    let mut joiner = LineJoiner::new(options, Labels::new());
     let mut selected: Vec<LogLine> = Vec::new();
     for record in records {
-        selected.extend(lines.push(record.clone()));
+        selected.extend(joiner.push(record.clone()));
     }
-    selected.extend(lines.finish());
+    selected.extend(joiner.finish());
     let shown = selected.into_iter().map(|line| {
         let text = String::from_utf8(line.text).unwrap();
         (line.timestamp.0, line.stream, text)
@@ -29,8 +29,7 @@ fn parts_of_a_line_are_joined_per_stream() {
         record(2, Stream::Stderr, LineEnd::Newline, b"x"),
         record(3, Stream::Stdout, LineEnd::Continued, b"b"),
         record(4, Stream::Notice, LineEnd::Newline, b"lost"),
-        // The header of a log file: a continued notice with the size of earlier files. It is no
-        // line.
+        // Each log file begins with such a header (the size of earlier files), which is not shown.
         record(0, Stream::Notice, LineEnd::Continued, &[0; 8]),
         record(5, Stream::Stdout, LineEnd::Newline, b"c"),
         record(6, Stream::Stderr, LineEnd::Continued, b"cut"),
@@ -52,7 +51,7 @@ fn parts_of_a_line_are_joined_per_stream() {
 
 #[test]
 fn endless_line_is_split() {
-    let piece = vec![b'x'; 16 << 10];
+    let piece = vec![b'x'; LINE_BYTES_MAX / 4];
     let records: Vec<Record> =
         (0..10).map(|at| record(at, Stream::Stdout, LineEnd::Continued, &piece)).collect();
     let lengths: Vec<usize> = selected_lines(LogOptions::default(), &records)
@@ -64,20 +63,21 @@ fn endless_line_is_split() {
 
 #[test]
 fn only_written_line_breaks_end_lines() {
-    let piece = vec![b'x'; 16 << 10];
+    let piece = vec![b'x'; LINE_BYTES_MAX / 4];
     let part = record(1, Stream::Stdout, LineEnd::Continued, &piece);
-    let last = |end, text: &[u8]| record(2, Stream::Stdout, end, text);
+    let ending = |end, text: &[u8]| record(2, Stream::Stdout, end, text);
     // Four parts reach `LINE_BYTES_MAX`, and are sent as a partial line.
     let mut records = vec![part.clone(); 5];
-    records.push(last(LineEnd::Newline, b"y"));
-    records.push(last(LineEnd::Missing, b"token"));
-    records.push(last(LineEnd::Newline, b"next run"));
+    records.push(ending(LineEnd::Newline, b"y"));
+    records.push(ending(LineEnd::Missing, b"token"));
+    records.push(ending(LineEnd::Newline, b"next run"));
+    // The output ends exactly after a full part, so the empty rest yields no line.
     records.extend(vec![part; 4]);
-    records.push(last(LineEnd::Missing, b""));
-    let mut lines = Lines::new(LogOptions::default(), Labels::new());
+    records.push(ending(LineEnd::Missing, b""));
+    let mut joiner = LineJoiner::new(LogOptions::default(), Labels::new());
     let found: Vec<(usize, bool)> = records
         .into_iter()
-        .filter_map(|record| lines.push(record))
+        .filter_map(|record| joiner.push(record))
         .map(|line| (line.text.len(), line.is_partial))
         .collect();
     let expected = [

@@ -8,6 +8,7 @@ use types::{NetworkId, TaskId};
 
 use super::*;
 
+/// An interface on `network`; with `None`, the one that only carries outbound traffic.
 fn interface(network: Option<NetworkId>, addresses: &[&str]) -> Interface {
     Interface {
         name: "eth0".to_owned(),
@@ -36,7 +37,8 @@ fn embedded_dns_is_used_on_user_defined_networks_only() {
     let web = NetworkId::from_number(7);
     let addresses = ["10.0.1.5/24", "fd00:1::5/64"];
     let id = crate::container_id(task.id);
-    for (network, hostname, name, has_embedded_dns) in [
+    // An empty hostname defaults to the short ID of the container.
+    for (network, hostname, expected_name, has_embedded_dns) in [
         (Some(web), "", &id[..12], true),
         (Some(web), "me", "me", true),
         (Some(DEFAULT_BRIDGE), "me", "me", false),
@@ -47,7 +49,10 @@ fn embedded_dns_is_used_on_user_defined_networks_only() {
         let hosts = hosts(&task, hostname, sandbox.own_addresses(), Some(&sandbox));
         let hosts: Vec<_> =
             hosts.iter().map(|host| format!("{} {}", host.address, host.names[0])).collect();
-        assert_eq!(hosts, [format!("10.0.1.5 {name}"), format!("fd00:1::5 {name}")]);
+        assert_eq!(
+            hosts,
+            [format!("10.0.1.5 {expected_name}"), format!("fd00:1::5 {expected_name}")]
+        );
         let node = ResolvConf::parse("nameserver 10.9.9.9");
         let dns = resolver(&task, Some(&sandbox), &node, &node).unwrap();
         let server = if has_embedded_dns { "127.0.0.11" } else { "10.9.9.9" };
@@ -61,63 +66,65 @@ fn host_gateway_is_the_address_of_the_node() {
     Arc::make_mut(&mut task.spec).container.hosts = ["10.0.0.5 db", "host-gateway node"]
         .map(|text| text.to_owned().try_into().unwrap())
         .to_vec();
-    let mut overlay = interface(Some(NetworkId::from_number(7)), &[]);
+    let overlay = interface(Some(NetworkId::from_number(7)), &[]);
     let sandbox = |interfaces: &[&Interface]| {
         Sandbox::new(task.id, interfaces.iter().copied().cloned().collect())
     };
     let mut outbound = interface(None, &[]);
     outbound.gateways = vec!["fd00::1".parse().unwrap(), "172.18.0.1".parse().unwrap()];
-    let text = |task: &Task, sandbox: Option<&Sandbox>| {
+    let host_lines = |task: &Task, sandbox: Option<&Sandbox>| {
         let hosts = hosts(task, "", vec![], sandbox);
         let line = |host: &HostEntry| format!("{} {}", host.address, host.names[0]);
         hosts.iter().map(line).collect::<Vec<_>>()
     };
     let connected = sandbox(&[&overlay, &outbound]);
     let expected = ["10.0.0.5 db", "172.18.0.1 node"];
-    assert_eq!(text(&task, Some(&connected)), expected);
+    assert_eq!(host_lines(&task, Some(&connected)), expected);
     let internal = sandbox(&[&overlay]);
-    assert_eq!(text(&task, Some(&internal)), ["10.0.0.5 db"]);
+    assert_eq!(host_lines(&task, Some(&internal)), ["10.0.0.5 db"]);
     // The gateway of a macvlan network is a router outside, and not this node.
-    overlay.gateways.clone_from(&outbound.gateways);
-    overlay.base = InterfaceKind::Device {
+    let mut macvlan = overlay;
+    macvlan.gateways.clone_from(&outbound.gateways);
+    macvlan.base = InterfaceKind::Device {
         parent: LinkName::outbound(),
         kind: network::DeviceKind::Macvlan,
         mode: String::new(),
     };
-    assert_eq!(text(&task, Some(&sandbox(&[&overlay]))), ["10.0.0.5 db"]);
+    assert_eq!(host_lines(&task, Some(&sandbox(&[&macvlan]))), ["10.0.0.5 db"]);
 
-    assert_eq!(text(&task, None), ["10.0.0.5 db"], "no network");
+    assert_eq!(host_lines(&task, None), ["10.0.0.5 db"], "no network");
     Arc::make_mut(&mut task.spec).networks = vec![NetworkAttachmentSpec {
         target: NetworkTarget::Host,
         ..NetworkAttachmentSpec::default()
     }];
-    assert_eq!(text(&task, None), ["10.0.0.5 db", "127.0.0.1 node"]);
+    assert_eq!(host_lines(&task, None), ["10.0.0.5 db", "127.0.0.1 node"]);
 }
 
 #[test]
 fn containers_use_nameservers_of_their_spec() {
-    let machine = ResolvConf::parse("nameserver 127.0.0.53\nsearch corp");
+    let node = ResolvConf::parse("nameserver 127.0.0.53\nsearch corp");
     let reachable = ResolvConf::parse("nameserver 10.9.9.9\nsearch corp");
     let mut task = crate::plan::tests::task();
     let web = interface(Some(NetworkId::from_number(7)), &["10.0.1.5/24"]);
     let sandbox = Sandbox::new(task.id, vec![web]);
     // Returns the nameservers, the search domains and the options.
     let resolv_conf = |task: &Task, sandbox| {
-        let dns = resolver(task, sandbox, &machine, &reachable)?;
+        let dns = resolver(task, sandbox, &node, &reachable)?;
         let servers: Vec<_> = dns.nameservers.iter().map(ToString::to_string).collect();
         Some([servers.join(" "), dns.search.join(" "), dns.options.join(" ")])
     };
-    let text = |texts: [&str; 3]| Some(texts.map(str::to_owned));
-    assert_eq!(resolv_conf(&task, Some(&sandbox)), text(["127.0.0.11", "corp", "ndots:0"]));
-    assert_eq!(resolv_conf(&task, None), text(["10.9.9.9", "corp", ""]));
+    let expected = |texts: [&str; 3]| Some(texts.map(str::to_owned));
+    assert_eq!(resolv_conf(&task, Some(&sandbox)), expected(["127.0.0.11", "corp", "ndots:0"]));
+    assert_eq!(resolv_conf(&task, None), expected(["10.9.9.9", "corp", ""]));
     let dns = &mut Arc::make_mut(&mut task.spec).container.dns;
     dns.options = vec!["ndots:2".to_owned()];
-    assert_eq!(resolv_conf(&task, None), text(["10.9.9.9", "corp", "ndots:2"]));
+    assert_eq!(resolv_conf(&task, None), expected(["10.9.9.9", "corp", "ndots:2"]));
     let dns = &mut Arc::make_mut(&mut task.spec).container.dns;
     dns.nameservers = vec!["10.1.1.1".parse().unwrap()];
+    // A dot removes the search domains of the node.
     dns.search = vec![".".to_owned()];
-    assert_eq!(resolv_conf(&task, Some(&sandbox)), text(["127.0.0.11", "", "ndots:2"]));
-    assert_eq!(resolv_conf(&task, None), text(["10.1.1.1", "", "ndots:2"]));
+    assert_eq!(resolv_conf(&task, Some(&sandbox)), expected(["127.0.0.11", "", "ndots:2"]));
+    assert_eq!(resolv_conf(&task, None), expected(["10.1.1.1", "", "ndots:2"]));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Devices of the Container Device Interface (CDI), such as GPUs.
 //!
-//! Vendors describe them in files on the node: device nodes, libraries, variables, and programs
+//! Vendors describe them in files on the host: device nodes, libraries, variables, and programs
 //! that prepare the container. Images cannot contain or select such descriptions.
 
 mod description;
@@ -25,7 +25,7 @@ pub(super) fn is_name(name: &str) -> bool {
     parts.is_some_and(|(kind, name)| kind.contains('/') && !name.is_empty())
 }
 
-/// The names of the devices that the files of this node describe. Blocks.
+/// The names of the devices that the files of this host describe. Blocks.
 #[must_use]
 pub fn names() -> BTreeSet<String> {
     // An invalid file makes all devices unusable, and the start of a container reports it.
@@ -37,7 +37,7 @@ pub fn names() -> BTreeSet<String> {
     names.collect()
 }
 
-/// Adds devices to a container. Blocks.
+/// Adds the devices with these `names`, as the files in `directories` describe them. Blocks.
 pub(super) fn inject(
     spec: &mut RuntimeSpec,
     names: &[&str],
@@ -50,10 +50,11 @@ pub(super) fn inject(
     let mut applied_files = BTreeSet::new();
     let names: BTreeSet<&str> = names.iter().copied().collect();
     for name in names {
-        let (kind, device) = name.split_once('=').unwrap_or((name, ""));
+        let (kind, device_name) = name.split_once('=').unwrap_or((name, ""));
         let found = descriptions.iter().enumerate().rev().find_map(|(index, description)| {
             let mut devices = description.devices.iter();
-            let device = devices.find(|known| description.kind == kind && known.name == device)?;
+            let device =
+                devices.find(|known| description.kind == kind && known.name == device_name)?;
             Some((index, description, device))
         });
         let Some((index, description, device)) = found else {
@@ -102,7 +103,7 @@ fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
         let (kind, major, minor) = match (node.kind.as_str(), node.major, node.minor) {
             ("c" | "u", Some(major), Some(minor)) => (DeviceKind::Character, major, minor),
             ("b", Some(major), Some(minor)) => (DeviceKind::Block, major, minor),
-            // Without a type and both numbers, they are read from the device on the node.
+            // Without a type and both numbers, they are read from the device file on the host.
             _ => {
                 let found = device_node(source, &node.path)?;
                 (found.kind, found.major, found.minor)
@@ -125,8 +126,7 @@ fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
     }
     for mount in &edits.mounts {
         let has_option = |option: &str| mount.options.iter().any(|given| given == option);
-        // Several devices of a vendor mount the same libraries, so a later mount replaces the
-        // earlier.
+        // Devices of one vendor mount the same libraries, so a later mount replaces an earlier one.
         spec.mounts.retain(|known| known.target != mount.container_path);
         spec.mounts.push(RuntimeMount {
             target: mount.container_path.clone(),
@@ -192,9 +192,10 @@ devices:
         let nics = r#"{"cdiVersion": "0.6.0", "kind": "example.com/nic", "devices": [
             {"name": "a", "containerEdits": {"env": ["NIC=a"], "additionalGids": [7]}}]}"#;
         std::fs::write(dir.path().join("nics.json"), nics).unwrap();
-        std::fs::write(dir.path().join("README"), "no description").unwrap();
+        std::fs::write(dir.path().join("README"), "not a description, so it is ignored").unwrap();
         let directories = [Path::new("/nonexistent"), dir.path()];
         let mut spec = RuntimeSpec::default();
+        // GPU 0 is requested twice, and is added once.
         let names =
             ["example.com/gpu=1", "example.com/gpu=0", "example.com/nic=a", "example.com/gpu=0"];
         inject(&mut spec, &names, &directories).unwrap();

@@ -1,4 +1,4 @@
-//! Completes a plan with what only the node knows: sources of mounts, and numbers of devices.
+//! Completes a container's plan with what only the host knows: mount sources and device numbers.
 
 use std::borrow::Cow;
 use std::fs::Permissions;
@@ -20,8 +20,8 @@ use super::{Error, Plan, cdi};
 /// Maximum depth to which a directory of devices is searched.
 const DEPTH_MAX: usize = 4;
 
-/// Completes the plan of a task. `reserved` contains the names of its generic resources, and `ids`
-/// the host IDs of its users. Blocks.
+/// Completes the plan of a task. `reserved` names its generic resources, such as GPUs. `ids` are
+/// the host IDs of its users if it has a user namespace. Blocks.
 pub(crate) fn resolve(
     mut plan: Plan,
     task: &Task,
@@ -36,10 +36,11 @@ pub(crate) fn resolve(
         if device.is_cdi() {
             cdi_names.push(&device.path_on_host);
         } else {
-            add_device(spec, device)?;
+            add_requested_device(spec, device)?;
         }
     }
-    // A node can announce CDI devices as generic resources. The container gets the reserved ones.
+    // A generic resource can be a device of the Container Device Interface (CDI), which a file of
+    // its vendor describes. The container gets the reserved ones.
     cdi_names.extend(reserved.iter().map(String::as_str).filter(|name| cdi::is_name(name)));
     cdi::inject(spec, &cdi_names, &cdi::DIRECTORIES.map(Path::new))?;
     for rule in &container.device_cgroup_rules {
@@ -116,7 +117,7 @@ fn create_source(
     })
 }
 
-/// Creates a directory and its missing parents for all users, as Docker does.
+/// Creates a directory and its missing parents, readable for all users, as Docker does.
 fn create_readable(path: &Path, owner: Option<u32>) -> std::io::Result<()> {
     let missing: Vec<&Path> = path.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
     for dir in missing.into_iter().rev() {
@@ -137,13 +138,13 @@ pub(super) fn device_error(name: &str, reason: impl ToString) -> Error {
     Error::Device { name: name.to_owned(), reason: reason.to_string() }
 }
 
-/// Adds a device of the node, or all devices in a directory, to a spec without a task. Blocks.
+/// Adds a device of the host, or all devices in a directory, to a spec without a task. Blocks.
 pub fn share_device(spec: &mut RuntimeSpec, path: &str) -> Result<(), String> {
     add_devices(spec, path, path, "rwm", 0).map_err(|error| error.to_string())
 }
 
-/// Adds a device, or all devices in a directory.
-fn add_device(spec: &mut RuntimeSpec, device: &Device) -> Result<(), Error> {
+/// Adds a device of the task's spec. If it is a directory, it must contain at least one device.
+fn add_requested_device(spec: &mut RuntimeSpec, device: &Device) -> Result<(), Error> {
     let source = &device.path_on_host;
     let target = match device.path_in_container.as_str() {
         "" => source,
@@ -158,6 +159,8 @@ fn add_device(spec: &mut RuntimeSpec, device: &Device) -> Result<(), Error> {
     Ok(())
 }
 
+/// Adds `source`, or the devices below it. `access` has letters of `rwm` (read, write, mknod), and
+/// `depth` is the level of the recursion, starting at 0.
 fn add_devices(
     spec: &mut RuntimeSpec,
     source: &str,
@@ -189,7 +192,7 @@ fn add_devices(
     Ok(())
 }
 
-/// Adds all devices of the node, and the permission to use any other. Blocks.
+/// Adds all devices of the host, and the permission to use any other. Blocks.
 pub(crate) fn add_all_devices(spec: &mut RuntimeSpec) -> Result<(), Error> {
     /// Entries of `/dev` that are skipped, because each container has its own.
     const PER_CONTAINER: [&str; 6] = ["console", "fd", "mqueue", "ptmx", "pts", "shm"];
@@ -237,7 +240,7 @@ pub(super) fn add_node(spec: &mut RuntimeSpec, node: DeviceNode, access: &str) {
     spec.devices.push(node);
 }
 
-/// Reads the properties of a device.
+/// Describes the host's device `source` as a device node at `target` in the container.
 pub(super) fn device_node(source: &str, target: &str) -> Result<DeviceNode, Error> {
     let metadata = std::fs::metadata(source).map_err(|error| device_error(source, error))?;
     let kind = if metadata.file_type().is_char_device() {
@@ -274,7 +277,7 @@ mod tests {
             cgroup_permissions: "r".to_owned(),
         };
         let mut spec = RuntimeSpec::default();
-        let error = add_device(&mut spec, &device(dir.path())).unwrap_err();
+        let error = add_requested_device(&mut spec, &device(dir.path())).unwrap_err();
         assert!(error.to_string().contains("contains no devices"), "{error}");
         let null = rustix::fs::makedev(1, 3);
         let mode = rustix::fs::Mode::from_raw_mode(0o600);
@@ -285,11 +288,11 @@ mod tests {
             return;
         }
         made.unwrap();
-        add_device(&mut spec, &device(dir.path())).unwrap();
+        add_requested_device(&mut spec, &device(dir.path())).unwrap();
         let [node] = &spec.devices[..] else { panic!("one device: {:?}", spec.devices) };
         assert_eq!((&*node.path, node.major, node.minor), ("/dev/dir/below/null", 1, 3));
         assert_eq!(spec.resources.devices[0].to_string(), "c 1:3 r");
-        let error = add_device(&mut spec, &device(&dir.path().join("file"))).unwrap_err();
+        let error = add_requested_device(&mut spec, &device(&dir.path().join("file"))).unwrap_err();
         assert!(error.to_string().contains("it is not a device"), "{error}");
     }
 }

@@ -17,7 +17,7 @@ use crate::records::LogRecord;
 /// Socket of journald for messages.
 const JOURNALD: &str = "/run/systemd/journal/socket";
 
-/// Default name of a container in journald and syslog.
+/// Default tag, which is the name of a container in journald and syslog.
 const TAG_DEFAULT: &str = "{{.ID}}";
 
 /// Adds the destinations of the output to a plan. Returns the settings that readers of the log
@@ -44,6 +44,7 @@ pub(crate) fn log(
             Some(plan_receiver(receiver, tag, &details, task, node)?)
         }
     };
+    // Limits of zero mean that the driver keeps no files, so its logs cannot be read.
     plan.spec.log = LogOptions {
         file_bytes_max: settings.files.map_or(0, |files| files.size_max),
         files_max: settings.files.map_or(0, |files| files.count_max),
@@ -55,7 +56,7 @@ pub(crate) fn log(
     Ok(LogRecord { unreadable: settings.files.is_none().then_some(driver.name), details })
 }
 
-/// The selected labels and environment variables.
+/// The labels and environment variables that the driver's options select to accompany each line.
 fn details(plan: &Plan, image: &ImageConfig, settings: &LogSettings) -> Labels {
     // Labels of the container replace those of the image.
     let labels = image
@@ -166,16 +167,18 @@ mod tests {
     use super::*;
     use crate::plan::{plan, tests::task};
 
-    /// Plans the logs of a task with these options.
-    fn planned(name: &str, options: &[(&str, &str)]) -> Result<(LogOptions, LogRecord), String> {
+    /// Plans the logs of a task of the service `web` with this log driver and its options.
+    fn planned(driver: &str, options: &[(&str, &str)]) -> Result<(LogOptions, LogRecord), String> {
         let mut task = task();
         let spec = Arc::make_mut(&mut task.spec);
         spec.container.image = "web:1".into();
         spec.container.env = vec!["A=1".to_owned(), "B=2".to_owned()];
         spec.container.labels = [("team.name".to_owned(), "x".to_owned())].into();
         let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-        spec.log_driver =
-            Some(LogDriver { name: name.to_owned(), options: options.iter().map(pair).collect() });
+        spec.log_driver = Some(LogDriver {
+            name: driver.to_owned(),
+            options: options.iter().map(pair).collect(),
+        });
         let platform = Platform::default();
         let node = TaskNode { hostname: "m1", platform: &platform };
         let image = ImageConfig {
@@ -197,6 +200,7 @@ mod tests {
         ];
         let (log, record) = planned("local", &options).unwrap();
         assert_eq!(log, LogOptions::default());
+        // `{{.ID}}` is the short form of the ID of task 1, which begins with zeros.
         let expected =
             [("B", "2"), ("tag", "web/000000000000"), ("team.name", "x"), ("vendor", "v")]
                 .map(|(name, value)| (name.to_owned(), value.to_owned()));

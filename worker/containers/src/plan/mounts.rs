@@ -13,7 +13,7 @@ use types::container_spec::{
 
 use super::Error;
 
-/// Returns the mounts of the spec.
+/// Returns the bind and tmpfs mounts of `spec` in order, with their placeholders expanded.
 pub(super) fn plan(
     spec: &[container_spec::Mount],
     task: &Task,
@@ -37,7 +37,7 @@ pub(super) fn plan(
                 Some(bind(source, &mount.bind))
             }
             MountKind::Tmpfs => Some(tmpfs(mount)),
-            // The node mounts them as volumes.
+            // These are planned in `super::volumes`. Only their targets are checked here.
             MountKind::Volume | MountKind::Image => None,
         };
         if !targets.insert(parsed_target) {
@@ -72,14 +72,14 @@ pub(super) fn check_sources(mounts: &[RuntimeMount]) -> Result<(), Error> {
 /// Changes private bind mounts that contain the daemon's directory, or lie in it, to slave
 /// propagation, as in Docker. Otherwise they would keep copies of other containers' mounts, and
 /// those containers could not be removed. `mounts` is the result of [`plan`] for `spec`.
-pub(crate) fn follow_node(
+pub(crate) fn propagate_node_mounts(
     mounts: &mut [RuntimeMount],
     spec: &[container_spec::Mount],
     state_dir: &Path,
 ) {
-    let planned =
+    let requests =
         spec.iter().filter(|mount| matches!(mount.kind, MountKind::Bind | MountKind::Tmpfs));
-    for (mount, requested) in mounts.iter_mut().zip(planned) {
+    for (mount, requested) in mounts.iter_mut().zip(requests) {
         let MountSource::Bind { path, propagation, .. } = &mut mount.source else { continue };
         let overlaps_daemon_dir = state_dir.starts_with(&*path)
             || state_dir.parent().is_some_and(|daemon_dir| path.starts_with(daemon_dir));
@@ -150,13 +150,14 @@ mod tests {
             ("/var/li", Enabled, Requested::Rprivate, Requested::Rprivate),
             ("/", Enabled, Requested::Rshared, Requested::Rshared),
         ] {
+            // The volume has no planned mount, so it must be skipped when the lists are paired.
             let spec = [MountKind::Volume, MountKind::Bind].map(|kind| container_spec::Mount {
                 kind,
                 bind: BindOptions { recursive, ..BindOptions::default() },
                 ..container_spec::Mount::default()
             });
             let mut mounts = [planned(source, requested)];
-            follow_node(&mut mounts, &spec, Path::new("/var/lib/swarmd/worker"));
+            propagate_node_mounts(&mut mounts, &spec, Path::new("/var/lib/swarmd/worker"));
             assert_eq!(mounts, [planned(source, expected)], "{source}");
         }
     }

@@ -42,13 +42,8 @@ fn planned(image: &ImageConfig, change: impl FnOnce(&mut TaskSpec)) -> Result<Pl
 fn command_and_arguments_override_the_image() {
     // Entrypoint and command of the image, command and arguments of the spec, and the expected
     // command line (`None` for an error).
-    type Case = (
-        &'static [&'static str],
-        &'static [&'static str],
-        &'static [&'static str],
-        &'static [&'static str],
-        Option<&'static [&'static str]>,
-    );
+    type Words = &'static [&'static str];
+    type Case = (Words, Words, Words, Words, Option<Words>);
     let cases: [Case; 14] = [
         (&["/e"], &["c"], &[], &[], Some(&["/e", "c"])),
         (&["/e"], &[], &[], &[], Some(&["/e"])),
@@ -58,6 +53,7 @@ fn command_and_arguments_override_the_image() {
         (&["/e"], &["c"], &["x"], &[], Some(&["x"])),
         (&["/e"], &["c"], &["x", "y"], &["a"], Some(&["x", "y", "a"])),
         (&[], &[], &["x"], &["a"], Some(&["x", "a"])),
+        // An entrypoint of one empty text means none. This also holds for the spec's command.
         (&[""], &["c"], &[], &[], Some(&["c"])),
         (&[], &[], &[], &["a"], Some(&["a"])),
         (&[], &[], &[], &[], None),
@@ -86,6 +82,7 @@ fn environment_of_spec_overrides_image() {
     for (of_image, from_spec, expected) in [
         (&["A=1", "B=2"][..], &[][..], Ok(&["A=1", "B=2"][..])),
         (&["A=1", "B=2"], &["B=3", "C=4"], Ok(&["A=1", "B=3", "C=4"])),
+        // A name without a value stays in the list, so that the runtime removes the variable.
         (&["A=1", "B=2"], &["A"], Ok(&["A", "B=2"])),
         (&["A=1", "A=2"], &["A=3"], Ok(&["A=1", "A=3"])),
         (&["AB=1"], &["A=2"], Ok(&["AB=1", "A=2"])),
@@ -165,6 +162,7 @@ fn defaults_apply_without_settings() {
     };
     assert_eq!(plan.spec, default);
     assert_eq!(plan.stop_signal, 15, "SIGTERM");
+    // An invalid signal of the image is ignored.
     let image = ImageConfig { stop_signal: "NONSENSE".to_owned(), ..image() };
     assert_eq!(planned(&image, |_| {}).unwrap().stop_signal, 15, "SIGTERM");
 }

@@ -55,7 +55,7 @@ pub(super) fn plan(
         return Err(invalid(reason));
     }
     for target in declared {
-        // Dockerfiles can have relative paths.
+        // Dockerfiles can have relative paths. `clean_path` makes them absolute and resolves `..`.
         let absolute = clean_path(target);
         if absolute == "/" {
             let problem = "cannot be the root directory";

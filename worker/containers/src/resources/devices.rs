@@ -15,23 +15,24 @@ pub(super) struct Devices;
 
 #[boxed::future]
 impl Resource for Devices {
-    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
-        let shared = Arc::clone(&new.shared);
-        let task = Arc::clone(&new.task);
+    async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error> {
+        let shared = Arc::clone(&preparation.shared);
+        let task = Arc::clone(&preparation.task);
         let requested = &task.spec.resources.reservations.generic;
         let reserved = shared.records.reserve(task.id, &shared.resources, requested);
-        // The error is temporary, because a task that is about to exit may still hold the
-        // resources.
+        // The error is temporary, because a task that is about to exit may still hold them.
         let reserved = reserved.map_err(Error::Temporary)?;
         let variables = environment(requested, &reserved);
         let names: Vec<String> = reserved.values().flatten().cloned().collect();
-        new.record.resources = reserved;
-        let plan = std::mem::take(&mut new.plan);
-        let has_host_users = new.local.as_ref().is_some_and(|local| local.without_user_namespace);
-        let user_ids = shared.runtime.ids().filter(|_| !has_host_users);
+        preparation.record.resources = reserved;
+        let plan = std::mem::take(&mut preparation.plan);
+        let has_host_users =
+            preparation.local.as_ref().is_some_and(|local| local.without_user_namespace);
+        let user_ids = if has_host_users { None } else { shared.runtime.ids() };
+        // Looks up the devices on this node, and also checks the sources of bind mounts.
         let resolved = blocking(move || plan::resolve(plan, &task, &names, user_ids));
-        new.plan = resolved.await?;
-        new.plan.spec.env.extend(variables);
+        preparation.plan = resolved.await?;
+        preparation.plan.spec.env.extend(variables);
         Ok(())
     }
 

@@ -18,16 +18,16 @@ pub(super) struct Image;
 
 #[boxed::future]
 impl Resource for Image {
-    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
-        let shared = Arc::clone(&new.shared);
-        let task = Arc::clone(&new.task);
-        let local = new.local.clone();
+    async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error> {
+        let shared = Arc::clone(&preparation.shared);
+        let task = Arc::clone(&preparation.task);
+        let local = preparation.local.clone();
         let claimed = blocking(move || claim_and_plan(&shared, &task, local.as_deref())).await;
-        (new.image, new.plan, new.record) = claimed?;
-        if let (Some(puller), None) = (&new.shared.puller, &new.local) {
-            // Trust is checked again, because a tag may have moved to another image since the pull.
-            let ids = new.record.image.iter().chain(&new.record.mounted_images);
-            for (name, id) in image_names(&new.task).iter().zip(ids) {
+        (preparation.image, preparation.plan, preparation.record) = claimed?;
+        if let (Some(puller), None) = (&preparation.shared.puller, &preparation.local) {
+            // For a service, signatures are checked again: a tag may have moved since the pull.
+            let ids = preparation.record.image.iter().chain(&preparation.record.mounted_images);
+            for (name, id) in image_names(&preparation.task).iter().zip(ids) {
                 let checked = puller.check_trust(name, *id).await;
                 checked.map_err(|error| Error::fatal(&error))?;
             }
@@ -58,9 +58,9 @@ pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(),
     }
     // If a record exists, the previous daemon has verified the images and created the container,
     // which must not wait for the managers again.
-    let node = Arc::clone(shared);
+    let shared = Arc::clone(shared);
     let id = task.id;
-    if blocking(move || node.records.get(id).is_some()).await {
+    if blocking(move || shared.records.get(id).is_some()).await {
         return Ok(());
     }
     for name in image_names(task) {
@@ -96,18 +96,22 @@ fn claim_and_plan(
     let mounts: Vec<ImageMount> = plan::images(&task.spec.container.mounts).collect();
     let mut mounted_images = Vec::new();
     for mount in &mounts {
-        let no_image = |_| Error::Fatal(format!("No such image: {}", mount.image));
-        mounted_images.push(images.resolve(&mount.image).map_err(no_image)?);
+        let missing = |_| Error::Fatal(format!("No such image: {}", mount.image));
+        mounted_images.push(images.resolve(&mount.image).map_err(missing)?);
     }
-    // Claimed before the layers are read: an earlier removal of the image is detected, and a later
-    // one is rejected.
+    // The claim protects the images from removal. It precedes the reading of the layers, so that an
+    // earlier removal is detected there. `touch` sets the time of their last use.
     let used = [&[image][..], &mounted_images].concat();
     used.iter().for_each(|image| images.touch(image));
     shared.records.claim(task.id, used);
     let layers = images.layers(&image).map_err(no_image)?;
     let config = images.config(&image).map_err(no_image)?;
     let mut plan = plan::plan(task, shared.node(), &config, layers)?;
-    plan::follow_node(&mut plan.spec.mounts, &task.spec.container.mounts, &shared.state_dir);
+    plan::propagate_node_mounts(
+        &mut plan.spec.mounts,
+        &task.spec.container.mounts,
+        &shared.state_dir,
+    );
     plan.spec.volumes = volumes(images, &mounts).map_err(no_image)?;
     if let Some(local) = local {
         local.apply(&mut plan.spec, task)?;

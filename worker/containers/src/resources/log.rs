@@ -12,16 +12,16 @@ pub(super) struct Log;
 
 #[boxed::future]
 impl Resource for Log {
-    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
-        let shared = Arc::clone(&new.shared);
-        let task = Arc::clone(&new.task);
-        let image = new.image.clone();
-        let mut plan = std::mem::take(&mut new.plan);
+    async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error> {
+        let shared = Arc::clone(&preparation.shared);
+        let task = Arc::clone(&preparation.task);
+        let image = preparation.image.clone();
+        let mut plan = std::mem::take(&mut preparation.plan);
         let planned = blocking(move || {
             let log = plan::log(&mut plan, &task, shared.node(), &image, &shared.log_driver)?;
             Ok::<_, Error>((plan, log))
         });
-        (new.plan, new.record.log) = planned.await?;
+        (preparation.plan, preparation.record.log) = planned.await?;
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The networks of a container: its interfaces, published ports and names.
+//! The networks of a container: its sandbox (interfaces and published ports), `/etc/hosts` and DNS.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ impl Shared {
         task: &Task,
         container: &Container,
     ) -> Result<(), Error> {
+        // The first call notes the present networks, so that only later changes cause events.
         let initial = networks_of(self.networks.sandbox(task.id).as_ref());
         self.reported_networks.lock().entry(task.id).or_insert(initial);
         self.networks.adjust(task, container.pid()).await?;
@@ -51,35 +52,42 @@ impl Shared {
 
 #[boxed::future]
 impl Resource for Networks {
-    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
-        new.sandbox = new.shared.networks.reserve(&new.task).await?;
-        let (machine, reachable) = blocking(|| (host_resolv_conf(), reachable_resolv_conf())).await;
-        let task = &new.task;
-        let sandbox = new.sandbox.as_ref();
-        let spec = &mut new.plan.spec;
-        let own_addresses = sandbox.map(|sandbox| new.shared.networks.hostname_addresses(sandbox));
+    async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error> {
+        preparation.sandbox = preparation.shared.networks.reserve(&preparation.task).await?;
+        let (node_dns, reachable_dns) =
+            blocking(|| (host_resolv_conf(), reachable_resolv_conf())).await;
+        let task = &preparation.task;
+        let sandbox = preparation.sandbox.as_ref();
+        let spec = &mut preparation.plan.spec;
+        let own_addresses =
+            sandbox.map(|sandbox| preparation.shared.networks.hostname_addresses(sandbox));
         spec.extra_hosts =
             names::hosts(task, &spec.hostname, own_addresses.unwrap_or_default(), sandbox);
-        if let Some(local) = &new.local {
+        if let Some(local) = &preparation.local {
             spec.extra_hosts.extend_from_slice(&local.links.hosts);
         }
-        spec.dns = names::resolver(task, sandbox, &machine, &reachable);
-        new.record.dns = task.spec.container.dns.clone();
+        spec.dns = names::resolver(task, sandbox, &node_dns, &reachable_dns);
+        preparation.record.dns = task.spec.container.dns.clone();
         Ok(())
     }
 
-    async fn connect(&self, new: &mut Preparation, container: &Container) -> Result<(), Error> {
-        let networks = &new.shared.networks;
-        if new.sandbox.is_none() {
-            // An earlier daemon has created the container. Its reservation still exists.
-            new.sandbox = networks.reserve(&new.task).await?;
+    async fn connect(
+        &self,
+        preparation: &mut Preparation,
+        container: &Container,
+    ) -> Result<(), Error> {
+        let networks = &preparation.shared.networks;
+        if preparation.sandbox.is_none() {
+            // If an earlier daemon has created the container, this returns its reservation.
+            preparation.sandbox = networks.reserve(&preparation.task).await?;
         }
-        let Some(sandbox) = &new.sandbox else {
+        let Some(sandbox) = &preparation.sandbox else {
             return Ok(());
         };
-        let attached = networks.attach(sandbox, container.pid(), &new.task.spec.container.dns);
+        let attached =
+            networks.attach(sandbox, container.pid(), &preparation.task.spec.container.dns);
         Span::child("attach networks").run(attached).await?;
-        report(&new.shared, sandbox.task, &networks_of(Some(sandbox)), "connect");
+        report(&preparation.shared, sandbox.task, &networks_of(Some(sandbox)), "connect");
         Ok(())
     }
 

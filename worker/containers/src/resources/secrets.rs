@@ -1,4 +1,4 @@
-//! The secrets and configs of a container.
+//! The secrets and configs of a container, which are both called contents.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,25 +23,24 @@ pub(super) struct Secrets;
 
 #[boxed::future]
 impl Resource for Secrets {
-    async fn acquire(&self, new: &mut Preparation) -> Result<(), executor::Error> {
-        let shared = Arc::clone(&new.shared);
-        let task = Arc::clone(&new.task);
+    async fn acquire(&self, preparation: &mut Preparation) -> Result<(), executor::Error> {
+        let shared = Arc::clone(&preparation.shared);
+        let task = Arc::clone(&preparation.task);
         let gathered = blocking(move || {
             let contents = shared.contents.lock().clone();
             gather(&task, shared.node(), &contents, &shared.runtime)
         });
-        new.secrets = gathered.await?;
+        preparation.secrets = gathered.await?;
         Ok(())
     }
 }
 
-/// Errors of secrets and configs.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error(transparent)]
     Content(#[from] ContentError),
     #[error("expanding {kind} {name:?} failed: {source}")]
-    Template { kind: &'static str, name: String, source: FillError },
+    Template { kind: &'static str, name: String, source: RenderError },
     #[error("cannot use {kind} {name:?} as variable {variable}: {reason}")]
     Variable { kind: &'static str, name: String, variable: String, reason: &'static str },
     #[error("{kind} {name:?}: {part} {value:?} is not a valid number")]
@@ -52,7 +51,7 @@ enum Error {
 
 /// Errors in a template.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-enum FillError {
+enum RenderError {
     #[error(transparent)]
     Template(#[from] TemplateError),
     #[error(transparent)]
@@ -66,7 +65,7 @@ enum FillError {
 }
 
 /// Returns a referenced content, by kind (`secret` or `config`) and target.
-type Finder<'a> = &'a dyn Fn(&str, &str) -> Result<Zeroizing<String>, FillError>;
+type Finder<'a> = &'a dyn Fn(&str, &str) -> Result<Zeroizing<String>, RenderError>;
 
 impl From<Error> for executor::Error {
     fn from(error: Error) -> Self {
@@ -88,7 +87,7 @@ fn gather(
     let mut files: BTreeMap<String, (Zeroizing<Vec<u8>>, &FileTarget, ContentUse<'_>)> =
         BTreeMap::new();
     for used in task.spec.container.contents() {
-        let data = expanded(task, node, contents, &used)?;
+        let data = open_content(task, node, contents, &used)?;
         match (used.target, used.file()) {
             (ReferenceTarget::Env(name), _) => env.push(variable(name, &used, data)?),
             (ReferenceTarget::File(_), Some((path, file))) => {
@@ -135,7 +134,7 @@ fn gather(
 }
 
 /// Returns the content, rendered if it is a template.
-fn expanded(
+fn open_content(
     task: &Task,
     node: TaskNode<'_>,
     contents: &Contents,
@@ -147,35 +146,35 @@ fn expanded(
     }
     let failed =
         |source| Error::Template { kind: used.id.kind(), name: used.name.to_owned(), source };
-    let text = std::str::from_utf8(&opened.data).map_err(|_| failed(FillError::NotUtf8))?;
-    let find_content = |kind: &str, target: &str| -> Result<Zeroizing<String>, FillError> {
+    let text = std::str::from_utf8(&opened.data).map_err(|_| failed(RenderError::NotUtf8))?;
+    let find_content = |kind: &str, target: &str| -> Result<Zeroizing<String>, RenderError> {
         let mut uses = task.spec.container.contents();
         let referenced = uses.find(|used| used.id.kind() == kind && is_target(used, target));
         let opened = contents
             .open(task.id, &referenced.ok_or_else(|| unknown(kind, target))?)
-            .map_err(|error| FillError::Missing(error.to_string()))?;
-        let text = std::str::from_utf8(&opened.data).map_err(|_| FillError::NotUtf8)?;
+            .map_err(|error| RenderError::Missing(error.to_string()))?;
+        let text = std::str::from_utf8(&opened.data).map_err(|_| RenderError::NotUtf8)?;
         Ok(Zeroizing::new(text.to_owned()))
     };
-    let mut filled = render(text, task, node, &find_content).map_err(failed)?;
-    Ok(Zeroizing::new(std::mem::take(&mut *filled).into_bytes()))
+    let mut rendered = render(text, task, node, &find_content).map_err(failed)?;
+    Ok(Zeroizing::new(std::mem::take(&mut *rendered).into_bytes()))
 }
 
-/// Renders a secret or config. In addition to fields supports `secret "TARGET"`, `config "TARGET"`
-/// and `env "NAME"` of the same task.
+/// Renders a template. It can use fields such as `.Service.Name`, and `secret "TARGET"`,
+/// `config "TARGET"` and `env "NAME"` of the same task.
 fn render(
     text: &str,
     task: &Task,
     node: TaskNode<'_>,
     find: Finder<'_>,
-) -> Result<Zeroizing<String>, FillError> {
+) -> Result<Zeroizing<String>, RenderError> {
     Template::parse(text)?.fill(|placeholder| match placeholder {
         Placeholder::Field(field) => Ok(Zeroizing::new(task::value(&field, task, node)?)),
         Placeholder::Call(kind @ ("secret" | "config"), target) => find(kind, target),
         Placeholder::Call("env", name) => {
             let mut variables = task.spec.container.env.iter().rev();
             let value = variables.find_map(|entry| entry.strip_prefix(name)?.strip_prefix('='));
-            let missing = || FillError::Missing(format!("the task has no variable {name:?}"));
+            let missing = || RenderError::Missing(format!("the task has no variable {name:?}"));
             let value = task::expand(value.ok_or_else(missing)?, task, node)?;
             Ok(Zeroizing::new(value))
         }
@@ -183,8 +182,8 @@ fn render(
     })
 }
 
-fn unknown(kind: &str, target: &str) -> FillError {
-    FillError::Missing(format!("the task has no {kind} with target {target:?}"))
+fn unknown(kind: &str, target: &str) -> RenderError {
+    RenderError::Missing(format!("the task has no {kind} with target {target:?}"))
 }
 
 fn is_target(used: &ContentUse<'_>, target: &str) -> bool {
@@ -249,15 +248,16 @@ mod tests {
         spec.container.env = vec!["PORT=80{{.Task.Slot}}".to_owned()];
         let find = |kind: &str, target: &str| match target {
             "db" => Ok(Zeroizing::new(format!("<{kind}>"))),
-            other => Err(FillError::Missing(format!("no {other}"))),
+            other => Err(RenderError::Missing(format!("no {other}"))),
         };
         let expand = |text: &str| {
             let whole = render(text, &task, node(&platform), &find)?;
-            Ok::<_, FillError>(whole.to_string())
+            Ok::<_, RenderError>(whole.to_string())
         };
         for (text, expected) in [
             ("plain", "plain"),
             ("a{{secret \"db\"}}b{{ config `db` }}", "a<secret>b<config>"),
+            // The task is in slot 4 of the service `web`.
             ("{{.Service.Name}}:{{env \"PORT\"}}", "web:804"),
         ] {
             assert_eq!(expand(text).unwrap(), expected, "{text}");

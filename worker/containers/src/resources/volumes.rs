@@ -15,38 +15,44 @@ pub(super) struct Volumes;
 
 #[boxed::future]
 impl Resource for Volumes {
-    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
-        let requests = &new.plan.volumes;
+    async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error> {
+        let requests = &preparation.plan.volumes;
         if requests.is_empty() {
             return Ok(());
         }
+        // Anonymous volumes have an empty name, and are not recorded.
         let names = requests.iter().map(|volume| volume.name.clone());
-        new.record.volumes = names.filter(|name| !name.is_empty()).collect();
-        // The task gives up its turn while it waits, because a plugin or the server of a file
-        // system may respond late, and other tasks should be created meanwhile.
-        new.turn = Turn::default();
-        let store = &new.shared.volumes;
-        let name = new.task.name();
-        let attached = store.attach(new.task.id, &name, requests);
-        let attached = new.unless_stopped(attached).await?.map_err(|error| unavailable(&error))?;
-        new.plan.spec.volumes.extend(attached);
-        for request in &new.plan.volumes {
-            let volume = request.volume_name(new.task.id);
-            let event = new
+        preparation.record.volumes = names.filter(|name| !name.is_empty()).collect();
+        // The task gives up its turn (one of the few permits to create a container) while it waits:
+        // a plugin or a file server may respond late, and other tasks should be created meanwhile.
+        preparation.turn = Turn::default();
+        let store = &preparation.shared.volumes;
+        let name = preparation.task.name();
+        let attached = store.attach(preparation.task.id, &name, requests);
+        let attached =
+            preparation.unless_stopped(attached).await?.map_err(|error| unavailable(&error))?;
+        preparation.plan.spec.volumes.extend(attached);
+        for request in &preparation.plan.volumes {
+            let volume = request.volume_name(preparation.task.id);
+            let event = preparation
                 .shared
-                .volume_event(new.task.id, &volume, "mount")
+                .volume_event(preparation.task.id, &volume, "mount")
                 .with("destination", &request.target)
                 .with("read/write", !request.readonly);
-            new.shared.events.report(event);
+            preparation.shared.events.report(event);
         }
-        new.begin_turn().await
+        preparation.begin_turn().await
     }
 
     /// Marks the files that were copied from the image into the volumes as complete. From now on
     /// they are never copied again, because the program may have changed them.
-    async fn connect(&self, new: &mut Preparation, _container: &Container) -> Result<(), Error> {
-        let store = new.shared.volumes.clone();
-        let task = new.task.id;
+    async fn connect(
+        &self,
+        preparation: &mut Preparation,
+        _container: &Container,
+    ) -> Result<(), Error> {
+        let store = preparation.shared.volumes.clone();
+        let task = preparation.task.id;
         let completed = blocking(move || store.complete(task)).await;
         completed.map_err(|error| unavailable(&error))
     }

@@ -9,8 +9,9 @@ use types::secret::{
 };
 use types::{ConfigId, SecretBytes, SecretId, Task};
 
-use crate::machine::{Machine, output, sh, with};
+use crate::machine::{Machine, output, sh, with_spec};
 
+/// A file with the owner `uid` and the group 33.
 fn file(name: &str, uid: &str, mode: u32) -> ReferenceTarget {
     ReferenceTarget::File(FileTarget {
         name: name.to_owned(),
@@ -41,21 +42,21 @@ fn config(number: u128, target: ReferenceTarget) -> ConfigReference {
 /// Sends a secret, a config, and a template that reads both, as managers would.
 fn send_contents(contents: &Contents) {
     let key = |id| ContentKey { id, version: 1, task: None };
-    let id = key(ContentId::Secret(SecretId::from_number(1)));
+    let secret_key = key(ContentId::Secret(SecretId::from_number(1)));
     let plain = Plain::new(b"hunter2".to_vec());
-    let sealed = contents.seal_key().seal(&id.context(), plain).unwrap();
+    let sealed = contents.seal_key().seal(&secret_key.context(), plain).unwrap();
     let data = Data::Sealed(SecretBytes::new(sealed));
-    contents.put(id, Content { data, is_template: false });
+    contents.put(secret_key, Content { data, is_template: false });
     let template = "{{.Service.Name}}:{{secret \"db\"}}:{{config \"plain\"}}";
     for (number, text, is_template) in [(1, "port=80", false), (2, template, true)] {
-        let id = key(ContentId::Config(ConfigId::from_number(number)));
+        let config_key = key(ContentId::Config(ConfigId::from_number(number)));
         let data = Data::Clear(SecretBytes::new(text.as_bytes().to_vec()));
-        contents.put(id, Content { data, is_template });
+        contents.put(config_key, Content { data, is_template });
     }
 }
 
 fn task_with_contents(script: &str) -> Task {
-    with(sh(1, script), |spec| {
+    with_spec(sh(1, script), |spec| {
         let container = &mut spec.container;
         container.secrets = vec![
             secret(file("db", "0", 0o444)),
@@ -71,9 +72,7 @@ fn task_with_contents(script: &str) -> Task {
 
 #[tokio::test]
 async fn secrets_and_configs_are_files_in_memory() {
-    let Some(mut machine) = Machine::new() else {
-        return;
-    };
+    let Some(mut machine) = Machine::new() else { return };
     let contents = Contents::new();
     send_contents(&contents);
     machine.executor().set_contents(contents.clone());
@@ -90,6 +89,7 @@ async fn secrets_and_configs_are_files_in_memory() {
                     444 0 33\n400 1000 33\n444 0 33\n440 0 33\n\
                     refused\nrefused\n1\n3\ndb";
     assert_eq!(output(&machine, task_with_contents(script)).await, expected);
+    // This restarts the daemon with user namespaces, so the contents must be sent again.
     machine.remap_users();
     machine.executor().set_contents(contents);
     let with_user_namespace = output(&machine, task_with_contents(script)).await;
@@ -103,9 +103,7 @@ async fn secrets_and_configs_are_files_in_memory() {
 
 #[tokio::test]
 async fn task_waits_for_secrets_and_invalid_template_is_reported() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let contents = Contents::new();
     machine.executor().set_contents(contents.clone());
     let controller = machine.executor().controller(Arc::new(task_with_contents("true")));
@@ -113,11 +111,11 @@ async fn task_waits_for_secrets_and_invalid_template_is_reported() {
     let text = "waiting for secret db version 1 from the managers".to_owned();
     assert_eq!(waiting, Error::Temporary(text));
     send_contents(&contents);
-    let wrong = with(task_with_contents("true"), |spec| {
-        // Without the config that the template reads.
+    let without_config = with_spec(task_with_contents("true"), |spec| {
+        // Removes the config `plain`, which the template reads.
         spec.container.configs.remove(0);
     });
-    let controller = machine.executor().controller(Arc::new(wrong));
+    let controller = machine.executor().controller(Arc::new(without_config));
     let refused = controller.prepare().await.unwrap_err().to_string();
     let expected = "expanding config \"app\" failed: the task has no config with target \"plain\"";
     assert_eq!(refused, expected);
@@ -125,7 +123,8 @@ async fn task_waits_for_secrets_and_invalid_template_is_reported() {
 
 /// Adds all files below `dir` that contain `needle` to `found`.
 fn find_in_files(dir: &std::path::Path, needle: &[u8], found: &mut Vec<std::path::PathBuf>) {
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+    let Ok(entries) = std::fs::read_dir(dir) else { return };
+    for entry in entries.filter_map(Result::ok) {
         let path = entry.path();
         match entry.file_type() {
             Ok(kind) if kind.is_dir() => find_in_files(&path, needle, found),

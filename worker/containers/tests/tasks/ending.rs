@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use types::logs::LogOptions;
 use types::{Task, TaskState};
 
-use crate::machine::{Machine, drive, lines, sh, with};
+use crate::machine::{Machine, advance_to, lines, sh, with_spec};
 
 /// The exit code after SIGKILL.
 const KILLED: i32 = 137;
@@ -19,7 +19,8 @@ const BEFORE_GRACE_ENDS: Duration = Duration::from_secs(9);
 /// Starts a task, waits until it has installed its signal handler, and requests its shutdown.
 async fn start_for_shutdown(machine: &Machine, task: &mut Task) -> std::sync::Arc<dyn Controller> {
     let controller = machine.controller(task);
-    drive(&*controller, task, TaskState::Running).await;
+    advance_to(&*controller, task, TaskState::Running).await;
+    // The first output, printed after `trap`, creates this file. It begins with 8 magic bytes.
     let log = machine.container_dir(task).join("log/0000000001");
     until("output", async || std::fs::metadata(&log).is_ok_and(|file| file.len() > 8)).await;
     assert_eq!(lines(&*controller, LogOptions::default()).await.len(), 1);
@@ -27,7 +28,8 @@ async fn start_for_shutdown(machine: &Machine, task: &mut Task) -> std::sync::Ar
     controller
 }
 
-/// A task that runs `handler` on a signal. Shells only run traps between commands or in `wait`.
+/// A task with the ID `number` that runs `handler` on a signal; an empty one ignores the signal.
+/// It sleeps in the background, because shells only run traps between commands or in `wait`.
 fn trapping(number: u128, signal: &str, handler: &str) -> Task {
     let script =
         format!("trap '{handler}' {signal}; echo ready; while true; do sleep 1000 & wait $!; done");
@@ -36,18 +38,16 @@ fn trapping(number: u128, signal: &str, handler: &str) -> Task {
 
 #[tokio::test]
 async fn stop_signal_is_sent_first() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let mut default_signal = trapping(1, "TERM", "exit 4");
-    let mut custom_signal = with(trapping(2, "USR1", "exit 5"), |spec| {
+    let mut custom_signal = with_spec(trapping(2, "USR1", "exit 5"), |spec| {
         spec.container.stop_signal = "SIGUSR1".into();
     });
     for (task, code) in [(&mut default_signal, 4), (&mut custom_signal, 5)] {
         let controller = start_for_shutdown(&machine, task).await;
         let start = Instant::now();
-        drive(&*controller, task, TaskState::Shutdown).await;
-        assert!(start.elapsed() < BEFORE_GRACE_ENDS, "the grace period expired");
+        advance_to(&*controller, task, TaskState::Shutdown).await;
+        assert!(start.elapsed() < BEFORE_GRACE_ENDS, "it exits within the grace period");
         assert_eq!((task.status.state, task.status.err.as_str()), (TaskState::Shutdown, ""));
         let status = task.status.container_status.as_ref().unwrap();
         assert_eq!((status.exit_code, status.pid), (Some(code), 0));
@@ -56,16 +56,14 @@ async fn stop_signal_is_sent_first() {
 
 #[tokio::test]
 async fn unresponsive_container_is_killed_after_grace_period() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let grace = Duration::from_millis(400);
-    let mut task = with(trapping(1, "TERM", ""), |spec| {
+    let mut task = with_spec(trapping(1, "TERM", ""), |spec| {
         spec.container.stop_grace_period = Some(grace);
     });
     let controller = start_for_shutdown(&machine, &mut task).await;
     let start = Instant::now();
-    drive(&*controller, &mut task, TaskState::Shutdown).await;
+    advance_to(&*controller, &mut task, TaskState::Shutdown).await;
     let took = start.elapsed();
     assert!(grace <= took && took < grace + Duration::from_secs(5), "{took:?}");
     assert_eq!(task.status.container_status.unwrap().exit_code, Some(KILLED));
@@ -73,10 +71,8 @@ async fn unresponsive_container_is_killed_after_grace_period() {
 
 #[tokio::test]
 async fn canceled_stop_still_kills_after_grace_period() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
-    let mut task = with(trapping(1, "TERM", ""), |spec| {
+    let Some(machine) = Machine::new() else { return };
+    let mut task = with_spec(trapping(1, "TERM", ""), |spec| {
         spec.container.stop_grace_period = Some(Duration::from_millis(300));
     });
     let controller = start_for_shutdown(&machine, &mut task).await;
@@ -87,15 +83,13 @@ async fn canceled_stop_still_kills_after_grace_period() {
 
 #[tokio::test]
 async fn prepared_container_stops_immediately() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let mut task = sh(1, "sleep 1000");
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Ready).await;
+    advance_to(&*controller, &mut task, TaskState::Ready).await;
     task.desired_state = TaskState::Shutdown;
     let start = Instant::now();
-    drive(&*controller, &mut task, TaskState::Shutdown).await;
+    advance_to(&*controller, &mut task, TaskState::Shutdown).await;
     assert!(start.elapsed() < BEFORE_GRACE_ENDS);
     assert_eq!(task.status.state, TaskState::Shutdown);
     with_timeout(controller.remove()).await.unwrap();
@@ -104,9 +98,7 @@ async fn prepared_container_stops_immediately() {
 
 #[tokio::test]
 async fn removal_stops_running_container() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let mut task = trapping(1, "TERM", "");
     let controller = start_for_shutdown(&machine, &mut task).await;
     with_timeout(controller.remove()).await.unwrap();

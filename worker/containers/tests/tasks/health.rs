@@ -1,4 +1,6 @@
 //! Health checks: a task is running once it is healthy, and fails when it becomes unhealthy.
+//!
+//! `sh(id, script)` makes a task. `advance_to` returns early if the task ends.
 
 use std::time::Duration;
 
@@ -8,11 +10,11 @@ use types::container_spec::{Healthcheck, Mount, MountKind};
 use types::volume::VolumeOptions;
 use types::{Task, TaskState};
 
-use crate::machine::{Machine, drive, output, sh, with};
+use crate::machine::{Machine, advance_to, output, sh, with_spec};
 
 /// A task that is healthy while the file `/ok` exists.
 fn task_with_check(number: u128, script: &str) -> Task {
-    with(sh(number, script), |spec| {
+    with_spec(sh(number, script), |spec| {
         spec.container.healthcheck = Some(Healthcheck {
             test: vec!["CMD-SHELL".into(), "test -e /ok || { echo none there; exit 1; }".into()],
             interval: Duration::from_millis(50),
@@ -24,15 +26,13 @@ fn task_with_check(number: u128, script: &str) -> Task {
 
 #[tokio::test]
 async fn task_is_running_after_first_successful_check() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
-    // The file is created after the first check.
+    let Some(machine) = Machine::new() else { return };
+    // The file is created after the first check. It appears in `upper`, the writable layer.
     let mut task = task_with_check(1, "sleep 0.12; touch /ok; sleep 1000");
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Starting).await;
+    advance_to(&*controller, &mut task, TaskState::Starting).await;
     assert!(!machine.container_dir(&task).join("upper/ok").exists());
-    drive(&*controller, &mut task, TaskState::Running).await;
+    advance_to(&*controller, &mut task, TaskState::Running).await;
     assert_eq!(task.status.state, TaskState::Running, "{:?}", task.status);
     assert!(machine.container_dir(&task).join("upper/ok").exists());
     with_timeout(controller.remove()).await.unwrap();
@@ -41,18 +41,17 @@ async fn task_is_running_after_first_successful_check() {
 /// A start-first update stops the previous task as soon as the new one is reported as running.
 #[tokio::test]
 async fn task_that_exits_before_it_is_ready_is_never_running() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     for (number, script, state, err) in [
         (1, "exit 3", TaskState::Failed, "task: non-zero exit (3)"),
         (2, "sleep 0.1", TaskState::Complete, ""),
     ] {
-        let mut task = with(task_with_check(number, script), |spec| {
+        let mut task = with_spec(task_with_check(number, script), |spec| {
+            // The check never passes, but must not make the task unhealthy before it exits.
             spec.container.healthcheck.as_mut().unwrap().retries = u32::MAX;
         });
         let controller = machine.controller(&task);
-        drive(&*controller, &mut task, TaskState::Running).await;
+        advance_to(&*controller, &mut task, TaskState::Running).await;
         with_timeout(controller.remove()).await.unwrap();
         assert_eq!((task.status.state, &*task.status.err), (state, err));
     }
@@ -61,10 +60,8 @@ async fn task_that_exits_before_it_is_ready_is_never_running() {
 /// After a reboot, applications can start before the database that they need.
 #[tokio::test]
 async fn tasks_wait_for_a_later_one_to_become_healthy() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
-    let data = || Mount {
+    let Some(machine) = Machine::new() else { return };
+    let data_volume = || Mount {
         kind: MountKind::Volume,
         source: "data".to_owned(),
         target: "/data".into(),
@@ -72,16 +69,17 @@ async fn tasks_wait_for_a_later_one_to_become_healthy() {
         ..Mount::default()
     };
     let check = "test -e /data/ready || { echo no database; exit 1; }";
-    // The node starts two containers per CPU at a time, so these would use up all turns.
+    // The node starts only two containers per CPU at a time. If these counted as starting until
+    // they are healthy, the database could never start.
     let cpus = std::thread::available_parallelism().unwrap().get();
     let mut applications: Vec<_> = (0..cpus * 3)
         .map(|number| {
-            with(task_with_check(10 + number as u128, "sleep 1000"), |spec| {
+            with_spec(task_with_check(10 + number as u128, "sleep 1000"), |spec| {
                 let check = ["CMD-SHELL", check].map(str::to_owned);
                 let healthcheck = spec.container.healthcheck.as_mut().unwrap();
                 healthcheck.test = check.to_vec();
                 healthcheck.retries = u32::MAX;
-                spec.container.mounts.push(data());
+                spec.container.mounts.push(data_volume());
             })
         })
         .map(|task| (machine.controller(&task), task))
@@ -90,14 +88,15 @@ async fn tasks_wait_for_a_later_one_to_become_healthy() {
     let mut problem = first_controller.problem();
     let starting = applications
         .iter_mut()
-        .map(async |(controller, task)| drive(&**controller, task, TaskState::Running).await);
+        .map(async |(controller, task)| advance_to(&**controller, task, TaskState::Running).await);
     let database = async {
         let seen = with_timeout(problem.wait_for(|problem| !problem.is_empty())).await;
         let expected = "health check failed: exit code 1: no database";
         assert_eq!(*seen.unwrap(), expected, "it is visible while they wait");
-        let database = with(sh(1, "touch /data/ready"), |spec| {
-            spec.container.mounts.push(data());
+        let database = with_spec(sh(1, "touch /data/ready"), |spec| {
+            spec.container.mounts.push(data_volume());
         });
+        // Runs the task, and asserts that it completes.
         output(&machine, database).await;
     };
     tokio::join!(join_all(starting), database);
@@ -110,12 +109,10 @@ async fn tasks_wait_for_a_later_one_to_become_healthy() {
 
 #[tokio::test]
 async fn task_that_never_becomes_healthy_fails() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let mut task = task_with_check(1, "trap 'exit 0' TERM; while :; do sleep 0.05; done");
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Running).await;
+    advance_to(&*controller, &mut task, TaskState::Running).await;
     assert_eq!(task.status.state, TaskState::Failed);
     assert_eq!(task.status.err, "unhealthy container: exit code 1: none there");
     let container = controller.status().unwrap();
@@ -125,15 +122,13 @@ async fn task_that_never_becomes_healthy_fails() {
 
 #[tokio::test]
 async fn unhealthy_task_fails() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let script = "trap 'exit 0' TERM; touch /ok; sleep 0.3; rm /ok; while :; do sleep 0.05; done";
     let mut task = task_with_check(1, script);
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Running).await;
+    advance_to(&*controller, &mut task, TaskState::Running).await;
     assert_eq!(task.status.state, TaskState::Running, "{:?}", task.status);
-    drive(&*controller, &mut task, TaskState::Complete).await;
+    advance_to(&*controller, &mut task, TaskState::Complete).await;
     assert_eq!(task.status.state, TaskState::Failed);
     assert!(task.status.err.starts_with("unhealthy container"), "{:?}", task.status);
     with_timeout(controller.remove()).await.unwrap();

@@ -1,4 +1,6 @@
 //! Properties of a task inside its container.
+//!
+//! `sh(id, script)` makes a task in slot 4 of the service `web`, on the node `m1`.
 
 use std::os::unix::fs::MetadataExt as _;
 
@@ -8,14 +10,15 @@ use types::container_spec::{BindOptions, Device, Mount, MountKind, SeccompMode, 
 use types::network::{NetworkAttachmentSpec, NetworkTarget};
 use types::resources::{BlockIoKind, BlockIoLimit};
 
-use crate::machine::{Machine, output, run, sh, with};
+use crate::machine::{Machine, output, run, sh, with_spec};
+
+/// The major number of loop devices.
+const LOOP_MAJOR: u32 = 7;
 
 #[tokio::test]
 async fn environment_user_and_directory_match_the_spec() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
-    let task = with(
+    let Some(machine) = Machine::new() else { return };
+    let task = with_spec(
         sh(1, "echo $FROM_IMAGE $GREETING $NAME; hostname; id -u; id -G; pwd; echo $PATH"),
         |spec| {
             let container = &mut spec.container;
@@ -29,7 +32,7 @@ async fn environment_user_and_directory_match_the_spec() {
             container.dir = "/srv/app".into();
         },
     );
-    // In the test image, the user `web` has the IDs 1000:1001, and the group `www` is 33.
+    // The test image sets `FROM_IMAGE=1`. Its user `web` is 1000:1001, and its group `www` is 33.
     let expected = "1 hello web/4@m1\nweb4\n1000\n1001 33\n/srv/app\n\
                     /usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
     assert_eq!(output(&machine, task).await, expected);
@@ -37,9 +40,7 @@ async fn environment_user_and_directory_match_the_spec() {
 
 #[tokio::test]
 async fn hostname_defaults_to_container_id() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let task = sh(u128::MAX, "hostname; echo $HOSTNAME");
     let short = swarm_containers::container_id(task.id)[..12].to_owned();
     assert_eq!(output(&machine, task).await, format!("{short}\n{short}"));
@@ -47,9 +48,8 @@ async fn hostname_defaults_to_container_id() {
 
 #[tokio::test]
 async fn program_finds_its_container() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
+    // Programs detect Docker by these files, and read the container ID from the source of a mount.
     let script = "grep /etc/hostname /proc/self/mountinfo; [ -f /.dockerenv -a -L /etc/mtab ] && echo marked";
     let task = sh(1, script);
     let path = format!("/containers/{}/hostname", swarm_containers::container_id(task.id));
@@ -59,9 +59,7 @@ async fn program_finds_its_container() {
 
 #[tokio::test]
 async fn mounts_are_available_in_container() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let shared = machine.dir.path().join("shared");
     std::fs::create_dir(&shared).unwrap();
     std::fs::write(shared.join("in"), "from the machine\n").unwrap();
@@ -73,7 +71,7 @@ async fn mounts_are_available_in_container() {
     let script = "cat /data/in; echo hi > /data/out; touch /fixed/x 2>/dev/null || echo refused
         touch /x 2>/dev/null || echo read-only; echo y > /scratch/y; cat /scratch/y
         stat -f -c %T /scratch; stat -c %a /scratch";
-    let task = with(sh(1, script), |spec| {
+    let task = with_spec(sh(1, script), |spec| {
         spec.container.read_only = true;
         spec.container.mounts = vec![
             bind("/data"),
@@ -94,12 +92,10 @@ async fn mounts_are_available_in_container() {
 
 #[tokio::test]
 async fn network_mode_is_none_or_host() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let host_namespace = std::fs::read_link("/proc/self/ns/net").unwrap();
     let script = "ls -l /proc/self/ns/net | grep -o 'net:.*'; ls /sys/class/net";
-    let host = with(sh(1, script), |spec| {
+    let host = with_spec(sh(1, script), |spec| {
         spec.networks = vec![NetworkAttachmentSpec {
             target: NetworkTarget::Host,
             aliases: vec![],
@@ -108,6 +104,7 @@ async fn network_mode_is_none_or_host() {
     });
     let seen = output(&machine, host).await;
     assert_eq!(seen.lines().next(), host_namespace.to_str());
+    // By default, a test task is on the network `none`.
     let seen = output(&machine, sh(2, script)).await;
     assert_ne!(seen.lines().next(), host_namespace.to_str());
     assert_eq!(seen.lines().skip(1).collect::<Vec<_>>(), ["lo"]);
@@ -115,29 +112,26 @@ async fn network_mode_is_none_or_host() {
 
 #[tokio::test]
 async fn capabilities_privileges_and_ulimits_match_the_spec() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let script = "grep -E 'CapEff|NoNewPrivs' /proc/self/status; ulimit -n; ulimit -Hn";
-    let task = with(sh(1, script), |spec| {
+    let task = with_spec(sh(1, script), |spec| {
         spec.container.capability_drop = ["ALL".into()].into();
         spec.container.capability_add = ["CAP_CHOWN".into()].into();
         spec.container.privileges.no_new_privileges = true;
         spec.container.ulimits = vec![Ulimit { name: "nofile".into(), soft: 64, hard: 128 }];
     });
+    // `CAP_CHOWN` is bit 0 of the capability mask.
     assert_eq!(output(&machine, task).await, "CapEff:\t0000000000000001\nNoNewPrivs:\t1\n64\n128");
 }
 
 #[tokio::test]
 async fn runtime_options_match_the_spec() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let script = "echo $$; cd /proc/sys/net/ipv4; cat ip_unprivileged_port_start ping_group_range
         cat /proc/sys/net/core/somaxconn /proc/self/oom_score_adj
         [ -t 1 ] && echo terminal; stat -c %t:%T /dev/extra; stat -f -c %b:%s /dev/shm
         grep Seccomp: /proc/self/status; echo $DOCKER_RESOURCE_SSD";
-    let task = with(sh(1, script), |spec| {
+    let task = with_spec(sh(1, script), |spec| {
         let container = &mut spec.container;
         container.init = true;
         container.tty = true;
@@ -162,12 +156,10 @@ async fn runtime_options_match_the_spec() {
 
 #[tokio::test]
 async fn mount_options_match_the_spec() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let source = machine.dir.path().join("new/deep");
     let script = "cp /bin/busybox /run/echo && /run/echo executed; [ -d /data ] && echo created";
-    let task = with(sh(1, script), |spec| {
+    let task = with_spec(sh(1, script), |spec| {
         spec.container.mounts = vec![
             Mount {
                 source: source.to_str().unwrap().to_owned(),
@@ -189,13 +181,14 @@ async fn mount_options_match_the_spec() {
 
 #[tokio::test]
 async fn described_and_permitted_devices_are_available() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
-    if !std::fs::metadata("/dev/loop0").is_ok_and(|disk| rustix::fs::major(disk.rdev()) == 7) {
+    let Some(machine) = Machine::new() else { return };
+    if !std::fs::metadata("/dev/loop0")
+        .is_ok_and(|disk| rustix::fs::major(disk.rdev()) == LOOP_MAJOR)
+    {
         skip("no /dev/loop0");
         return;
     }
+    // Describes a device in the format of the Container Device Interface (CDI).
     let kind = format!("swarm.test/unit-{}", std::process::id());
     let description = serde_json::json!({
         "cdiVersion": "0.6.0",
@@ -214,13 +207,13 @@ async fn described_and_permitted_devices_are_available() {
     std::fs::write(unfinished.path(), description.to_string()).unwrap();
     let path = unfinished.path().with_extension("json");
     unfinished.persist(&path).unwrap();
-    let _file = tempfile::TempPath::try_from_path(path).unwrap();
+    let _removed_on_drop = tempfile::TempPath::try_from_path(path).unwrap();
     assert!(swarm_containers::cdi::names().contains(&format!("{kind}=a")));
     let script = "echo $DESCRIBED; stat -c %t:%T /dev/described; mknod /dev/disk b 7 0
         (: < /dev/disk) && echo read; (: >> /dev/disk) 2> /dev/null || echo protected
         case $(readlink /proc/self/fd/0) in pipe*) echo open;; esac; cd /sys/fs/cgroup
         cat blkio/blkio.throttle.read_bps_device io.max 2> /dev/null | grep -c '^7:0 .*1048576'";
-    let task = with(sh(1, script), |spec| {
+    let task = with_spec(sh(1, script), |spec| {
         spec.container.devices =
             vec![Device { path_on_host: format!("{kind}=a"), ..Device::default() }];
         spec.container.device_cgroup_rules = vec!["b 7:* rm".into()];
@@ -239,15 +232,13 @@ async fn described_and_permitted_devices_are_available() {
 
 #[tokio::test]
 async fn invalid_devices_are_rejected() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     for (number, path, words) in [
         (1, "/dev/nonexistent", "device /dev/nonexistent: No such file"),
         (2, "/bin/busybox", "device /bin/busybox: it is not a device"),
         (3, "example.com/gpu=0", "describes this CDI device"),
     ] {
-        let task = with(sh(number, "true"), |spec| {
+        let task = with_spec(sh(number, "true"), |spec| {
             spec.container.devices =
                 vec![Device { path_on_host: path.to_owned(), ..Device::default() }];
         });
@@ -259,10 +250,8 @@ async fn invalid_devices_are_rejected() {
 
 #[tokio::test]
 async fn memory_is_limited() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
-    let task = with(sh(1, "exec tail /dev/zero"), |spec| {
+    let Some(machine) = Machine::new() else { return };
+    let task = with_spec(sh(1, "exec tail /dev/zero"), |spec| {
         spec.resources.limits.memory_bytes = 16 << 20;
     });
     let (status, _) = run(&machine, task).await;
@@ -274,11 +263,9 @@ async fn memory_is_limited() {
 
 #[tokio::test]
 async fn processes_are_limited() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let script = "for i in $(seq 20); do sleep 1000 & done; echo all";
-    let task = with(sh(1, script), |spec| spec.resources.limits.pids = 8);
+    let task = with_spec(sh(1, script), |spec| spec.resources.limits.pids = 8);
     let (status, lines) = run(&machine, task).await;
     assert_eq!(status.state, TaskState::Failed, "{lines:?}");
     let unlimited = sh(2, &format!("{script}; kill %1"));

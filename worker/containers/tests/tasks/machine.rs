@@ -30,6 +30,7 @@ pub(crate) struct Machine {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) image: ImageId,
     options: DaemonOptions,
+    /// `None` only during a restart.
     daemon: Option<Daemon>,
     /// The node's network namespace, if it has one.
     network: Option<Namespace>,
@@ -143,7 +144,7 @@ impl Machine {
     }
 
     /// Creates a network namespace for the node, which otherwise uses that of the host.
-    pub(crate) fn isolate(&mut self) {
+    pub(crate) fn isolate_network(&mut self) {
         self.network = Some(Namespace::new().unwrap());
         self.reopen();
     }
@@ -185,8 +186,8 @@ impl Machine {
         names
     }
 
-    /// Starts a plugin that mounts every volume at `mountpoint`. Returns the requests that it
-    /// receives.
+    /// Starts a volume plugin that mounts every volume at `mountpoint`. Returns a growing list of
+    /// the methods that it receives, such as `/VolumeDriver.Mount`.
     pub(crate) fn start_plugin(&self, name: &str, mountpoint: &Path) -> Arc<Mutex<Vec<String>>> {
         let dir = self.dir.path().join("plugins");
         std::fs::create_dir_all(&dir).unwrap();
@@ -201,8 +202,8 @@ impl Machine {
                 stream.read_line(&mut request).unwrap();
                 let mut line = String::new();
                 let mut length = 0;
-                // The headers end with an empty line, which has two bytes.
-                while stream.read_line(&mut line).unwrap() > 2 {
+                // The headers end with an empty line.
+                while stream.read_line(&mut line).unwrap() > "\r\n".len() {
                     if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
                         length = value.trim().parse().unwrap();
                     }
@@ -227,7 +228,7 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         let executor = self.executor().clone();
-        // A drop can happen in an async test, but removal blocks.
+        // Removes all containers, on another thread: `block_on` would panic inside an async test.
         let cleared = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.unwrap().block_on(executor.retain(&BTreeSet::new()))
@@ -237,8 +238,8 @@ impl Drop for Machine {
             cleared.expect("no panic").expect("all resources are removed");
             assert!(self.containers().is_empty() && self.files("records").is_empty());
             let cgroups = leftovers::cgroups(&self.options.cgroup_parent);
-            assert_eq!(cgroups, Vec::<PathBuf>::new(), "cgroups are left");
-            assert!(!leftovers::has_mounts(self.dir.path()), "mounts remain");
+            assert_eq!(cgroups, Vec::<PathBuf>::new(), "no cgroups remain");
+            assert!(!leftovers::has_mounts(self.dir.path()), "no mounts remain");
         }
     }
 }
@@ -249,7 +250,7 @@ fn open_volumes(dir: &Path) -> VolumeStore {
     VolumeStore::open(&dir.join("state/volumes"), plugins).unwrap()
 }
 
-/// A task in slot 4 of the service `web` that runs a shell script. `number` makes its ID.
+/// A task in slot 4 of the service `web` that runs a shell script. Its ID is `number`.
 pub(crate) fn sh(number: u128, script: &str) -> Task {
     let mut spec = TaskSpec::default();
     spec.container.image = "busybox".into();
@@ -267,14 +268,13 @@ pub(crate) fn sh(number: u128, script: &str) -> Task {
     }
 }
 
-/// Changes the spec of a task.
-pub(crate) fn with(mut task: Task, change: impl FnOnce(&mut TaskSpec)) -> Task {
+pub(crate) fn with_spec(mut task: Task, change: impl FnOnce(&mut TaskSpec)) -> Task {
     change(Arc::make_mut(&mut task.spec));
     task
 }
 
 /// Advances a task like an agent, until it reaches `state` or ends.
-pub(crate) async fn drive(controller: &dyn Controller, task: &mut Task, state: TaskState) {
+pub(crate) async fn advance_to(controller: &dyn Controller, task: &mut Task, state: TaskState) {
     while task.status.state < state && !task.status.state.is_terminal() {
         match with_timeout(step(task, controller)).await {
             Outcome::Rest => panic!("the task remains in state {}", task.status.state),
@@ -295,7 +295,7 @@ pub(crate) async fn drive(controller: &dyn Controller, task: &mut Task, state: T
 /// Runs a task until it ends, and removes its container.
 pub(crate) async fn run(machine: &Machine, mut task: Task) -> (TaskStatus, Vec<LogLine>) {
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Complete).await;
+    advance_to(&*controller, &mut task, TaskState::Complete).await;
     let lines = with_timeout(lines(&*controller, LogOptions::default())).await;
     with_timeout(controller.remove()).await.unwrap();
     assert!(!machine.container_dir(&task).exists());
@@ -341,7 +341,7 @@ fn shim() -> &'static Path {
         if directory.ends_with("release") {
             build.arg("--release");
         }
-        assert!(build.status().unwrap().success(), "the shim was not built");
+        assert!(build.status().unwrap().success(), "the shim builds");
         directory.join("swarm-shim")
     })
 }

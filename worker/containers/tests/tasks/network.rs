@@ -1,4 +1,6 @@
 //! Networks of tasks: interfaces, connections and cleanup.
+//!
+//! `sh(id, script)` makes a task. `advance_to` returns early if the task ends.
 
 use std::io::Write as _;
 use std::process::Command;
@@ -14,10 +16,11 @@ use types::network::{
 };
 use types::{Meta, NetworkId, NodeId, Task, TaskState};
 
-use crate::machine::{Machine, drive, output, sh, with};
+use crate::machine::{Machine, advance_to, output, sh, with_spec};
 
 const MANAGER_PORT: u16 = 2377;
 
+/// The overlay network `web`, with IPv4 and IPv6.
 fn web() -> Network {
     let subnet = |subnet: &str, gateway: &str| Subnet {
         subnet: subnet.parse().unwrap(),
@@ -33,14 +36,15 @@ fn web() -> Network {
 }
 
 /// A node of a swarm with the network `web`, in its own network namespace.
-fn machine() -> Option<Machine> {
+fn machine_with_web() -> Option<Machine> {
     let mut machine = Machine::new()?;
-    machine.isolate();
-    update_networks(&machine);
+    machine.isolate_network();
+    send_networks(&machine);
     Some(machine)
 }
 
-fn update_networks(machine: &Machine) {
+/// Sends the daemon its addresses and the network `web`, as the managers would.
+fn send_networks(machine: &Machine) {
     let settings =
         NetworkSettings { index: 1, data_path_port: 4789, proxy: None, gossip_keys: vec![] };
     let endpoints = EndpointTable {
@@ -57,7 +61,7 @@ fn update_networks(machine: &Machine) {
 }
 
 fn on_web(task: Task, addresses: &[&str]) -> Task {
-    let mut task = with(task, |spec| {
+    let mut task = with_spec(task, |spec| {
         let target = NetworkTarget::Id(web().id);
         spec.networks = vec![NetworkAttachmentSpec { target, ..Default::default() }];
     });
@@ -69,7 +73,7 @@ fn on_web(task: Task, addresses: &[&str]) -> Task {
     task
 }
 
-/// Interfaces that the daemon has created.
+/// Interfaces that the daemon has created, whose names start with `sw-`.
 fn links(machine: &Machine) -> Vec<String> {
     let output = machine.in_network(|| Command::new("ip").args(["-o", "link"]).output());
     let text = String::from_utf8(output.unwrap().stdout).unwrap();
@@ -79,10 +83,8 @@ fn links(machine: &Machine) -> Vec<String> {
 
 #[tokio::test]
 async fn restarted_daemon_keeps_networks_until_update() {
-    let Some(mut machine) = Machine::new() else {
-        return;
-    };
-    machine.isolate();
+    let Some(mut machine) = Machine::new() else { return };
+    machine.isolate_network();
     // A leftover of a previous daemon that is no longer needed.
     let add = ["link", "add", "sw-in", "type", "bridge"];
     let added = machine.in_network(move || Command::new("ip").args(add).status());
@@ -93,16 +95,17 @@ async fn restarted_daemon_keeps_networks_until_update() {
     networks.set_node_addresses(NodeId::from_number(3), addresses, MANAGER_PORT);
     with_timeout(executor.retain(&[].into())).await.unwrap();
     assert_eq!(links(&machine), ["sw-in"]);
+    // Only the first endpoint table from the managers shows that no network needs the bridge.
     networks.set_endpoints(Arc::default());
     until("unused links to be removed", async || links(&machine).is_empty()).await;
 }
 
 #[tokio::test]
 async fn task_has_addresses_and_dns() {
-    let Some(machine) = machine() else { return };
+    let Some(machine) = machine_with_web() else { return };
     let script = "ip -o addr | grep eth0 | grep -c -e 10.0.1.5/24 -e fd00:1::5/64
         cat /etc/hosts | grep me; cat /etc/resolv.conf; ip route | grep -c default";
-    let task = with(on_web(sh(1, script), &["10.0.1.5/24", "fd00:1::5/64"]), |spec| {
+    let task = with_spec(on_web(sh(1, script), &["10.0.1.5/24", "fd00:1::5/64"]), |spec| {
         let container = &mut spec.container;
         container.hostname = "{{.Node.Hostname}}-me".to_owned();
         container.dns.search = vec!["corp.example".to_owned()];
@@ -119,7 +122,7 @@ async fn task_has_addresses_and_dns() {
 
 #[tokio::test]
 async fn task_reaches_its_node_by_name() {
-    let Some(machine) = machine() else { return };
+    let Some(machine) = machine_with_web() else { return };
     let listener = machine.in_network(|| std::net::TcpListener::bind("0.0.0.0:0")).unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -128,7 +131,7 @@ async fn task_reaches_its_node_by_name() {
         }
     });
     let script = format!("nc host.docker.internal {port}");
-    let task = with(on_web(sh(1, &script), &["10.0.1.5/24"]), |spec| {
+    let task = with_spec(on_web(sh(1, &script), &["10.0.1.5/24"]), |spec| {
         let host = "host-gateway host.docker.internal".to_owned();
         spec.container.hosts = vec![host.try_into().unwrap()];
     });
@@ -137,12 +140,12 @@ async fn task_reaches_its_node_by_name() {
 
 #[tokio::test]
 async fn task_without_network_is_on_the_default_bridge() {
-    let Some(machine) = machine() else { return };
+    let Some(machine) = machine_with_web() else { return };
     // Counts addresses in 172.*, default routes, and loopback nameservers of the node.
     let script = "ip -o -4 addr show eth0 | grep -c 172.; ip route | grep -c default
         grep nameserver.127. /etc/resolv.conf | grep -vc 127.0.0.11 || true";
     for (number, networks) in [(1, &[][..]), (2, &["bridge"])] {
-        let task = with(sh(number, script), |spec| {
+        let task = with_spec(sh(number, script), |spec| {
             let network = |target: &&str| NetworkAttachmentSpec {
                 target: (*target).into(),
                 ..Default::default()
@@ -152,37 +155,32 @@ async fn task_without_network_is_on_the_default_bridge() {
         assert_eq!(output(&machine, task).await, "1\n1\n0", "{networks:?}");
     }
     // A running container stays on the default bridge when its task joins another network.
-    let mut task = with(
-        sh(
-            3,
-            "until ip addr show eth1 2>/dev/null | grep 10.0.1.7; do :; done
-        ip -o -4 addr show eth0 | grep -c 172.",
-        ),
-        |spec| spec.networks = vec![],
-    );
+    let script = "until ip addr show eth1 2>/dev/null | grep 10.0.1.7; do :; done
+        ip -o -4 addr show eth0 | grep -c 172.";
+    let mut task = with_spec(sh(3, script), |spec| spec.networks = vec![]);
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Running).await;
+    advance_to(&*controller, &mut task, TaskState::Running).await;
     task.attachments = vec![NetworkAttachment {
         network: web().id,
         addresses: vec!["10.0.1.7/24".parse().unwrap(), "fd00:1::7/64".parse().unwrap()],
         aliases: vec![],
     }];
     with_timeout(controller.update(Arc::new(task.clone()))).await.unwrap();
-    drive(&*controller, &mut task, TaskState::Complete).await;
+    advance_to(&*controller, &mut task, TaskState::Complete).await;
     assert_eq!(task.status.state, TaskState::Complete, "{:?}", task.status);
     with_timeout(controller.remove()).await.unwrap();
 }
 
 #[tokio::test]
 async fn connections_between_tasks_survive_daemon_restart() {
-    let Some(mut machine) = machine() else { return };
+    let Some(mut machine) = machine_with_web() else { return };
     let mut server = on_web(sh(1, "echo hello | nc -l -p 80"), &["10.0.1.5/24", "fd00:1::5/64"]);
     let controller = machine.controller(&server);
-    drive(&*controller, &mut server, TaskState::Running).await;
+    advance_to(&*controller, &mut server, TaskState::Running).await;
     // The controller keeps the first daemon's networks alive, which would remove new interfaces.
     drop(controller);
     machine.reopen();
-    update_networks(&machine);
+    send_networks(&machine);
     let client = on_web(
         sh(2, "until nc -w 1 10.0.1.5 80; do sleep 0.1; done"),
         &["10.0.1.6/24", "fd00:1::6/64"],
@@ -190,14 +188,14 @@ async fn connections_between_tasks_survive_daemon_restart() {
     assert_eq!(output(&machine, client).await, "hello");
     // A task that ends is disconnected from its networks immediately.
     let controller = machine.controller(&server);
-    drive(&*controller, &mut server, TaskState::Complete).await;
+    advance_to(&*controller, &mut server, TaskState::Complete).await;
     until("removal of all links", async || links(&machine).is_empty()).await;
     with_timeout(controller.remove()).await.unwrap();
 }
 
 #[tokio::test]
 async fn task_waits_for_unknown_network() {
-    let Some(machine) = machine() else { return };
+    let Some(machine) = machine_with_web() else { return };
     let mut task = on_web(sh(1, "true"), &["10.0.1.5/24"]);
     task.attachments[0].network = NetworkId::from_number(9);
     let spec = Arc::make_mut(&mut task.spec);
@@ -211,7 +209,7 @@ async fn task_waits_for_unknown_network() {
 
 #[tokio::test]
 async fn host_port_is_used_once() {
-    let Some(machine) = machine() else { return };
+    let Some(machine) = machine_with_web() else { return };
     let publish = |mut task: Task| {
         task.host_ports = vec![PublishedPort {
             target_port: 80,
@@ -223,7 +221,7 @@ async fn host_port_is_used_once() {
     };
     let mut first = publish(on_web(sh(1, "echo hello | nc -l -p 80"), &["10.0.1.5/24"]));
     let controller = machine.controller(&first);
-    drive(&*controller, &mut first, TaskState::Running).await;
+    advance_to(&*controller, &mut first, TaskState::Running).await;
     let second = publish(on_web(sh(2, "true"), &["10.0.1.6/24"]));
     let second_controller = machine.controller(&second);
     let error = with_timeout(second_controller.prepare()).await.unwrap_err();
@@ -237,14 +235,14 @@ async fn host_port_is_used_once() {
     let program = format!("(pid {}): publish another port", std::process::id());
     assert!(error.to_string().contains(&program), "{error}");
     drop(listener);
-    // A child of another test has a copy of the socket until it calls `exec`.
+    // The port can stay busy: a child that another test forks keeps the socket until `exec`.
     until("port 8080", async || second_controller.prepare().await.is_ok()).await;
     with_timeout(second_controller.remove()).await.unwrap();
 }
 
 #[tokio::test]
 async fn allocated_host_port_is_reported() {
-    let Some(machine) = machine() else { return };
+    let Some(machine) = machine_with_web() else { return };
     let mut task = on_web(sh(1, "nc -l -p 80"), &["10.0.1.5/24"]);
     task.host_ports = vec![PublishedPort {
         target_port: 80,
@@ -256,7 +254,7 @@ async fn allocated_host_port_is_reported() {
     let listener =
         machine.in_network(move || std::net::TcpListener::bind(("0.0.0.0", first_ephemeral)));
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Running).await;
+    advance_to(&*controller, &mut task, TaskState::Running).await;
     let [port] = &controller.status().unwrap().ports[..] else { panic!("one port was requested") };
     assert_eq!((port.target_port, port.published_port), (80, first_ephemeral + 1));
     drop(listener);

@@ -1,4 +1,6 @@
 //! Reading the logs of a task.
+//!
+//! `sh(id, script)` makes a task. `advance_to` returns early if the task ends.
 
 use std::time::Duration;
 
@@ -7,19 +9,17 @@ use test_machine::with_timeout;
 use types::logs::{LogOptions, LogStreamName};
 use types::{TaskState, Timestamp};
 
-use crate::machine::{Machine, drive, lines, sh, texts, with};
+use crate::machine::{Machine, advance_to, lines, sh, texts, with_spec};
 
 #[tokio::test]
 async fn log_options_select_output() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let script = "for i in $(seq 1000); do echo $i; done; sleep 0.2; echo late; echo err >&2";
     let mut task = sh(1, script);
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Complete).await;
+    advance_to(&*controller, &mut task, TaskState::Complete).await;
     let all = with_timeout(lines(&*controller, LogOptions::default())).await;
-    assert_eq!(all.len(), 1002);
+    assert_eq!(all.len(), 1002, "1000 numbers, `late` and `err`");
     assert_eq!(texts(&all)[..2], ["1", "2"]);
     assert!(all.iter().all(|line| line.timestamp.is_set()));
 
@@ -43,14 +43,13 @@ async fn log_options_select_output() {
 
 #[tokio::test]
 async fn output_is_followed_to_the_end() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
+    // The script pauses after two lines, until the test creates the file `open` in this directory.
     let gate = machine.dir.path().join("gate");
     std::fs::create_dir(&gate).unwrap();
     let script = "echo old; echo first; until [ -e /gate/open ]; do sleep 0.02; done
         for i in $(seq 500); do echo $i; done; echo -n last";
-    let mut task = with(sh(1, script), |spec| {
+    let mut task = with_spec(sh(1, script), |spec| {
         spec.container.mounts = vec![types::container_spec::Mount {
             source: gate.to_str().unwrap().to_owned(),
             target: "/gate".into(),
@@ -58,11 +57,12 @@ async fn output_is_followed_to_the_end() {
         }];
     });
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Ready).await;
+    advance_to(&*controller, &mut task, TaskState::Ready).await;
     let mut stream = controller.logs(LogOptions { follow: true, ..LogOptions::default() });
-    drive(&*controller, &mut task, TaskState::Running).await;
+    advance_to(&*controller, &mut task, TaskState::Running).await;
     let mut seen = Vec::new();
     let mut has_caught_up = false;
+    // An empty batch marks the end of the lines that existed when the stream began.
     while seen.len() < 2 || !has_caught_up {
         let batch = with_timeout(stream.next()).await.unwrap().unwrap();
         has_caught_up |= batch.is_empty();
@@ -76,24 +76,25 @@ async fn output_is_followed_to_the_end() {
     while let Some(batch) = with_timeout(stream.next()).await {
         seen.extend(texts(&batch.unwrap()));
     }
-    assert_eq!(seen.len(), 501);
+    assert_eq!(seen.len(), 500 + 1, "the numbers and `last`");
     assert_eq!((seen[0].as_str(), seen[500].as_str()), ("1", "last"));
-    drive(&*controller, &mut task, TaskState::Complete).await;
+    advance_to(&*controller, &mut task, TaskState::Complete).await;
     assert_eq!(task.status.state, TaskState::Complete);
 }
 
 #[tokio::test]
 async fn logs_are_the_bytes_of_the_program() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
+    // A carriage return, invalid UTF-8, a line that is sent in parts, and no final line break.
     let mut task = sh(1, r"printf 'a\r\n\377\n%100000s\ntoken' x");
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Complete).await;
+    advance_to(&*controller, &mut task, TaskState::Complete).await;
     let mut read = Vec::new();
     for line in with_timeout(lines(&*controller, LogOptions::default())).await {
         read.extend(line.text);
-        read.extend((!line.is_partial).then_some(b'\n'));
+        if !line.is_partial {
+            read.push(b'\n');
+        }
     }
     let expected = [&b"a\r\n\xff\n"[..], " ".repeat(99_999).as_bytes(), b"x\ntoken"].concat();
     assert_eq!(read, expected);
@@ -101,9 +102,7 @@ async fn logs_are_the_bytes_of_the_program() {
 
 #[tokio::test]
 async fn task_without_container_has_no_logs() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let controller = machine.controller(&sh(1, "true"));
     assert_eq!(with_timeout(lines(&*controller, LogOptions::default())).await, []);
     let follow = LogOptions { follow: true, ..LogOptions::default() };
@@ -112,12 +111,10 @@ async fn task_without_container_has_no_logs() {
 
 #[tokio::test]
 async fn removed_task_ends_log_readers() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let mut task = sh(1, "echo on; sleep 1000");
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Running).await;
+    advance_to(&*controller, &mut task, TaskState::Running).await;
     let mut stream = controller.logs(LogOptions { follow: true, ..LogOptions::default() });
     // The first batch is empty if the program has not written yet.
     let mut seen = vec![];

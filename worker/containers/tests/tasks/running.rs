@@ -1,4 +1,6 @@
 //! The states of a task from creation to removal, its errors, and repeated or canceled requests.
+//!
+//! `sh(id, script)` makes a task. `advance_to` returns early if the task ends.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -9,26 +11,29 @@ use test_machine::with_timeout;
 use types::TaskState;
 use types::logs::LogStreamName;
 
-use crate::machine::{Machine, drive, run, sh, texts, with};
+use crate::machine::{Machine, advance_to, run, sh, texts, with_spec};
+
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
 
 #[tokio::test]
 async fn task_runs_to_completion() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let mut task = sh(1, "echo out; echo err >&2");
     let controller = machine.controller(&task);
     assert_eq!(controller.status(), None);
-    drive(&*controller, &mut task, TaskState::Ready).await;
+    advance_to(&*controller, &mut task, TaskState::Ready).await;
     let created = task.status.container_status.clone().unwrap();
     assert_eq!(created.container_id, task.id.to_string());
     assert!(created.pid > 0 && created.exit_code.is_none());
     assert!(machine.executor().image_in_use(&machine.image));
+    // `run` continues the task to its end with a new controller, and removes the container.
     let (status, lines) = run(&machine, task.clone()).await;
     assert_eq!((status.state, status.message.as_str()), (TaskState::Complete, "finished"));
     let ended = status.container_status.unwrap();
     assert_eq!((ended.exit_code, ended.pid, ended.oom_killed), (Some(0), 0, false));
     let mut shown: Vec<_> = lines.iter().map(|line| line.stream).zip(texts(&lines)).collect();
+    // The order between the two streams is not defined.
     shown.sort_by_key(|(stream, _)| *stream == LogStreamName::Stderr);
     let out = (LogStreamName::Stdout, "out".to_owned());
     assert_eq!(shown, [out, (LogStreamName::Stderr, "err".to_owned())]);
@@ -37,19 +42,16 @@ async fn task_runs_to_completion() {
 
 #[tokio::test]
 async fn image_provides_default_command() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
-    let task = with(sh(1, ""), |spec| spec.container.command = vec![]);
+    let Some(machine) = Machine::new() else { return };
+    // The command of the test image is `true`.
+    let task = with_spec(sh(1, ""), |spec| spec.container.command = vec![]);
     let (status, _) = run(&machine, task).await;
     assert_eq!(status.state, TaskState::Complete, "{status:?}");
 }
 
 #[tokio::test]
 async fn errors_contain_the_reason() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let missing = machine.dir.path().join("missing");
     let missing_source_error = format!(
         "invalid mount config for type \"bind\": bind source path does not exist: {}",
@@ -62,34 +64,35 @@ async fn errors_contain_the_reason() {
     };
     let cases = [
         (sh(1, "exit 3"), TaskState::Failed, Some(3), "task: non-zero exit (3)"),
+        // The exit code of a killed program does not count as "out of memory" by itself.
         (sh(2, "exit 137"), TaskState::Failed, Some(137), "task: non-zero exit (137)"),
         (
-            with(sh(3, ""), |spec| spec.container.command = vec!["/nope".to_owned()]),
+            with_spec(sh(3, ""), |spec| spec.container.command = vec!["/nope".to_owned()]),
             TaskState::Failed,
             Some(127),
             "starting container failed: exec /nope: No such file or directory (os error 2)",
         ),
         (
-            with(sh(4, ""), |spec| spec.container.image = "nope:1".into()),
+            with_spec(sh(4, ""), |spec| spec.container.image = "nope:1".into()),
             TaskState::Rejected,
             None,
             "No such image: nope:1",
         ),
         (
-            with(sh(5, ""), |spec| spec.container.mounts = vec![bind]),
+            with_spec(sh(5, ""), |spec| spec.container.mounts = vec![bind]),
             TaskState::Rejected,
             None,
             &missing_source_error,
         ),
         (
-            with(sh(6, ""), |spec| spec.container.user = "unknown".to_owned()),
+            with_spec(sh(6, ""), |spec| spec.container.user = "unknown".to_owned()),
             TaskState::Rejected,
             None,
             "creating container failed: find user unknown: \
              the image's /etc/passwd has no such user",
         ),
         (
-            with(sh(7, ""), |spec| spec.container.hostname = "{{.Nope}}".to_owned()),
+            with_spec(sh(7, ""), |spec| spec.container.hostname = "{{.Nope}}".to_owned()),
             TaskState::Rejected,
             None,
             "expanding hostname failed: unknown placeholder {{.Nope}}",
@@ -107,12 +110,10 @@ async fn errors_contain_the_reason() {
 
 #[tokio::test]
 async fn image_in_use_is_not_removed() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let mut task = sh(1, "sleep 1000");
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Running).await;
+    advance_to(&*controller, &mut task, TaskState::Running).await;
     let images = machine.executor().images().clone();
     let executor = machine.executor().clone();
     let in_use = move |image: &image::ImageId| executor.image_in_use(image);
@@ -128,15 +129,13 @@ async fn image_in_use_is_not_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fifty_tasks_start_concurrently() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let start = Instant::now();
     let started = join_all((1..=50).map(|number| {
         let mut task = sh(number, "echo $HOSTNAME; exec sleep 1000");
         let controller = machine.controller(&task);
         async move {
-            drive(&*controller, &mut task, TaskState::Running).await;
+            advance_to(&*controller, &mut task, TaskState::Running).await;
             (task, controller)
         }
     }))
@@ -160,9 +159,7 @@ async fn fifty_tasks_start_concurrently() {
 
 #[tokio::test]
 async fn requests_are_idempotent() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let task = sh(1, "sleep 1000");
     let controller = machine.controller(&task);
     // Nothing exists yet.
@@ -185,27 +182,25 @@ async fn requests_are_idempotent() {
     for _ in 0..2 {
         with_timeout(controller.terminate()).await.unwrap();
         with_timeout(controller.shutdown()).await.unwrap();
-        assert_eq!(with_timeout(controller.wait()).await.unwrap().code, 137);
+        assert_eq!(with_timeout(controller.wait()).await.unwrap().code, KILLED);
     }
     for _ in 0..2 {
         with_timeout(controller.remove()).await.unwrap();
     }
     // The status is still available.
-    assert_eq!(controller.status().unwrap().exit_code, Some(137));
+    assert_eq!(controller.status().unwrap().exit_code, Some(KILLED));
     let lost = with_timeout(controller.wait()).await.unwrap_err();
     assert_eq!(lost.to_string(), format!("No such container: {}", task.id));
 }
 
 #[tokio::test]
 async fn canceled_prepare_leaves_no_resources() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     for number in 1..=8 {
         let task = sh(number, "sleep 1000");
         let controller = machine.controller(&task);
         let mut prepare = Box::pin(controller.prepare());
-        // Cancel the creation at different points.
+        // Polls the creation `number` times, so that it is canceled at different points.
         for _ in 0..number {
             tokio::select! {
                 biased;
@@ -223,9 +218,7 @@ async fn canceled_prepare_leaves_no_resources() {
 
 #[tokio::test]
 async fn node_description_is_complete() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let described = machine.executor().describe().await.unwrap();
     assert_eq!(described.hostname, "m1");
     assert_eq!(described.platform.os, "linux");

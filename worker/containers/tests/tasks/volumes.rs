@@ -1,4 +1,6 @@
 //! Volumes of tasks: data, owners, removal, and volumes that do not respond.
+//!
+//! `sh(id, script)` makes a task. `advance_to` returns early if the task ends.
 
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -14,7 +16,7 @@ use types::container_spec::{Mount, MountKind};
 use types::volume::VolumeOptions;
 use types::{Task, TaskState};
 
-use crate::machine::{Machine, drive, output, run, sh, with};
+use crate::machine::{Machine, advance_to, output, run, sh, with_spec};
 
 /// An image with files in `/data`, which it declares as a volume.
 fn import_application(machine: &Machine) {
@@ -37,9 +39,9 @@ fn volume(source: &str, target: &str, options: VolumeOptions) -> Mount {
     }
 }
 
-/// A task of the image with volumes.
+/// A task with the ID `number` that uses the image of [`import_application`].
 fn application(number: u128, script: &str, mounts: Vec<Mount>) -> Task {
-    with(sh(number, script), |spec| {
+    with_spec(sh(number, script), |spec| {
         spec.container.image = "application".into();
         spec.container.mounts = mounts;
     })
@@ -47,9 +49,7 @@ fn application(number: u128, script: &str, mounts: Vec<Mount>) -> Task {
 
 #[tokio::test]
 async fn data_survives_tasks_and_restarts() {
-    let Some(mut machine) = Machine::new() else {
-        return;
-    };
+    let Some(mut machine) = Machine::new() else { return };
     import_application(&machine);
     let db = || vec![volume("db", "/data", VolumeOptions::default())];
     let script = "cat /data/seed; stat -c ' %u %a' /data; echo new > /data/seed; echo x > /data/x";
@@ -69,23 +69,23 @@ async fn data_survives_tasks_and_restarts() {
 
 #[tokio::test]
 async fn declared_volume_is_writable_and_removed_with_its_task() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     import_application(&machine);
     let script = "cat /data/seed; echo; echo new > /data/seed && cat /data/seed
         (echo x > /x) 2>/dev/null || echo read-only";
-    let mut task = with(application(1, script, vec![]), |spec| spec.container.read_only = true);
+    let mut task =
+        with_spec(application(1, script, vec![]), |spec| spec.container.read_only = true);
     let controller = machine.controller(&task);
-    drive(&*controller, &mut task, TaskState::Ready).await;
+    advance_to(&*controller, &mut task, TaskState::Ready).await;
     let volumes = machine.volumes().list();
     let [summary] = volumes.as_slice() else { panic!("{volumes:?}") };
-    // An anonymous volume has a name of 64 hexadecimal digits.
+    // An anonymous volume has a name of 64 hexadecimal digits. Test tasks are named `web.4`.
     assert_eq!((summary.volume.name.len(), &summary.tasks[..]), (64, &["web.4".to_owned()][..]));
     let refused = machine.volumes().remove(&summary.volume.name).await.unwrap_err();
     assert!(refused.to_string().contains("in use by task web.4"), "{refused}");
     let data = summary.mountpoint.clone().unwrap();
     assert!(data.exists());
+    // `output` continues the task with a new controller, and removes it.
     drop(controller);
     assert_eq!(output(&machine, task).await, "from the image\nnew\nread-only");
     assert!(machine.volumes().list().is_empty() && !data.exists());
@@ -93,11 +93,9 @@ async fn declared_volume_is_writable_and_removed_with_its_task() {
 
 #[tokio::test]
 async fn options_of_volumes_are_applied() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     import_application(&machine);
-    let empty = VolumeOptions { no_copy: true, ..VolumeOptions::default() };
+    let no_copy = VolumeOptions { no_copy: true, ..VolumeOptions::default() };
     let subpath = VolumeOptions { subpath: "a/b".to_owned(), ..VolumeOptions::default() };
     let mut memory = VolumeOptions::default();
     let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m,mode=750")]
@@ -106,8 +104,10 @@ async fn options_of_volumes_are_applied() {
     let read_only = Mount { read_only: true, ..volume("db", "/fixed", VolumeOptions::default()) };
     let script = "ls /data; mkdir -p /data/a/b; echo x > /data/a/b/c
         stat -f -c %T /memory; stat -c %a /memory; touch /fixed/x 2>/dev/null || echo refused";
-    let mounts = vec![volume("db", "/data", empty), volume("memory", "/memory", memory), read_only];
+    let mounts =
+        vec![volume("db", "/data", no_copy), volume("memory", "/memory", memory), read_only];
     let seen = output(&machine, application(1, script, mounts)).await;
+    // `ls` prints nothing, because the files of the image are not copied into `db`.
     assert_eq!(seen, "tmpfs\n750\nrefused");
     let mounts = vec![volume("db", "/part", subpath)];
     assert_eq!(output(&machine, application(2, "cat /part/c", mounts)).await, "x");
@@ -120,9 +120,7 @@ async fn options_of_volumes_are_applied() {
 
 #[tokio::test]
 async fn image_is_mounted_read_only() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     import_application(&machine);
     let mount = |target: &str, subpath: &str| {
         let mut mount = Mount {
@@ -135,7 +133,7 @@ async fn image_is_mounted_read_only() {
         mount
     };
     let script = "cat /all/srv/app/file /app/file; touch /app/x 2>/dev/null || echo refused";
-    let task = with(sh(1, script), |spec| {
+    let task = with_spec(sh(1, script), |spec| {
         spec.container.mounts = vec![mount("/all", ""), mount("/app", "srv/app")];
     });
     assert_eq!(output(&machine, task).await, "appapprefused");
@@ -144,18 +142,16 @@ async fn image_is_mounted_read_only() {
 /// The daemon, the shim or the machine can crash while the files of an image are copied.
 #[tokio::test]
 async fn interrupted_copy_is_repeated() {
-    let Some(mut machine) = Machine::new() else {
-        return;
-    };
+    let Some(mut machine) = Machine::new() else { return };
     import_application(&machine);
     let db = || vec![volume("db", "/data", VolumeOptions::default())];
     let mut task = application(1, "true", db());
-    drive(&*machine.controller(&task), &mut task, TaskState::Ready).await;
+    advance_to(&*machine.controller(&task), &mut task, TaskState::Ready).await;
     let data = machine.volumes().get("db").unwrap().mountpoint.unwrap();
     assert!(!data.with_file_name("copying").exists(), "the copy is complete");
     machine.controller(&task).remove().await.unwrap();
 
-    // As after a crash in the middle of the copy.
+    // A crash in the middle of the copy leaves the marker file `copying` and a truncated file.
     std::fs::write(data.with_file_name("copying"), "").unwrap();
     std::fs::write(data.join("seed"), "from").unwrap();
     machine.reopen();
@@ -166,25 +162,23 @@ async fn interrupted_copy_is_repeated() {
 /// Both tasks are on the node when it returns after it seemed to be down.
 #[tokio::test]
 async fn task_waits_until_its_predecessor_has_stopped() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     import_application(&machine);
     let db = || vec![volume("db", "/data", VolumeOptions::default())];
     // Ignores the stop signal.
     let mut old = application(1, "trap '' TERM; while true; do sleep 1; done", db());
     let old_controller = machine.controller(&old);
-    drive(&*old_controller, &mut old, TaskState::Running).await;
+    advance_to(&*old_controller, &mut old, TaskState::Running).await;
     let stopped = Task { desired_state: TaskState::Shutdown, ..old.clone() };
     old_controller.update(Arc::new(stopped)).await.unwrap();
     let mut new = application(2, "true", db());
     let controller = machine.controller(&new);
-    drive(&*controller, &mut new, TaskState::Starting).await;
+    advance_to(&*controller, &mut new, TaskState::Starting).await;
     let waiting = with_timeout(controller.start()).await.unwrap_err();
     let text = format!("waiting for task {} to stop, which uses the same volumes", old.id);
     assert_eq!(waiting, Error::Temporary(text));
     old_controller.terminate().await.unwrap();
-    drive(&*controller, &mut new, TaskState::Complete).await;
+    advance_to(&*controller, &mut new, TaskState::Complete).await;
     assert_eq!(new.status.state, TaskState::Complete, "{:?}", new.status);
 }
 
@@ -196,19 +190,17 @@ fn plugin_mounts(name: &str, plugin: &str) -> Vec<Mount> {
 
 #[tokio::test]
 async fn plugins_provide_volumes() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let remote = machine.dir.path().join("remote");
     std::fs::create_dir(&remote).unwrap();
     machine.start_plugin("remote", &remote);
-    let write = with(sh(1, "echo hi > /data/file"), |spec| {
+    let write = with_spec(sh(1, "echo hi > /data/file"), |spec| {
         spec.container.mounts = plugin_mounts("media", "remote");
     });
-    output(&machine, write).await;
+    assert_eq!(output(&machine, write).await, "");
     assert_eq!(std::fs::read_to_string(remote.join("file")).unwrap(), "hi\n");
 
-    let missing = with(sh(2, "true"), |spec| {
+    let missing = with_spec(sh(2, "true"), |spec| {
         spec.container.mounts = plugin_mounts("other", "absent");
     });
     let (status, _) = run(&machine, missing).await;
@@ -217,13 +209,14 @@ async fn plugins_provide_volumes() {
 }
 
 /// A file system whose server never responds.
-struct Hanging {
+struct HangingFileSystem {
     dir: std::path::PathBuf,
     /// Closing the FUSE device aborts the waiting requests.
     _device: std::fs::File,
 }
 
-impl Hanging {
+impl HangingFileSystem {
+    /// Returns `None` if FUSE is not available.
     fn mount(dir: &Path) -> Option<Self> {
         let open = std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse");
         std::fs::create_dir(dir).unwrap();
@@ -237,19 +230,19 @@ impl Hanging {
     }
 }
 
-impl Drop for Hanging {
+impl Drop for HangingFileSystem {
     fn drop(&mut self) {
         rustix::mount::unmount(&self.dir, rustix::mount::UnmountFlags::DETACH).unwrap();
     }
 }
 
-/// Checks that other tasks still run while more tasks than the node starts at a time wait for a
-/// plugin, and that the waiting tasks can be removed.
+/// Lets three tasks per CPU wait for `plugin`, which is more than the node creates at a time.
+/// Checks that other tasks still run, and that the waiting tasks can be removed.
 async fn check_waiting_tasks(machine: &Machine, plugin: &str) {
     let cpus = std::thread::available_parallelism().unwrap().get();
     let stuck: Vec<_> = (0..cpus * 3)
         .map(|number| {
-            let task = with(sh(10 + number as u128, "true"), |spec| {
+            let task = with_spec(sh(10 + number as u128, "true"), |spec| {
                 spec.container.mounts = plugin_mounts(&format!("media{number}"), plugin);
             });
             machine.controller(&task)
@@ -276,14 +269,12 @@ async fn check_waiting_tasks(machine: &Machine, plugin: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn volumes_that_do_not_respond_block_only_their_tasks() {
-    let Some(machine) = Machine::new() else {
-        return;
-    };
+    let Some(machine) = Machine::new() else { return };
     let plugins = machine.dir.path().join("plugins");
     std::fs::create_dir_all(&plugins).unwrap();
-    let _silent = UnixListener::bind(plugins.join("silent.sock")).unwrap();
+    let _plugin_that_never_responds = UnixListener::bind(plugins.join("silent.sock")).unwrap();
     check_waiting_tasks(&machine, "silent").await;
-    let Some(hanging) = Hanging::mount(&machine.dir.path().join("hanging")) else {
+    let Some(hanging) = HangingFileSystem::mount(&machine.dir.path().join("hanging")) else {
         println!("skipped: FUSE is not available");
         return;
     };

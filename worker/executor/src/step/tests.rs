@@ -11,15 +11,15 @@ use types::task::ContainerStatus;
 use super::*;
 use crate::LogStream;
 
-/// Records the requests and returns `answer` for each. A successful `wait` returns `exit`.
+/// Records the requests and returns `answer` for each. If that is `Ok`, `wait` returns `exit`.
 struct Scripted {
     answer: Result<(), Error>,
-    exit: Result<Exit, Error>,
+    exit: Exit,
     requests: Mutex<Vec<&'static str>>,
 }
 
 impl Scripted {
-    fn new(answer: Result<(), Error>, exit: Result<Exit, Error>) -> Self {
+    fn new(answer: Result<(), Error>, exit: Exit) -> Self {
         Self { answer, exit, requests: Mutex::new(vec![]) }
     }
 
@@ -42,7 +42,7 @@ impl Controller for Scripted {
     }
     async fn wait(&self) -> Result<Exit, Error> {
         self.note("wait")?;
-        self.exit.clone()
+        Ok(self.exit.clone())
     }
     async fn shutdown(&self) -> Result<(), Error> {
         self.note("shutdown")
@@ -72,7 +72,8 @@ fn task(state: TaskState, desired: TaskState) -> Task {
     }
 }
 
-/// Advances a task until it waits or needs a retry. Returns the states, messages and errors.
+/// Advances a task until it waits or needs a retry. Returns the state, message and error of
+/// each step. A retry has the message `retry`.
 async fn run(
     from: TaskState,
     desired: TaskState,
@@ -96,7 +97,7 @@ async fn run(
     }
 }
 
-/// A result with borrowed errors, for comparisons.
+/// The result of [`run`] with borrowed errors, so that it can be compared with literals.
 type History<'a> = Vec<(TaskState, &'static str, &'a str)>;
 
 fn history<'a>(steps: &'a [(TaskState, &'static str, String)]) -> History<'a> {
@@ -106,7 +107,7 @@ fn history<'a>(steps: &'a [(TaskState, &'static str, String)]) -> History<'a> {
 #[tokio::test]
 async fn successful_task_passes_all_states() {
     use TaskState::*;
-    let controller = Scripted::new(Ok(()), Ok(Exit::default()));
+    let controller = Scripted::new(Ok(()), Exit::default());
     let steps = run(Assigned, Running, &controller).await;
     assert_eq!(
         history(&steps),
@@ -124,7 +125,7 @@ async fn successful_task_passes_all_states() {
 
 #[tokio::test]
 async fn task_with_desired_state_ready_is_not_started() {
-    let controller = Scripted::new(Ok(()), Ok(Exit::default()));
+    let controller = Scripted::new(Ok(()), Exit::default());
     let steps = run(TaskState::Assigned, TaskState::Ready, &controller).await;
     let (last_state, ..) = steps.last().unwrap();
     assert_eq!(*last_state, TaskState::Ready);
@@ -143,7 +144,7 @@ async fn errors_reject_task_before_start_and_fail_it_afterwards() {
         (Accepted, Remove, Rejected, "shutdown"),
     ];
     for (from, desired, to, message) in table {
-        let controller = Scripted::new(fatal(), Ok(Exit::default()));
+        let controller = Scripted::new(fatal(), Exit::default());
         assert_eq!(
             history(&run(from, desired, &controller).await),
             [(to, message, "no such image: x")],
@@ -158,8 +159,7 @@ async fn temporary_errors_are_retried_in_every_state() {
     for (from, desired) in
         [(Preparing, Running), (Starting, Running), (Running, Running), (Running, Shutdown)]
     {
-        let controller =
-            Scripted::new(Err(Error::Temporary("busy".to_owned())), Ok(Exit::default()));
+        let controller = Scripted::new(Err(Error::Temporary("busy".to_owned())), Exit::default());
         assert_eq!(history(&run(from, desired, &controller).await), [(from, "retry", "busy")]);
     }
 }
@@ -174,7 +174,7 @@ async fn exit_code_determines_final_state() {
     ];
     for (code, reason, state, err) in table {
         let exit = Exit { code, reason: reason.to_owned() };
-        let controller = Scripted::new(Ok(()), Ok(exit));
+        let controller = Scripted::new(Ok(()), exit);
         let steps = run(TaskState::Running, TaskState::Running, &controller).await;
         let (new_state, _, new_err) = history(&steps)[0];
         assert_eq!((new_state, new_err), (state, err));
@@ -185,10 +185,10 @@ async fn exit_code_determines_final_state() {
 async fn shutdown_is_reported_from_every_active_state() {
     for from in TaskState::ALL {
         for desired in [TaskState::Shutdown, TaskState::Remove] {
-            let controller = Scripted::new(Ok(()), Ok(Exit::default()));
+            let controller = Scripted::new(Ok(()), Exit::default());
             let steps = run(from, desired, &controller).await;
             if from.is_terminal() {
-                assert!(steps.is_empty(), "{from} is an end");
+                assert!(steps.is_empty(), "{from} is a final state");
             } else {
                 assert_eq!(history(&steps), [(TaskState::Shutdown, "shutdown", "")]);
                 assert_eq!(*controller.requests.lock(), ["shutdown"]);

@@ -21,17 +21,20 @@ use volume::VolumeSummary;
 use super::super::{ContainerController, Inner};
 use crate::resources::{Preparation, RESOURCES, Resource};
 use crate::shared::Shared;
-use machine::{Machine, drive, lines, sh, texts, with};
+use machine::{Machine, advance_to, lines, sh, texts, with_spec};
 
 #[path = "../../../tests/tasks/machine.rs"]
 #[expect(dead_code, reason = "other tests use the rest")]
 mod machine;
+
+const MANAGER_PORT: u16 = 2377;
 
 /// Observes the requests to all resources, and interferes with one of them.
 struct Requests {
     /// The method and the resource index of each request so far.
     seen: Mutex<Vec<(&'static str, usize)>>,
     fault: Fault,
+    /// Notified when the request of a [`Fault::Crash`] is reached.
     has_crashed: Notify,
 }
 
@@ -78,12 +81,16 @@ impl ObservedResource {
 
 #[boxed::future]
 impl Resource for ObservedResource {
-    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
-        self.intercept("acquire", self.resource.acquire(new)).await
+    async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error> {
+        self.intercept("acquire", self.resource.acquire(preparation)).await
     }
 
-    async fn connect(&self, new: &mut Preparation, container: &Container) -> Result<(), Error> {
-        let connected = self.resource.connect(new, container);
+    async fn connect(
+        &self,
+        preparation: &mut Preparation,
+        container: &Container,
+    ) -> Result<(), Error> {
+        let connected = self.resource.connect(preparation, container);
         self.intercept("connect", connected).await
     }
 
@@ -98,16 +105,16 @@ impl Resource for ObservedResource {
     }
 }
 
-/// A node with a volume plugin, and the requests that the plugin has received.
+/// A node with a volume plugin.
 struct Node {
     machine: Machine,
-    plugin: Arc<Mutex<Vec<String>>>,
+    plugin_calls: Arc<Mutex<Vec<String>>>,
 }
 
 impl Node {
     fn new() -> Option<Self> {
         let mut machine = Machine::new()?;
-        machine.isolate();
+        machine.isolate_network();
         let files = [("data/", ""), ("data/seed", "from the image")];
         let name = Some("application".parse().unwrap());
         let archive = busybox::archive(&files).unwrap();
@@ -116,8 +123,8 @@ impl Node {
         imported.unwrap();
         let remote = machine.dir.path().join("remote");
         std::fs::create_dir(&remote).unwrap();
-        let plugin = machine.start_plugin("remote", &remote);
-        let node = Self { machine, plugin };
+        let plugin_calls = machine.start_plugin("remote", &remote);
+        let node = Self { machine, plugin_calls };
         node.send_cluster_state();
         Some(node)
     }
@@ -126,7 +133,7 @@ impl Node {
     fn send_cluster_state(&self) {
         let networks = self.machine.networks();
         let address = "192.0.2.1".parse().unwrap();
-        networks.set_node_addresses(NodeId::from_number(3), vec![address], 2377);
+        networks.set_node_addresses(NodeId::from_number(3), vec![address], MANAGER_PORT);
         networks.set_endpoints(Arc::default());
         let contents = Contents::new();
         let key =
@@ -163,24 +170,24 @@ impl Node {
     }
 
     /// Checks that nothing of a task is left except its named volumes.
-    async fn check_released(&self, what: &str) {
+    async fn check_released(&self, case: &str) {
         let machine = &self.machine;
-        assert!(machine.containers().is_empty(), "{what}");
-        assert!(machine.files("records").is_empty(), "{what}");
-        assert!(machine.files("network/sandboxes").is_empty(), "{what}");
-        assert!(!machine.executor().image_in_use(&machine.image), "{what}");
+        assert!(machine.containers().is_empty(), "{case}");
+        assert!(machine.files("records").is_empty(), "{case}");
+        assert!(machine.files("network/sandboxes").is_empty(), "{case}");
+        assert!(!machine.executor().image_in_use(&machine.image), "{case}");
         let volumes = machine.volumes().list();
         let is_unused = |summary: &VolumeSummary| {
             ["db", "media"].contains(&summary.volume.name.as_str()) && summary.tasks.is_empty()
         };
-        assert!(volumes.iter().all(is_unused), "{what}: {volumes:?}");
+        assert!(volumes.iter().all(is_unused), "{case}: {volumes:?}");
         // After a crash, the next daemon can repeat a request to unmount, which the plugin rejects.
         let count = |mounts: usize, request: &String| match request.as_str() {
             "/VolumeDriver.Mount" => mounts + 1,
             "/VolumeDriver.Unmount" => mounts.saturating_sub(1),
             _ => mounts,
         };
-        let is_unmounted = async || self.plugin.lock().iter().fold(0, count) == 0;
+        let is_unmounted = async || self.plugin_calls.lock().iter().fold(0, count) == 0;
         until("the plugin to unmount", is_unmounted).await;
     }
 }
@@ -210,7 +217,7 @@ fn task(number: u128) -> Task {
         target: ReferenceTarget::File(file),
     };
     let script = "cat /config /data/seed; echo; echo $DOCKER_RESOURCE_GPU; ls /other/bin/sh";
-    let mut task = with(sh(number, script), |spec| {
+    let mut task = with_spec(sh(number, script), |spec| {
         // Without networks, the task is attached to the default bridge.
         spec.networks = vec![];
         spec.resources.reservations.generic = GenericResources([("gpu".to_owned(), 1)].into());
@@ -228,6 +235,7 @@ fn task(number: u128) -> Task {
     task
 }
 
+/// The output of [`task`]: the config and the seed file without a separator, the GPU, and a path.
 const OUTPUT: [&str; 3] = ["configuredfrom the image", "gpu0", "/other/bin/sh"];
 
 /// The request `name` to each resource in reverse order, as entries of [`Requests::seen`].
@@ -241,15 +249,16 @@ async fn errors_release_everything_in_reverse_order() {
     for number in 0.. {
         let task = task(1 + number as u128);
         let (inner, requests) = node.observed_controller(&task, Fault::Error(number));
-        let made = inner.create_or_resume().await;
+        let created = inner.create_or_resume().await;
         let seen = requests.seen.lock().clone();
-        if made.is_ok() {
+        if created.is_ok() {
+            // `number` is beyond the last request, so the creation has met no error.
             let acquired = (0..RESOURCES.len()).map(|index| ("acquire", index));
             assert!(seen.into_iter().eq(acquired.chain(backward("connect"))));
             node.machine.controller(&task).remove().await.unwrap();
             break;
         }
-        assert_eq!(made, Err(Error::Fatal("on purpose".to_owned())));
+        assert_eq!(created, Err(Error::Fatal("on purpose".to_owned())));
         let released = backward("disconnect").chain(backward("release"));
         assert!(seen[number + 1..].iter().copied().eq(released), "{seen:?}");
         node.check_released(&format!("{:?}", seen[number])).await;
@@ -278,7 +287,7 @@ async fn next_daemon_continues_after_a_crash_at_each_request() {
             () = requests.has_crashed.notified() => {}
         }
         let seen = requests.seen.lock().clone();
-        let what = format!("{number}: {:?}", seen[number]);
+        let case = format!("{number}: {:?}", seen[number]);
         drop(inner);
         node.restart();
         let machine = &node.machine;
@@ -289,17 +298,17 @@ async fn next_daemon_continues_after_a_crash_at_each_request() {
             controller.remove().await.unwrap();
         } else if number % 2 == 0 {
             // After every second crash the task is still assigned, and runs to its end.
-            drive(&*controller, &mut task, TaskState::Complete).await;
-            assert_eq!(task.status.state, TaskState::Complete, "{what}: {:?}", task.status);
-            assert_eq!(machine.containers(), [task.id.to_string()], "{what}");
+            advance_to(&*controller, &mut task, TaskState::Complete).await;
+            assert_eq!(task.status.state, TaskState::Complete, "{case}: {:?}", task.status);
+            assert_eq!(machine.containers(), [task.id.to_string()], "{case}");
             let output = lines(&*controller, LogOptions::default()).await;
-            assert_eq!(texts(&output), OUTPUT, "{what}");
+            assert_eq!(texts(&output), OUTPUT, "{case}");
             controller.remove().await.unwrap();
         } else {
             // The managers have removed the task in the meantime.
             machine.executor().retain(&BTreeSet::new()).await.unwrap();
         }
-        node.check_released(&what).await;
+        node.check_released(&case).await;
     }
     node.check_released("the last container").await;
 }
@@ -310,22 +319,23 @@ async fn requests_to_resources_can_be_repeated() {
     let mut task = task(1);
     let controller = node.machine.controller(&task);
     let shared = &node.machine.executor().shared;
-    let new = |task: &Task| {
+    let preparation = |task: &Task| {
         let stopping = CancellationToken::new();
         Preparation::new(Arc::clone(shared), Arc::new(task.clone()), None, stopping)
     };
-    let mut first = new(&task);
+    // The controller later repeats these requests, as after a crash.
+    let mut first = preparation(&task);
     for resource in RESOURCES {
         resource.acquire(&mut first).await.unwrap();
     }
     drop(first);
-    let mut second = new(&task);
-    drive(&*controller, &mut task, TaskState::Ready).await;
+    let mut second = preparation(&task);
+    advance_to(&*controller, &mut task, TaskState::Ready).await;
     let container = shared.runtime.attach(&task.id.to_string()).await.unwrap().unwrap();
     for resource in RESOURCES {
         resource.connect(&mut second, &container).await.unwrap();
     }
-    drive(&*controller, &mut task, TaskState::Complete).await;
+    advance_to(&*controller, &mut task, TaskState::Complete).await;
     let output = lines(&*controller, LogOptions::default()).await;
     assert_eq!(texts(&output), OUTPUT);
     for resource in RESOURCES.iter().chain(RESOURCES) {
@@ -343,11 +353,11 @@ async fn requests_to_resources_can_be_repeated() {
 async fn container_that_does_not_start_is_disconnected() {
     let Some(node) = Node::new() else { return };
     for number in 1..3 {
-        let mut task = with(task(number), |spec| {
+        let mut task = with_spec(task(number), |spec| {
             spec.container.command = vec!["/nope".to_owned()];
         });
         let controller = node.machine.controller(&task);
-        drive(&*controller, &mut task, TaskState::Complete).await;
+        advance_to(&*controller, &mut task, TaskState::Complete).await;
         let err = &task.status.err;
         assert!(err.starts_with("starting container failed: exec /nope"), "{err}");
     }

@@ -1,4 +1,5 @@
-//! The fields of CDI files that containers use. Others are ignored.
+//! Parses files of the Container Device Interface (CDI), which describe devices such as GPUs.
+//! Fields that containers do not use are ignored.
 
 use super::yaml::{self, Value};
 
@@ -25,7 +26,7 @@ pub(super) struct Edits {
     pub(super) groups: Vec<u32>,
 }
 
-/// A device node.
+/// A device file at `path` in the container.
 pub(super) struct Node {
     pub(super) path: String,
     /// Empty if it equals `path`.
@@ -35,6 +36,7 @@ pub(super) struct Node {
     pub(super) major: Option<u32>,
     pub(super) minor: Option<u32>,
     pub(super) file_mode: Option<u32>,
+    /// Letters of `rwm` (read, write, mknod); empty for all three.
     pub(super) permissions: String,
     pub(super) uid: Option<u32>,
     pub(super) gid: Option<u32>,
@@ -46,6 +48,7 @@ pub(super) struct Mount {
     pub(super) options: Vec<String>,
 }
 
+/// A program that runs at the stage `hook_name`, such as `createContainer`.
 pub(super) struct Hook {
     pub(super) hook_name: String,
     pub(super) path: String,
@@ -61,8 +64,8 @@ impl Description {
         let file = yaml::parse(text)?;
         Ok(Self {
             kind: file.required("kind", Value::text)?,
-            devices: file.field("devices", |devices| devices.list(device))?,
-            container_edits: file.field("containerEdits", edits)?,
+            devices: file.or_default("devices", |devices| devices.list(device))?,
+            container_edits: file.or_default("containerEdits", edits)?,
         })
     }
 }
@@ -70,29 +73,29 @@ impl Description {
 fn device(map: &Value) -> Result<Device, String> {
     Ok(Device {
         name: map.required("name", Value::text)?,
-        container_edits: map.field("containerEdits", edits)?,
+        container_edits: map.or_default("containerEdits", edits)?,
     })
 }
 
 fn edits(map: &Value) -> Result<Edits, String> {
     Ok(Edits {
-        env: map.field("env", Value::texts)?,
-        device_nodes: map.field("deviceNodes", |nodes| nodes.list(node))?,
-        mounts: map.field("mounts", |mounts| mounts.list(mount))?,
-        hooks: map.field("hooks", |hooks| hooks.list(hook))?,
-        groups: map.field("additionalGids", |groups| groups.list(Value::number))?,
+        env: map.or_default("env", Value::texts)?,
+        device_nodes: map.or_default("deviceNodes", |nodes| nodes.list(node))?,
+        mounts: map.or_default("mounts", |mounts| mounts.list(mount))?,
+        hooks: map.or_default("hooks", |hooks| hooks.list(hook))?,
+        groups: map.or_default("additionalGids", |groups| groups.list(Value::number))?,
     })
 }
 
 fn node(map: &Value) -> Result<Node, String> {
     Ok(Node {
-        path: map.field("path", Value::text)?,
-        host_path: map.field("hostPath", Value::text)?,
-        kind: map.field("type", Value::text)?,
+        path: map.or_default("path", Value::text)?,
+        host_path: map.or_default("hostPath", Value::text)?,
+        kind: map.or_default("type", Value::text)?,
         major: map.optional("major", Value::number)?,
         minor: map.optional("minor", Value::number)?,
         file_mode: map.optional("fileMode", Value::number)?,
-        permissions: map.field("permissions", Value::text)?,
+        permissions: map.or_default("permissions", Value::text)?,
         uid: map.optional("uid", Value::number)?,
         gid: map.optional("gid", Value::number)?,
     })
@@ -100,18 +103,18 @@ fn node(map: &Value) -> Result<Node, String> {
 
 fn mount(map: &Value) -> Result<Mount, String> {
     Ok(Mount {
-        host_path: map.field("hostPath", Value::text)?,
-        container_path: map.field("containerPath", Value::text)?,
-        options: map.field("options", Value::texts)?,
+        host_path: map.or_default("hostPath", Value::text)?,
+        container_path: map.or_default("containerPath", Value::text)?,
+        options: map.or_default("options", Value::texts)?,
     })
 }
 
 fn hook(map: &Value) -> Result<Hook, String> {
     Ok(Hook {
-        hook_name: map.field("hookName", Value::text)?,
-        path: map.field("path", Value::text)?,
-        args: map.field("args", Value::texts)?,
-        env: map.field("env", Value::texts)?,
+        hook_name: map.or_default("hookName", Value::text)?,
+        path: map.or_default("path", Value::text)?,
+        args: map.or_default("args", Value::texts)?,
+        env: map.or_default("env", Value::texts)?,
         timeout: map.optional("timeout", Value::number)?,
     })
 }

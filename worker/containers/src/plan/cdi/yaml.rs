@@ -13,12 +13,15 @@ const VALUES_MAX: usize = 1_000_000;
 /// A text counts as one more value toward [`VALUES_MAX`] per this number of bytes.
 const TEXT_BYTES_PER_VALUE: usize = 64;
 
+/// The parser's anchor ID of a value without an anchor.
+const NO_ANCHOR: usize = 0;
+
 /// A value of a document. Scalars stay text until their reader knows the type: `name: 0` is a text.
 #[derive(Clone, Debug)]
 pub(super) struct Value {
     line: usize,
     content: Content,
-    /// The number of values in it.
+    /// The number of values in it, including itself, for [`VALUES_MAX`].
     count: usize,
     /// The levels of maps and lists in it.
     height: usize,
@@ -40,7 +43,7 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
         let (event, span) = event.map_err(|error| error.to_string())?;
         let line = span.start.line();
         let finished_document =
-            reader.event(event, line).map_err(|problem| format!("line {line}: {problem}"))?;
+            reader.process(event, line).map_err(|problem| format!("line {line}: {problem}"))?;
         if let Some(value) = finished_document.filter(Value::is_present)
             && document.replace(value).is_some()
         {
@@ -74,7 +77,7 @@ impl Value {
     }
 
     /// Reads a field of a map, or returns the default value.
-    pub(super) fn field<T: Default>(
+    pub(super) fn or_default<T: Default>(
         &self,
         key: &str,
         read: impl Fn(&Self) -> Result<T, String>,
@@ -141,15 +144,15 @@ struct Reader {
 
 struct Collection {
     line: usize,
-    /// The parser's ID of its anchor; 0 if it has none.
+    /// The parser's ID of its anchor, or [`NO_ANCHOR`].
     anchor: usize,
     /// In a map, keys and values alternate.
     items: Vec<Value>,
 }
 
 impl Reader {
-    /// Returns the document that the event completes.
-    fn event(&mut self, event: Event, line: usize) -> Result<Option<Value>, String> {
+    /// Processes an event of the parser. Returns the document if the event completes it.
+    fn process(&mut self, event: Event, line: usize) -> Result<Option<Value>, String> {
         let (value, anchor) = match event {
             Event::SequenceStart { anchor_id, .. } | Event::MappingStart { anchor_id, .. } => {
                 self.open.push(Collection { line, anchor: anchor_id, items: Vec::new() });
@@ -169,12 +172,12 @@ impl Reader {
                     .cloned()
                     .ok_or("the alias is part of its own anchor")?;
                 self.add_to_limits(target.count, target.height)?;
-                (target, 0)
+                (target, NO_ANCHOR)
             }
             // The other events, such as the start of a document, carry no value.
             _ => return Ok(None),
         };
-        if anchor != 0 {
+        if anchor != NO_ANCHOR {
             self.add_to_limits(value.count, 0)?;
             self.anchors.insert(anchor, value.clone());
         }
@@ -227,6 +230,7 @@ fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>, line: usize) -> V
     }
 }
 
+/// Builds a map from alternating keys and values. The key `<<` merges other maps into it.
 fn map(items: Vec<Value>) -> Result<Content, String> {
     let mut fields = HashMap::new();
     let mut merged = Vec::new();
@@ -304,7 +308,7 @@ mod tests {
     #[test]
     fn errors_name_field_line_and_value() {
         let document = parse("a:\n  b: x").unwrap();
-        let error = document.field("a", |a| a.field("b", Value::texts));
+        let error = document.or_default("a", |a| a.or_default("b", Value::texts));
         assert_eq!(error.unwrap_err(), "a: b: line 2: expected a list, not \"x\"");
     }
 

@@ -1,5 +1,6 @@
 //! Parses and chooses the addresses of a node: where its manager listens, which address it
 //! advertises to other nodes, and the data path addresses, which carry the traffic of containers.
+//! In all functions, `machine` lists the addresses of this machine with their interfaces.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -39,8 +40,6 @@ pub enum Error {
         /// Addresses of this machine.
         machine: Vec<IpAddr>,
     },
-    #[error("{field} {value:?}: the interface has no address")]
-    NoAddress { field: &'static str, value: String },
     /// No address was given, and the machine has none or several.
     #[error(
         "could not choose an advertise address, because this machine has {}: use --advertise-addr",
@@ -115,7 +114,7 @@ pub fn advertise(
     let candidates = |wanted: fn(&IpAddr) -> bool| -> Vec<IpAddr> {
         suggested(machine).into_iter().filter(wanted).collect()
     };
-    // On a dual-stack machine the IPv4 address is advertised, as in Swarm.
+    // On a dual-stack machine the IPv4 address is advertised, as in Docker's swarm mode.
     let mut found = candidates(IpAddr::is_ipv4);
     if found.is_empty() {
         found = candidates(IpAddr::is_ipv6);
@@ -241,12 +240,8 @@ fn parse(
     };
     let addresses: Vec<IpAddr> =
         machine.iter().filter(|entry| entry.interface == name).map(|entry| entry.address).collect();
-    if addresses.is_empty() {
-        let known = machine.iter().any(|entry| entry.interface == name);
-        let value = text.to_owned();
-        return Err(if known { Error::NoAddress { field, value } } else { malformed() });
-    }
-    let first = addresses.iter().find(|ip| ip.is_ipv4()).unwrap_or(&addresses[0]);
+    let first_ipv4 = addresses.iter().find(|ip| ip.is_ipv4());
+    let first = first_ipv4.or(addresses.first()).ok_or_else(malformed)?;
     Ok(SocketAddr::new(*first, port))
 }
 
@@ -302,6 +297,7 @@ mod tests {
 
     #[test]
     fn advertising() {
+        // All cases except the last one are without data path addresses.
         let advertise = |text, listen, machine: &[_]| advertise(text, listen, &[], machine);
         let any = addr("0.0.0.0:2377");
         let one_ipv4 = machine(&[("lo", "127.0.0.1"), ("eth0", "10.0.0.5"), ("eth0", "fe80::1")]);
@@ -330,8 +326,8 @@ mod tests {
              interface name or one of 10.0.0.5, 10.1.0.5, or add --data-path-addr if it belongs to a load \
              balancer or NAT"
         );
-        let translated = super::advertise("192.0.2.1", any, &[[10, 0, 0, 5].into()], &two_ipv4);
-        assert_eq!(translated, Ok(addr("192.0.2.1:2377")));
+        let behind_nat = super::advertise("192.0.2.1", any, &[[10, 0, 0, 5].into()], &two_ipv4);
+        assert_eq!(behind_nat, Ok(addr("192.0.2.1:2377")));
     }
 
     #[test]

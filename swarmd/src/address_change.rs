@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use crate::address::{self, InterfaceAddress};
 use crate::state_dir::Settings;
 
-/// The interface with an address. Empty if it is not an address of this machine, such as that of a
-/// NAT gateway.
+/// The name of the interface that has `address`, in the form of the stored settings: empty if no
+/// interface has it, as with the address of a NAT gateway.
 pub(crate) fn interface_of(address: IpAddr, machine: &[InterfaceAddress]) -> String {
     let found = machine.iter().find(|entry| entry.address == address);
     found.map_or_else(String::new, |entry| entry.interface.clone())
@@ -16,16 +16,8 @@ pub(crate) fn interface_of(address: IpAddr, machine: &[InterfaceAddress]) -> Str
 /// of the same interface and family. `None` if nothing has changed.
 pub(crate) fn follow(settings: &Settings, machine: &[InterfaceAddress]) -> Option<Settings> {
     let mut changed = settings.clone();
-    let successor = |old: IpAddr, interface: &str| {
-        let has_old = machine.iter().any(|entry| entry.address == old);
-        let entries: Vec<_> =
-            machine.iter().filter(|entry| entry.interface == interface).cloned().collect();
-        let mut usable = address::usable(&entries);
-        let new = usable.find(|new| new.is_ipv4() == old.is_ipv4());
-        new.filter(|_| !has_old && !interface.is_empty())
-    };
     if let Ok(old) = settings.advertise_addr.parse::<SocketAddr>()
-        && let Some(new) = successor(old.ip(), &settings.advertise_interface)
+        && let Some(new) = successor(old.ip(), &settings.advertise_interface, machine)
     {
         let managers = changed.managers.iter_mut();
         for text in managers.chain([&mut changed.listen_addr, &mut changed.advertise_addr]) {
@@ -37,11 +29,22 @@ pub(crate) fn follow(settings: &Settings, machine: &[InterfaceAddress]) -> Optio
         }
     }
     for address in &mut changed.data_path {
-        if let Some(new) = successor(*address, &settings.data_path_interface) {
+        if let Some(new) = successor(*address, &settings.data_path_interface, machine) {
             *address = new;
         }
     }
     (changed != *settings).then_some(changed)
+}
+
+/// The address of `interface` that replaces `old`, if the machine has lost that.
+fn successor(old: IpAddr, interface: &str, machine: &[InterfaceAddress]) -> Option<IpAddr> {
+    if interface.is_empty() || machine.iter().any(|entry| entry.address == old) {
+        return None;
+    }
+    let entries: Vec<_> =
+        machine.iter().filter(|entry| entry.interface == interface).cloned().collect();
+    let mut usable = address::usable(&entries);
+    usable.find(|new| new.is_ipv4() == old.is_ipv4())
 }
 
 #[cfg(test)]

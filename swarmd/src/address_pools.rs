@@ -19,14 +19,14 @@ pub(crate) fn check(pools: &[SubnetPool]) -> Result<(), Error> {
     check_overlap(pools, &used, &uname.nodename().to_string_lossy())
 }
 
-fn check_overlap(pools: &[SubnetPool], used: &[IpNet], node: &str) -> Result<(), Error> {
+fn check_overlap(pools: &[SubnetPool], used: &[IpNet], hostname: &str) -> Result<(), Error> {
     for SubnetPool { base, .. } in pools {
-        if let Some(used) = used.iter().find(|used| overlap(used, base)) {
+        if let Some(subnet) = used.iter().find(|subnet| overlap(subnet, base)) {
             return Err(Error::Field {
                 field: "DefaultAddrPool",
                 problem: format!(
-                    "{base} overlaps with {used}, which node {node} uses: choose another pool, or \
-                     omit --default-addr-pool"
+                    "{base} overlaps with {subnet}, which node {hostname} uses: choose another pool, \
+                     or omit --default-addr-pool"
                 ),
             });
         }

@@ -9,6 +9,9 @@ use crate::machine_identity::MachineIdentity;
 use crate::state_dir::Settings;
 use crate::{Error, address_change, interfaces};
 
+/// The text that selects the default of an address.
+const DEFAULT: &str = "";
+
 /// Addresses of a node, as given by the user. Empty ones have defaults.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Addresses {
@@ -41,15 +44,10 @@ impl Addresses {
     pub(crate) fn change(&self, old: Settings, is_other_machine: bool) -> Result<Settings, Error> {
         let is_replaced = |text: &String| !text.is_empty() || is_other_machine;
         let machine = machine_addresses()?;
-        let parse_or = |text: &str, default: Result<SocketAddr, address::Error>| match text.parse()
-        {
-            Ok(address) => Ok(address),
-            Err(_) => default,
-        };
         let listen = if is_replaced(&self.listen) {
             address::listen(&self.listen, &machine)?
         } else {
-            parse_or(&old.listen_addr, address::listen("", &machine))?
+            old.listen_addr.parse::<SocketAddr>().or_else(|_| address::listen(DEFAULT, &machine))?
         };
         let data_path = if is_replaced(&self.data_path) {
             address::data_path(&self.data_path, &machine)?
@@ -59,7 +57,8 @@ impl Addresses {
         let advertise = if is_replaced(&self.advertise) {
             address::advertise(&self.advertise, listen, &data_path, &machine)?
         } else {
-            parse_or(&old.advertise_addr, address::advertise("", listen, &data_path, &machine))?
+            let stored = old.advertise_addr.parse::<SocketAddr>();
+            stored.or_else(|_| address::advertise(DEFAULT, listen, &data_path, &machine))?
         };
         Ok(Settings {
             managers: vec![advertise.to_string()],
@@ -75,7 +74,7 @@ fn machine_addresses() -> Result<Vec<InterfaceAddress>, Error> {
     })
 }
 
-/// Settings with the addresses of a new node.
+/// Settings with the addresses of a new node, which knows no managers and no recovery yet.
 pub(crate) fn settings(
     listen: SocketAddr,
     advertise: SocketAddr,

@@ -24,6 +24,8 @@ pub(crate) use rpcs::Gate;
 /// contains the number of the omitted ones.
 const REFUSALS_MAX: u32 = 20;
 const PERIOD: Duration = Duration::from_secs(10);
+/// The object ID of these events, which identify their object by the attribute `name` instead.
+const NO_ID: &str = "";
 
 /// Records requests. Clones share the limit of refusals.
 #[derive(Clone)]
@@ -71,9 +73,9 @@ impl Audit {
     }
 
     /// Records an authorized request before it has any effect.
-    pub(crate) fn permit(&self, origin: &Origin, request: &str, object: Object) -> Record {
+    pub(crate) fn record(&self, origin: &Origin, request: &str, object: Object) -> Record {
         // The texts are shortened, because the leader drops events that are too large.
-        let event = Event::local(Timestamp::now(), EventKind::Audit, "request", "")
+        let event = Event::local(Timestamp::now(), EventKind::Audit, "request", NO_ID)
             .with("type", object.kind)
             .with("name", shortened(object.name))
             .with("subject", shortened(object.subject))
@@ -87,9 +89,10 @@ impl Audit {
         let Some(omitted) = self.refusals.lock().add(Instant::now()) else {
             return;
         };
-        let event = Event::local(Timestamp::now(), EventKind::Audit, "refuse", "")
+        let event = Event::local(Timestamp::now(), EventKind::Audit, "refuse", NO_ID)
             .with("name", shortened(object.to_owned()))
             .with("error", shortened(reason.to_owned()));
+        // `with` skips an attribute with an empty value.
         let omitted = if omitted > 0 { omitted.to_string() } else { String::new() };
         self.journal.report(event.by(author).with("others", omitted));
     }
@@ -109,7 +112,8 @@ impl Audit {
                 _ => false,
             };
             if is_user {
-                // RPCs are paths, and calls of Docker's API start with their method.
+                // An RPC, `/package.Service/Method`, is recorded as `Method`. A call of Docker's
+                // API does not start with a slash, and is recorded unchanged.
                 let rpc = refused.operation.strip_prefix('/');
                 let request =
                     rpc.and_then(|path| path.rsplit('/').next()).unwrap_or(refused.operation);
@@ -170,7 +174,7 @@ mod tests {
         let mut counter = RefusalCounter { since, count: 0 };
         let recorded = (0..100).filter_map(|_| counter.add(since)).count();
         assert_eq!(recorded, 20);
-        assert_eq!(counter.add(since + PERIOD), Some(80));
+        assert_eq!(counter.add(since + PERIOD), Some(80), "omitted ones are reported");
         assert_eq!(counter.add(since + PERIOD), Some(0));
     }
 }

@@ -1,4 +1,4 @@
-//! The inputs of the authorization of RPCs: the callers of each one, and the status of certificates.
+//! The inputs for authorizing RPCs: the callers of each one, and the status of certificates.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub fn rules() -> impl Iterator<Item = Rule> {
     TABLE.iter().map(|row| (row.path, row.callers))
 }
 
-/// Certificate status according to the cluster state in `store`.
+/// Returns a function that looks up the status of a certificate in the current state of `store`.
 pub(crate) fn registry(store: Store) -> Registry {
     Arc::new(move |peer| certificate_status(&store.state(), peer))
 }
@@ -74,12 +74,13 @@ pub fn rendered() -> String {
             .iter()
             .map(|caller| {
                 let name = caller.to_string();
+                // A caller is displayed with its article, as in "a manager".
                 name.strip_prefix("a ").unwrap_or(&name).to_owned()
             })
             .collect::<Vec<_>>()
             .join(", ");
         let rpcs = rpcs.join(", ");
-        writeln!(text, "| `{service}` | {callers} | {rpcs} |").expect("a string takes everything");
+        writeln!(text, "| `{service}` | {callers} | {rpcs} |").expect("strings accept all text");
     }
     text
 }

@@ -1,4 +1,5 @@
 //! The images of a backup: those of services and their rollbacks that no registry has.
+//! The leader lets nodes copy such images from each other, and this manager exports its copies.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
@@ -43,8 +44,8 @@ pub(crate) async fn export(
     for (position, name) in needed.into_iter().enumerate() {
         // The leader assigns copies in this order, and at most `NODE_COPIES_MAX` to a node, so
         // waiting for a later image is useless.
-        let has_room = position < NODE_COPIES_MAX;
-        while has_room && images.find(name).is_none() && has_source(state, name, own_id) {
+        let gets_copy = position < NODE_COPIES_MAX;
+        while gets_copy && images.find(name).is_none() && has_source(state, name, own_id) {
             if Instant::now() >= deadline {
                 return Err(Status::unavailable(format!(
                     "image {name} has not been copied to this manager: try again, or look for the \
@@ -63,8 +64,8 @@ pub(crate) async fn export(
     Ok((BackupImages { count, missing }, archive(images, included)))
 }
 
-/// Whether only rollbacks name the image, and not even a node that is down has it. Such an image
-/// does not count as missing, or all backups would fail until it leaves the history.
+/// Whether only earlier specs of services use the image, and no node has it, not even one that is
+/// down. It does not count as missing, or all backups would fail while those specs are kept.
 fn is_lost_for_good(state: &State, name: &Reference) -> bool {
     let specs = state.services().map(|service| &service.spec.task);
     let mut current = specs.filter_map(|task| task.image_without_registry());
@@ -89,6 +90,7 @@ fn archive(images: &Images, names: Vec<Reference>) -> BoxStream<'static, Result<
     let saved = images.save_exact(names, writer);
     let end = async move {
         let saved = saved.await.map_err(api_grpc_machine::status::of);
+        // This part marks the archive as complete.
         saved.map(|()| Part::ImageEnd(true))
     };
     let chunks = stream::poll_fn(move |context| receiver.poll_recv(context));

@@ -36,9 +36,9 @@ pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before a manager that does not respond is tried again.
 const JOIN_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Time after which a manager that does not respond is given up. Its address is probably wrong.
-const JOIN_RETRIES_TIME: Duration = Duration::from_secs(5);
-/// How long a join is retried while the manager has no leader. In each attempt, the manager waits 3
-/// s for a leader before it responds.
+const UNREACHABLE_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a join is retried while the manager has no leader. In each attempt, the manager waits
+/// 3 s for a leader before it responds.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a join that replaces another node is retried while that node is still ready. A node
 /// stays ready for 15 s after its daemon has stopped.
@@ -87,7 +87,7 @@ where
 /// attempt would create another node.
 fn retry_period(error: &Error) -> Duration {
     match error {
-        Error::Unreachable { .. } => JOIN_RETRIES_TIME,
+        Error::Unreachable { .. } => UNREACHABLE_TIME_MAX,
         Error::Refused { status, .. } if manager::signer::has_no_leader(status) => {
             ELECTION_TIME_MAX
         }
@@ -128,7 +128,6 @@ async fn join_once(
     })
 }
 
-/// Errors of a renewal.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RenewError {
     /// The cluster has removed the node: confirmed by a quorum of the managers.
@@ -145,8 +144,8 @@ pub(crate) enum RenewError {
 /// Requests a new certificate from any manager, for the current role of the node.
 ///
 /// If a manager rejects the current certificate, for example because it is expired or its root CA
-/// was replaced, the node authenticates with its key. A rejection proves nothing, because that
-/// manager's state can be old; see [`manager::signer::proves_removal`].
+/// was replaced, the node authenticates with its key. A rejection does not prove that the node was
+/// removed, because that manager's state can be old. Only a response that a quorum confirms does.
 pub(crate) async fn renew(tls: &Tls, managers: &[String]) -> Result<Issued, RenewError> {
     let identity = tls
         .identity()
@@ -279,14 +278,15 @@ mod tests {
         let started_at = Instant::now();
         let joined = join(&addr, &token, Availability::Active).await;
         assert!(matches!(joined, Err(Error::Unreachable { .. })));
-        assert!(started_at.elapsed() < 2 * JOIN_RETRIES_TIME);
+        assert!(started_at.elapsed() < 2 * UNREACHABLE_TIME_MAX);
     }
 
     #[tokio::test(start_paused = true)]
     async fn replacement_waits_until_the_previous_machine_is_down() {
         let mut in_use = Status::failed_precondition("node n is still in use");
-        let value = "true".parse().unwrap();
-        in_use.metadata_mut().insert("swarm-node-in-use", value);
+        // Managers mark the reason of a refusal with a metadata key.
+        in_use.metadata_mut().insert("swarm-node-in-use", "true".parse().unwrap());
+        // The join is retried for `IN_USE_TIME_MAX`, 30 s.
         for (down_after, joins) in [(20, true), (60, false)] {
             let down_at = Instant::now() + Duration::from_secs(down_after);
             let joined = with_retries(|| async {
@@ -302,8 +302,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn join_is_repeated_during_an_election() {
         let mut without_leader = Status::unavailable("the swarm does not have a leader");
-        let value = "true".parse().unwrap();
-        without_leader.metadata_mut().insert("swarm-no-leader", value);
+        without_leader.metadata_mut().insert("swarm-no-leader", "true".parse().unwrap());
+        // After this error the node may have joined, so the attempt must not be repeated.
         let unconfirmed = Status::unavailable("the change may still be applied");
         for (status, expected_attempts) in [(without_leader, 2), (unconfirmed, 1)] {
             let mut attempts = 0;

@@ -19,6 +19,7 @@ pub const PATH_DEFAULT: &str = "/etc/swarmd/daemon.json";
 /// A file that marks a directory as Docker's `data-root`.
 const DOCKER_FILE: &str = "engine-id";
 
+/// The ranges of user IDs that each user may map into user namespaces.
 const SUBORDINATE_IDS: &str = "/etc/subuid";
 
 /// The settings of a file, translated to command-line options.
@@ -57,8 +58,9 @@ impl ConfigFile {
         let driver = settings.get("log-driver").and_then(Value::as_str);
         if let Some(given_driver) = given_value(command, given, "--log-driver")
             && given_driver != driver.filter(|driver| !driver.is_empty()).unwrap_or("json-file")
-            && file.options.extract_if(.., |option| option.starts_with("--log-opt=")).count() > 0
+            && file.options.iter().any(|option| option.starts_with("--log-opt="))
         {
+            file.options.retain(|option| !option.starts_with("--log-opt="));
             file.ignore("log-opts", "--log-driver selects another driver");
         }
         // As in Docker, `debug` wins over `log-level`.
@@ -90,6 +92,7 @@ impl ConfigFile {
         command: &Command,
         given: &ArgMatches,
     ) -> Result<(), String> {
+        // One entry for each repetition of the option; `None` is a switch without a value.
         let mut values = daemon_json::values(value);
         let meaning = daemon_json::meaning(key, value);
         let option = match meaning {
@@ -123,7 +126,7 @@ impl ConfigFile {
         if key == "hosts" {
             values = self.socket_of(values).into_iter().map(Some).collect();
         }
-        // An invalid `ip` is only a warning, so that a file with which earlier versions started
+        // An invalid `ip` is only a warning, so that a file with which an older daemon started
         // does not prevent the start after an upgrade.
         if key == "ip"
             && value.as_str().is_none_or(|text| text.parse::<std::net::IpAddr>().is_err())
@@ -154,7 +157,7 @@ impl ConfigFile {
         Ok(())
     }
 
-    /// The first Unix socket among Docker's hosts.
+    /// Returns the first Unix socket among Docker's `hosts`, and records the others as ignored.
     fn socket_of(&mut self, hosts: Vec<Option<String>>) -> Option<String> {
         let mut socket = None;
         for host in hosts.into_iter().flatten() {
@@ -170,7 +173,7 @@ impl ConfigFile {
         socket
     }
 
-    /// The supported ones of Docker's options for new networks, which it lists by driver.
+    /// Returns the supported options of `default-network-opts`, and records the others as ignored.
     fn network_options(&mut self, drivers: &Value) -> Vec<String> {
         let mut supported = vec![];
         for (driver, options) in drivers.as_object().into_iter().flatten() {
@@ -246,7 +249,9 @@ fn given_value(command: &Command, given: &ArgMatches, option: &str) -> Option<St
         .find(|argument| argument.get_long() == option.strip_prefix("--"))?
         .get_id()
         .as_str();
-    given.value_source(id).filter(|source| *source != ValueSource::DefaultValue)?;
+    if given.value_source(id)? == ValueSource::DefaultValue {
+        return None;
+    }
     Some(given.get_raw(id)?.next()?.to_string_lossy().into_owned())
 }
 

@@ -1,9 +1,9 @@
 //! Routes requests for containers, builds, images, volumes, plugins and networks to the node that
 //! has them, without changing their messages.
 //!
-//! Users call the [`ContainerRouter`]. If a header selects another node, it sends the request there,
-//! where the [`PermittedContainers`] receive it. Each request has its own connection between the two
-//! nodes, so that a client that reads slowly delays no other one.
+//! Users call the [`ContainerRouter`]. If a header selects another node, it sends the request to
+//! the [`PermittedContainers`] there. Each request has its own connection between the two nodes, so
+//! that a client that reads slowly delays no other one.
 //!
 //! For example, `swarmctl exec` on a manager, for a task on another node:
 //!
@@ -102,7 +102,7 @@ fn service(request: &http::Request<Body>) -> &str {
 }
 
 /// Whether a request is for the machine itself, such as for its images, volumes or disk space.
-/// Nodes of earlier versions accept such a request only on their socket, not from a manager.
+/// Older daemons accept such a request only on their local socket, not from a manager.
 fn is_for_machine(request: &http::Request<Body>) -> bool {
     match service(request) {
         CONTAINERS => false,
@@ -113,7 +113,7 @@ fn is_for_machine(request: &http::Request<Body>) -> bool {
 
 /// Whether a request may select its node by naming a container. Other requests must name the node,
 /// because the audit log would not show it otherwise.
-fn is_for_container(request: &http::Request<Body>) -> bool {
+fn may_select_by_container(request: &http::Request<Body>) -> bool {
     let container_methods = ["LocalContainers/Commit", "LocalContainers/Export"];
     !is_for_machine(request) || container_methods.contains(&method(request).as_str())
 }
@@ -157,7 +157,7 @@ mod tests {
             ("/swarm.daemon.v1.Volumes/Export", false),
         ] {
             let request = http::Request::post(path).body(Body::empty()).unwrap();
-            assert_eq!(is_for_container(&request), expected, "{path}");
+            assert_eq!(may_select_by_container(&request), expected, "{path}");
         }
     }
 }

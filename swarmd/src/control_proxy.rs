@@ -32,8 +32,7 @@ const START_MAX: Duration = Duration::from_secs(20);
 #[derive(Clone)]
 pub(crate) struct ControlProxy {
     /// The gRPC routes of the control API. `None` while no manager runs.
-    current: Arc<watch::Sender<Option<Routes>>>,
-    /// The API behind these routes.
+    routes: Arc<watch::Sender<Option<Routes>>>,
     api: Arc<ArcSwapOption<ControlApi>>,
     status: watch::Receiver<LocalNodeStatus>,
 }
@@ -42,18 +41,18 @@ impl ControlProxy {
     /// Creates a proxy without a manager. Requests wait while `status` shows that a manager is
     /// starting, and are rejected otherwise.
     pub(crate) fn new(status: watch::Receiver<LocalNodeStatus>) -> Self {
-        Self { current: Arc::default(), api: Arc::default(), status }
+        Self { routes: Arc::default(), api: Arc::default(), status }
     }
 
     /// Forwards requests to `api`.
-    pub(crate) fn on(&self, api: ControlApi) {
+    pub(crate) fn open(&self, api: ControlApi) {
         self.api.store(Some(Arc::new(api.clone())));
-        self.current.send_replace(Some(ControlService::routes(api)));
+        self.routes.send_replace(Some(ControlService::routes(api)));
     }
 
     /// Rejects new requests. Running requests continue.
-    pub(crate) fn off(&self) {
-        self.current.send_replace(None);
+    pub(crate) fn close(&self) {
+        self.routes.send_replace(None);
         self.api.store(None);
     }
 
@@ -75,22 +74,22 @@ impl ControlProxy {
 
     /// Like [`Self::current`], but waits for the manager if it is starting.
     pub(crate) async fn started(&self) -> Result<ControlApi, Status> {
-        self.routes().await?;
+        self.wait_for_routes().await?;
         self.current().ok_or_else(|| no_manager(&self.status.borrow()))
     }
 
     /// Like [`Self::started`], and waits until its state is up to date if there is a quorum.
-    pub(crate) async fn api(&self) -> Result<ControlApi, Status> {
+    pub(crate) async fn caught_up(&self) -> Result<ControlApi, Status> {
         let api = self.started().await?;
         // Without a quorum, users still reach containers and read what this manager knows.
         let _ = api.catch_up().await;
         Ok(api)
     }
 
-    /// Like [`Self::api`], to look for a container that this node does not have. On a worker or
-    /// outside of a swarm, the error says that the container was not found.
+    /// Like [`Self::caught_up`], to look for a container that this node does not have. On a worker
+    /// or outside of a swarm, the error says that the container was not found.
     pub(crate) async fn api_for_container(&self, key: &str) -> Result<ControlApi, Status> {
-        let refused = match self.api().await {
+        let refused = match self.caught_up().await {
             Ok(api) => return Ok(api),
             Err(refused) if self.is_manager() => return Err(refused),
             Err(refused) => refused,
@@ -106,20 +105,20 @@ impl ControlProxy {
     }
 
     /// Waits for the manager, if it is starting.
-    async fn routes(&self) -> Result<Routes, Status> {
-        let mut current = self.current.subscribe();
+    async fn wait_for_routes(&self) -> Result<Routes, Status> {
+        let mut routes = self.routes.subscribe();
         let mut status = self.status.clone();
         let start = async {
             tokio::select! {
                 // Errors are ignored: they only occur when the daemon stops and drops the senders.
-                _ = current.wait_for(Option::is_some) => {}
+                _ = routes.wait_for(Option::is_some) => {}
                 _ = status.wait_for(|status| !is_starting(status)) => {}
             }
         };
         // After a timeout, the error below explains what the node is waiting for.
         let _ = tokio::time::timeout(START_MAX, start).await;
-        let routes = self.current.borrow().clone();
-        routes.ok_or_else(|| no_manager(&self.status.borrow()))
+        let latest = self.routes.borrow().clone();
+        latest.ok_or_else(|| no_manager(&self.status.borrow()))
     }
 }
 
@@ -145,7 +144,7 @@ impl Service<http::Request<Body>> for ControlProxy {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let proxy = self.clone();
         async move {
-            match proxy.routes().await {
+            match proxy.wait_for_routes().await {
                 Ok(mut routes) => routes.call(request).await,
                 Err(refused) => Ok(refused.into_http()),
             }
@@ -158,15 +157,14 @@ impl Service<http::Request<Body>> for ControlProxy {
 mod tests {
     use super::*;
 
-    /// Every status that ends the wait gives an immediate answer.
     #[tokio::test(start_paused = true)]
     async fn requests_wait_only_for_a_starting_manager() {
         let status = watch::Sender::new(LocalNodeStatus::default());
         let proxy = ControlProxy::new(status.subscribe());
-        let is_immediate = async || {
+        let has_waited = async || {
             let started_at = tokio::time::Instant::now();
-            proxy.routes().await.unwrap_err();
-            started_at.elapsed() < START_MAX
+            proxy.wait_for_routes().await.unwrap_err();
+            started_at.elapsed() >= START_MAX
         };
         for (state, waits) in [
             (LocalNodeState::Inactive, false),
@@ -176,14 +174,14 @@ mod tests {
             (LocalNodeState::Locked, false),
         ] {
             status.send_modify(|status| status.state = state);
-            assert_eq!(is_immediate().await, !waits, "{state:?}");
+            assert_eq!(has_waited().await, waits, "{state:?}");
         }
 
         status.send_modify(|status| status.state = LocalNodeState::Pending);
         // A waiting request continues as soon as the manager is there.
-        let mut waiting = std::pin::pin!(proxy.routes());
+        let mut waiting = std::pin::pin!(proxy.wait_for_routes());
         assert!(waiting.as_mut().now_or_never().is_none());
-        proxy.current.send_replace(Some(Routes::default()));
+        proxy.routes.send_replace(Some(Routes::default()));
         waiting.await.unwrap();
     }
 }

@@ -44,8 +44,9 @@ impl Daemon {
         let state_dir = StateDir::open(&options.state_dir, &options.run_dir)?;
         let files = NodeFiles::open(state_dir.certificates())?;
         let tasks = Arc::new(TaskGroup::default());
-        let outgoing = NodeEvents::restore(state_dir.agent(), Timestamp::now());
-        let journal = outgoing.journal();
+        let events_for_leader = NodeEvents::restore(state_dir.agent(), Timestamp::now());
+        let journal = events_for_leader.journal();
+        // `None` with a test engine, which runs no containers and needs no image registry.
         let wireguard = options.engine.wireguard();
         let peers = Peers::default();
         let dialer = Arc::new(peers.clone());
@@ -65,7 +66,7 @@ impl Daemon {
         let machine = engine.api(&images, volumes.clone(), records, journal);
         let status = watch::Sender::new(LocalNodeStatus::default());
         let control = ControlProxy::new(status.subscribe());
-        let events = EventSource::start(&control, outgoing, &tasks);
+        let events = EventSource::start(&control, events_for_leader, &tasks);
         let containers = ContainerRouter::new(&machine, &control, &peers, &events, &tasks);
         let environment = Arc::new(Environment {
             state_dir,
@@ -76,13 +77,13 @@ impl Daemon {
             events,
             control,
             containers,
-            view: status,
-            timing: options.raft,
+            status,
+            raft_timing: options.raft,
             cert_expiry_min: options.cert_expiry_min,
             secret_drivers: Arc::new(options.secret_drivers),
             peers,
             image_service: images.service_for_nodes(),
-            registry: wireguard.is_some().then(|| images.registry().clone()),
+            image_registry: wireguard.is_some().then(|| images.registry().clone()),
             wireguard,
             monitor: Arc::default(),
             manager_access: watch::Sender::default(),
@@ -103,11 +104,11 @@ impl Daemon {
             // While the node starts, users can read its status, but this lock delays joins and
             // leaves.
             let mut node = membership.node.lock().await;
-            membership.announce_resume();
+            membership.set_pending_if_member();
             let gid = options.socket_gid;
             local_socket::serve(&membership, &options.socket, gid, &stop)?;
             docker_api::serve(&membership, options.docker_socket, docker, gid, &stop)?;
-            // Boxed here and below, so that callers do not contain these large futures.
+            // `Box::pin`, here and in the methods below, keeps large futures out of the caller's.
             Box::pin(membership.resume_into(&mut node)).await;
             membership.has_started.send_replace(true);
         }
@@ -141,7 +142,7 @@ impl Daemon {
 
     /// Subscribes to the status of this node.
     pub fn view(&self) -> watch::Receiver<LocalNodeStatus> {
-        self.membership.view()
+        self.membership.status()
     }
 
     /// Notifies the watchdog of systemd while the daemon works, until dropped.

@@ -20,7 +20,7 @@ pub(crate) fn collect(networks: &NetworkStatistics, manager: Option<&ManagerStat
     });
     if let Some(manager) = manager {
         let state = &manager.state;
-        let addresses = state.networks().map(|network| addresses(state, network));
+        let addresses = state.networks().map(|network| address_usage(state, network));
         network["Addresses"] = addresses.collect();
     }
     json!({
@@ -34,11 +34,11 @@ pub(crate) fn collect(networks: &NetworkStatistics, manager: Option<&ManagerStat
 fn raft(manager: &ManagerStatus) -> Value {
     let ManagerStatus { raft, log, .. } = manager;
     let hostname = |id: u64| {
-        let is_member = |node: &&std::sync::Arc<types::Node>| {
+        let has_raft_id = |node: &&std::sync::Arc<types::Node>| {
             let status = node.manager_status.as_ref();
             status.is_some_and(|status| status.raft_id == id)
         };
-        manager.state.nodes().find(is_member).map(|node| node.hostname())
+        manager.state.nodes().find(has_raft_id).map(|node| node.hostname())
     };
     let member = |member: &Member| {
         json!({
@@ -52,6 +52,8 @@ fn raft(manager: &ManagerStatus) -> Value {
             "LastLog": log.matched.get(&member.id),
         })
     };
+    let commits = u32::try_from(log.commits).unwrap_or(u32::MAX);
+    let mean_commit_time = log.commit_time.checked_div(commits);
     json!({
         "Member": format!("{:016x}", raft.member_id),
         "State": match (raft.is_leader, raft.leader) {
@@ -64,12 +66,12 @@ fn raft(manager: &ManagerStatus) -> Value {
         "LastApplied": log.last_applied,
         "ChangingMembers": raft.is_changing,
         "Commits": log.commits,
-        "CommitTime": log.commit_time.checked_div(u32::try_from(log.commits).unwrap_or(u32::MAX))
-            .map_or_else(String::new, |mean| format!("{mean:.1?}")),
+        "CommitTime": mean_commit_time.map_or_else(String::new, |mean| format!("{mean:.1?}")),
         "Members": raft.members.iter().map(member).collect::<Vec<_>>(),
     })
 }
 
+/// The control loops, such as the scheduler, which run only on the leader.
 fn loops(manager: &ManagerStatus) -> Value {
     let time = |at: Option<Timestamp>| at.map(|at| at.to_string());
     let status = |status: &manager::LoopStatus| {
@@ -109,8 +111,8 @@ fn store(state: &State) -> Value {
     })
 }
 
-/// The address usage of a network. `FreeAddresses` is that of its fullest subnet.
-fn addresses(state: &State, network: &Network) -> Value {
+/// `FreeAddresses` is that of the fullest subnet of the network.
+fn address_usage(state: &State, network: &Network) -> Value {
     let subnets: Vec<String> =
         network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
     let free = network.subnets.iter().map(|subnet| state.allocations().free(network, subnet)).min();

@@ -37,8 +37,8 @@ impl manager::raft::Dialer for RaftDialer {
     }
 }
 
-/// Why a manager and this node cannot communicate. Only one manager's opinion, which can be based
-/// on an old state.
+/// Why a manager and this node cannot communicate. This is the view of a single manager, whose
+/// state can be outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rejection {
     /// One side does not accept the other's certificate, for example after a root rotation while
@@ -129,8 +129,9 @@ fn direct_addr(advertised: &str, listen: &str, machine: &[InterfaceAddress]) -> 
             Ipv4Addr::LOCALHOST.into()
         });
     }
-    (listen.port() != advertised.port() || address::is_foreign(advertised.ip(), machine))
-        .then_some(listen)
+    let is_forwarded =
+        listen.port() != advertised.port() || address::is_foreign(advertised.ip(), machine);
+    is_forwarded.then_some(listen)
 }
 
 #[cfg(test)]

@@ -17,17 +17,18 @@ impl Drop for Paused {
     }
 }
 
-/// Pauses all containers if the disk is full. Opening the Raft log requires some space, for which
-/// the log releases its reserve; a running container could use that space first.
+/// Pauses all containers if the disk is full. The Raft log reserves disk space, and releases it
+/// when it needs room to open. A running container could use that space first.
 pub(crate) fn pause_containers_if_full(state_dir: &Path, engine: &Engine) -> Option<Paused> {
     let stat = rustix::fs::statvfs(state_dir).ok()?;
     // The blocks reserved for root count as free, because containers run as root. File systems
     // without an inode limit report `f_files` as 0.
     let is_full = stat.f_bfree * stat.f_frsize < FREE_BYTES_MIN
         || (stat.f_files > 0 && stat.f_ffree < FREE_INODES_MIN);
-    is_full.then(|| {
-        tracing::warn!("disk is full, containers are paused until the node has started");
-        engine.executor.set_paused(true);
-        Paused(engine.clone())
-    })
+    if !is_full {
+        return None;
+    }
+    tracing::warn!("disk is full, containers are paused until the node has started");
+    engine.executor.set_paused(true);
+    Some(Paused(engine.clone()))
 }

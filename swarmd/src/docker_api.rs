@@ -30,28 +30,28 @@ use socket::Socket;
 /// Name of the socket in the directory for runtime state.
 const SOCKET: &str = "docker.sock";
 
-/// Creates the sockets, and serves them and the listener until `stop`. `extra_socket` is served
-/// besides the one in the run directory, for example at `/var/run/docker.sock`.
+/// Creates the sockets, and serves them and `tcp_listener` until `stop`. `extra_socket`, such as
+/// `/var/run/docker.sock`, is served besides the one in the run directory.
 pub(crate) fn serve(
     membership: &Arc<Membership>,
     extra_socket: Option<PathBuf>,
-    listener: Option<Listener>,
+    tcp_listener: Option<Listener>,
     gid: Option<u32>,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let environment = &membership.environment;
     let default_socket = environment.state_dir.run_dir().join(SOCKET);
     let mut connections = SelectAll::new();
-    let mut sockets: Vec<Socket> = vec![];
+    let mut socket_files: Vec<Socket> = vec![];
     for path in std::iter::once(default_socket).chain(extra_socket) {
-        if sockets.iter().any(|socket| socket.is_at(&path)) {
+        if socket_files.iter().any(|socket| socket.is_at(&path)) {
             continue;
         }
         if let Some((socket, listener)) = Socket::claim(path, gid)? {
             let access = Access::of_this_process(gid);
             let incoming = transport::unix::incoming(listener, access, stop.clone());
             connections.push(Box::pin(incoming));
-            sockets.push(socket);
+            socket_files.push(socket);
         }
     }
     let parts = Parts {
@@ -63,40 +63,40 @@ pub(crate) fn serve(
         state_dir: environment.state_dir.path().to_owned(),
     };
     let parts = Arc::new(parts);
-    if let Some(listener) = listener {
+    if let Some(listener) = tcp_listener {
         listener.serve(environment, parts.clone(), stop.clone());
     }
     // Callers on the sockets are local users without certificates.
-    let registry = Arc::new(|_: &_| CertificateStatus::Removed);
-    let policy = remote::policy(environment, Tls::new(None)?, registry);
+    let reject_certificates = Arc::new(|_: &_| CertificateStatus::Removed);
+    let policy = remote::policy(environment, Tls::new(None)?, reject_certificates);
     let stop = stop.clone();
     environment.tasks.spawn("Docker's API", async move {
         // Clients keep idle connections for minutes, and use them without a check. The limit
         // is therefore long, and only keeps forgotten connections from filling the server.
         let idle_max = Some(std::time::Duration::from_hours(1));
         api_docker::serve(parts, policy, connections, idle_max, stop.clone()).await;
-        // Without any socket, the server returns immediately.
+        // Without any socket the server returns at once, but this task must last until `stop`.
         stop.cancelled().await;
-        drop(sockets);
+        drop(socket_files);
         Ok(())
     });
     Ok(())
 }
 
-/// The daemon as Docker's API sees it. Changes of the membership go through `complete`, which
+/// The daemon as Docker's API sees it. Changes of the membership go through `run_to_end`, which
 /// finishes them even if the client disconnects.
 struct DockerDaemon(Arc<Membership>);
 
 #[boxed::future]
 impl Daemon for DockerDaemon {
     fn node(&self) -> LocalNode {
-        let view = self.0.view().borrow().clone();
-        let member = view.member.as_ref();
+        let status = self.0.status().borrow().clone();
+        let member = status.member.as_ref();
         LocalNode {
-            state: match view.state {
+            state: match status.state {
                 LocalNodeState::Inactive => LocalState::Inactive,
                 // A node that is being promoted or demoted keeps running its tasks.
-                LocalNodeState::Pending if view.is_changing_role => LocalState::Active,
+                LocalNodeState::Pending if status.is_changing_role => LocalState::Active,
                 LocalNodeState::Pending => LocalState::Pending,
                 LocalNodeState::Active => LocalState::Active,
                 LocalNodeState::Error => LocalState::Error,
@@ -105,14 +105,14 @@ impl Daemon for DockerDaemon {
             id: member.map(|member| member.node_id),
             addr: member.map_or_else(String::new, |member| member.advertise_addr.clone()),
             is_manager: member.is_some_and(|member| member.role == NodeRole::Manager),
-            is_changing_role: view.is_changing_role,
-            error: view.error,
-            managers: view.managers,
+            is_changing_role: status.is_changing_role,
+            error: status.error,
+            managers: status.managers,
         }
     }
 
     fn audit(&self, origin: &Origin, operation: &str, object: AuditObject) -> AuditResult {
-        let record = self.0.environment.events.audit.permit(origin, operation, object);
+        let record = self.0.environment.events.audit.record(origin, operation, object);
         Box::new(|error| record.finish(error))
     }
 
@@ -133,7 +133,7 @@ impl Daemon for DockerDaemon {
             availability: request.availability,
             spec: request.spec,
         };
-        let initialized = self.0.complete(async move { membership.init(init).await }).await;
+        let initialized = self.0.run_to_end(async move { membership.init(init).await }).await;
         initialized.map(|initialized| initialized.node_id).map_err(docker_error)
     }
 
@@ -149,13 +149,13 @@ impl Daemon for DockerDaemon {
             data_path_addr: request.data_path_addr,
             availability: request.availability,
         };
-        let joined = self.0.complete(async move { membership.join(join, &canceled).await });
+        let joined = self.0.run_to_end(async move { membership.join(join, &canceled).await });
         joined.await.map(drop).map_err(docker_error)
     }
 
     async fn leave(&self, force: bool) -> Result<(), ApiError> {
         let membership = self.0.clone();
-        let left = self.0.complete(async move { membership.leave(force).await });
+        let left = self.0.run_to_end(async move { membership.leave(force).await });
         left.await.map_err(docker_error)
     }
 

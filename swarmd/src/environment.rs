@@ -31,19 +31,20 @@ pub(crate) struct Environment {
     pub(crate) files: NodeFiles,
     pub(crate) engine: Engine,
     pub(crate) volumes: worker::VolumeStore,
+    /// The API for the containers, images, volumes and networks of this machine.
     pub(crate) machine: MachineApi,
     pub(crate) control: ControlProxy,
-    /// Containers of all nodes.
+    /// Routes requests to the containers of all nodes.
     pub(crate) containers: ContainerRouter,
     pub(crate) events: EventSource,
     /// Publishes the status of the node.
-    pub(crate) view: watch::Sender<LocalNodeStatus>,
-    pub(crate) timing: RaftTiming,
+    pub(crate) status: watch::Sender<LocalNodeStatus>,
+    pub(crate) raft_timing: RaftTiming,
     pub(crate) cert_expiry_min: Duration,
     pub(crate) secret_drivers: Arc<manager::SecretDrivers>,
-    /// Resolves the images of services. `None` if the engine runs no containers.
-    pub(crate) registry: Option<worker::registry::Client>,
-    /// `None` if the engine runs no containers.
+    /// Resolves the images of services. `None` with a test engine, which runs no containers.
+    pub(crate) image_registry: Option<worker::registry::Client>,
+    /// The implementation that encrypts networks. `None` with a test engine.
     pub(crate) wireguard: Option<worker::Wireguard>,
     pub(crate) peers: Peers,
     pub(crate) image_service: ImageTransferService,
@@ -70,6 +71,7 @@ pub(crate) struct Environment {
 pub(crate) struct ManagerAccess {
     pub(crate) api: ControlApi,
     pub(crate) tls: Tls,
+    /// Looks up whether a certificate is still valid in the cluster.
     pub(crate) registry: Registry,
     /// The open connections, of which the manager closes those of revoked clients.
     pub(crate) connections: Connections,
@@ -77,11 +79,10 @@ pub(crate) struct ManagerAccess {
 }
 
 impl Environment {
-    /// Problems of this node.
     pub(crate) fn problems(&self) -> Vec<Finding> {
         let manager = self.monitor.load();
         let raft = manager.as_ref().map(|manager| manager.raft_status());
-        let status = self.view.borrow().clone();
+        let status = self.status.borrow().clone();
         let is_connected = *self.connected.borrow();
         health::problems(health::Facts {
             status: &status,
@@ -95,18 +96,19 @@ impl Environment {
     /// Removes the containers and the state of the swarm. Nothing may use them any longer.
     pub(crate) async fn erase(self: &Arc<Self>) -> Result<(), Error> {
         let removed = self.engine.clear().await;
-        self.forget().await?;
-        removed.map_err(Error::Remains)
+        self.remove_swarm_state().await?;
+        removed.map_err(Error::ContainersRemain)
     }
 
     /// Removes the state of the swarm, the identity first: without it, other remaining files are
     /// ignored after a restart.
-    pub(crate) async fn forget(self: &Arc<Self>) -> Result<(), Error> {
+    pub(crate) async fn remove_swarm_state(self: &Arc<Self>) -> Result<(), Error> {
         let environment = self.clone();
         let removal = blocking(move || {
             environment.files.remove()?;
             Ok(environment.state_dir.remove_membership()?)
         });
+        // A concurrent save of events could make the removal of their directory fail.
         self.events.outgoing.without_saving(removal).await
     }
 }

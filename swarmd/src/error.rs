@@ -11,15 +11,14 @@ use crate::{address, state_dir};
 pub(crate) const LOCKED: &str = "swarm is encrypted and needs to be unlocked before it can be used: \
      run `swarmctl swarm unlock`";
 
-/// The reason why a node has no manager, for users.
-fn reason(error: &str) -> String {
+/// Why a node has no manager, given the error in its status, which is empty while it starts.
+fn no_manager_reason(error: &str) -> String {
     match error {
         "" => "it is still starting: try again".to_owned(),
         error => error.to_owned(),
     }
 }
 
-/// Errors of the daemon.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Containers, networks or images are unusable.
@@ -62,9 +61,9 @@ pub enum Error {
     )]
     WorkerRecovery,
     /// `--force-new-cluster` was used on a node whose manager does not run.
-    #[error("the manager on this node does not run: {}", reason(.0))]
+    #[error("the manager on this node does not run: {}", no_manager_reason(.0))]
     NoManagerToRecover(String),
-    /// The cluster does not need to be recovered.
+    /// The cluster needs no recovery. Contains the addresses of the other managers that respond.
     #[error("{}", quorum_exists(.0))]
     QuorumExists(Vec<String>),
     #[error("this node is not an active manager: run this command on a manager")]
@@ -158,7 +157,7 @@ pub enum Error {
     #[error(transparent)]
     StateDir(#[from] state_dir::Error),
     #[error("some containers of this swarm could not be removed: {0}")]
-    Remains(worker::ExecutorError),
+    ContainersRemain(worker::ExecutorError),
     /// The local socket is unusable.
     #[error("cannot serve {}", path.display())]
     Socket {
@@ -170,7 +169,7 @@ pub enum Error {
     Stopping,
 }
 
-/// Explains why lost managers are not replaced.
+/// Explains why `--force-new-cluster` is refused. `others` are the managers that respond.
 fn quorum_exists(others: &[String]) -> String {
     if others.is_empty() {
         return "this manager is the only one and works: there is nothing to recover".to_owned();
@@ -263,7 +262,7 @@ impl Error {
             | Self::Manager(_)
             | Self::StateDir(_)
             | Self::Worker(_)
-            | Self::Remains(_)
+            | Self::ContainersRemain(_)
             | Self::Socket { .. }
             | Self::Events(_) => Code::Internal,
         }

@@ -6,7 +6,7 @@ use manager::control_api::watch_as;
 use manager::event_log::{Batch, EventStream};
 use proto::convert::encode_event;
 use proto::events as wire;
-use proto::events::events_server::{Events as Rpc, EventsServer};
+use proto::events::events_server::{Events, EventsServer};
 use proto::rpc::Responses;
 use tonic::{Request, Response, Status};
 use transport::authorize::{self, Caller};
@@ -49,21 +49,21 @@ impl EventSource {
     }
 
     /// The events that match a query and that the caller may see, in order.
-    async fn watch(&self, caller: Caller, query: EventQuery) -> Result<EventStream, Status> {
-        match self.control.api().await {
+    async fn stream(&self, caller: Caller, query: EventQuery) -> Result<EventStream, Status> {
+        match self.control.caught_up().await {
             Ok(api) => api.as_caller(caller).watch_events(query).map_err(api_grpc::status::of),
             // A manager that is unavailable does not fall back to the events of this machine,
             // because users would mistake them for those of the cluster.
             Err(unavailable) if self.control.is_manager() => Err(unavailable),
+            // This node is not a manager. `watch_as` hides the events that the caller may not see.
             Err(_) => {
                 let watch = |query| self.journal.watch(query, Timestamp::now());
                 let events = watch_as(caller, query, watch);
-                events.map_err(|deleted| Status::failed_precondition(deleted.to_string()))
+                events.map_err(|error| Status::failed_precondition(error.to_string()))
             }
         }
     }
 
-    /// The gRPC service.
     pub(crate) fn into_service(self) -> EventsServer {
         EventsServer::new(self)
     }
@@ -75,13 +75,13 @@ impl EventSource {
     ) -> Result<Response<Responses<wire::WatchResponse>>, Status> {
         let caller = authorize::caller(&request)?;
         let query = query(request.into_inner(), audit)?;
-        let events = self.watch(caller, query).await?;
+        let events = self.stream(caller, query).await?;
         Ok(Response::new(events.map(|batch| Ok(response(&batch))).boxed()))
     }
 }
 
 #[boxed::future]
-impl Rpc for EventSource {
+impl Events for EventSource {
     async fn watch(
         &self,
         request: Request<wire::WatchRequest>,

@@ -1,7 +1,7 @@
 //! Drops privileges that the daemon does not need, before it loads any secrets.
 //!
-//! Shims and containers inherit the capability bounding set and `no_new_privs`, so both stay
-//! unchanged. A shim regains its capabilities when it is executed.
+//! Containers and their parent processes, the shims, inherit the capability bounding set and
+//! `no_new_privs`, so both stay unchanged. A shim regains its capabilities when it is executed.
 
 use std::panic::PanicHookInfo;
 

@@ -18,7 +18,6 @@ pub(crate) struct Facts<'a> {
     pub(crate) now: Timestamp,
 }
 
-/// Problems of this node.
 pub(crate) fn problems(facts: Facts<'_>) -> Vec<Finding> {
     let status = facts.status;
     let mut problems = vec![];
@@ -60,7 +59,7 @@ pub(crate) fn problems(facts: Facts<'_>) -> Vec<Finding> {
     problems
 }
 
-/// The problem of an active node without a leader.
+/// The problem of an active node if the swarm has no leader, or the node does not reach it.
 fn connection_problem(facts: &Facts<'_>) -> Option<Finding> {
     let role = facts.status.member.as_ref().map(|member| member.role);
     if role == Some(NodeRole::Manager) && !facts.has_leader {
@@ -70,13 +69,14 @@ fn connection_problem(facts: &Facts<'_>) -> Option<Finding> {
             "start the other managers: more than half of them must run",
         ));
     }
-    (!facts.is_connected).then(|| {
-        Finding::error(
-            "managers",
-            "this node has no connection to the leader: its tasks keep running, but do not change",
-            "run `swarmctl doctor` here to find the managers that it does not reach, and check the clock",
-        )
-    })
+    if facts.is_connected {
+        return None;
+    }
+    Some(Finding::error(
+        "managers",
+        "this node has no connection to the leader: its tasks keep running, but do not change",
+        "run `swarmctl doctor` here to find the managers that it does not reach, and check the clock",
+    ))
 }
 
 /// Writes the problems as text, with a line for each.
@@ -127,8 +127,10 @@ mod tests {
         let none: [&str; 0] = [];
         assert_eq!(failed_checks(Active, Worker, |_| ()), none);
         assert_eq!(failed_checks(Active, Manager, |_| ()), none);
-        let no_leader =
-            |facts: &mut Facts<'_>| (facts.has_leader, facts.is_connected) = (false, false);
+        let no_leader = |facts: &mut Facts<'_>| {
+            facts.has_leader = false;
+            facts.is_connected = false;
+        };
         assert_eq!(failed_checks(Active, Manager, no_leader), ["managers"]);
         assert_eq!(failed_checks(Active, Worker, no_leader), ["managers"]);
         let full_disk =

@@ -2,7 +2,7 @@
 //!
 //! The data key encrypts the Raft log and the events. With autolock, the unlock key encrypts the
 //! key file. The rotator compares the counters of both keys in the cluster object with those in the
-//! file, so it cannot miss a change.
+//! file, so it cannot miss a change. `KeyFile` calls the data key `dek`, and the unlock key `kek`.
 //!
 //! A rotation survives a crash after any step, because the file has every key that is in use:
 //!
@@ -21,7 +21,7 @@ use manager::event_log::EventLog;
 use manager::raft::Raft;
 use manager::store::Store;
 use tokio::sync::Notify;
-use transport::identity::{DataKey, KeyFile, KeyFileError, NodeFiles, UnlockKey};
+use transport::identity::{DataKey, FilesError, KeyFile, KeyFileError, NodeFiles, UnlockKey};
 use types::Timestamp;
 use types::cluster::ClusterLock;
 use zeroize::Zeroizing;
@@ -44,6 +44,7 @@ pub(crate) type ProgressHook = Arc<dyn Fn(&'static str) + Send + Sync>;
 struct KeyFileState {
     /// Version of the unlock key that the file uses.
     key_version: u64,
+    /// Number of the last requested rotation of the data key that was applied.
     data_key_epoch: u64,
     /// Creation time of the data key, in seconds since the Unix epoch.
     data_key_made: u64,
@@ -148,7 +149,7 @@ impl KeyRotator {
     }
 
     async fn read(&self) -> Result<KeyFileState, Error> {
-        self.on_disk(|files| {
+        on_disk(&self.files, |files| {
             let file = files.key_file()?;
             let file_state = file.as_ref().map_or(Ok(KeyFileState::default()), KeyFileState::of);
             file_state.map_err(|source| key_file_error(files, source))
@@ -165,9 +166,10 @@ impl KeyRotator {
         };
         let version = wanted.key_version;
         let is_locked = key.is_some();
-        self.on_disk(move |files| {
+        on_disk(&self.files, move |files| {
             files.relock(key.as_ref(), |file| {
                 file.set_kek_version(version);
+                // Old copies of the file reveal the private key, so the node must replace it.
                 if is_locked {
                     file.set_wants_renewal(true);
                 }
@@ -183,30 +185,27 @@ impl KeyRotator {
     /// Replaces the key that encrypts the log and snapshots. The key file contains both keys while
     /// both are in use. An interrupted rotation resumes with its key.
     async fn rotate_data_key(&self, epoch: u64, now: Timestamp) -> Result<(), Error> {
-        let key = self
-            .on_disk(|files| {
-                let file = files.key_file()?;
-                let pending = file.map(|file| file.raft_dek_pending()).transpose();
-                if let Some(pending) =
-                    pending.map_err(|source| key_file_error(files, source))?.flatten()
-                {
-                    return Ok(pending);
-                }
-                let key = DataKey::generate().map_err(|source| identity_error(files, source))?;
-                files.update_headers(|file| {
-                    file.set_raft_dek_pending(Some(&key));
-                    Ok(())
-                })?;
-                Ok(key)
-            })
-            .await?;
+        let key = on_disk(&self.files, |files| {
+            let file = files.key_file()?;
+            let pending = file.map_or(Ok(None), |file| file.raft_dek_pending());
+            if let Some(pending) = pending.map_err(|source| key_file_error(files, source))? {
+                return Ok(pending);
+            }
+            let key = DataKey::generate().map_err(|source| identity_error(files, source))?;
+            files.update_headers(|file| {
+                file.set_raft_dek_pending(Some(&key));
+                Ok(())
+            })?;
+            Ok(key)
+        })
+        .await?;
         (self.progress)("next data key saved");
         let raft_key = manager::raft::DataKey::new(*key.bytes());
         self.raft.rotate_key_with_progress(raft_key, Arc::clone(&self.progress)).await?;
         let event_key = Zeroizing::new(*key.bytes());
         // After an error, the file keeps both keys until another attempt succeeds.
         self.events.rotate_key(event_key).await?;
-        self.on_disk(move |files| {
+        on_disk(&self.files, move |files| {
             files.update_headers(|file| {
                 file.set_raft_dek(Some(&key));
                 file.set_raft_dek_pending(None);
@@ -220,18 +219,12 @@ impl KeyRotator {
         tracing::info!(epoch, "data encryption key rotated");
         Ok(())
     }
-
-    async fn on_disk<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&NodeFiles) -> Result<T, transport::identity::FilesError> + Send + 'static,
-    ) -> Result<T, Error> {
-        on_disk(&self.files, work).await
-    }
 }
 
+/// Runs `work` on a thread that may block.
 async fn on_disk<T: Send + 'static>(
     files: &NodeFiles,
-    work: impl FnOnce(&NodeFiles) -> Result<T, transport::identity::FilesError> + Send + 'static,
+    work: impl FnOnce(&NodeFiles) -> Result<T, FilesError> + Send + 'static,
 ) -> Result<T, Error> {
     let files = files.clone();
     let done = tokio::task::spawn_blocking(move || work(&files));
@@ -240,16 +233,19 @@ async fn on_disk<T: Send + 'static>(
 
 /// Returns the keys for the log and snapshots: the current one, which is created if missing, and
 /// the one of an interrupted rotation.
-pub(crate) async fn data_keys(
+pub(crate) async fn raft_log_keys(
     files: &NodeFiles,
     now: Timestamp,
 ) -> Result<(manager::raft::DataKey, Option<manager::raft::DataKey>), Error> {
-    let (key, pending) = node_keys(files, now).await?;
+    let (key, pending) = load_or_create_data_keys(files, now).await?;
     let for_raft = |key: DataKey| manager::raft::DataKey::new(*key.bytes());
     Ok((for_raft(key), pending.map(for_raft)))
 }
 
-async fn node_keys(files: &NodeFiles, now: Timestamp) -> Result<(DataKey, Option<DataKey>), Error> {
+async fn load_or_create_data_keys(
+    files: &NodeFiles,
+    now: Timestamp,
+) -> Result<(DataKey, Option<DataKey>), Error> {
     on_disk(files, move |files| {
         let keys = |file: KeyFile| Ok((file.raft_dek()?, file.raft_dek_pending()?));
         let found = files.key_file()?.map_or(Ok((None, None)), keys);
@@ -270,24 +266,21 @@ async fn node_keys(files: &NodeFiles, now: Timestamp) -> Result<(DataKey, Option
 
 /// The keys for stored events, which are those of the Raft log. New events are encrypted with the
 /// first one; during a rotation, the second one decrypts older events.
-pub(crate) async fn disk_keys(
+pub(crate) async fn event_log_keys(
     files: &NodeFiles,
     now: Timestamp,
 ) -> Result<Vec<Zeroizing<[u8; 32]>>, Error> {
-    let (key, pending) = node_keys(files, now).await?;
+    let (key, pending) = load_or_create_data_keys(files, now).await?;
     let keys = pending.into_iter().chain([key]);
     Ok(keys.map(|key| Zeroizing::new(*key.bytes())).collect())
 }
 
-fn key_file_error(files: &NodeFiles, source: KeyFileError) -> transport::identity::FilesError {
-    transport::identity::FilesError::KeyFile { path: files.dir().to_owned(), source }
+fn key_file_error(files: &NodeFiles, source: KeyFileError) -> FilesError {
+    FilesError::KeyFile { path: files.dir().to_owned(), source }
 }
 
-fn identity_error(
-    files: &NodeFiles,
-    source: transport::identity::Error,
-) -> transport::identity::FilesError {
-    transport::identity::FilesError::Identity { dir: files.dir().to_owned(), source }
+fn identity_error(files: &NodeFiles, source: transport::identity::Error) -> FilesError {
+    FilesError::Identity { dir: files.dir().to_owned(), source }
 }
 
 #[cfg(test)]

@@ -8,10 +8,10 @@ pub(crate) fn warning(status: &Status) -> String {
     let other_voters = voters.iter().filter(|voter| voter.id != status.member_id).count();
     let others_reachable =
         voters.iter().filter(|voter| voter.id != status.member_id && voter.reachable).count();
-    let mut text = "this node is a manager, and leaving removes it from the Raft group".to_owned();
     if voters.iter().all(|voter| voter.id != status.member_id) {
         return "this node is joining as a manager, and has no vote yet: use --force".to_owned();
     }
+    let mut text = "this node is a manager, and leaving removes it from the Raft group".to_owned();
     if other_voters == 0 {
         text.push_str("; it is the last manager, so all state of the swarm is erased: use --force");
         return text;
@@ -36,8 +36,8 @@ mod tests {
 
     use super::*;
 
-    /// The status of the member `own_id`. `members` are the voters, as (ID, is reachable).
-    fn status(own_id: u64, members: &[(u64, bool)], is_leader: bool) -> Status {
+    /// The status of the member with the ID 1. `members` are the voters, as (ID, is reachable).
+    fn status(members: &[(u64, bool)], is_leader: bool) -> Status {
         let member = |(id, reachable): &(u64, bool)| Member {
             id: *id,
             addr: format!("10.0.0.{id}:2377"),
@@ -45,7 +45,7 @@ mod tests {
             reachable: *reachable,
         };
         Status {
-            member_id: own_id,
+            member_id: 1,
             is_leader,
             members: members.iter().map(member).collect(),
             ..Status::default()
@@ -54,8 +54,8 @@ mod tests {
 
     #[test]
     fn warning_names_the_consequences() {
-        let leader = |members: &[(u64, bool)]| status(1, members, true);
-        let follower = |members: &[(u64, bool)]| status(1, members, false);
+        let leader = |members: &[(u64, bool)]| status(members, true);
+        let follower = |members: &[(u64, bool)]| status(members, false);
         let table = [
             (leader(&[(1, true)]), "last manager"),
             (follower(&[]), "no vote yet"),

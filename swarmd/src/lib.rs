@@ -3,8 +3,8 @@
 //! [`Daemon`] owns the directories, the local socket and at most one `node`, this machine's node in
 //! a swarm. The node owns its agent and, while it is a manager, a `running_manager`.
 //!
-//! If one of the first two tasks below fails, the daemon exits, and systemd starts it again. The
-//! node restarts a failed manager.
+//! If the task of the local socket or of Docker's API fails, the daemon exits, and systemd starts
+//! it again. The node restarts a failed manager.
 //!
 //! | spawned task | module | ends |
 //! |---|---|---|

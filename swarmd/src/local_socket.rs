@@ -9,7 +9,7 @@ use std::time::Duration;
 use failure::chain;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
-use proto::daemon::daemon_server::{Daemon as Rpc, DaemonServer};
+use proto::daemon::daemon_server::{Daemon as DaemonRpcs, DaemonServer};
 use proto::daemon::{
     BackupRequest, BackupResponse, ForceNewClusterRequest, ForceNewClusterResponse,
     GetDebugInfoRequest, GetDebugInfoResponse, GetStatusRequest, GetStatusResponse, InitRequest,
@@ -52,7 +52,7 @@ const UNREAD_BYTES_MAX: u32 = 64 << 20;
 /// Size of the chunks of a backup.
 const CHUNK_BYTES: usize = 1 << 20;
 /// Largest accepted backup, which must fit into memory several times.
-const STATE_BYTES_MAX: usize = 8 << 30;
+const BACKUP_BYTES_MAX: usize = 8 << 30;
 
 /// Creates the directory of a socket if it is missing, accessible for all users.
 pub(crate) fn create_parent(socket: &Path) -> std::io::Result<()> {
@@ -80,12 +80,12 @@ pub(crate) fn serve(
     let environment = &membership.environment;
     let policy =
         Policy::new(authorize::rules(), without_identity, Arc::new(|_| CertificateStatus::Removed))
-            .expect("a test holds that no RPC has two rules");
-    let layer = Gate::new(policy, &environment.events.audit);
+            .expect("a test checks that no RPC has two rules");
+    let authorize_and_audit = Gate::new(policy, &environment.events.audit);
     let router = Server::builder()
         .initial_connection_window_size(UNREAD_BYTES_MAX)
         .max_frame_size(transport::tls::BULK_BYTES)
-        .layer(layer)
+        .layer(authorize_and_audit)
         .add_routes(add_services(Routes::default(), &environment.containers))
         .add_service(DaemonServer::new(DaemonService { membership: membership.clone() }))
         .add_service(environment.events.clone().into_service())
@@ -94,8 +94,7 @@ pub(crate) fn serve(
     let stop = stop.clone();
     let socket = socket.to_owned();
     environment.tasks.spawn("local socket", async move {
-        let stopped = stop.clone();
-        let serving = router.serve_with_incoming_shutdown(incoming, stopped.cancelled_owned());
+        let serving = router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
         let stop_deadline = async {
             stop.cancelled().await;
             tokio::time::sleep(STOP_TIMEOUT).await;
@@ -111,22 +110,22 @@ pub(crate) fn serve(
     Ok(())
 }
 
-/// The RPCs of the daemon itself. Changes of the membership go through `complete`, which finishes
+/// The RPCs of the daemon itself. Changes of the membership go through `run_to_end`, which finishes
 /// them even if the client disconnects.
 struct DaemonService {
     membership: Arc<Membership>,
 }
 
 #[boxed::future]
-impl Rpc for DaemonService {
+impl DaemonRpcs for DaemonService {
     async fn get_status(
         &self,
         _: Request<GetStatusRequest>,
     ) -> Result<Response<GetStatusResponse>, Status> {
         // After this time, the status says that the node is still starting.
         let _ = tokio::time::timeout(START_MAX, self.membership.started()).await;
-        let view = self.membership.view().borrow().clone();
-        let state = match view.state {
+        let status = self.membership.status().borrow().clone();
+        let state = match status.state {
             LocalNodeState::Inactive => get_status_response::State::Inactive,
             LocalNodeState::Pending => get_status_response::State::Pending,
             LocalNodeState::Active => get_status_response::State::Active,
@@ -137,9 +136,9 @@ impl Rpc for DaemonService {
         let problems = environment.problems();
         let mut response = GetStatusResponse {
             state: state.into(),
-            error: view.error,
+            error: status.error,
             version: this_process::version().to_owned(),
-            managers: view.managers,
+            managers: status.managers,
             pid: std::process::id(),
             platform: types::Platform::current().to_string(),
             feature_level: types::feature_level::FEATURE_LEVEL,
@@ -151,7 +150,7 @@ impl Rpc for DaemonService {
             ignored_settings: environment.warnings.iter().map(Into::into).collect(),
             ..GetStatusResponse::default()
         };
-        if let Some(member) = view.member {
+        if let Some(member) = status.member {
             response.node_id = member.node_id.to_string();
             response.cluster_id = member.cluster_id.to_string();
             response.role = objects::NodeRole::from(member.role).into();
@@ -177,7 +176,7 @@ impl Rpc for DaemonService {
         let vxlan_port = init.spec.network.data_path_port;
         let membership = self.membership.clone();
         let initialized =
-            self.membership.complete(async move { membership.init(init).await }).await?;
+            self.membership.run_to_end(async move { membership.init(init).await }).await?;
         Ok(Response::new(InitResponse {
             warnings: closed_ports::warnings(Some(&initialized.advertise_addr), vxlan_port).await,
             node_id: initialized.node_id.to_string(),
@@ -201,12 +200,12 @@ impl Rpc for DaemonService {
         let canceled = CancellationToken::new();
         let _cancel_on_disconnect = canceled.clone().drop_guard();
         let joined =
-            self.membership.complete(async move { membership.join(join, &canceled).await });
+            self.membership.run_to_end(async move { membership.join(join, &canceled).await });
         let node_id = joined.await?;
-        let member = self.membership.view().borrow().member.clone();
+        let member = self.membership.status().borrow().member.clone();
         let role =
             objects::NodeRole::from(member.as_ref().map(|member| member.role).unwrap_or_default());
-        let manager = member.filter(|_| role == objects::NodeRole::Manager);
+        let manager = if role == objects::NodeRole::Manager { member } else { None };
         let manager_addr = manager.map(|member| member.advertise_addr);
         // The node does not know the swarm's port of VXLAN yet, so it checks the default port.
         // `swarmctl doctor` tests the actual one.
@@ -225,7 +224,7 @@ impl Rpc for DaemonService {
         let membership = self.membership.clone();
         let force = request.into_inner().force;
         let disconnected_containers = membership.environment.machine.networks.containers_on_swarm();
-        self.membership.complete(async move { membership.leave(force).await }).await?;
+        self.membership.run_to_end(async move { membership.leave(force).await }).await?;
         Ok(Response::new(LeaveResponse { disconnected_containers }))
     }
 
@@ -254,7 +253,7 @@ impl Rpc for DaemonService {
         };
         let membership = self.membership.clone();
         let recovered =
-            self.membership.complete(async move { membership.force_new_cluster(request).await });
+            self.membership.run_to_end(async move { membership.force_new_cluster(request).await });
         Ok(Response::new(recovered.await?))
     }
 
@@ -266,22 +265,22 @@ impl Rpc for DaemonService {
         let with_images = request.into_inner().with_images;
         let backup = self.membership.backup().await?;
         let mut header = backup.header;
-        let state = backup.encoded;
-        let mut archive: BoxStream<'static, Result<Part, Status>> = Box::pin(stream::empty());
+        let encoded = backup.encoded;
+        let mut image_parts: BoxStream<'static, Result<Part, Status>> = Box::pin(stream::empty());
         if with_images {
             let images = &self.membership.environment.machine.images;
             let (summary, parts) =
                 backup_images::export(images, &backup.state, backup.node_id).await?;
             header.images = Some(summary);
-            archive = parts;
+            image_parts = parts;
         }
-        let count = state.len().div_ceil(CHUNK_BYTES);
+        let count = encoded.len().div_ceil(CHUNK_BYTES);
         let chunks = (0..count).map(move |index| {
             let start = index * CHUNK_BYTES;
-            Part::Data(state[start..state.len().min(start + CHUNK_BYTES)].to_vec())
+            Part::Data(encoded[start..encoded.len().min(start + CHUNK_BYTES)].to_vec())
         });
         let parts = std::iter::once(Part::Header(header)).chain(chunks);
-        let parts = stream::iter(parts.map(Ok::<Part, Status>)).chain(archive);
+        let parts = stream::iter(parts.map(Ok::<Part, Status>)).chain(image_parts);
         let responses = parts.map_ok(|part| BackupResponse { part: Some(part) });
         Ok(streamed(responses))
     }
@@ -297,7 +296,7 @@ impl Rpc for DaemonService {
             return Err(Status::invalid_argument("the first message must contain the options"));
         };
         let size = usize::try_from(options.size_bytes).unwrap_or(usize::MAX);
-        if size > STATE_BYTES_MAX {
+        if size > BACKUP_BYTES_MAX {
             return Err(Status::invalid_argument("the backup is too large"));
         }
         let mut state = Vec::with_capacity(size);
@@ -317,7 +316,7 @@ impl Rpc for DaemonService {
         };
         let membership = self.membership.clone();
         let restored =
-            self.membership.complete(async move { membership.restore(addresses, state).await });
+            self.membership.run_to_end(async move { membership.restore(addresses, state).await });
         Ok(Response::new(restored.await?))
     }
 

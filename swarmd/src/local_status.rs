@@ -53,35 +53,30 @@ pub struct NodeMembership {
     pub role: NodeRole,
     /// Its advertise address, `ip:port`.
     pub advertise_addr: String,
-    /// End of its certificate's validity; not set while the manager is locked.
+    /// End of its certificate's validity; zero while the manager is locked.
     pub certificate_expiry: Timestamp,
     /// Latest time at which the certificate should have been renewed.
     pub certificate_renewal: Timestamp,
 }
 
 /// Response to cluster requests on a node without a running manager.
-pub(crate) fn no_manager(view: &LocalNodeStatus) -> Status {
-    if view.state == LocalNodeState::Locked {
-        return Status::unavailable(LOCKED);
-    }
-    if view.is_manager() {
+pub(crate) fn no_manager(node: &LocalNodeStatus) -> Status {
+    if node.is_manager() {
         return Status::unavailable(
             "this manager is stopping, starting or joining the Raft group: try again, or use another manager",
         );
     }
-    let what_to_do = match (&view.state, view.error.as_str()) {
-        (LocalNodeState::Error, error) => error.to_owned(),
-        (LocalNodeState::Locked, _) => LOCKED.to_owned(),
-        (LocalNodeState::Inactive, _) => {
+    let what_to_do = match node.state {
+        LocalNodeState::Locked => return Status::unavailable(LOCKED),
+        LocalNodeState::Error => node.error.as_str(),
+        LocalNodeState::Inactive => {
             "use `swarmctl init` or `swarmctl join` to make it part of a swarm, or `swarmctl run` for a \
              single container"
-                .to_owned()
         }
-        (LocalNodeState::Pending, _) => "it is still starting or joining the Raft group".to_owned(),
-        (LocalNodeState::Active, _) => {
-            "worker nodes cannot view or change the state of the cluster, run \
-                                  this on a manager or promote this node"
-                .to_owned()
+        LocalNodeState::Pending => "it is still starting or joining the Raft group",
+        LocalNodeState::Active => {
+            "worker nodes cannot view or change the state of the cluster, run this on a manager or \
+             promote this node"
         }
     };
     proto::Reason::NotManager.attach(Status::failed_precondition(format!(

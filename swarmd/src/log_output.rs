@@ -14,14 +14,14 @@ use crate::RecentLog;
 pub struct LogOutput<W> {
     stream: W,
     recent: RecentLog,
-    /// Keeps the colors of the log format.
+    /// Whether the escape sequences for colors pass unescaped.
     is_colored: bool,
 }
 
 impl LogOutput<io::Stderr> {
     /// Standard error, with colors if it is a terminal. `recent` receives a copy.
     ///
-    /// Escape sequences are those of JSON, so events in JSON stay valid.
+    /// Control characters are escaped as in JSON strings, so events in JSON stay valid.
     #[must_use]
     pub fn stderr(recent: RecentLog) -> Self {
         let stream = io::stderr();
@@ -73,7 +73,7 @@ mod tests {
     }
 
     /// Logs `hostile` as a message and as each kind of field, and returns the output.
-    fn log(is_colored: bool, hostile: &str) -> String {
+    fn log(hostile: &str, is_colored: bool) -> String {
         let buffer = Buffer::default();
         let stream = buffer.clone();
         let subscriber = tracing_subscriber::fmt()
@@ -120,11 +120,10 @@ mod tests {
     #[test]
     fn events_are_single_lines_without_control_characters() {
         let hostile = "a\nforged\r\x1b[2J\u{9b}2J\u{202e}b";
-        let plain = log(false, hostile);
+        let [plain, colored] = [false, true].map(|is_colored| log(hostile, is_colored));
         assert_eq!(plain.matches('\n').count(), 1, "{plain:?}");
         assert!(!plain.trim_end().contains(char::is_control), "{plain:?}");
         assert!(!plain.contains('\u{202e}'), "{plain:?}");
-        let colored = log(true, hostile);
         assert_eq!(colored.matches('\n').count(), 1, "{colored:?}");
         assert!(colored.contains("\x1b[32m INFO"), "{colored:?}");
         assert!(!colored.contains("\x1b[2J"), "{colored:?}");

@@ -25,8 +25,8 @@ impl MachineIdentity {
         Self { system: read("/etc/machine-id"), hardware: read("/sys/class/dmi/id/product_uuid") }
     }
 
-    /// Whether this is another machine. Both identifiers must differ, because a disk can move to new
-    /// hardware, and some systems have a new ID after each boot.
+    /// Whether this is another machine. Both identifiers must differ, because a disk can move to
+    /// new hardware, and some systems have a new ID after each boot.
     pub(crate) fn is_copy_of(&self, original: &Self) -> bool {
         let differ = |a: &str, b: &str| !a.is_empty() && !b.is_empty() && a != b;
         differ(&self.system, &original.system) && differ(&self.hardware, &original.hardware)

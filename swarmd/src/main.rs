@@ -28,8 +28,8 @@ const WORKER_THREADS: usize = 2;
 
 /// Threads for blocking work: disk, images, creating containers.
 const BLOCKING_THREADS_MAX: usize = 64;
-/// Idle threads end after this time. It is short, so that their stacks are already free when
-/// `memory::release_when_idle` makes its last release.
+/// Idle threads end after this time. It is short, so that their stacks are already free when the
+/// idle daemon returns unused memory to the system.
 const BLOCKING_THREADS_IDLE_MAX: Duration = Duration::from_secs(3);
 
 const LOG_DEFAULT: &str = "info";
@@ -243,6 +243,15 @@ fn parse_secret_driver(text: &str) -> Result<(String, PathBuf), String> {
     }
 }
 
+/// Reads an address as Docker does: it can have a name, and without a host it means all addresses.
+fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
+    let default_host = if text.starts_with(':') { "0.0.0.0" } else { "" };
+    let found = std::net::ToSocketAddrs::to_socket_addrs(&format!("{default_host}{text}"))
+        .map_err(|error| format!("use HOST:PORT, such as 127.0.0.1:9323: {error}"))?;
+    let preferred = found.min_by_key(SocketAddr::is_ipv6);
+    preferred.ok_or_else(|| "the host has no address".to_owned())
+}
+
 fn main() -> ExitCode {
     memory::tune_allocator();
     this_process::use_builtin_name_services();
@@ -277,6 +286,7 @@ fn configure(mut line: Vec<OsString>) -> anyhow::Result<(Arguments, ConfigFile)>
     let path = &arguments.config_file;
     let file = ConfigFile::read(path, &Arguments::command(), &given)
         .with_context(|| path.display().to_string())?;
+    // The options of the file go right after the program name.
     line.splice(1..1, file.options.iter().map(OsString::from));
     Ok((Arguments::try_parse_from(line)?, file))
 }
@@ -438,18 +448,10 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     stopped
 }
 
+// Checks that the options of earlier releases still exist.
 #[cfg(test)]
 #[path = "../../tests/released/commands.rs"]
 mod released;
-
-/// Reads an address as Docker does: it can have a name, and without a host it means all addresses.
-fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
-    let default_host = if text.starts_with(':') { "0.0.0.0" } else { "" };
-    let found = std::net::ToSocketAddrs::to_socket_addrs(&format!("{default_host}{text}"))
-        .map_err(|error| format!("use HOST:PORT, such as 127.0.0.1:9323: {error}"))?;
-    let preferred = found.min_by_key(SocketAddr::is_ipv6);
-    preferred.ok_or_else(|| "the host has no address".to_owned())
-}
 
 #[cfg(test)]
 mod tests {

@@ -44,8 +44,9 @@ pub struct Init {
 pub struct Initialized {
     pub node_id: NodeId,
     pub advertise_addr: String,
+    /// The token with which workers join.
     pub worker_token: String,
-    /// Unlock key; empty without autolock.
+    /// Empty without autolock.
     pub unlock_key: String,
 }
 
@@ -78,8 +79,8 @@ impl Membership {
         Self { environment, node: Mutex::default(), has_started: watch::Sender::new(false) }
     }
 
-    pub(crate) fn view(&self) -> watch::Receiver<LocalNodeStatus> {
-        self.environment.view.subscribe()
+    pub(crate) fn status(&self) -> watch::Receiver<LocalNodeStatus> {
+        self.environment.status.subscribe()
     }
 
     /// Waits until the node of an earlier start was resumed.
@@ -89,15 +90,20 @@ impl Membership {
     }
 
     /// Shows the status `Pending` until the node has started, if this machine is in a swarm.
-    pub(crate) fn announce_resume(&self) {
-        if !matches!(self.environment.files.key_file(), Ok(None)) {
-            self.environment.view.send_modify(|view| view.state = LocalNodeState::Pending);
+    pub(crate) fn set_pending_if_member(&self) {
+        if self.may_have_identity() {
+            self.environment.status.send_modify(|status| status.state = LocalNodeState::Pending);
         }
+    }
+
+    /// Whether the key file of a node exists. An unreadable one counts too.
+    fn may_have_identity(&self) -> bool {
+        !matches!(self.environment.files.key_file(), Ok(None))
     }
 
     /// Runs a change of the node to its end, even if the client disconnects: the node could
     /// otherwise remain stopped, or exist only in part.
-    pub(crate) async fn complete<T: Send + 'static>(
+    pub(crate) async fn run_to_end<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
@@ -123,14 +129,14 @@ impl Membership {
                 if let Err(error) = resumed {
                     tracing::error!(%error, "failed to resume the networks of containers");
                 }
-                self.environment.view.send_replace(LocalNodeStatus::default());
+                self.environment.status.send_replace(LocalNodeStatus::default());
             }
             Err(error) => {
                 let text = chain(&error);
                 tracing::error!(error = text, "failed to start swarm node");
-                self.environment.view.send_modify(|view| {
-                    view.state = LocalNodeState::Error;
-                    view.error = text;
+                self.environment.status.send_modify(|status| {
+                    status.state = LocalNodeState::Error;
+                    status.error = text;
                 });
             }
         }
@@ -157,6 +163,7 @@ impl Membership {
                 }
             }
         };
+        // The certificate is readable while the key is locked, so the networks need not wait.
         if let Some(subject) = self.environment.files.subject()? {
             self.environment.engine.use_with_saved_networks(
                 subject.node_id,
@@ -176,7 +183,7 @@ impl Membership {
         &self,
     ) -> Result<MutexGuard<'_, Option<NodeHandle>>, Error> {
         let node = self.node.lock().await;
-        let is_member = node.as_ref().is_some_and(|node| !node.is_over());
+        let is_member = node.as_ref().is_some_and(|node| !node.has_ended());
         if self.environment.files.is_locked()? {
             return Err(Error::Locked);
         }
@@ -211,7 +218,7 @@ impl Membership {
         let start = Start { identity, settings, manager: Some((bootstrap, listener)) };
         *current = Some(self.start_new_node(start).await?);
         tracing::info!(node = %node_id, addr = advertise, "swarm initialized");
-        if !self.settled_within(JOIN_TIMEOUT).await {
+        if !self.wait_while_pending(JOIN_TIMEOUT).await {
             // This is no error, because the swarm exists, and its status shows the progress.
             tracing::warn!("timed out waiting for the first node to become ready");
         }
@@ -233,11 +240,10 @@ impl Membership {
         // The port is bound before the join, but an error only counts if the node becomes a
         // manager.
         let listener = listen(&requested.to_string()).await;
-        let bound = listener
-            .as_ref()
-            .ok()
-            .and_then(|listener| listener.local_addr().ok())
-            .unwrap_or(requested);
+        let bound = match &listener {
+            Ok(listener) => listener.local_addr().unwrap_or(requested),
+            Err(_) => requested,
+        };
         let advertise =
             advertise_towards(&request.advertise_addr, bound, remote, &data_path, &machine)?;
         let remote = remote.to_string();
@@ -260,18 +266,17 @@ impl Membership {
         let node = self.start_new_node(Start { identity, settings, manager }).await?;
         tracing::info!(node = %node_id, %role, "joined a swarm");
         *current = Some(node);
-        if self.settled_within(JOIN_TIMEOUT).await {
+        if self.wait_while_pending(JOIN_TIMEOUT).await {
             Ok(node_id)
         } else {
             Err(Error::StillJoining { after: JOIN_TIMEOUT })
         }
     }
 
-    /// Waits until the node is no longer pending, so that the next command can use it. Returns
-    /// `false` after `limit`.
-    pub(crate) async fn settled_within(&self, limit: Duration) -> bool {
-        let mut view = self.view();
-        let settled = view.wait_for(|view| view.state != LocalNodeState::Pending);
+    /// Waits until the next command can use the node. Returns `false` after `limit`.
+    pub(crate) async fn wait_while_pending(&self, limit: Duration) -> bool {
+        let mut status = self.status();
+        let settled = status.wait_for(|status| status.state != LocalNodeState::Pending);
         tokio::time::timeout(limit, settled).await.is_ok()
     }
 
@@ -299,8 +304,8 @@ impl Membership {
             Err(error) => Err(error),
         };
         if started.is_err() {
-            self.environment.forget().await?;
-            self.environment.view.send_replace(LocalNodeStatus::default());
+            self.environment.remove_swarm_state().await?;
+            self.environment.status.send_replace(LocalNodeStatus::default());
         }
         started
     }
@@ -332,17 +337,16 @@ impl Membership {
 
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Error> {
         let mut current = self.node.lock().await;
-        if let Some(node) = current.as_ref().filter(|node| !node.is_over()) {
+        if let Some(node) = current.as_ref().filter(|node| !node.has_ended()) {
             let left = node.leave(force).await;
-            if node.is_over() {
+            if node.has_ended() {
                 *current = None;
             }
             return left;
         }
         *current = None;
         // A failed node may still have an identity.
-        let is_member = !matches!(self.environment.files.key_file(), Ok(None));
-        if !is_member {
+        if !self.may_have_identity() {
             return Err(Error::NotMember);
         }
         if !force {
@@ -351,8 +355,8 @@ impl Membership {
             ));
         }
         let erased = self.environment.erase().await;
-        if matches!(erased, Ok(()) | Err(Error::Remains(_))) {
-            self.environment.view.send_replace(LocalNodeStatus::default());
+        if matches!(erased, Ok(()) | Err(Error::ContainersRemain(_))) {
+            self.environment.status.send_replace(LocalNodeStatus::default());
         }
         erased
     }

@@ -50,14 +50,15 @@ pub async fn release_when_idle() {
         let (time, faults) = usage();
         let is_idle = time.saturating_sub(time_before) < IDLE_TIME_MAX;
         time_before = time;
+        if !is_idle {
+            continue;
+        }
+        // A burst of work since the last release restarts the count.
         if faults - faults_at_release > FAULTS_MIN {
-            if !is_idle {
-                continue;
-            }
             idle_periods = 0;
         }
-        idle_periods = idle_periods.saturating_add(is_idle.into());
-        if is_idle && RELEASE_PERIODS.contains(&idle_periods) {
+        idle_periods = idle_periods.saturating_add(1);
+        if RELEASE_PERIODS.contains(&idle_periods) {
             drop(tokio::task::spawn_blocking(release).await);
             (time_before, faults_at_release) = usage();
         }
@@ -89,6 +90,7 @@ fn release() {
     }
     let start = &raw const __executable_start;
     let end = &raw const _etext;
+    // Rounded down to whole pages.
     let length = (end.addr() - start.addr()) & !(rustix::param::page_size() - 1);
     // SAFETY: the linker puts only read-only pages between these symbols, so the kernel reloads the
     // same content from the file. Trimming only affects free memory.
@@ -111,7 +113,9 @@ unsafe extern "C" fn __wrap___madvise(
     advice: libc::c_int,
 ) -> libc::c_int {
     // SAFETY: the range is that of the caller, and both kinds of advice have the same effect on it.
-    let advise = |advice: libc::c_int| unsafe { libc::syscall(libc::SYS_madvise, start, length, advice) } == 0;
+    let advise = |advice: libc::c_int| unsafe {
+        libc::syscall(libc::SYS_madvise, start, length, advice) == 0
+    };
     let is_done = advice == libc::MADV_DONTNEED && advise(libc::MADV_DONTNEED_LOCKED);
     if is_done || advise(advice) { 0 } else { -1 }
 }

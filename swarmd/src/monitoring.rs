@@ -64,6 +64,7 @@ pub(crate) fn serve(environment: &Arc<Environment>, listener: TcpListener) {
 struct Endpoint {
     environment: Arc<Environment>,
     collected: Arc<Mutex<Collected>>,
+    /// Owns the task that collects the metrics.
     collecting: TaskTracker,
 }
 

@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! fact                                         action
-//! a notice has the role manager                RenewCertificate
+//! the leader reports the role manager          RenewCertificate
 //! the certificate has the role manager         StartManager
 //! the manager is a member of the Raft group    OpenControlApi
 //! ```
@@ -62,8 +62,8 @@ enum Command {
     Manager {
         response: oneshot::Sender<Option<ManagerHandle>>,
     },
-    /// The handle was dropped.
-    Abandon,
+    /// Never sent: the actor uses it when the channel is closed.
+    HandleDropped,
 }
 
 /// Store and Raft member of the running manager.
@@ -87,7 +87,7 @@ impl NodeHandle {
         let mut actor = actor::NodeActor::new(environment, Some(identity), settings)?;
         if let Some((bootstrap, listener)) = manager {
             actor.start_manager(bootstrap, listener).await?;
-            // The settings on disk have `is_incomplete` set until now, when the log exists.
+            // The Raft log exists now, so this save clears `is_incomplete` in the stored settings.
             let saved = actor.environment.state_dir.save_settings(&actor.settings);
             if let Err(error) = saved {
                 actor.stop(Absence::Temporary).await;
@@ -105,7 +105,7 @@ impl NodeHandle {
         settings: Settings,
     ) -> Result<Self, Error> {
         let mut actor = actor::NodeActor::new(environment, identity, settings)?;
-        actor.facts.is_known = true;
+        actor.facts.is_registered = true;
         Ok(Self::run(actor).await)
     }
 
@@ -122,7 +122,7 @@ impl NodeHandle {
     }
 
     /// Whether the node has left or was removed.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.commands.is_closed()
     }
 

@@ -46,10 +46,11 @@ pub struct Options {
     pub engine_labels: Labels,
     pub engine: EngineChoice,
     pub raft: RaftTiming,
-    /// Shortest permitted certificate lifetime: [`transport::identity::NODE_VALIDITY_MIN`] except in tests.
+    /// Shortest permitted certificate lifetime. Only tests lower it.
     pub cert_expiry_min: Duration,
     /// Secret driver programs by name.
     pub secret_drivers: manager::SecretDrivers,
+    /// Mirrors and insecure registries for images.
     pub registries: worker::registry::Options,
     /// Address of the monitoring endpoint.
     pub metrics_addr: Option<SocketAddr>,
@@ -63,8 +64,8 @@ pub struct Options {
 /// Raft timing. Should be equal on all managers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTiming {
-    /// Heartbeat interval of the leader.
     pub heartbeat_ms: u64,
+    /// A follower starts an election after a random time without heartbeats, between these limits.
     pub election_min_ms: u64,
     pub election_max_ms: u64,
 }
@@ -81,12 +82,11 @@ impl Default for RaftTiming {
 pub enum EngineChoice {
     /// Containers on this machine.
     Containers {
-        /// The shim program; `None` means `swarm-shim` next to this program.
+        /// The containers' parent process; `None` means `swarm-shim` next to this program.
         shim: Option<PathBuf>,
         /// Parent cgroup of the containers. Nodes on the same machine need different ones.
         cgroup_parent: String,
-        /// Host IDs of the containers' users. Without them, containers use the user namespace of the
-        /// host.
+        /// Host IDs of the containers' users. `None` means the user namespace of the host.
         userns_remap: Option<IdRange>,
         /// Whether containers have SELinux labels, if this machine supports them.
         selinux_enabled: bool,
@@ -143,7 +143,7 @@ impl EngineChoice {
                 resources,
                 log_driver,
             } => EngineOptions {
-                state_dir: state_dir.containers(),
+                state_dir: state_dir.worker(),
                 run_dir: state_dir.run_dir().to_owned(),
                 shim: shim.map_or(ProgramSource::BesideExecutable, ProgramSource::Path),
                 cgroup_parent,

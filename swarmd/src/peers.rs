@@ -1,5 +1,5 @@
-//! Connections between nodes over mutual TLS, for transfers of images and volumes, announcements of managers
-//! and requests to containers: the listener of this node, and connections to others.
+//! Connections between nodes over mutual TLS: the listener of this node, and connections to others.
+//! They all use `IMAGE_PORT`, also for volumes, announcements of managers and container requests.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -35,8 +35,8 @@ const STREAMS_MAX: u32 = 16;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for the response to a ping, which can wait behind an upload on a slow link.
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of requests to containers that a manager sends to other nodes at the same time. Each
-/// one has its own connection.
+/// Maximum number of requests to containers that a manager sends to other nodes at the same time.
+/// Each one has its own connection.
 pub(crate) const CONTAINER_REQUESTS_MAX: usize = 1000;
 /// The HTTP/2 window, which limits the output that a manager holds for a user who reads slowly.
 const OUTPUT_BYTES_MAX: u32 = 512 << 10;
@@ -71,9 +71,9 @@ impl Peers {
         self.tls.store(None);
     }
 
-    /// Connects to a node for a single request. Sessions in containers leave the detection of a
-    /// dead node to TCP, so that idle ones cost nothing. Requests for the machine set `use_pings`,
-    /// because HTTP/2 pings also detect a daemon that hangs.
+    /// Connects to a node for a single request. Sessions such as an exec leave the detection of a
+    /// dead node to TCP, so that idle ones cost nothing. Requests for images, volumes and the like
+    /// set `use_pings`, because HTTP/2 pings also detect a daemon that hangs.
     pub(crate) async fn dial_containers(
         &self,
         node: NodeId,
@@ -82,7 +82,7 @@ impl Peers {
     ) -> Result<Channel, BoxError> {
         let defaults = DialOptions::default();
         let options = DialOptions {
-            keepalive_interval: defaults.keepalive_interval.filter(|_| use_pings),
+            keepalive_interval: if use_pings { defaults.keepalive_interval } else { None },
             keepalive_timeout: PING_TIMEOUT,
             window_bytes: Some(OUTPUT_BYTES_MAX),
             ..defaults
@@ -122,13 +122,14 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
     let listener = listen().await?;
     let registry: Registry = Arc::new(|peer| match peer {
         // A worker does not know which nodes were removed, so it accepts all. A removed node gains
-        // nothing, because the managers assign it no tasks, moves or permissions.
+        // nothing, because the managers assign it no tasks, volumes or permissions.
         PeerCertificate::Node(_) => CertificateStatus::Good,
         PeerCertificate::Client(_) => CertificateStatus::Removed,
     });
     let policy = AcceptPolicy {
         connections: Connections::new(registry.clone())
             .with_manager_max(PER_MANAGER_MAX + CONTAINER_REQUESTS_MAX),
+        // No address has priority when connections are accepted.
         is_manager: Arc::new(|_| false),
         is_bulk: true,
     };

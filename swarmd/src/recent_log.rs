@@ -49,6 +49,6 @@ mod tests {
         }
         assert_eq!(log.lines(), ["2", &line]);
         log.add(&"x".repeat(BYTES_MAX + 1));
-        assert_eq!(log.lines(), [""; 0]);
+        assert!(log.lines().is_empty(), "a line above the limit is dropped too");
     }
 }

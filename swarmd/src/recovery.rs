@@ -35,6 +35,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The state of the cluster for a backup.
 pub(crate) struct Backup {
     pub(crate) header: wire::BackupHeader,
+    /// `state` as a snapshot.
     pub(crate) encoded: Vec<u8>,
     pub(crate) state: Arc<State>,
     /// The manager that has made it.
@@ -75,7 +76,7 @@ impl Membership {
         let identity = environment.files.load()?.ok_or(Error::NotMember)?;
         let old = environment.state_dir.settings()?.unwrap_or_default();
         let is_copy = MachineIdentity::read().is_copy_of(&old.machine);
-        let node = current.as_ref().filter(|node| !node.is_over());
+        let node = current.as_ref().filter(|node| !node.has_ended());
         let manager = match node {
             Some(node) => self.started_manager(node).await,
             None => None,
@@ -88,7 +89,7 @@ impl Membership {
                 wire::ForceNewClusterResponse::default()
             }
             None => {
-                return Err(Error::NoManagerToRecover(self.view().borrow().error.clone()));
+                return Err(Error::NoManagerToRecover(self.status().borrow().error.clone()));
             }
         };
         let mut settings = request.addresses.change(old, is_copy)?;
@@ -101,13 +102,14 @@ impl Membership {
         if let Some(node) = current.take() {
             node.stop().await;
         }
-        environment.view.send_modify(|view| view.state = LocalNodeState::Pending);
+        environment.status.send_modify(|status| status.state = LocalNodeState::Pending);
         settings.recovered_at = Timestamp::now().0;
         let written = self.replace_group(&identity, &settings).await;
+        // The node starts again even if the new group could not be written.
         self.resume_into(&mut current).await;
         written?;
         tracing::warn!(node = %subject.node_id, "this node is now the only manager of the swarm");
-        if self.settled_within(JOIN_TIMEOUT).await {
+        if self.wait_while_pending(JOIN_TIMEOUT).await {
             Ok(response)
         } else {
             Err(Error::StillJoining { after: JOIN_TIMEOUT })
@@ -119,7 +121,7 @@ impl Membership {
         let started = async {
             loop {
                 let manager = node.manager().await;
-                if manager.is_some() || !self.view().borrow().error.is_empty() {
+                if manager.is_some() || !self.status().borrow().error.is_empty() {
                     return manager;
                 }
                 tokio::time::sleep(START_CHECK_INTERVAL).await;
@@ -133,7 +135,8 @@ impl Membership {
         let environment = &self.environment;
         let files = &environment.files;
         let raft_dir = environment.state_dir.raft();
-        let options = running_manager::raft_options(files, raft_dir, environment.timing).await?;
+        let options =
+            running_manager::raft_options(files, raft_dir, environment.raft_timing).await?;
         let node_id = identity.node_id();
         let addr = settings.advertise_addr.clone();
         let member_addr = addr.clone();
@@ -151,31 +154,25 @@ impl Membership {
     #[boxed::future]
     pub(crate) async fn backup(&self) -> Result<Backup, Error> {
         let manager = match self.node.lock().await.as_ref() {
-            Some(node) if !node.is_over() => node.manager().await,
+            Some(node) if !node.has_ended() => node.manager().await,
             Some(_) | None => None,
         }
         .ok_or(Error::NoManagerToBackUp)?;
         manager.raft.read_barrier().await.map_err(|_| Error::UnconfirmedBackup)?;
         let state = manager.store.state();
         let cluster = state.cluster().ok_or(Error::NoManagerToBackUp)?;
-        let node_id = self
-            .view()
-            .borrow()
-            .member
-            .as_ref()
-            .map(|own| own.node_id)
-            .ok_or(Error::NoManagerToBackUp)?;
-        let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+        let node_id = self.status().borrow().member.as_ref().map(|own| own.node_id);
+        let Some(node_id) = node_id else { return Err(Error::NoManagerToBackUp) };
         let mut header = wire::BackupHeader {
             cluster_id: cluster.id.to_string(),
             created_at: Timestamp::now().0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             size_bytes: 0,
-            nodes: count(state.nodes().count()),
-            services: count(state.services().count()),
-            networks: count(state.networks().count()),
-            secrets: count(state.secrets().count()),
-            configs: count(state.configs().count()),
+            nodes: saturating_u32(state.nodes().count()),
+            services: saturating_u32(state.services().count()),
+            networks: saturating_u32(state.networks().count()),
+            secrets: saturating_u32(state.secrets().count()),
+            configs: saturating_u32(state.configs().count()),
             images: None,
         };
         let shared = Arc::clone(&state);
@@ -189,8 +186,8 @@ impl Membership {
     /// Creates a cluster from the state of a backup, with this machine as its only manager.
     ///
     /// # Errors
-    /// If the node is already in a swarm, an address is invalid, or the state is unusable. Nothing is
-    /// changed then.
+    /// If the node is already in a swarm, an address is invalid, or the state is unusable. Nothing
+    /// is changed then.
     #[boxed::future]
     pub(crate) async fn restore(
         &self,
@@ -219,7 +216,7 @@ impl Membership {
         let node = &response.node_id;
         let cluster = &response.cluster_id;
         tracing::warn!(node, cluster, "swarm restored from a backup");
-        if self.settled_within(JOIN_TIMEOUT).await {
+        if self.wait_while_pending(JOIN_TIMEOUT).await {
             Ok(response)
         } else {
             Err(Error::StillJoining { after: JOIN_TIMEOUT })
@@ -227,16 +224,19 @@ impl Membership {
     }
 }
 
+fn saturating_u32(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
 /// Describes what a recovery would change. Fails if a quorum responds, unless `force` is set.
 async fn preview_recovery(
     manager: &ManagerHandle,
-    node_id: types::NodeId,
+    node_id: NodeId,
     force: bool,
 ) -> Result<wire::ForceNewClusterResponse, Error> {
     let search = tokio::time::timeout(SEARCH_TIMEOUT, manager.raft.responding_voters()).await;
     let group = manager.raft.current_status();
-    // One silent member can delay the whole search. After a timeout, the status of the group
-    // decides.
+    // One member that hangs delays the search. After a timeout, the last known reachability counts.
     let responding = search.unwrap_or_else(|_| {
         let members = group.members.iter();
         let others = members.filter(|member| member.voter && member.id != group.member_id);
@@ -244,6 +244,7 @@ async fn preview_recovery(
     });
     let voters = group.members.iter().filter(|member| member.voter).count();
     let is_responding = |id: u64| responding.iter().any(|member| member.id == id);
+    // `responding` does not include this manager.
     let has_quorum = responding.len() + 1 > voters / 2;
     if has_quorum && !force {
         let managers = responding.into_iter().map(|member| member.addr).collect();
@@ -256,7 +257,7 @@ async fn preview_recovery(
     }
     let other_managers =
         state.nodes().filter(|node| node.id != node_id && node.spec.role == NodeRole::Manager);
-    let lost_manager = |node: &std::sync::Arc<Node>| {
+    let lost_manager = |node: &Arc<Node>| {
         let member = node.manager_status.clone().unwrap_or_default();
         wire::LostManager {
             hostname: node.hostname(),
@@ -270,11 +271,10 @@ async fn preview_recovery(
         .chain(state.services().map(|service| service.meta.updated_at))
         .chain(state.tasks().map(|task| task.meta.updated_at))
         .max();
-    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     Ok(wire::ForceNewClusterResponse {
         lost_managers: other_managers.map(lost_manager).collect(),
-        nodes: count(state.nodes().count()),
-        services: count(state.services().count()),
+        nodes: saturating_u32(state.nodes().count()),
+        services: saturating_u32(state.services().count()),
         last_change_at: last_change.unwrap_or_default().0,
         ..wire::ForceNewClusterResponse::default()
     })

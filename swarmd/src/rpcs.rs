@@ -1,8 +1,8 @@
-//! The table of all RPCs: who may call each one, and how the audit log records it. An RPC without a row
-//! is denied.
+//! The table of all RPCs: who may call each one, and how the audit log records it. An RPC without
+//! a row is denied.
 //!
-//! The function that makes a row says how a call by a user is recorded. For example, the following row
-//! lets local users start containers, and records each attempt with the name of the container:
+//! The function that makes a row says how a call by a user is recorded. For example, this row lets
+//! local users start containers, and records each attempt with the name of the container:
 //!
 //! ```text
 //! named(local_containers::START, LOCAL, Container, |request| request.key)
@@ -30,15 +30,15 @@ const READ: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
 /// Read access, and managers that forward requests to the leader.
 const READ_OR_FORWARDED: &[Caller] =
     &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Manager];
+/// Write access: local processes, and remote clients with the operator role.
 const WRITE: &[Caller] = &[Caller::Local, Caller::Operator];
 /// Write access, and managers that forward requests to the leader.
 const WRITE_OR_FORWARDED: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Manager];
-/// Callers of RPCs for the objects of a machine that a manager can forward to any node.
-const ANY_NODE: &[Caller] = WRITE_OR_FORWARDED;
+/// The same callers, for RPCs about images, volumes and the like, which managers route to a node.
+const ROUTED: &[Caller] = WRITE_OR_FORWARDED;
 /// Everyone: a joining machine has no certificate yet.
 pub(crate) const ANYONE: &[Caller] = &Caller::ALL;
 
-/// Every RPC.
 pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
     vec![
         // The token or the client certificate determines what is issued.
@@ -175,18 +175,18 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
             (request.key, request.name)
         }),
         named(local_containers::UPDATE, LOCAL, Container, |request| request.key),
-        unrecorded(local_containers::LIST, ANY_NODE),
-        named(local_containers::PRUNE, ANY_NODE, Container, |request| request.filters.join(" ")),
-        named_pair(local_containers::COMMIT, ANY_NODE, Container, |request| {
+        unrecorded(local_containers::LIST, ROUTED),
+        named(local_containers::PRUNE, ROUTED, Container, |request| request.filters.join(" ")),
+        named_pair(local_containers::COMMIT, ROUTED, Container, |request| {
             (request.key, request.image)
         }),
-        named(local_containers::EXPORT, ANY_NODE, Container, |request| request.key),
+        named(local_containers::EXPORT, ROUTED, Container, |request| request.key),
         named(local_networks::CREATE, LOCAL, Network, |request| {
             request.spec.unwrap_or_default().name
         }),
-        unrecorded(local_networks::LIST, ANY_NODE),
+        unrecorded(local_networks::LIST, ROUTED),
         named(local_networks::REMOVE, LOCAL, Network, |request| request.key),
-        named(local_networks::PRUNE, ANY_NODE, Network, |request| request.filters.join(" ")),
+        named(local_networks::PRUNE, ROUTED, Network, |request| request.filters.join(" ")),
         named_pair(local_networks::CONNECT_NETWORK, LOCAL, Network, |request| {
             (request.endpoint.unwrap_or_default().network, request.container)
         }),
@@ -197,13 +197,13 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         session(builds::BUILD, WRITE_OR_FORWARDED),
         recorded(builds::SHELL, WRITE_OR_FORWARDED, Builder),
         recorded(builds::READ_STEP, WRITE_OR_FORWARDED, Builder),
-        unrecorded(builds::GET_USAGE, ANY_NODE),
-        recorded(builds::PRUNE, ANY_NODE, Builder),
-        recorded(images::LOAD, ANY_NODE, Image),
-        named(images::IMPORT, ANY_NODE, Image, |request| request.name),
-        unrecorded(images::LIST, ANY_NODE),
-        unrecorded(images::INSPECT, ANY_NODE),
-        named(images::REMOVE, ANY_NODE, Image, |request| request.key),
+        unrecorded(builds::GET_USAGE, ROUTED),
+        recorded(builds::PRUNE, ROUTED, Builder),
+        recorded(images::LOAD, ROUTED, Image),
+        named(images::IMPORT, ROUTED, Image, |request| request.name),
+        unrecorded(images::LIST, ROUTED),
+        unrecorded(images::INSPECT, ROUTED),
+        named(images::REMOVE, ROUTED, Image, |request| request.key),
         named(images::PULL, LOCAL, Image, |request| request.name),
         named(images::PUSH, LOCAL, Image, |request| request.name),
         named_pair(images::TAG, LOCAL, Image, |request| (request.key, request.name)),
@@ -211,27 +211,27 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(images::GET_HISTORY, LOCAL),
         named(images::LOGIN, LOCAL, Image, |request| request.registry),
         unrecorded(images::LIST_TAGS, LOCAL),
-        recorded(images::PRUNE, ANY_NODE, Image),
+        recorded(images::PRUNE, ROUTED, Image),
         named(images::ADD_SIGNATURE, LOCAL, Image, |request| request.name),
         unrecorded(images::VERIFY, LOCAL),
-        named(volumes::CREATE, ANY_NODE, Volume, |request| request.name),
-        unrecorded(volumes::LIST, ANY_NODE),
-        unrecorded(volumes::INSPECT, ANY_NODE),
-        named(volumes::UPDATE, ANY_NODE, Volume, |request| request.name),
-        named(volumes::REMOVE, ANY_NODE, Volume, |request| request.name),
-        named(volumes::PRUNE, ANY_NODE, Volume, |request| request.names.join(" ")),
-        named(volumes::EXPORT, ANY_NODE, Volume, |request| request.name),
-        named(volumes::IMPORT, ANY_NODE, Volume, |request| request.name),
+        named(volumes::CREATE, ROUTED, Volume, |request| request.name),
+        unrecorded(volumes::LIST, ROUTED),
+        unrecorded(volumes::INSPECT, ROUTED),
+        named(volumes::UPDATE, ROUTED, Volume, |request| request.name),
+        named(volumes::REMOVE, ROUTED, Volume, |request| request.name),
+        named(volumes::PRUNE, ROUTED, Volume, |request| request.names.join(" ")),
+        named(volumes::EXPORT, ROUTED, Volume, |request| request.name),
+        named(volumes::IMPORT, ROUTED, Volume, |request| request.name),
         // Operators may manage plugins: a plugin can be root on its node, but so can their
         // services. Settings of plugins can be passwords, so only names are recorded.
-        unrecorded(plugins::GET_PRIVILEGES, ANY_NODE),
-        named_pair(plugins::INSTALL, ANY_NODE, Daemon, |request| (request.remote, request.alias)),
-        unrecorded(plugins::LIST, ANY_NODE),
-        unrecorded(plugins::INSPECT, ANY_NODE),
-        named(plugins::ENABLE, ANY_NODE, Daemon, |request| request.name),
-        named(plugins::DISABLE, ANY_NODE, Daemon, |request| request.name),
-        named(plugins::SET, ANY_NODE, Daemon, |request| request.name),
-        named(plugins::REMOVE, ANY_NODE, Daemon, |request| request.name),
+        unrecorded(plugins::GET_PRIVILEGES, ROUTED),
+        named_pair(plugins::INSTALL, ROUTED, Daemon, |request| (request.remote, request.alias)),
+        unrecorded(plugins::LIST, ROUTED),
+        unrecorded(plugins::INSPECT, ROUTED),
+        named(plugins::ENABLE, ROUTED, Daemon, |request| request.name),
+        named(plugins::DISABLE, ROUTED, Daemon, |request| request.name),
+        named(plugins::SET, ROUTED, Daemon, |request| request.name),
+        named(plugins::REMOVE, ROUTED, Daemon, |request| request.name),
     ]
 });
 

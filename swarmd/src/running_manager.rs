@@ -6,7 +6,7 @@
 //! | closing connections of removed and demoted nodes | [`RunningManager::stop`] |
 //! | maintenance of the key file (`key_rotator`) | [`RunningManager::stop`] |
 //!
-//! If one of them fails, [`RunningManager::over`] returns, and the node starts the manager again.
+//! If one of them fails, [`RunningManager::ended`] returns, and the node starts the manager again.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -46,7 +46,7 @@ const STREAMS_MAX: u32 = 128;
 /// HTTP/2 flow control windows of a stream and of a connection. The second is larger, so that a
 /// program that never reads its input does not delay the other streams of the client.
 const UNREAD_STREAM_BYTES_MAX: u32 = 512 << 10;
-const UNREAD_BYTES_MAX: u32 = 4 << 20;
+const UNREAD_CONNECTION_BYTES_MAX: u32 = 4 << 20;
 /// Maximum size of request headers. Ours need a few hundred bytes.
 const HEADERS_BYTES_MAX: u32 = 16 << 10;
 /// Maximum number of pending stream resets per connection (CVE-2023-44487).
@@ -62,10 +62,12 @@ pub(crate) struct Context {
     pub(crate) timing: RaftTiming,
     pub(crate) cert_expiry_min: Duration,
     pub(crate) secret_drivers: Arc<manager::SecretDrivers>,
-    pub(crate) registry: Option<worker::registry::Client>,
+    pub(crate) image_registry: Option<worker::registry::Client>,
+    /// Looks up the ID of an image in the store of this machine.
     pub(crate) own_images: manager::control_api::OwnImages,
     pub(crate) nodes: Arc<dyn manager::NodeDialer>,
-    pub(crate) answers: manager::Answers,
+    /// Whether the machine of a node answers gossip, which continues without its daemon.
+    pub(crate) answers_gossip: manager::Answers,
     pub(crate) containers: ContainerRouter,
     pub(crate) events: EventSource,
 }
@@ -80,7 +82,7 @@ pub(crate) struct RunningManager {
 
 impl RunningManager {
     /// Starts all services. The first manager of a swarm is the leader when this returns. A joining
-    /// one continues in the background until [`RunningManager::settled`].
+    /// one continues in the background until [`RunningManager::joined`].
     pub(crate) async fn start(
         context: Context,
         listener: TcpListener,
@@ -94,11 +96,11 @@ impl RunningManager {
             advertise_addr: context.advertise_addr,
             dialer: Arc::new(RaftDialer(context.tls.clone())),
             nodes: context.nodes,
-            answers: context.answers,
+            answers: context.answers_gossip,
             tls: context.tls.clone(),
             cert_expiry_min: context.cert_expiry_min,
             secret_drivers: context.secret_drivers,
-            registry: context.registry,
+            registry: context.image_registry,
             own_images: Some(context.own_images),
             system: System::host(),
         };
@@ -138,8 +140,7 @@ impl RunningManager {
         self.manager.signer()
     }
 
-    /// Store and Raft member.
-    pub(crate) fn member(&self) -> &Manager {
+    pub(crate) fn inner(&self) -> &Manager {
         &self.manager
     }
 
@@ -151,18 +152,18 @@ impl RunningManager {
     }
 
     /// True after this manager has joined the Raft group and the store contains its member ID.
-    pub(crate) fn settled(&self) -> watch::Receiver<bool> {
+    pub(crate) fn joined(&self) -> watch::Receiver<bool> {
         self.manager.joined()
     }
 
     /// Waits until the node's private key must be replaced, because it was stored in plaintext or
     /// under an old unlock key.
-    pub(crate) async fn exposed(&self) {
+    pub(crate) async fn key_exposed(&self) {
         self.exposed.notified().await;
     }
 
     /// Waits until the manager no longer works, and returns the reason.
-    pub(crate) async fn over(&self) -> MemberState {
+    pub(crate) async fn ended(&self) -> MemberState {
         self.manager.ended().await
     }
 
@@ -182,17 +183,17 @@ impl RunningManager {
         let registry = authorize::registry(self.manager.store().clone());
         let connections = Connections::new(registry.clone());
         let policy = Policy::new(authorize::rules(), tls.clone(), registry)
-            .expect("a test holds that no RPC has two rules");
-        let layer = Gate::new(policy, &events.audit);
+            .expect("a test checks that no RPC has two rules");
+        let authorize_and_audit = Gate::new(policy, &events.audit);
         let router = Server::builder()
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))
             .max_concurrent_streams(Some(STREAMS_MAX))
             .initial_stream_window_size(UNREAD_STREAM_BYTES_MAX)
-            .initial_connection_window_size(UNREAD_BYTES_MAX)
+            .initial_connection_window_size(UNREAD_CONNECTION_BYTES_MAX)
             .http2_max_header_list_size(Some(HEADERS_BYTES_MAX))
             .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
-            .layer(layer)
+            .layer(authorize_and_audit)
             .add_routes(ControlService::add_to(
                 add_services(self.manager.routes(), &containers),
                 self.api().clone(),
@@ -224,13 +225,14 @@ impl RunningManager {
         })
     }
 
-    /// Closes connections of nodes that were removed or demoted.
+    /// Spawns a task that closes the connections of removed clients, and removed or demoted nodes.
     fn close_revoked_connections(&self, connections: Connections) {
         let mut watch = self.manager.store().watch();
         let docker_connections = self.docker_connections.clone();
         let tasks = self.manager.tasks();
         tasks.spawn_endless("closing rejected connections", async move {
             loop {
+                // The cluster object lists the revoked nodes and the known clients.
                 let has_changed_cluster = match watch.next().await {
                     Event::Resync => true,
                     Event::Commit(commit) => commit
@@ -264,7 +266,7 @@ pub(crate) async fn raft_options(
     raft_dir: std::path::PathBuf,
     timing: RaftTiming,
 ) -> Result<manager::raft::Options, Error> {
-    let (key, pending_key) = key_rotator::data_keys(files, Timestamp::now()).await?;
+    let (key, pending_key) = key_rotator::raft_log_keys(files, Timestamp::now()).await?;
     let mut options = manager::raft::Options::new(raft_dir, random_member_id()?, key);
     options.pending_key = pending_key;
     options.heartbeat_ms = timing.heartbeat_ms;
@@ -275,7 +277,7 @@ pub(crate) async fn raft_options(
 
 /// Where a manager stores events: next to the Raft log, with the same keys.
 async fn event_options(files: &NodeFiles, raft_dir: &Path) -> Result<DiskOptions, Error> {
-    let keys = key_rotator::disk_keys(files, Timestamp::now()).await?;
+    let keys = key_rotator::event_log_keys(files, Timestamp::now()).await?;
     Ok(DiskOptions::new(raft_dir.join("events"), keys))
 }
 

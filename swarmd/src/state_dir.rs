@@ -17,7 +17,7 @@ const SETTINGS: &str = "swarm.json";
 const SETTINGS_VERSION: u32 = 1;
 /// Format version of the worker's directory, for those of its files that carry no version.
 const WORKER_FORMAT: u32 = 1;
-/// Version of the tasks, their records and the keys of networks in the run directory.
+/// Format version of the run directory: tasks, their records and the keys of networks.
 const RUN_FORMAT: u32 = 1;
 const CERTIFICATES: &str = "certificates";
 const RAFT: &str = "raft";
@@ -31,13 +31,10 @@ const VOLUMES: &str = "volumes";
 /// Copy of the last state that this node has replaced or deleted without a request of its user.
 const REMOVED: &str = "removed";
 
-/// Errors of the state directory.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Another daemon uses it.
     #[error("{} is in use by another swarmd", .0.display())]
     InUse(PathBuf),
-    /// A file operation failed.
     #[error("cannot {doing} {}", path.display())]
     Io {
         doing: &'static str,
@@ -45,7 +42,7 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// A newer version has written the files.
+    /// A newer daemon has written the files.
     #[error(transparent)]
     Format(#[from] files::FileError),
     /// The settings are corrupted.
@@ -83,11 +80,11 @@ pub struct Settings {
     /// Interface of `data_path`.
     #[serde(default)]
     pub data_path_interface: String,
-    /// The machine that joined.
+    /// The machine that joined, to detect a copy of this directory on another one.
     #[serde(default)]
     pub machine: MachineIdentity,
-    /// Last recovery of the cluster that this node knows, in nanoseconds since 1970. Managers of an
-    /// earlier time are obsolete.
+    /// When one manager last replaced all others, as far as this node knows, in nanoseconds since
+    /// 1970; 0 if never. Managers that do not know this recovery are obsolete.
     #[serde(default)]
     pub recovered_at: u64,
     /// Whether this machine is creating or restoring a swarm. An interrupted attempt is undone.
@@ -123,7 +120,7 @@ impl StateDir {
             run_dir: run_dir.to_owned(),
             lock: Mutex::new(Some(file)),
         };
-        let worker = this.containers();
+        let worker = this.worker();
         files::create_private_dir(&worker).map_err(io_error("create", &worker))?;
         files::require_format(&worker, WORKER_FORMAT)?;
         files::require_format(run_dir, RUN_FORMAT)?;
@@ -131,20 +128,21 @@ impl StateDir {
         Ok(this)
     }
 
-    /// Migrates the layout of the first versions: moves their endpoints file to the agent's
+    /// Migrates the layout of the first releases: moves their endpoints file to the agent's
     /// directory unless the one there is newer, and removes their list of managers, which the
     /// settings contain too.
     fn move_agent_files(&self) -> Result<(), Error> {
-        let previous = self.containers().join(ENDPOINTS);
+        let previous = self.worker().join(ENDPOINTS);
         let current = self.agent().join(ENDPOINTS);
         let modified =
             |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
+        // A missing file has the time `None`, which is less than any other.
         if modified(&previous) > modified(&current) {
             let dir = self.agent();
             files::create_private_dir(&dir).map_err(io_error("create", &dir))?;
             fs::rename(&previous, &current).map_err(io_error("move", &previous))?;
         }
-        for path in [previous, self.containers().join("managers")] {
+        for path in [previous, self.worker().join("managers")] {
             files::remove(&path).map_err(io_error("remove", &path))?;
         }
         Ok(())
@@ -169,14 +167,14 @@ impl StateDir {
         self.path.join(RAFT)
     }
 
-    /// Writable layers, logs and networks of containers.
-    pub fn containers(&self) -> PathBuf {
+    /// The worker's directory: writable layers, logs and networks of containers.
+    pub fn worker(&self) -> PathBuf {
         self.path.join(WORKER)
     }
 
     /// State of the agent that survives a reboot.
     pub fn agent(&self) -> PathBuf {
-        self.containers().join(AGENT)
+        self.worker().join(AGENT)
     }
 
     /// Directory for runtime state.

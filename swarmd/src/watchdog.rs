@@ -13,13 +13,13 @@ use types::Activity;
 
 use crate::service_manager::notify;
 
-/// Notifications per time limit of systemd, so that a busy machine does not restart the daemon.
-const TICKS: u32 = 4;
-/// Maximum number of ticks for a step of a loop: three times the limit of systemd.
-const STEP_TICKS_MAX: u32 = 3 * TICKS;
-/// Like [`STEP_TICKS_MAX`], for the loop that starts and stops the parts of the node. Reading a large
-/// state from a slow disk takes time.
-const NODE_STEP_TICKS_MAX: u32 = 10 * TICKS;
+/// Ticks per time limit of systemd. Each notifies it, so one late tick does not restart the daemon.
+const TICKS_PER_LIMIT: u32 = 4;
+/// Maximum number of ticks for a step, in which a loop handles one event: 3 times systemd's limit.
+const STEP_TICKS_MAX: u32 = 3 * TICKS_PER_LIMIT;
+/// Like [`STEP_TICKS_MAX`], for the loop that starts and stops the parts of the node. Reading a
+/// large state from a slow disk takes time.
+const NODE_STEP_TICKS_MAX: u32 = 10 * TICKS_PER_LIMIT;
 
 /// Detects loops that hang. It counts ticks and ignores the time, because a suspended or overloaded
 /// daemon delays ticks and loops alike.
@@ -66,7 +66,7 @@ pub(crate) async fn run(
     if !sd_notify::watchdog_enabled(unset_env, &mut limit_us) {
         return std::future::pending().await;
     }
-    let mut interval = tokio::time::interval(Duration::from_micros(limit_us) / TICKS);
+    let mut interval = tokio::time::interval(Duration::from_micros(limit_us) / TICKS_PER_LIMIT);
     // Ticks in quick succession after a pause would leave the loops no time to continue.
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut detector = HangDetector::default();
@@ -107,6 +107,7 @@ mod tests {
         let mut detector = HangDetector::default();
         let step = stuck.begin();
         for _ in 0..=STEP_TICKS_MAX {
+            // The busy loop is in a new step at each tick, and the stuck one stays in its first.
             let _busy = busy.begin();
             assert!(detector.tick(loops()).is_empty());
         }

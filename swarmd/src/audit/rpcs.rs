@@ -69,7 +69,7 @@ where
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let origin = request.extensions().get::<Origin>().filter(|origin| {
             let users = [Caller::Local, Caller::Operator, Caller::Reader];
-            // The manager that has forwarded a request has recorded it.
+            // A forwarded request was already recorded by the manager that received it first.
             users.contains(&origin.peer.caller()) && origin.forwarded_by.is_none()
         });
         let Some(&origin) = origin else {
@@ -94,7 +94,7 @@ where
             };
             let header = |key| head.headers.get(key)?.to_str().ok();
             match (header(CONTAINER_KEY), header(NODE_KEY)) {
-                // With this header, the service ignores the key in the message.
+                // With this header, the service ignores the container that the message names.
                 (Some(container), _) => object.name = container.to_owned(),
                 // Without a container, these services act on the node itself.
                 (None, Some(node)) if matches!(service, "Containers" | "Builds") => {
@@ -107,7 +107,7 @@ where
                 }
                 (None, None) => {}
             }
-            let record = audit.permit(&origin, method, object);
+            let record = audit.record(&origin, method, object);
             let response = inner.call(http::Request::from_parts(head, body)).await?;
             let status = Status::from_header_map(response.headers());
             let failure = status.filter(|status| status.code() != tonic::Code::Ok);
@@ -118,7 +118,8 @@ where
     }
 }
 
-/// Returns the object of a request, and the body that still contains the request.
+/// Returns the object of a request, and the body that still contains the request. `names` decodes
+/// the name of the object and its subject, a second object such as the new name in a rename.
 async fn read_object(
     kind: EventKind,
     names: Option<&Names>,

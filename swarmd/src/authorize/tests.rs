@@ -17,15 +17,19 @@ const BEGIN: &str =
     "<!-- rpc table: written by `SWARM_WRITE_DOCS=1 cargo test -p swarmd authorize` -->\n";
 const END: &str = "<!-- end of the rpc table -->\n";
 
+// The numbers from which IDs are made.
+const NORMAL_NODE: u128 = 1;
 const REMOVED_NODE: u128 = 66;
 const DEMOTED_NODE: u128 = 77;
+const READER_CLIENT: u128 = 5;
+const UNKNOWN_CLIENT: u128 = 6;
 
 #[test]
 fn every_rpc_has_exactly_one_rule() {
     let rules: BTreeSet<&str> = rules().map(|(path, _)| path).collect();
     let rpcs: BTreeSet<&str> = proto::rpc_paths().collect();
     assert_eq!(rules, rpcs);
-    assert_eq!(TABLE.len(), rules.len(), "two rules for one RPC");
+    assert_eq!(TABLE.len(), rules.len(), "each RPC has only one rule");
 }
 
 #[test]
@@ -66,7 +70,7 @@ fn callers_with_write_access_can_read() {
         let method = path.rsplit('/').next().unwrap_or(path);
         let is_read = read_prefixes.iter().any(|word| method.starts_with(word));
         let is_ca = path.starts_with("/swarm.ca.");
-        assert!(!may(Caller::Reader) || is_read || is_ca, "{path} is no look");
+        assert!(!may(Caller::Reader) || is_read || is_ca, "readers may only read: {path}");
     }
 }
 
@@ -87,6 +91,7 @@ fn reference_page_contains_the_rpc_table() {
     );
 }
 
+/// A certificate that was issued at the second `issued_at`, and is valid from `BACKDATE` earlier.
 fn node(role: NodeRole, number: u128, issued_at: u64) -> PeerCertificate {
     let not_before = Timestamp::from_secs(issued_at).0 - Timestamp::default().plus(BACKDATE).0;
     PeerCertificate::Node(NodeIdentity {
@@ -124,7 +129,7 @@ async fn store_with_revocations() -> Store {
     let mut cluster = Cluster::try_from(message).unwrap();
     cluster.revoked = [(NodeId::from_number(REMOVED_NODE), Timestamp(u64::MAX))].into();
     cluster.access = Access {
-        clients: [(ClientId::from_number(5), known)].into(),
+        clients: [(ClientId::from_number(READER_CLIENT), known)].into(),
         demoted: [(NodeId::from_number(DEMOTED_NODE), Timestamp::from_secs(10_000))].into(),
         ..Access::default()
     };
@@ -134,21 +139,20 @@ async fn store_with_revocations() -> Store {
 
 #[tokio::test]
 async fn stored_role_overrides_certificate() {
-    // The demotion was at second 10,000, and client 5 is a reader. The last argument of `node` is
-    // the second at which its certificate was issued.
+    // `DEMOTED_NODE` was demoted at second 10,000.
     let store = store_with_revocations().await;
     for (peer, expected) in [
-        (node(NodeRole::Worker, 1, 20_000), CertificateStatus::Good),
-        (node(NodeRole::Manager, 1, 20_000), CertificateStatus::Good),
+        (node(NodeRole::Worker, NORMAL_NODE, 20_000), CertificateStatus::Good),
+        (node(NodeRole::Manager, NORMAL_NODE, 20_000), CertificateStatus::Good),
         (node(NodeRole::Worker, REMOVED_NODE, 20_000), CertificateStatus::Removed),
         (node(NodeRole::Manager, REMOVED_NODE, 20_000), CertificateStatus::Removed),
         (node(NodeRole::Manager, DEMOTED_NODE, 9_999), CertificateStatus::Demoted),
         (node(NodeRole::Manager, DEMOTED_NODE, 10_000), CertificateStatus::Demoted),
         (node(NodeRole::Manager, DEMOTED_NODE, 10_001), CertificateStatus::Good),
         (node(NodeRole::Worker, DEMOTED_NODE, 9_999), CertificateStatus::Good),
-        (client(ClientRole::Reader, 5), CertificateStatus::Good),
-        (client(ClientRole::Operator, 5), CertificateStatus::Removed),
-        (client(ClientRole::Reader, 6), CertificateStatus::Removed),
+        (client(ClientRole::Reader, READER_CLIENT), CertificateStatus::Good),
+        (client(ClientRole::Operator, READER_CLIENT), CertificateStatus::Removed),
+        (client(ClientRole::Reader, UNKNOWN_CLIENT), CertificateStatus::Removed),
     ] {
         assert_eq!(certificate_status(&store.state(), &peer), expected, "{peer:?}");
     }
@@ -157,8 +161,8 @@ async fn stored_role_overrides_certificate() {
 #[test]
 fn without_cluster_state_only_node_certificates_are_accepted() {
     let state = Store::new().state();
-    let manager = node(NodeRole::Manager, 1, 20_000);
+    let manager = node(NodeRole::Manager, NORMAL_NODE, 20_000);
     assert_eq!(certificate_status(&state, &manager), CertificateStatus::Good);
-    let client = client(ClientRole::Operator, 5);
+    let client = client(ClientRole::Operator, READER_CLIENT);
     assert_eq!(certificate_status(&state, &client), CertificateStatus::Removed);
 }

@@ -19,7 +19,7 @@ const HEADER_BYTES: usize = 5;
 /// Maximum size of a message. The service rejects larger ones.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
-/// Returns the image names, command, path or port of a request, and the body that still contains it.
+/// Returns the image names, command, path or port of a request, and its unchanged body.
 pub(super) async fn subject(method: &str, body: Body) -> Result<(String, Body), Status> {
     let decode = match method {
         "Build" => image_names,
@@ -48,6 +48,7 @@ pub(crate) async fn peek(mut body: Body) -> Result<(Vec<u8>, Body), Status> {
         }
         match body.frame().await.transpose()?.map(Frame::into_data) {
             Some(Ok(data)) => buffer.extend_from_slice(&data),
+            // Trailers, or the end of the body.
             Some(Err(_)) | None => break vec![],
         }
     };
@@ -143,19 +144,20 @@ mod tests {
         });
         // The header announces a message of 4 GiB.
         let oversized = [0, 0xff, 0xff, 0xff, 0xff, 7].to_vec();
+        let truncated = exec[..9].to_vec();
         for (method, first, expected) in [
             ("Exec", &exec, r#"sh -c "echo a""#),
             ("Exec", &input, ""),
             ("Exec", &oversized, ""),
-            ("Exec", &exec[..9].to_vec(), ""),
+            ("Exec", &truncated, ""),
             ("Exec", &vec![], ""),
             ("Forward", &forward, "53/udp"),
             ("ReadFiles", &read, "/etc"),
             ("WriteFiles", &write, "/srv"),
             ("Attach", &input, ""),
         ] {
-            // The incomplete messages are the short ones. More bytes would complete them.
-            let is_incomplete = first.len() < 10;
+            // A second message follows, unless its bytes would be read as the rest of the first.
+            let is_incomplete = first.len() <= truncated.len();
             let sent = if is_incomplete { first.clone() } else { [&first[..], &input].concat() };
             // The body arrives in chunks that do not align with its messages.
             for size in [1, 7, 1000] {

@@ -33,7 +33,7 @@ use crate::audit::hostname;
 /// Maximum size of a message of a build. The first one has the Dockerfile.
 const BUILD_MESSAGE_BYTES_MAX: usize = 9 << 20;
 
-/// The containers of this node. Records the sessions of users.
+/// Serves all containers of this node, with or without a service, and its other objects.
 #[derive(Clone)]
 pub(crate) struct LocalContainers {
     api: Containers,
@@ -67,8 +67,8 @@ impl LocalContainers {
         self.api.find(key).await.map_err(status::of)
     }
 
-    /// Responds to a request, and records it as a session. `permitted` describes the user and the
-    /// container, and `stop` ends the response.
+    /// Responds to a request, and records its start and end as events unless it only inspects.
+    /// `permitted` describes the user and the container, and `stop` ends the response.
     pub(super) async fn respond(
         &self,
         mut request: http::Request<Body>,
@@ -96,15 +96,16 @@ impl LocalContainers {
             let command = shortened(arguments(&message).unwrap_or_default().join(" "));
             exec = Some(DockerExec { id, command });
         }
+        // The service stores the exit code of the program here, for the events at the end.
         let exit_code = ExitCode::default();
         request.extensions_mut().insert(exit_code.clone());
         let request = request.map(|body| Body::new(body.map_err(cancellation_as_error)));
         // An event without an action, from which the session derives its events.
-        let container = match permitted.task {
+        let template = match permitted.task {
             Some(id) => self.api.event(id, "").await,
             None => None,
         };
-        let session = Session::start(&self.journal, permitted, container, exec, exit_code);
+        let session = Session::start(&self.journal, permitted, template, exec, exit_code);
         let mut services = self.services.clone();
         let Ok(response) = services.call(request).await;
         ResponseBody::wrap(response, hostname(), stop, session)

@@ -35,7 +35,7 @@ impl Respond for PermittedContainers {
         let permitted = self.permissions.take(id, manager, &method).await.ok_or_else(|| {
             Status::permission_denied("the leader has not permitted this request: try again")
         })?;
-        // Callers on other nodes must not see the local containers of this machine.
+        // Callers on other nodes only see containers of tasks, not those without a service.
         request.extensions_mut().insert(TasksOnly);
         Ok(self.containers.respond(request, &permitted, self.stop.clone()).await)
     }

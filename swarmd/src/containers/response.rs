@@ -14,9 +14,9 @@ use tonic::body::Body;
 pub(super) struct ResponseBody<G> {
     body: Body,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// The node with the container.
+    /// Hostname of the node with the container, for the error message.
     node: String,
-    is_over: bool,
+    has_ended: bool,
     _guard: G,
 }
 
@@ -37,7 +37,7 @@ impl<G: Send + Unpin + 'static> ResponseBody<G> {
                 body,
                 stop: Box::pin(stop.cancelled_owned()),
                 node,
-                is_over: false,
+                has_ended: false,
                 _guard: guard,
             })
         })
@@ -45,7 +45,7 @@ impl<G: Send + Unpin + 'static> ResponseBody<G> {
 
     /// Ends the body with trailers that contain the status `Unavailable`.
     fn end(&mut self, reason: &str) -> Frame<Bytes> {
-        self.is_over = true;
+        self.has_ended = true;
         let text = format!(
             "{reason}: builds end, but containers keep running unless their node has failed"
         );
@@ -64,7 +64,7 @@ impl<G: Send + Unpin + 'static> HttpBody for ResponseBody<G> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.is_over {
+        if self.has_ended {
             return Poll::Ready(None);
         }
         if self.stop.as_mut().poll(context).is_ready() {
@@ -73,7 +73,7 @@ impl<G: Send + Unpin + 'static> HttpBody for ResponseBody<G> {
         }
         let frame = match ready!(Pin::new(&mut self.body).poll_frame(context)) {
             Some(Ok(frame)) => {
-                self.is_over = frame.is_trailers();
+                self.has_ended = frame.is_trailers();
                 frame
             }
             Some(Err(_)) | None => {
@@ -95,6 +95,7 @@ mod tests {
     async fn interrupted_responses_end_with_a_status() {
         let data = || Ok(Frame::data(Bytes::from_static(b"a")));
         let status_ok = HeaderMap::from_iter([(Status::GRPC_STATUS, 0.into())]);
+        // An empty `expected_error` stands for the status `Ok`.
         for (frames, is_stopped, expected_error) in [
             (vec![data(), Ok(Frame::trailers(status_ok))], false, ""),
             (vec![data()], false, "lost the connection to node n2"),

@@ -20,7 +20,7 @@ use worker_api::MachineApi;
 
 use super::first_message::subject;
 use super::response::ResponseBody;
-use super::{LocalContainers, Respond, is_for_container, is_for_machine, method};
+use super::{LocalContainers, Respond, is_for_machine, may_select_by_container, method};
 use crate::audit::Audit;
 use crate::control_proxy::ControlProxy;
 use crate::events::EventSource;
@@ -33,10 +33,10 @@ pub(crate) struct ContainerRouter {
     audit: Audit,
     control: ControlProxy,
     nodes: Peers,
-    /// Limits the requests to other nodes.
-    forwarded: Arc<Semaphore>,
+    /// Limits the concurrent requests to other nodes.
+    forward_permits: Arc<Semaphore>,
     stop: CancellationToken,
-    /// Whether remote clients with the operator role also reach the local containers of this node.
+    /// Whether remote operators also reach this node's local containers: those without a service.
     is_open_to_operators: bool,
 }
 
@@ -48,7 +48,7 @@ struct Target {
 }
 
 impl Target {
-    fn local(task: Option<TaskId>) -> Self {
+    fn on_this_node(task: Option<TaskId>) -> Self {
         Self { task, remote: None }
     }
 
@@ -73,7 +73,7 @@ impl ContainerRouter {
             audit: events.audit.clone(),
             control: control.clone(),
             nodes: nodes.clone(),
-            forwarded: Arc::new(Semaphore::new(CONTAINER_REQUESTS_MAX)),
+            forward_permits: Arc::new(Semaphore::new(CONTAINER_REQUESTS_MAX)),
             stop: tasks.stopping(),
             is_open_to_operators: false,
         }
@@ -85,9 +85,10 @@ impl ContainerRouter {
     }
 
     /// The router for Docker's API. Operators can create local containers through that API, so they
-    /// also reach local containers.
+    /// also reach them.
     pub(crate) fn for_docker(&self) -> api_docker::Containers {
         let router = Self { is_open_to_operators: true, ..self.clone() };
+        // The index only selects the name under which tonic routes, which is not used here.
         let router = api_docker::Router::new(super::Server::<_, 0>(router));
         api_docker::Containers::new(router, self.stop.clone())
     }
@@ -98,10 +99,10 @@ impl ContainerRouter {
         may_reach_local: bool,
     ) -> Result<Target, Status> {
         match (header_text(headers, CONTAINER_KEY)?, header_text(headers, NODE_KEY)?) {
-            (None, None) => Ok(Target::local(None)),
+            (None, None) => Ok(Target::on_this_node(None)),
             (Some(key), None) => self.find_container(key, may_reach_local).await,
             (None, Some(key)) => {
-                let api = self.control.api().await?;
+                let api = self.control.caught_up().await?;
                 let found = api.find_node(key);
                 let target = found.and_then(|found| Target::new(api, &found));
                 target.map_err(status::of)
@@ -115,11 +116,11 @@ impl ContainerRouter {
     /// Finds a container on this node or, through the manager, on any node. Without
     /// `may_reach_local`, only the containers of tasks are found.
     async fn find_container(&self, key: &str, may_reach_local: bool) -> Result<Target, Status> {
-        let local = if may_reach_local { self.containers.find(key).await } else { Ok(None) };
-        let api = match &local {
+        let here = if may_reach_local { self.containers.find(key).await } else { Ok(None) };
+        let api = match &here {
             Ok(Some(found)) if found.is_exact => {
-                self.check_is_no_service(key)?;
-                return Ok(Target::local(Some(found.id)));
+                self.check_not_ambiguous(key)?;
+                return Ok(Target::on_this_node(Some(found.id)));
             }
             // After an inexact match or a failed lookup, the key can still match a task on another
             // node.
@@ -136,14 +137,14 @@ impl ContainerRouter {
             // Managers only know the containers of tasks, so the result of this node counts.
             Some(Err(_)) | None => {
                 let missing = || Status::not_found(format!("No such container: {key}"));
-                let found = local?.ok_or_else(missing)?;
-                Ok(Target::local(Some(found.id)))
+                let found = here?.ok_or_else(missing)?;
+                Ok(Target::on_this_node(Some(found.id)))
             }
         }
     }
 
     /// Fails if `key`, which names a container of this node, is also the name of a service.
-    fn check_is_no_service(&self, key: &str) -> Result<(), Status> {
+    fn check_not_ambiguous(&self, key: &str) -> Result<(), Status> {
         let service = self.control.current().map(|api| api.get_service(key));
         match service {
             Some(Ok(found)) if found.service.spec.name == key => {
@@ -168,7 +169,7 @@ impl ContainerRouter {
         if is_machine {
             api.check_machine_requests(node.id).map_err(status::of)?;
         }
-        let guard = self.forwarded.clone().try_acquire_owned().map_err(|_| {
+        let guard = self.forward_permits.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
                 "this manager already has {CONTAINER_REQUESTS_MAX} connections to containers: use \
                  another one"
@@ -219,6 +220,7 @@ impl Respond for ContainerRouter {
             certificate: author.certificate.clone(),
             ..ContainerRequest::default()
         };
+        // Requests that only inspect a container have no events, and are not audited.
         let is_session = description.events().is_some();
         let response = self.route(&origin, description, request).await;
         if let Err(refused) = &response
@@ -244,7 +246,7 @@ impl ContainerRouter {
             Caller::Operator => self.is_open_to_operators,
             caller => caller == Caller::Local,
         };
-        if request.headers().contains_key(CONTAINER_KEY) && !is_for_container(&request) {
+        if request.headers().contains_key(CONTAINER_KEY) && !may_select_by_container(&request) {
             return Err(Status::invalid_argument(format!(
                 "the header {CONTAINER_KEY} is not valid for {}: select a node with {NODE_KEY}",
                 description.method

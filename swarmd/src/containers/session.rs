@@ -5,13 +5,14 @@ use types::id::{OsRandom, RandomSource as _};
 use types::{ContainerRequest, Event, EventKind, Timestamp};
 use worker::events::Journal;
 
-/// A session, which ends when it is dropped.
+/// One request of a user that enters a container, such as an exec. It ends when it is dropped.
 pub(super) struct Session {
     journal: Journal,
     /// The events that are reported when the session ends.
     ends: Vec<Event>,
     /// An additional event if the user leaves the program with the detach keys.
     detach: Option<Event>,
+    /// Shared with the service, which stores how the program has ended.
     exit_code: ExitCode,
 }
 
@@ -72,8 +73,10 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         let code = self.exit_code.get().map(|code| code.to_string()).unwrap_or_default();
-        let detach = self.detach.take().filter(|_| self.exit_code.is_detached());
-        for end in self.ends.drain(..).chain(detach) {
+        if self.exit_code.is_detached() {
+            self.ends.extend(self.detach.take());
+        }
+        for end in self.ends.drain(..) {
             let time = Timestamp::now();
             self.journal.report(Event { time, ..end }.with("exitCode", &code));
         }
@@ -108,6 +111,11 @@ fn docker_actions(method: &str, command: &str) -> (Vec<String>, Option<&'static 
 mod tests {
     use super::*;
 
+    /// An event without an action, of the container with the ID `5a`.
+    fn template() -> Event {
+        Event::local(Timestamp(1), EventKind::Container, "", "5a")
+    }
+
     #[test]
     fn sessions_report_their_start_and_end() {
         let journal = Journal::default();
@@ -119,15 +127,10 @@ mod tests {
             subject: "ls".to_owned(),
             ..ContainerRequest::default()
         };
-        let container = Event::local(Timestamp(1), EventKind::Container, "", "5a");
-        let container = Some(container.with("name", "web.1"));
-        drop(Session::start(
-            &journal,
-            &request,
-            container,
-            Some(DockerExec { id: &"e".repeat(64), command: "ls".to_owned() }),
-            ExitCode::default(),
-        ));
+        let container = Some(template().with("name", "web.1"));
+        let exec_id = "e".repeat(64);
+        let exec = Some(DockerExec { id: &exec_id, command: "ls".to_owned() });
+        drop(Session::start(&journal, &request, container, exec, ExitCode::default()));
         let events = events.take().unwrap().events;
         let shown: Vec<_> = events
             .iter()
@@ -145,7 +148,7 @@ mod tests {
         );
         let ids: Vec<&str> = events.iter().map(|event| event.id.as_str()).collect();
         assert_eq!(ids, ["5a"; 5]);
-        assert_eq!(events[4].attribute("execID"), "e".repeat(64));
+        assert_eq!(events[4].attribute("execID"), exec_id);
         let inspection = ContainerRequest::default();
         assert!(Session::start(&journal, &inspection, None, None, ExitCode::default()).is_none());
     }
@@ -156,7 +159,7 @@ mod tests {
         let mut events = journal.follow();
         let request =
             ContainerRequest { method: "Attach".to_owned(), ..ContainerRequest::default() };
-        let container = Some(Event::local(Timestamp(1), EventKind::Container, "", "5a"));
+        let container = Some(template());
         drop(Session::start(&journal, &request, container, None, ExitCode::default()));
         let events = events.take().unwrap().events;
         let container_events = events.iter().filter(|event| event.kind == EventKind::Container);

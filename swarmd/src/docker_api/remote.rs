@@ -23,10 +23,11 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 /// The authorization of Docker's calls, with denials recorded in the audit log.
 pub(super) fn policy(environment: &Environment, tls: Tls, registry: Registry) -> Policy {
     let policy = Policy::new(api_docker::rules(), tls, registry)
-        .expect("a test holds that no call exists twice");
+        .expect("a test checks that no call exists twice");
     policy.with_observer(environment.events.audit.observer())
 }
 
+/// The TCP port, which stays open whether or not this node is a manager.
 pub(crate) struct Listener {
     socket: TcpListener,
     /// Names in the server certificate, in addition to the address of the connection.
@@ -103,6 +104,7 @@ impl Listener {
         let admission = AcceptPolicy {
             is_bulk: false,
             connections: manager.connections.clone(),
+            // No address has priority, because managers do not use this port.
             is_manager: Arc::new(|_| false),
         };
         let incoming = transport::tls::incoming(socket, tls, admission, manager.stopping.clone());

@@ -24,7 +24,7 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    /// Creates the socket, unless the path is in use.
+    /// Creates the socket. Returns `None` if the path is in use.
     pub(super) fn claim(
         path: PathBuf,
         gid: Option<u32>,

@@ -45,11 +45,11 @@ fn key_actions_follow_from_key_file_state() {
     }
 }
 
-/// Stores bytes in memory.
+/// A state machine that concatenates the applied entries.
 #[derive(Default)]
-struct Bytes(Mutex<Vec<u8>>);
+struct Concatenation(Mutex<Vec<u8>>);
 
-impl manager::raft::StateMachine for Bytes {
+impl manager::raft::StateMachine for Concatenation {
     fn apply(&self, _: u64, data: &[u8]) -> Result<Vec<u8>, manager::raft::BoxError> {
         self.0.lock().extend_from_slice(data);
         Ok(vec![])
@@ -88,11 +88,13 @@ fn identity() -> Identity {
     Identity::new(key, &chain, root.bundle().clone()).unwrap()
 }
 
-async fn start(dir: &Path, files: &NodeFiles) -> (Raft, Arc<Bytes>) {
-    let (key, pending) = data_keys(files, Timestamp::now()).await.unwrap();
-    let mut options = manager::raft::Options::new(dir.join("raft"), 7, key);
+/// Starts a Raft member in `dir`, with the data keys of `files`.
+async fn start(dir: &Path, files: &NodeFiles) -> (Raft, Arc<Concatenation>) {
+    let (key, pending) = raft_log_keys(files, Timestamp::now()).await.unwrap();
+    let member_id = 7;
+    let mut options = manager::raft::Options::new(dir.join("raft"), member_id, key);
     options.pending_key = pending;
-    let bytes = Arc::new(Bytes::default());
+    let bytes = Arc::new(Concatenation::default());
     let raft = Raft::start(options, bytes.clone(), Arc::new(Unreachable)).await.unwrap();
     (raft, bytes)
 }
@@ -103,7 +105,7 @@ async fn errors_of_the_key_file_name_their_cause() {
     let files = NodeFiles::open(dir.path().join("certificates")).unwrap();
     let key_file = files.dir().join("swarm-node.key");
     std::fs::create_dir(&key_file).unwrap();
-    let error = chain(&data_keys(&files, Timestamp::now()).await.err().unwrap());
+    let error = chain(&raft_log_keys(&files, Timestamp::now()).await.err().unwrap());
     let names_cause =
         error.contains(&key_file.display().to_string()) && error.contains("directory");
     assert!(names_cause && !error.contains("locked"), "{error}");
@@ -134,7 +136,6 @@ fn unlock(files: &NodeFiles, keys: &[UnlockKey]) {
 /// directory after every change on disk. A manager starts from each copy with complete state and
 /// reaches the desired one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[expect(clippy::too_many_lines, reason = "one history, progress in its order")]
 async fn manager_starts_and_resumes_rotation_after_crash() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path().join("live");
@@ -168,20 +169,18 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
         progress,
     };
     let keys = [UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap()];
-    let first = keys[0].reveal().to_string();
-    let second = keys[1].reveal().to_string();
-    let settings = [(first, 1, 1), (second, 2, 2), (String::new(), 3, 3)];
+    let [first, second] = keys.each_ref().map(|key| key.reveal().to_string());
+    let autolock_off = String::new();
+    let settings = [(first, 1, 1), (second, 2, 2), (autolock_off, 3, 3)];
     let mut last_lock = ClusterLock::default();
     for (unlock_key, key_version, data_key_epoch) in settings {
         last_lock = ClusterLock { unlock_key, key_version, data_key_epoch };
         let exposed = Notify::new();
         rotator.reconcile(&mut None, &last_lock, &exposed).await.unwrap();
         let was_notified = futures::FutureExt::now_or_never(exposed.notified()).is_some();
-        assert_eq!(was_notified, !last_lock.unlock_key.is_empty());
-        assert_eq!(
-            NodeFiles::open(files.dir()).unwrap().is_locked().unwrap(),
-            !last_lock.unlock_key.is_empty()
-        );
+        let has_autolock = !last_lock.unlock_key.is_empty();
+        assert_eq!(was_notified, has_autolock, "a new unlock key requests a new private key");
+        assert_eq!(NodeFiles::open(files.dir()).unwrap().is_locked().unwrap(), has_autolock);
     }
     raft.shutdown().await;
     drop(rotator);

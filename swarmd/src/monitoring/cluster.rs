@@ -20,6 +20,7 @@ pub(super) static GROUP: Group = Group {
     families: FAMILIES,
 };
 
+/// The labels of a metric with one series per service.
 const SERVICE: &[&str] = &["service"];
 
 const FAMILIES: &[Family] = &[
@@ -71,10 +72,7 @@ const FAMILIES: &[Family] = &[
             add_per_service(scrape, out, |view| {
                 let update = view.service.update_status.as_ref();
                 let state = update.map(|update| update.state);
-                let is_paused = |update_state| {
-                    matches!(update_state, UpdateState::Paused | UpdateState::RollbackPaused)
-                };
-                u64::from(state.is_some_and(is_paused))
+                u64::from(matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused)))
             });
         },
     ),
@@ -154,6 +152,8 @@ fn leader_state(scrape: &Scrape) -> Option<&State> {
     scrape.leader().map(|leader| &*leader.state)
 }
 
+/// The running trials: canary or blue-green deployments, in which the tasks of a new spec (the
+/// candidate side) receive a share of the traffic, in percent, next to the old (stable) ones.
 fn trials(scrape: &Scrape) -> impl Iterator<Item = (&Service, Trial)> {
     let services = leader_state(scrape).into_iter().flat_map(State::services);
     services.filter_map(|service| Some((&**service, service.open_trial()?)))

@@ -41,8 +41,8 @@ impl Exposition {
     }
 }
 
-/// Converts OpenMetrics to the text format, which has no `# EOF`, and in which the `# HELP` and `#
-/// TYPE` lines name a counter with its suffix `_total`.
+/// Converts OpenMetrics to the text format, which has no `# EOF`, and in which the `# HELP` and
+/// `# TYPE` lines name a counter with its suffix `_total`.
 fn to_text(open_metrics: &str) -> String {
     let families = GROUPS.iter().flat_map(|group| group.families);
     let counters: BTreeSet<&str> =

@@ -29,6 +29,7 @@ pub(super) struct Family {
     pub(super) help: &'static str,
     pub(super) kind: Kind,
     pub(super) labels: &'static [&'static str],
+    /// Adds the samples of this metric, from the data that was collected for a response.
     pub(super) read: fn(&Scrape, &mut Samples<'_>),
 }
 
@@ -97,6 +98,7 @@ impl Family {
 pub(super) struct Samples<'a> {
     family: &'a Family,
     encoder: MetricEncoder<'a>,
+    /// Number of added series, including those beyond [`SERIES_MAX`].
     count: u64,
     result: fmt::Result,
 }
@@ -153,7 +155,6 @@ fn escape_label(text: &str) -> String {
     text.replace('\\', r"\\").replace('"', "\\\"")
 }
 
-/// A value of a sample.
 pub(super) trait Value {
     fn into_f64(self) -> f64;
 }

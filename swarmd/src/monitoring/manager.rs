@@ -11,6 +11,7 @@ pub(super) static GROUP: Group = Group {
     families: FAMILIES,
 };
 
+/// The labels of a metric with one series per control loop of the leader, such as the scheduler.
 const LOOP: &[&str] = &["loop"];
 
 const FAMILIES: &[Family] = &[
@@ -74,10 +75,10 @@ const FAMILIES: &[Family] = &[
         }
     }),
     gauge("swarm_loop_last_run_timestamp_seconds", "Time of the last run", LOOP, |scrape, out| {
-        for (name, last_run) in
-            loops(scrape).filter_map(|status| Some((status.name, status.last_run?)))
-        {
-            out.add([name], last_run);
+        for status in loops(scrape) {
+            if let Some(last_run) = status.last_run {
+                out.add([status.name], last_run);
+            }
         }
     }),
     gauge("swarm_loop_lag", "Number of log entries not processed yet", LOOP, |scrape, out| {

@@ -15,6 +15,7 @@ pub(super) static GROUP: Group = Group {
     families: FAMILIES,
 };
 
+/// The labels of the metrics of containers. A slot is the number of a replica of a service.
 const SLOT: &[&str] = &["service", "slot"];
 
 const FAMILIES: &[Family] = &[
@@ -28,9 +29,7 @@ const FAMILIES: &[Family] = &[
         "swarm_node_connected",
         "1 while the node is connected to the leader",
         &[],
-        |scrape, out| {
-            out.set(scrape.is_connected);
-        },
+        |scrape, out| out.set(scrape.is_connected),
     ),
     gauge("swarm_node_manager", "1 if this node is a manager", &[], |scrape, out| {
         let role = scrape.node.member.as_ref().map(|member| member.role);
@@ -141,9 +140,7 @@ const FAMILIES: &[Family] = &[
         "swarm_network_failed_changes",
         "Changes that the kernel rejected",
         &[],
-        |scrape, out| {
-            out.set(scrape.networks.failed_changes);
-        },
+        |scrape, out| out.set(scrape.networks.failed_changes),
     ),
     counter("process_cpu_seconds", "CPU time of the daemon", &[], |scrape, out| {
         if let Some(process) = &scrape.process {

@@ -27,7 +27,7 @@ impl Process {
     }
 }
 
-/// Parses `/proc/PID/stat` and `/proc/stat`. Format: proc(5).
+/// Parses `/proc/PID/stat` and `/proc/stat`. Format: proc(5). The caller adds the open files.
 fn parse(process: &str, system: &str) -> Option<Process> {
     // The program name before the last parenthesis can contain spaces.
     let (_, fields) = process.rsplit_once(") ")?;
@@ -54,6 +54,7 @@ mod tests {
 
     #[test]
     fn usage_is_read_from_proc() {
+        // The name is "a) b", utime 150, stime 50, num_threads 9, starttime 300 and rss 10.
         let stat = "7 (a) b) S 1 7 7 0 -1 0 0 0 0 0 150 50 0 0 20 0 9 0 300 1000 10 184 1 1";
         let process = parse(stat, "cpu 1 2\nbtime 1000\nprocesses 1\n").unwrap();
         let ticks = clock_ticks_per_second() as f64;

@@ -1,4 +1,5 @@
-//! Metrics of routes: the proxy of this node, and certificates.
+//! Metrics of routes, which lead HTTP requests for a host name and path to a service: those of the
+//! proxy that serves them on this node, and of their certificates.
 
 use types::Timestamp;
 use types::route::{RouteStatus, Tls};
@@ -57,6 +58,8 @@ const FAMILIES: &[Family] = &[
     ),
 ];
 
+/// The statistics of each route, with the label `side`: `candidate` for the new tasks of a canary
+/// or blue-green deployment, otherwise `stable`.
 fn routes(scrape: &Scrape) -> impl Iterator<Item = (&RouteStatistics, &str)> {
     let routes = scrape.proxy.iter().flat_map(|proxy| &proxy.routes);
     routes.map(|route| (route, if route.is_candidate { "candidate" } else { "stable" }))

@@ -24,6 +24,7 @@ pub(super) struct Scrape {
     pub(super) node: LocalNodeStatus,
     /// Whether the agent has a session with the leader.
     pub(super) is_connected: bool,
+    /// Whether `/readyz` reports no problem.
     pub(super) is_ready: bool,
     pub(super) process: Option<Process>,
     /// File system of the state directory.
@@ -32,9 +33,8 @@ pub(super) struct Scrape {
     pub(super) containers: Vec<ContainerStatistics>,
     pub(super) networks: NetworkStatistics,
     pub(super) proxy: Option<worker::ProxyStatistics>,
-    /// Only on managers.
     pub(super) manager: Option<ManagerStatus>,
-    /// Number of time series above the limit.
+    /// Number of time series that encoding has omitted, because their metric has too many.
     pub(super) dropped: AtomicU64,
 }
 
@@ -43,7 +43,7 @@ impl Scrape {
         let containers = environment.engine.executor.statistics().await;
         let dir = environment.state_dir.path();
         let monitor = environment.monitor.load_full();
-        let node = environment.view.borrow().clone();
+        let node = environment.status.borrow().clone();
         let is_connected = *environment.connected.borrow();
         Self {
             now: Timestamp::now(),

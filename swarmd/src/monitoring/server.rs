@@ -82,7 +82,7 @@ where
 {
     let service = service_fn(move |request: Request<Incoming>| {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        let page = is_read.then(|| respond(request.into_parts().0));
+        let page = if is_read { Some(respond(request.into_parts().0)) } else { None };
         async move {
             Ok::<_, Infallible>(match page {
                 Some(page) => response(page.await),

@@ -54,6 +54,10 @@ async fn listen() -> (SocketAddr, TcpListener) {
     (listener.local_addr().unwrap(), listener)
 }
 
+fn spawn_until_dropped(task: impl Future<Output = ()> + Send + 'static) -> JoinSet<()> {
+    JoinSet::from_iter([task])
+}
+
 /// Sends a request, and returns the complete response.
 async fn request(address: SocketAddr, text: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
@@ -72,8 +76,7 @@ async fn only_reading_is_allowed() {
     let (address, listener) = listen().await;
     let respond =
         |request: Parts| async move { Page::text(StatusCode::OK, request.uri.path().to_owned()) };
-    let mut server = JoinSet::new();
-    server.spawn(server::serve(listener, respond));
+    let _server = spawn_until_dropped(server::serve(listener, respond));
     for (text, status, body) in [
         (get("/metrics?x=1"), "200 OK", "/metrics"),
         (get("/a%0a"), "200 OK", "/a%0a"),
@@ -105,8 +108,7 @@ async fn clients_receive_the_format_that_they_accept() {
         let metrics = metrics.clone();
         async move { metrics.page(&request.headers) }
     };
-    let mut server = JoinSet::new();
-    server.spawn(server::serve(listener, respond));
+    let _server = spawn_until_dropped(server::serve(listener, respond));
     for (accept, media_type, expected) in [
         ("", "text/plain; version=0.0.4;", text),
         ("Accept: */*\r\n", "text/plain; version=0.0.4;", text),
@@ -133,8 +135,7 @@ async fn clients_that_never_read_do_not_keep_others_out() {
         let body = large.clone();
         async move { Page::text(StatusCode::OK, body) }
     };
-    let mut server = JoinSet::new();
-    server.spawn(server::serve(listener, respond));
+    let _server = spawn_until_dropped(server::serve(listener, respond));
     let test = async {
         let mut idle = vec![];
         for number in 0..CONNECTIONS_MAX * 2 {
@@ -147,7 +148,7 @@ async fn clients_that_never_read_do_not_keep_others_out() {
         }
         let response = request(address, &get("/metrics")).await.unwrap();
         assert_eq!(response.split_once("\r\n\r\n").unwrap().1.len(), 8 << 20);
-        // An early connection, which has sent no request, was closed.
+        // An early connection, which has sent no request, was closed or reset.
         let mut rest = vec![];
         drop(idle[1].read_to_end(&mut rest).await);
         assert_eq!(rest, b"");

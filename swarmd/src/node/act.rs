@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use failure::chain;
-use manager::store::{Action as Change, Propose as _};
+use manager::store::{self, Propose as _};
 use tokio::net::TcpListener;
 use transport::identity::{Identity, RootBundle};
-use types::{Node as NodeObject, NodeRole, System, Timestamp};
+use types::{Node, NodeRole, System, Timestamp};
 use worker::{ContainerPermissions, Files, VolumeMoves, Worker};
 
 use super::actor::NodeActor;
@@ -66,7 +66,7 @@ impl NodeActor {
             data_path: advertise::data_path(&self.settings),
             manager_port: advertise::manager_port(&self.settings),
             managers: self.managers(),
-            announcements: self.announcements.clone(),
+            announcements: self.announcements_tx.clone(),
             dialer: Arc::new(AgentDialer::new(
                 self.tls.clone(),
                 &self.settings,
@@ -95,7 +95,7 @@ impl NodeActor {
         let services = Services {
             images: environment.image_service.clone(),
             volumes,
-            announcements: self.announcements.clone(),
+            announcements: self.announcements_tx.clone(),
             containers: PermittedContainers {
                 containers: environment.containers.local().clone(),
                 permissions,
@@ -169,6 +169,7 @@ impl NodeActor {
         }
     }
 
+    /// Saves and uses a newly issued certificate, and records the renewal or its failure.
     pub(super) async fn adopt_issued(&mut self, issued: Issued) {
         let was_expired =
             self.identity().is_ok_and(|identity| identity.is_expired(Timestamp::now()));
@@ -176,7 +177,7 @@ impl NodeActor {
         if was_expired {
             // An expired certificate is reissued for its old key. Another renewal follows at once,
             // which the new certificate authenticates, and replaces the key.
-            renewed.due = Timestamp::now();
+            renewed.renew_at = Timestamp::now();
         }
         if let Err(error) = self.adopt(issued.identity).await {
             let reason = format!("failed to save the new certificate: {}", chain(&error));
@@ -217,6 +218,7 @@ impl NodeActor {
 
     async fn resume_manager(&mut self) {
         if self.facts.has_raft_log && self.has_missed_recovery().await {
+            // Another manager was forced to form a new Raft group, which replaces this one's.
             self.leave_old_group();
             return;
         }
@@ -260,10 +262,10 @@ impl NodeActor {
             files: self.environment.files.clone(),
             raft_dir: self.environment.state_dir.raft(),
             advertise_addr: self.settings.advertise_addr.clone(),
-            timing: self.environment.timing,
+            timing: self.environment.raft_timing,
             cert_expiry_min: self.environment.cert_expiry_min,
             secret_drivers: self.environment.secret_drivers.clone(),
-            registry: self.environment.registry.clone(),
+            image_registry: self.environment.image_registry.clone(),
             own_images: {
                 // The reference is weak, because connections to the manager can outlast the daemon,
                 // and must not keep the image store locked.
@@ -276,14 +278,14 @@ impl NodeActor {
             nodes: Arc::new(self.environment.peers.clone()),
             containers: self.environment.containers.clone(),
             events: self.environment.events.clone(),
-            answers: Arc::new(move |node| networks.answers(node)),
+            answers_gossip: Arc::new(move |node| networks.answers(node)),
         };
         let manager = RunningManager::start(context, listener, bootstrap).await?;
         self.facts.has_raft_log = true;
         if manager.is_member() {
             self.facts.membership = Membership::Member;
         }
-        let monitor = Arc::new(manager.member().monitor());
+        let monitor = Arc::new(manager.inner().monitor());
         self.environment.monitor.store(Some(monitor));
         let access = manager.access(&self.tls);
         self.environment.manager_access.send_replace(Some(access));
@@ -297,7 +299,7 @@ impl NodeActor {
             self.facts.membership = Membership::Unknown;
         }
         if let Some(manager) = self.manager.take() {
-            self.environment.control.off();
+            self.environment.control.close();
             self.environment.monitor.store(None);
             self.environment.manager_access.send_replace(None);
             manager.stop().await;
@@ -305,18 +307,18 @@ impl NodeActor {
     }
 
     fn open_control_api(&mut self) {
-        if let (Some(manager), ManagerState::Running { is_open, .. }) =
+        if let (Some(manager), ManagerState::Running { is_api_open, .. }) =
             (&self.manager, &mut self.facts.manager)
         {
-            self.environment.control.on(manager.api().clone());
-            *is_open = true;
+            self.environment.control.open(manager.api().clone());
+            *is_api_open = true;
             self.facts.is_promoted = false;
         }
     }
 
-    /// Deletes the Raft log and its key, after archiving them if `keeps_log` is set.
+    /// Deletes the Raft log and its key, after archiving them if `must_archive_log` is set.
     pub(super) async fn delete_raft_log(&mut self) {
-        let copied = if self.keeps_log { self.copy_state().await } else { Ok(()) };
+        let copied = if self.must_archive_log { self.copy_state().await } else { Ok(()) };
         let environment = self.environment.clone();
         let deleted = blocking(move || {
             copied?;
@@ -331,11 +333,13 @@ impl NodeActor {
         if let Err(error) = &result {
             tracing::error!(error, "failed to delete the Raft log");
         }
-        self.keeps_log &= result.is_err();
+        if result.is_ok() {
+            self.must_archive_log = false;
+        }
         self.facts.raft_log_deleted(result, Timestamp::now());
     }
 
-    // --- End ---
+    // --- Leaving and stopping ---
 
     async fn leave_raft_group(&self) {
         let (Ok(identity), Some(manager)) = (self.identity(), &self.manager) else {
@@ -363,9 +367,7 @@ impl NodeActor {
     /// if that fails.
     pub(super) async fn archive_state(&mut self) -> Option<Result<(), Error>> {
         self.stop(Absence::Permanent).await;
-        let environment = self.environment.clone();
-        let copied = blocking(move || Ok(environment.state_dir.archive()?)).await;
-        if let Err(error) = copied {
+        if let Err(error) = self.copy_state().await {
             let error = chain(&error);
             tracing::error!(error, "failed to archive swarm state");
             self.facts.manager_error = Some(error);
@@ -378,21 +380,21 @@ impl NodeActor {
 
 /// Demotes this node: the leader removes it from the Raft group, and it remains a worker.
 async fn demote(identity: &Identity, manager: &RunningManager) {
-    let proposer = manager.member().proposer();
+    let proposer = manager.inner().proposer();
     loop {
-        let state = manager.member().store().state();
+        let state = manager.inner().store().state();
         let Some(node) = state.node(identity.node_id()) else {
             return;
         };
-        let mut changed = NodeObject::clone(node);
+        let mut changed = Node::clone(node);
         changed.spec.role = NodeRole::Worker;
-        match proposer.propose(vec![Change::Update(changed.into())]).await {
+        match proposer.propose(vec![store::Action::Update(changed.into())]).await {
             Ok(_) => break,
             Err(error) => tracing::info!(%error, "failed to demote this node, retrying"),
         }
         tokio::time::sleep(PAUSE_MIN).await;
     }
-    manager.over().await;
+    manager.ended().await;
 }
 
 /// Properties of an identity's certificate. The renewal time is random, so that nodes do not renew
@@ -402,6 +404,6 @@ pub(super) fn certificate(identity: &Identity) -> Certificate {
         role: identity.role(),
         not_before: identity.not_before(),
         not_after: identity.not_after(),
-        due: identity.renew_at(getrandom::u32().unwrap_or(u32::MAX / 2)),
+        renew_at: identity.renew_at(getrandom::u32().unwrap_or(u32::MAX / 2)),
     }
 }

@@ -1,8 +1,5 @@
 //! The node actor: collects [`Facts`] and carries out the actions that [`decide`] returns.
-//!
-//! | spawned task | ends |
-//! |---|---|
-//! | the worker: agent, and image transfers to other nodes | when the actor ends |
+//! It also owns the worker, whose tasks (agent and image transfers) end with the actor.
 
 use std::sync::Arc;
 
@@ -36,18 +33,20 @@ pub(super) struct NodeActor {
     pub(super) notices_tx: watch::Sender<Option<NodeNotice>>,
     /// Certificate information that is reported to the managers.
     pub(super) tls_info: watch::Sender<TlsInfo>,
+    /// The latest rejection of this node by a manager, which the agent reports when it connects.
     pub(super) rejected: watch::Sender<Option<Rejection>>,
     pub(super) worker: Option<Worker>,
     pub(super) manager: Option<RunningManager>,
     /// Time of the next check of the machine's addresses.
     pub(super) next_address_check: Instant,
-    /// Settings with the new address of this machine.
+    /// Settings with a changed address of this machine, until `Action::ChangeAddress` applies them.
     pub(super) new_settings: Option<Settings>,
-    /// The managers that have announced themselves, and the last known recovery of the cluster.
-    pub(super) announcements: watch::Sender<Announcement>,
-    pub(super) announced: watch::Receiver<Announcement>,
+    /// The managers that have announced themselves to this node, and the time of the last recovery,
+    /// in which one manager has replaced all others. The worker sends through `announcements_tx`.
+    pub(super) announcements: watch::Receiver<Announcement>,
+    pub(super) announcements_tx: watch::Sender<Announcement>,
     /// Whether to keep a copy of the Raft log that is deleted next.
-    pub(super) keeps_log: bool,
+    pub(super) must_archive_log: bool,
 }
 
 /// Result of a step.
@@ -61,7 +60,7 @@ enum Step {
 }
 
 /// The caller that waits for the end of the node, after a request to leave or to stop.
-pub(super) enum Response {
+pub(super) enum Waiter {
     None,
     Left(oneshot::Sender<Result<(), Error>>),
     Stopped(oneshot::Sender<()>),
@@ -75,7 +74,7 @@ impl NodeActor {
         settings: Settings,
     ) -> Result<Self, Error> {
         let (notices_tx, notices) = watch::channel(None);
-        let (announcements, announced) = watch::channel(Announcement {
+        let (announcements_tx, announcements) = watch::channel(Announcement {
             recovered_at: Timestamp(settings.recovered_at),
             ..Announcement::default()
         });
@@ -87,8 +86,8 @@ impl NodeActor {
             environment,
             tls: Tls::new(None)?,
             announcements,
-            announced,
-            keeps_log: false,
+            announcements_tx,
+            must_archive_log: false,
             settings,
             notices,
             notices_tx,
@@ -100,13 +99,13 @@ impl NodeActor {
             new_settings: None,
         };
         if let Some(identity) = identity {
-            actor.start_with(identity)?;
+            actor.use_identity(identity)?;
         }
         Ok(actor)
     }
 
-    /// Uses the identity on disk.
-    pub(super) fn start_with(&mut self, identity: Identity) -> Result<(), Error> {
+    /// Uses an identity that is already saved on disk.
+    pub(super) fn use_identity(&mut self, identity: Identity) -> Result<(), Error> {
         let key_file = self.environment.files.key_file()?;
         self.facts.is_key_exposed = key_file.is_some_and(|file| file.wants_renewal());
         self.facts.certificate = Some(certificate(&identity));
@@ -129,11 +128,11 @@ impl NodeActor {
     }
 
     pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
-        let mut response = Response::None;
+        let mut waiter = Waiter::None;
         let ended = loop {
             match self.step().await {
                 Step::Acted => {}
-                Step::Wait(until) => self.wait(&mut commands, until, &mut response).await,
+                Step::Wait(until) => self.wait(&mut commands, until, &mut waiter).await,
                 Step::Ended(result) => break result,
             }
         };
@@ -141,15 +140,15 @@ impl NodeActor {
             // The daemon can start another node once the channel is closed. The channel is
             // closed while the status is locked, so that the status neither announces the end too
             // early nor replaces the status of the next node.
-            self.environment.view.send_modify(|status| {
+            self.environment.status.send_modify(|status| {
                 commands.close();
                 *status = LocalNodeStatus::default();
             });
         }
-        match response {
-            Response::Left(response) => drop(response.send(ended)),
-            Response::Stopped(response) => drop(response.send(())),
-            Response::None => {
+        match waiter {
+            Waiter::Left(response) => drop(response.send(ended)),
+            Waiter::Stopped(response) => drop(response.send(())),
+            Waiter::None => {
                 if let Err(error) = ended {
                     tracing::error!(error = chain(&error), "failed to remove swarm state");
                 }
@@ -159,7 +158,8 @@ impl NodeActor {
 
     /// Carries out the next actions.
     async fn step(&mut self) -> Step {
-        let _step = self.environment.activity.begin();
+        // The watchdog detects a hang by how long this guard exists.
+        let _busy = self.environment.activity.begin();
         self.observe().await;
         let mut step = Step::Wait(None);
         for action in decide(&self.facts, Timestamp::now()) {

@@ -12,7 +12,6 @@ use crate::local_status::LocalNodeState;
 /// Maximum time until the next decision, because the clock can change.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
-/// An action of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// Start the agent, which runs the node's tasks.
@@ -53,6 +52,7 @@ pub(super) fn decide(facts: &Facts, now: Timestamp) -> Vec<Action> {
         (None, _) => {}
     }
     let Some(certificate) = facts.certificate else {
+        // The node waits for its unlock key.
         return vec![];
     };
     let mut plan = Plan::new(now);
@@ -78,7 +78,7 @@ pub(super) fn decide(facts: &Facts, now: Timestamp) -> Vec<Action> {
     if must_renew && plan.actions.is_empty() {
         plan.attempt(Action::RenewCertificate, &facts.renewals);
     } else {
-        plan.wake_at = plan.wake_at.min(certificate.due.max(now));
+        plan.wake_at = plan.wake_at.min(certificate.renew_at.max(now));
     }
     plan.finish()
 }
@@ -112,9 +112,9 @@ impl Plan {
             ManagerState::Running { .. } if !should_manage => {
                 self.actions.push(Action::StopManager);
             }
-            ManagerState::Running { is_open, .. } => {
+            ManagerState::Running { is_api_open, .. } => {
                 // The API stays closed while a manager joins, because its store is empty or old.
-                if !is_open && facts.membership == Membership::Member {
+                if !is_api_open && facts.membership == Membership::Member {
                     self.actions.push(Action::OpenControlApi);
                 }
             }
@@ -134,7 +134,7 @@ impl Plan {
     }
 }
 
-/// Status for users, with the error if there is one.
+/// The state of the node for users, and the text of its error, which is empty without one.
 pub(super) fn status(facts: &Facts, now: Timestamp) -> (LocalNodeState, String) {
     let Some(certificate) = facts.certificate else {
         return (LocalNodeState::Locked, LOCKED.to_owned());
@@ -144,11 +144,11 @@ pub(super) fn status(facts: &Facts, now: Timestamp) -> (LocalNodeState, String) 
         return (LocalNodeState::Error, error);
     }
     let is_ready = match facts.manager {
-        ManagerState::Running { is_open, .. } => is_open && facts.should_manage(),
+        ManagerState::Running { is_api_open, .. } => is_api_open && facts.should_manage(),
         ManagerState::Stopped => certificate.role == NodeRole::Worker,
         ManagerState::Ended => false,
     };
-    if facts.is_known && is_ready {
+    if facts.is_registered && is_ready {
         (LocalNodeState::Active, String::new())
     } else {
         (LocalNodeState::Pending, String::new())

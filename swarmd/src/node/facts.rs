@@ -26,19 +26,17 @@ pub(super) struct Facts {
     /// A quorum of the managers has confirmed that the node was removed from the cluster.
     pub(super) is_removed: bool,
     pub(super) membership: Membership,
-    /// The manager in this process.
     pub(super) manager: ManagerState,
-    /// The machine no longer has the address of this node, but another one.
+    /// The machine has lost the address of this node, and its interface has another one.
     pub(super) has_new_address: bool,
     /// The node was a worker, and its manager does not serve users yet.
     pub(super) is_promoted: bool,
-    /// Whether there is a Raft log on disk.
     pub(super) has_raft_log: bool,
     /// Whether the agent was started.
     pub(super) has_agent: bool,
     /// Whether the managers have the node's description. Users refer to nodes by hostname, so a
     /// node is not ready before that.
-    pub(super) is_known: bool,
+    pub(super) is_registered: bool,
     /// Error of the last renewal, until one succeeds.
     pub(super) renewal_error: Option<RenewalError>,
     /// Error of the manager in this process, until it starts or stops.
@@ -47,7 +45,6 @@ pub(super) struct Facts {
     pub(super) renewals: Attempts,
     /// Attempts to start the manager, and to delete or move its files.
     pub(super) role_changes: Attempts,
-    /// Failures of the agent.
     pub(super) agent_failures: Attempts,
 }
 
@@ -65,8 +62,7 @@ pub(super) struct Certificate {
     pub(super) role: NodeRole,
     pub(super) not_before: Timestamp,
     pub(super) not_after: Timestamp,
-    /// When to renew it.
-    pub(super) due: Timestamp,
+    pub(super) renew_at: Timestamp,
 }
 
 impl Certificate {
@@ -94,9 +90,9 @@ pub(super) enum ManagerState {
     Stopped,
     Running {
         /// Whether users can access the cluster through it.
-        is_open: bool,
+        is_api_open: bool,
         /// Whether another manager is the leader.
-        is_led: bool,
+        is_follower: bool,
         /// Whether the Raft group has other voters.
         has_peers: bool,
     },
@@ -104,7 +100,6 @@ pub(super) enum ManagerState {
     Ended,
 }
 
-/// Error of a renewal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RenewalError {
     pub(super) reason: String,
@@ -151,9 +146,9 @@ impl Attempts {
 }
 
 impl Facts {
-    /// The managers sent a notice about this node.
-    pub(super) fn noticed(&mut self, role: NodeRole, renew_now: bool) {
-        self.is_known = true;
+    /// The leader has sent the role of this node, and whether it must renew its certificate.
+    pub(super) fn notice_received(&mut self, role: NodeRole, renew_now: bool) {
+        self.is_registered = true;
         let requested =
             self.certificate.is_some_and(|certificate| certificate.role != role || renew_now);
         if requested && !self.is_renewal_requested {
@@ -165,12 +160,12 @@ impl Facts {
 
     /// The node received a new certificate.
     pub(super) fn renewed(&mut self, certificate: Certificate, now: Timestamp) {
-        // If the cause of this renewal can return at once, the pause keeps growing.
+        // If the reason for this renewal can recur at once, the pause keeps growing.
         let may_recur = self.rejection.is_some()
             || self.membership == Membership::Removed
-            || certificate.due <= now;
+            || certificate.renew_at <= now;
         if may_recur {
-            self.renewals.record(now)
+            self.renewals.record(now);
         } else {
             self.renewals = Attempts::default();
         }
@@ -216,7 +211,6 @@ impl Facts {
         self.agent_failures.record(now);
     }
 
-    /// Whether this node should run a manager.
     pub(super) fn should_manage(&self) -> bool {
         let role = self.certificate.map(|certificate| certificate.role);
         role == Some(NodeRole::Manager) && self.membership != Membership::Removed
@@ -226,7 +220,7 @@ impl Facts {
     pub(super) fn is_changing_role(&self) -> bool {
         let is_demoted = self.membership == Membership::Removed
             || (self.manager != ManagerState::Stopped && !self.should_manage());
-        self.is_known && (self.is_promoted || is_demoted)
+        self.is_registered && (self.is_promoted || is_demoted)
     }
 
     /// Whether the certificate must be renewed now.
@@ -235,14 +229,15 @@ impl Facts {
             || self.is_key_exposed
             || self.rejection.is_some()
             || self.membership == Membership::Removed
-            || self.certificate.is_some_and(|certificate| now >= certificate.due)
+            || self.certificate.is_some_and(|certificate| now >= certificate.renew_at)
     }
 
     /// Whether this manager must issue its own certificate. If all managers were off until their
     /// certificates expired, no quorum can form to renew them.
     pub(super) fn must_issue_own(&self, now: Timestamp) -> bool {
         let is_expired = self.certificate.is_some_and(|certificate| certificate.is_expired(now));
-        let is_leaderless = matches!(self.manager, ManagerState::Running { is_led: false, .. });
+        let is_leaderless =
+            matches!(self.manager, ManagerState::Running { is_follower: false, .. });
         // The node first tries the other managers, and does so again after its own attempt fails.
         let may_issue =
             self.renewal_error.as_ref().is_some_and(|error| error.cause != RenewalCause::ThisNode);

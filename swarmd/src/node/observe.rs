@@ -12,7 +12,7 @@ use worker::NodeNotice;
 
 use super::Command;
 use super::act::Absence;
-use super::actor::{NodeActor, Response};
+use super::actor::{NodeActor, Waiter};
 use super::facts::{ManagerState, Membership};
 use crate::running_manager::RunningManager;
 use crate::{address_change, interfaces};
@@ -21,7 +21,8 @@ use crate::{address_change, interfaces};
 const ADDRESS_PERIOD: Duration = Duration::from_secs(5);
 
 impl NodeActor {
-    /// Reads the states of worker and manager, and the latest notice and rejection.
+    /// Reads the states of worker and manager, the leader's latest notice about this node, and the
+    /// latest rejection by a manager.
     pub(super) async fn observe(&mut self) {
         if self.notices.has_changed().unwrap_or(false) {
             let notice = self.notices.borrow_and_update().clone();
@@ -48,22 +49,23 @@ impl NodeActor {
             self.stop_agent(Absence::Temporary).await;
             self.facts.agent_failed(Timestamp::now());
         }
-        if self.manager.as_ref().is_some_and(|manager| *manager.settled().borrow()) {
+        if self.manager.as_ref().is_some_and(|manager| *manager.joined().borrow()) {
             self.facts.membership = Membership::Member;
         }
-        // A manager that was replaced is still a member of its old group, so the announcements must
-        // be able to override the membership that was set above.
+        // After a recovery of the cluster, a replaced manager is still a member of its old group.
+        // Only the announcements of the new managers reveal that, so they override the above.
         self.observe_announcements();
         let Some(manager) = &self.manager else {
             return;
         };
         // `None` while the manager works. A failed background task ends it too.
-        let end_state = manager.over().now_or_never();
-        let status = manager.member().raft().current_status();
-        let is_open = matches!(self.facts.manager, ManagerState::Running { is_open: true, .. });
+        let end_state = manager.ended().now_or_never();
+        let status = manager.inner().raft().current_status();
+        let is_api_open =
+            matches!(self.facts.manager, ManagerState::Running { is_api_open: true, .. });
         self.facts.manager = ManagerState::Running {
-            is_open,
-            is_led: status.leader.is_some_and(|leader| leader != status.member_id),
+            is_api_open,
+            is_follower: status.leader.is_some_and(|leader| leader != status.member_id),
             has_peers: status.members.iter().filter(|member| member.voter).count() > 1,
         };
         match end_state {
@@ -95,18 +97,18 @@ impl NodeActor {
         }
         let role = notice.node.spec.role;
         let renew_now = notice.node.certificate.renew_now;
-        self.facts.noticed(role, renew_now);
+        self.facts.notice_received(role, renew_now);
         if self.facts.is_renewal_requested {
             tracing::info!(%role, renew_now, "managers requested a new certificate");
         }
     }
 
-    /// Waits until facts may have changed.
+    /// Waits until facts may have changed, or `until`. Handles a command if one arrives.
     pub(super) async fn wait(
         &mut self,
         commands: &mut mpsc::Receiver<Command>,
         until: Option<Timestamp>,
-        response: &mut Response,
+        waiter: &mut Waiter,
     ) {
         let manager = self.manager.as_ref();
         let is_known_member = self.facts.membership == Membership::Member;
@@ -114,7 +116,7 @@ impl NodeActor {
         let mut rejected = self.rejected.subscribe();
         let manager_ended = async {
             match manager {
-                Some(manager) => drop(manager.over().await),
+                Some(manager) => drop(manager.ended().await),
                 None => std::future::pending().await,
             }
         };
@@ -125,10 +127,10 @@ impl NodeActor {
                 None => std::future::pending().await,
             }
         };
-        let settled = async {
-            match manager.map(RunningManager::settled) {
-                Some(mut settled) if !is_known_member => {
-                    if settled.wait_for(|is_settled| *is_settled).await.is_err() {
+        let joined = async {
+            match manager.map(RunningManager::joined) {
+                Some(mut joined) if !is_known_member => {
+                    if joined.wait_for(|has_joined| *has_joined).await.is_err() {
                         std::future::pending::<()>().await;
                     }
                 }
@@ -137,7 +139,7 @@ impl NodeActor {
         };
         let key_exposed = async {
             match manager {
-                Some(manager) => manager.exposed().await,
+                Some(manager) => manager.key_exposed().await,
                 None => std::future::pending().await,
             }
         };
@@ -148,14 +150,14 @@ impl NodeActor {
             }
         };
         let command = tokio::select! {
-            command = commands.recv() => command.unwrap_or(Command::Abandon),
+            command = commands.recv() => command.unwrap_or(Command::HandleDropped),
             Ok(_) = rejected.wait_for(Option::is_some), if !is_rejected => return,
             // `changed` marks the value as seen, but `observe` must still find it new.
             Ok(()) = self.notices.changed() => return self.notices.mark_changed(),
-            Ok(()) = self.announced.changed() => return self.announced.mark_changed(),
+            Ok(()) = self.announcements.changed() => return self.announcements.mark_changed(),
             () = manager_ended => return,
             () = agent_failed => return,
-            () = settled => return,
+            () = joined => return,
             () = key_exposed => {
                 self.facts.is_key_exposed = true;
                 return;
@@ -163,6 +165,6 @@ impl NodeActor {
             () = alarm => return,
             () = tokio::time::sleep_until(self.next_address_check) => return,
         };
-        self.handle(command, response).await;
+        self.handle(command, waiter).await;
     }
 }

@@ -24,7 +24,7 @@ impl NodeActor {
             add(manager.group().addrs(own));
             add(vec![own.clone()]);
         }
-        add(self.announced.borrow().managers.values().cloned().collect());
+        add(self.announcements.borrow().managers.values().cloned().collect());
         if let Some(notice) = &*self.notices.borrow() {
             add(notice.managers.clone());
         }
@@ -43,7 +43,6 @@ impl NodeActor {
         }
     }
 
-    /// Publishes the status of this node.
     pub(super) fn publish(&self) {
         let identity = self.tls.identity();
         let subject = match &identity {
@@ -59,7 +58,7 @@ impl NodeActor {
             certificate_expiry: identity
                 .as_ref()
                 .map_or_else(Timestamp::default, Identity::not_after),
-            // The largest random number gives the latest possible time.
+            // `renew_at` spreads renewals by a random number. The largest gives the latest time.
             certificate_renewal: identity
                 .as_ref()
                 .map_or_else(Timestamp::default, |identity| identity.renew_at(u32::MAX)),
@@ -72,7 +71,7 @@ impl NodeActor {
             error,
             managers: self.current_managers(),
         };
-        self.environment.view.send_if_modified(|last| {
+        self.environment.status.send_if_modified(|last| {
             let is_new = *last != status;
             *last = status;
             is_new
@@ -93,6 +92,7 @@ mod tests {
     #[test]
     fn former_addresses_of_managers_are_not_shown() {
         let list = |text: &str| -> Vec<String> { text.split(' ').map(str::to_owned).collect() };
+        // The last address is no longer in the leader's list.
         let known = list("10.0.0.7:2377 10.0.0.55:2377 10.0.0.6:2377 10.0.0.5:2377");
         let current = list("10.0.0.55:2377 10.0.0.6:2377 10.0.0.7:2377");
         assert_eq!(without_obsolete(known.clone(), &current), known[..3]);

@@ -1,5 +1,5 @@
-//! Repairs a manager's membership: after its log was damaged, and after a recovery of the cluster in
-//! which it was replaced.
+//! Repairs a manager's membership: after its log was damaged, and after a recovery of the cluster.
+//! In a recovery, one manager forms a new Raft group without the others, and announces it to them.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl NodeActor {
-    /// Whether another manager knows a recovery of the cluster that this one has missed. The managers
-    /// that were replaced could otherwise form a quorum of the old group.
+    /// Whether another manager knows a recovery of the cluster that this one has missed. The
+    /// managers that were replaced could otherwise form a quorum of the old group.
     pub(super) async fn has_missed_recovery(&self) -> bool {
         let known = self.settings.recovered_at;
         let requests: FuturesUnordered<_> =
@@ -37,7 +37,7 @@ impl NodeActor {
     /// Saves the announced time of the last recovery, and leaves the Raft group if that recovery
     /// has replaced this manager.
     pub(super) fn observe_announcements(&mut self) {
-        let announced = self.announced.borrow_and_update().clone();
+        let announced = self.announcements.borrow_and_update().clone();
         if announced.recovered_at.0 > self.settings.recovered_at {
             self.settings.recovered_at = announced.recovered_at.0;
             if let Err(error) = self.environment.state_dir.save_settings(&self.settings) {
@@ -47,7 +47,7 @@ impl NodeActor {
         let Some(manager) = &self.manager else {
             return;
         };
-        let manager = manager.member();
+        let manager = manager.inner();
         let state = manager.store().state();
         let predates_recovery = state
             .cluster()
@@ -66,11 +66,11 @@ impl NodeActor {
             tracing::warn!("this manager was replaced in a recovery of the swarm");
         }
         self.facts.membership = Membership::Removed;
-        self.keeps_log = true;
+        self.must_archive_log = true;
     }
 
-    /// Replaces a damaged Raft log: the manager joins the group again as a new member. A copy of the
-    /// log remains.
+    /// Replaces a damaged Raft log: the manager joins the group again as a new member. A copy of
+    /// the log remains.
     ///
     /// # Errors
     /// If the other managers have no quorum. The log could then be the only copy of the state.
@@ -86,8 +86,9 @@ impl NodeActor {
         }
         tracing::warn!(damage = chain(damage), "the Raft log is damaged: joining the group again");
         self.adopt_issued(issued).await;
-        self.keeps_log = true;
+        self.must_archive_log = true;
         self.delete_raft_log().await;
+        // `delete_raft_log` records its failure there.
         match self.facts.manager_error.clone() {
             Some(error) => Err(unrepaired(error)),
             None => Ok(()),
@@ -118,7 +119,7 @@ pub(super) fn is_damaged(error: &Error) -> bool {
     }
 }
 
-/// The last recovery that a manager knows.
+/// The time of the last recovery that the manager at `addr` knows. `None` if it does not respond.
 async fn recovered_at(tls: &Tls, addr: String) -> Option<u64> {
     let options = DialOptions { tcp_timeout: CONNECT_TIMEOUT, ..DialOptions::default() };
     let channel = tls.connect(&addr, ExpectRole::Manager, &options).await;
@@ -155,7 +156,7 @@ mod tests {
         let started_at = Instant::now();
         assert_eq!(recovered_at(&tls, addr.to_string()).await, None);
         let delay = started_at.elapsed();
-        assert!(delay >= CONNECT_TIMEOUT, "the listener responded after {delay:?}");
+        assert!(delay >= CONNECT_TIMEOUT, "the attempt must time out: {delay:?}");
         assert!(delay < CONNECT_TIMEOUT * 2, "{delay:?}");
     }
 }

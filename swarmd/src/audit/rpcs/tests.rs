@@ -22,8 +22,8 @@ use crate::control_proxy::ControlProxy;
 async fn call(path: &str, message: &impl Message, status: Status) -> Vec<Event> {
     let journal = Journal::default();
     let control = ControlProxy::new(watch::channel(LocalNodeStatus::default()).1);
-    let registry = Arc::new(|_: &_| CertificateStatus::Removed);
-    let policy = Policy::new(rules(), Tls::new(None).unwrap(), registry);
+    let reject_certificates = Arc::new(|_: &_| CertificateStatus::Removed);
+    let policy = Policy::new(rules(), Tls::new(None).unwrap(), reject_certificates);
     let gate = Gate::new(policy.unwrap(), &Audit::new(&control, &journal));
     let length = u32::try_from(message.encoded_len()).unwrap().to_be_bytes();
     // A gRPC frame: the compression flag, the length and the message.
@@ -57,6 +57,7 @@ async fn every_rpc_that_changes_something_or_enters_a_container_is_audited() {
             // The control API records the caller together with the change, so the gate does not.
             assert_eq!((service, events.len()), ("Control", 0), "{path}");
         } else if matches!(recording, Recording::Session) {
+            // The node of the container records a session if its method has events.
             let request =
                 ContainerRequest { method: method.to_owned(), ..ContainerRequest::default() };
             assert!(request.events().is_some(), "{path}");
@@ -80,6 +81,7 @@ struct Pair {
 #[tokio::test]
 async fn records_contain_names_and_failures_but_no_keys() {
     let message = Pair { first: "first".to_owned(), second: "second".to_owned() };
+    // The expected attributes are type, name and subject. `Unlock` and `Join` carry secret keys.
     for (name, expected) in [
         ("Volumes/Remove", ["volume", "first", ""]),
         ("LocalContainers/Rename", ["container", "first", "second"]),

@@ -1,13 +1,18 @@
-//! Each transition of a node's lifecycle as a row, and limits for repeated actions.
+//! The actions and the status in each transition of a node's lifecycle, and limits for repeats.
 
 use super::super::facts::{Certificate, PAUSE_MIN, RenewalError};
 use super::*;
+use Action::*;
+use LocalNodeState::{Active, Error, Locked, Pending};
 
 const NOW: Timestamp = Timestamp(1_000_000_000_000_000_000);
+/// One second after [`NOW`], when the first pause after an attempt at [`NOW`] has passed.
+const CHECK_TIME: Timestamp = Timestamp(NOW.0 + 1_000_000_000);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 fn certificate(role: NodeRole) -> Certificate {
-    Certificate { role, not_before: NOW, not_after: NOW.plus(DAY * 90), due: NOW.plus(DAY * 50) }
+    let renew_at = NOW.plus(DAY * 50);
+    Certificate { role, not_before: NOW, not_after: NOW.plus(DAY * 90), renew_at }
 }
 
 /// A node that has run for some time.
@@ -15,15 +20,15 @@ fn worker() -> Facts {
     Facts {
         certificate: Some(certificate(NodeRole::Worker)),
         has_agent: true,
-        is_known: true,
+        is_registered: true,
         ..Facts::default()
     }
 }
 
 const FOLLOWER: ManagerState =
-    ManagerState::Running { is_open: true, is_led: true, has_peers: true };
+    ManagerState::Running { is_api_open: true, is_follower: true, has_peers: true };
 const LEADERLESS: ManagerState =
-    ManagerState::Running { is_open: true, is_led: false, has_peers: true };
+    ManagerState::Running { is_api_open: true, is_follower: false, has_peers: true };
 
 fn manager() -> Facts {
     Facts {
@@ -40,9 +45,10 @@ fn changed(mut facts: Facts, change: impl FnOnce(&mut Facts)) -> Facts {
     facts
 }
 
-fn expired(facts: &mut Facts) {
+/// Lets the certificate expire at [`NOW`].
+fn expire(facts: &mut Facts) {
     if let Some(certificate) = &mut facts.certificate {
-        certificate.due = NOW;
+        certificate.renew_at = NOW;
         certificate.not_after = NOW;
     }
 }
@@ -51,22 +57,18 @@ fn failed_renewal(cause: RenewalCause) -> RenewalError {
     RenewalError { reason: "no manager answers".to_owned(), cause }
 }
 
-/// Asserts the actions, other than waiting, and the status one second after [`NOW`].
+/// Asserts the actions, other than waiting, and the status at [`CHECK_TIME`].
 #[track_caller]
 fn check(facts: Facts, actions: &[Action], state: LocalNodeState) {
-    let now = NOW.plus(Duration::from_secs(1));
-    let mut decided = decide(&facts, now);
+    let mut decided = decide(&facts, CHECK_TIME);
     decided.retain(|action| !matches!(action, Action::Wait(_)));
     assert_eq!(decided, actions, "{facts:#?}");
-    assert_eq!(status(&facts, now).0, state, "{facts:#?}");
+    assert_eq!(status(&facts, CHECK_TIME).0, state, "{facts:#?}");
 }
-
-use Action::*;
-use LocalNodeState::{Active, Error, Locked, Pending};
 
 #[test]
 fn new_address_is_used_before_anything_else() {
-    for node in [worker(), manager(), changed(manager(), expired)] {
+    for node in [worker(), manager(), changed(manager(), expire)] {
         let moved = changed(node, |facts| facts.has_new_address = true);
         let state = status(&moved, NOW).0;
         check(moved, &[ChangeAddress], state);
@@ -83,7 +85,7 @@ fn unchanged_node_waits_for_its_renewal() {
     for facts in [worker(), manager()] {
         let wake_at = NOW.plus(WAIT_MAX);
         assert_eq!(decide(&facts, NOW), [Wait(wake_at)]);
-        let due = facts.certificate.unwrap().due;
+        let due = facts.certificate.unwrap().renew_at;
         let shortly_before = Timestamp(due.0 - 5);
         assert_eq!(decide(&facts, shortly_before), [Wait(due)]);
         assert_eq!(decide(&facts, due), [RenewCertificate]);
@@ -92,14 +94,15 @@ fn unchanged_node_waits_for_its_renewal() {
 
 #[test]
 fn join() {
-    let new = Facts { has_agent: false, is_known: false, ..worker() };
+    let new = Facts { has_agent: false, is_registered: false, ..worker() };
     check(new.clone(), &[StartAgent], Pending);
     check(changed(new, |facts| facts.has_agent = true), &[], Pending);
     check(worker(), &[], Active);
     // A manager is started with the join, and opened when it has received the state.
     let joining = changed(manager(), |facts| {
         facts.membership = Membership::Unknown;
-        facts.manager = ManagerState::Running { is_open: false, is_led: false, has_peers: false };
+        facts.manager =
+            ManagerState::Running { is_api_open: false, is_follower: false, has_peers: false };
     });
     check(joining.clone(), &[], Pending);
     let joined = changed(joining, |facts| facts.membership = Membership::Member);
@@ -117,11 +120,11 @@ fn restart() {
     });
     check(manager.clone(), &[StartManager, StartAgent], Pending);
     // Other managers reject an expired certificate, so it is renewed before anything starts.
-    let expired = changed(manager, expired);
+    let expired = changed(manager, expire);
     check(expired.clone(), &[RenewCertificate], Pending);
     let failed = changed(expired, |facts| {
-        let now = NOW.plus(Duration::from_secs(1));
-        facts.renewal_failed(failed_renewal(RenewalCause::Managers), now);
+        // The renewal fails at the time of the check, so its pause has not passed yet.
+        facts.renewal_failed(failed_renewal(RenewalCause::Managers), CHECK_TIME);
     });
     check(failed, &[StartManager, StartAgent], Error);
 }
@@ -136,7 +139,7 @@ fn failed_agent_is_started_again() {
 #[test]
 fn promote() {
     let renew_now = false;
-    let promoted = changed(worker(), |facts| facts.noticed(NodeRole::Manager, renew_now));
+    let promoted = changed(worker(), |facts| facts.notice_received(NodeRole::Manager, renew_now));
     check(promoted.clone(), &[RenewCertificate], Active);
     let renewed = changed(promoted, |facts| {
         facts.renewed(certificate(NodeRole::Manager), NOW);
@@ -151,7 +154,7 @@ fn promote() {
 #[test]
 fn demote() {
     let renew_now = false;
-    let demoted = changed(manager(), |facts| facts.noticed(NodeRole::Worker, renew_now));
+    let demoted = changed(manager(), |facts| facts.notice_received(NodeRole::Worker, renew_now));
     check(demoted.clone(), &[RenewCertificate], Active);
     let renewed = changed(demoted, |facts| {
         facts.renewed(certificate(NodeRole::Worker), NOW);
@@ -177,8 +180,7 @@ fn evicted_from_the_raft_group() {
     // Only a new certificate starts another manager.
     for (role, next) in [(NodeRole::Worker, vec![]), (NodeRole::Manager, vec![StartManager])] {
         let renewed = changed(deleted.clone(), |facts| facts.renewed(certificate(role), NOW));
-        let now = NOW.plus(Duration::from_secs(1));
-        let mut decided = decide(&renewed, now);
+        let mut decided = decide(&renewed, CHECK_TIME);
         decided.retain(|action| !matches!(action, Wait(_)));
         assert_eq!(decided, next, "{role}");
     }
@@ -186,7 +188,7 @@ fn evicted_from_the_raft_group() {
 
 #[test]
 fn removed_from_the_cluster() {
-    // One manager's opinion only leads to a request, which a quorum decides.
+    // A rejection by one manager only causes a renewal, in which a quorum confirms the removal.
     let rejected = changed(worker(), |facts| facts.rejection = Some(Rejection::Node));
     check(rejected.clone(), &[RenewCertificate], Active);
     let unconfirmed = changed(rejected, |facts| {
@@ -204,13 +206,13 @@ fn removed_from_the_cluster() {
 
 #[test]
 fn certificate_due_or_expired() {
-    let due = changed(worker(), |facts| facts.certificate.as_mut().unwrap().due = NOW);
+    let due = changed(worker(), |facts| facts.certificate.as_mut().unwrap().renew_at = NOW);
     check(due.clone(), &[RenewCertificate], Active);
     // A failed renewal is no error for users until the certificate expires.
     let failed =
         changed(due, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
     check(failed.clone(), &[RenewCertificate], Active);
-    check(changed(failed, expired), &[RenewCertificate], Error);
+    check(changed(failed, expire), &[RenewCertificate], Error);
 }
 
 #[test]
@@ -235,7 +237,7 @@ fn exposed_key() {
 
 #[test]
 fn locked() {
-    let locked = Facts { is_known: true, has_raft_log: true, ..Facts::default() };
+    let locked = Facts { is_registered: true, has_raft_log: true, ..Facts::default() };
     check(locked.clone(), &[], Locked);
     let unlocked = changed(locked.clone(), |facts| {
         facts.certificate = Some(certificate(NodeRole::Manager));
@@ -250,13 +252,13 @@ fn leader_lost() {
     let leaderless = changed(manager(), |facts| facts.manager = LEADERLESS);
     check(leaderless.clone(), &[], Active);
     // Without a leader no other manager can renew the certificate.
-    let expired = changed(leaderless, expired);
+    let expired = changed(leaderless, expire);
     check(expired.clone(), &[RenewCertificate], Active);
     let failed =
         changed(expired, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
     check(failed.clone(), &[IssueOwnCertificate], Error);
-    let led = changed(failed.clone(), |facts| facts.manager = FOLLOWER);
-    check(led, &[RenewCertificate], Error);
+    let with_leader = changed(failed.clone(), |facts| facts.manager = FOLLOWER);
+    check(with_leader, &[RenewCertificate], Error);
     let failed_again =
         changed(failed, |facts| facts.renewal_failed(failed_renewal(RenewalCause::ThisNode), NOW));
     check(failed_again, &[RenewCertificate], Error);
@@ -269,7 +271,7 @@ fn storage_failed() {
         facts.manager_error = Some("the disk is full".to_owned());
     });
     check(failed.clone(), &[StopManager], Error);
-    // The log is kept.
+    // The manager starts again with its Raft log, which is not deleted.
     let stopped = changed(failed, |facts| facts.manager = ManagerState::Stopped);
     check(stopped, &[StartManager], Error);
 }
@@ -283,7 +285,7 @@ fn leave_and_stop() {
     ];
     for (facts, actions) in table {
         // The request wins over other actions that are due, such as this renewal.
-        let facts = changed(facts, expired);
+        let facts = changed(facts, expire);
         let leaving = changed(facts.clone(), |facts| facts.request = Some(Request::Leave));
         assert_eq!(decide(&leaving, NOW), actions);
         let stopping = changed(facts, |facts| facts.request = Some(Request::Stop));
@@ -291,8 +293,8 @@ fn leave_and_stop() {
     }
 }
 
-/// Simulates a day, and returns the number of actions. `result` applies the outcome of each one.
-fn count_actions(mut facts: Facts, result: impl Fn(&mut Facts, Action, Timestamp)) -> usize {
+/// Simulates a day, and returns the number of actions. `apply` records the outcome of each one.
+fn count_actions(mut facts: Facts, apply: impl Fn(&mut Facts, Action, Timestamp)) -> usize {
     let mut now = NOW;
     let mut actions = 0;
     while now < NOW.plus(DAY) {
@@ -305,7 +307,7 @@ fn count_actions(mut facts: Facts, result: impl Fn(&mut Facts, Action, Timestamp
                 action => {
                     actions += 1;
                     assert!(actions < 20_000, "{action:?} repeats: {facts:#?}");
-                    result(&mut facts, action, now);
+                    apply(&mut facts, action, now);
                 }
             }
         }
@@ -316,29 +318,30 @@ fn count_actions(mut facts: Facts, result: impl Fn(&mut Facts, Action, Timestamp
 #[test]
 fn no_action_repeats_without_pause() {
     // At most two actions per longest pause of 30 s, and 50 more while the pauses are shorter.
+    // The lower bound of 100 shows that the node keeps trying.
     let max = 2 * usize::try_from(DAY.as_secs() / 30).unwrap() + 50;
-    let expiring = |role| Certificate { due: NOW, not_after: NOW, ..certificate(role) };
-    let rejected = |facts: &mut Facts| facts.rejection = Some(Rejection::Certificate);
+    let expiring = |role| Certificate { renew_at: NOW, not_after: NOW, ..certificate(role) };
+    let reject = |facts: &mut Facts| facts.rejection = Some(Rejection::Certificate);
     for role in [NodeRole::Worker, NodeRole::Manager] {
         let start = match role {
             NodeRole::Worker => worker(),
             NodeRole::Manager => manager(),
         };
         // Renewals fail.
-        let count = count_actions(changed(start.clone(), expired), |facts, action, now| {
+        let count = count_actions(changed(start.clone(), expire), |facts, action, now| {
             let is_renewal = matches!(action, RenewCertificate);
             let cause = if is_renewal { RenewalCause::Managers } else { RenewalCause::ThisNode };
             facts.renewal_failed(failed_renewal(cause), now);
         });
         assert!((100..max).contains(&count), "{role}: {count}");
         // Renewals succeed, but the managers reject the new certificate too.
-        let count = count_actions(changed(start.clone(), rejected), |facts, _, now| {
+        let count = count_actions(changed(start.clone(), reject), |facts, _, now| {
             facts.renewed(certificate(role), now);
-            rejected(facts);
+            reject(facts);
         });
         assert!((100..max).contains(&count), "{role}: {count}");
         // Clocks differ by more than the lifetime of a certificate.
-        let count = count_actions(changed(start, expired), |facts, _, now| {
+        let count = count_actions(changed(start, expire), |facts, _, now| {
             facts.renewed(expiring(role), now);
         });
         assert!((100..max).contains(&count), "{role}: {count}");
@@ -368,6 +371,7 @@ fn no_action_repeats_without_pause() {
         DeleteRaftLog => facts.raft_log_deleted(Ok(()), now),
         _ => facts.renewed(certificate(NodeRole::Manager), now),
     });
+    // Each round has four actions instead of two.
     assert!((100..2 * max).contains(&count), "{count}");
 }
 

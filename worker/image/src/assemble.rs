@@ -1,4 +1,4 @@
-//! Images from layers that this node has created.
+//! The store's interface for builds: adds and pins layers, and assembles images from them.
 //!
 //! The files of a build's layer are moved into the store unchanged. Only the digest of its archive
 //! is computed; the archive is written when another node or a registry first needs it.
@@ -16,8 +16,8 @@ use crate::config::{ConfigDocument, History, ImageConfig, RootFs};
 use crate::layout::NewImage;
 use crate::packing::pack;
 use crate::record::{ArchiveRecord, Compression, LayerRecord};
-use crate::staging::{FILES, StagedLayer, Staging};
-use crate::store::taggable;
+use crate::staging::{ARCHIVE_FILE, FILES_DIR, StagedLayer, Staging};
+use crate::store::checked_tag;
 use crate::store_dir::{Pins, StoreDir};
 use crate::{Error, ImageStore, Options};
 
@@ -60,8 +60,8 @@ impl ImageStore {
     /// Protects a layer from removal. Returns `None` if the store does not have the layer.
     pub fn pin_layer(&self, digest: Digest) -> Option<LayerPin> {
         let mut pins = Pins::new(Arc::clone(&self.dir));
-        let is_here = pins.pin(digest);
-        is_here.then(|| LayerPin { digest, _pins: Arc::new(pins) })
+        let is_stored = pins.pin(digest);
+        is_stored.then(|| LayerPin { digest, _pins: Arc::new(pins) })
     }
 
     /// Moves the directory `files` into the store as a layer. It must be in the format of overlayfs
@@ -73,11 +73,12 @@ impl ImageStore {
         let failed = |error| Error::store("read", files, error);
         let (record, digest) = compute_record(files).map_err(failed)?;
         let staging = Staging::new(&self.dir.tmp())?;
+        // The empty spool directory serves as the directory of the new layer.
         let path = staging.spool();
-        let moved = path.join(FILES);
+        let moved = path.join(FILES_DIR);
         std::fs::rename(files, &moved).map_err(|e| Error::store("move", files, e))?;
         let layer = StagedLayer { digest, path, record };
-        self.commit_layer(layer)
+        self.add_pinned(layer)
     }
 
     /// Adds a layer from its archive.
@@ -87,18 +88,18 @@ impl ImageStore {
     pub fn add_layer_archive(&self, archive: impl io::Read) -> Result<LayerPin, Error> {
         let staging = Staging::new(&self.dir.tmp())?;
         let limits = &self.options.limits;
-        self.commit_layer(staging.unpack_new(archive, "the layer", limits, &mut |_| {})?)
+        self.add_pinned(staging.unpack_new(archive, "the layer", limits, &mut |_| {})?)
     }
 
-    fn commit_layer(&self, layer: StagedLayer) -> Result<LayerPin, Error> {
+    fn add_pinned(&self, layer: StagedLayer) -> Result<LayerPin, Error> {
         let digest = layer.digest;
         let mut pins = Pins::new(Arc::clone(&self.dir));
         pins.reserve(digest);
-        self.dir.commit(vec![layer], Vec::new())?;
+        self.dir.add_staged(vec![layer], Vec::new())?;
         Ok(LayerPin { digest, _pins: Arc::new(pins) })
     }
 
-    /// Disk space in bytes of the layers that no image has.
+    /// Disk space in bytes of the layers that belong to no image, and that only pins keep.
     pub fn pinned_bytes(&self) -> u64 {
         let state = self.dir.state();
         let listed: BTreeSet<&Digest> =
@@ -134,7 +135,7 @@ impl ImageStore {
     pub fn layer_directories(&self, layers: &[Digest]) -> Result<Vec<PathBuf>, Error> {
         let mut directories: Vec<PathBuf> = Vec::new();
         for &layer in layers.iter().rev() {
-            let path = self.dir.layer(layer).join(FILES);
+            let path = self.dir.layer(layer).join(FILES_DIR);
             if !path.is_dir() {
                 return Err(Error::LostLayer { layer });
             }
@@ -144,19 +145,20 @@ impl ImageStore {
             }
             let state = self.dir.state();
             let record = state.database.layers.get(&layer);
+            // An opaque layer hides all layers below it.
             if record.is_some_and(|record| record.is_opaque) {
                 break;
             }
         }
         if directories.is_empty() {
-            directories.push(self.dir.empty());
+            directories.push(self.dir.empty_layer());
         }
         Ok(directories)
     }
 
     /// The configuration of an image, as the base of an image that is built on it.
     pub fn parts(&self, id: ImageId) -> Result<ImageParts, Error> {
-        let document = self.dir.document(id)?;
+        let document = self.dir.read_config(id)?;
         Ok(ImageParts {
             platform: document.platform(),
             created: document.created_at(),
@@ -173,7 +175,7 @@ impl ImageStore {
     /// If a name contains a digest, a layer is missing, there are too many, or the file system
     /// returns an error. The store is unchanged then.
     pub fn assemble(&self, parts: ImageParts, names: Vec<Reference>) -> Result<ImageId, Error> {
-        let names = names.into_iter().map(taggable).collect::<Result<Vec<_>, _>>()?;
+        let names = names.into_iter().map(checked_tag).collect::<Result<Vec<_>, _>>()?;
         let layers_max = self.options.limits.layers_max;
         if parts.layers.len() > layers_max {
             return Err(Error::TooLarge {
@@ -181,7 +183,7 @@ impl ImageStore {
                 limit: format!("{layers_max} layers: join RUN and COPY instructions"),
             });
         }
-        // The pins keep the layers even if their other images are removed before the commit.
+        // The pins keep the layers even if their other images are removed before this one is added.
         let mut pins = Pins::new(Arc::clone(&self.dir));
         for &layer in &parts.layers {
             if !pins.pin(layer) {
@@ -198,18 +200,9 @@ impl ImageStore {
             rootfs: RootFs { kind: "layers".to_owned(), diff_ids: parts.layers },
             history: parts.history,
         };
-        let config = serde_json::to_vec(&document).expect("texts, lists and maps become JSON");
-        let id = ImageId(Digest::of(&config));
-        let image = NewImage {
-            id,
-            config,
-            document,
-            manifests: Vec::new(),
-            names: names.clone(),
-            pulled_as: None,
-            parent: None,
-        };
-        self.dir.commit(Vec::new(), vec![image])?;
+        let image = NewImage { names: names.clone(), ..NewImage::from_document(document) };
+        let id = image.id;
+        self.dir.add_staged(Vec::new(), vec![image])?;
         for name in names {
             self.report("tag", id, name);
         }
@@ -218,14 +211,14 @@ impl ImageStore {
 }
 
 impl StoreDir {
-    /// The archive of a layer, which is created if only its digest is known. Blocks as long as
-    /// reading the files takes.
+    /// The path of a layer's archive, which is written first if only its digest is known. Blocks as
+    /// long as reading the files takes.
     pub(crate) fn archive(&self, layer: Digest, record: &ArchiveRecord) -> Result<PathBuf, Error> {
-        let path = self.layer(layer).join(crate::staging::ARCHIVE);
+        let path = self.layer(layer).join(ARCHIVE_FILE);
         if path.is_file() || !record.is_on_demand {
             return Ok(path);
         }
-        let files = self.layer(layer).join(FILES);
+        let files = self.layer(layer).join(FILES_DIR);
         let create = || -> io::Result<Digest> {
             let file = tempfile::NamedTempFile::new_in(self.tmp())?;
             let is_opaque = false;

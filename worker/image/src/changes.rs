@@ -7,8 +7,8 @@ use crate::Error;
 use crate::config::ImageConfig;
 
 impl ImageConfig {
-    /// Applies instructions in the given order. `ENTRYPOINT` without `CMD` clears the command,
-    /// because it contains arguments for the previous entrypoint.
+    /// Applies `changes`, each one Dockerfile instruction, in order. `ENTRYPOINT` without `CMD`
+    /// clears the command, because it contains arguments for the previous entrypoint.
     pub fn apply_all(&mut self, changes: &[String]) -> Result<(), Error> {
         changes.iter().try_for_each(|change| self.apply(change))?;
         let has_instruction = |wanted: &str| {
@@ -42,8 +42,8 @@ impl ImageConfig {
             .ok_or("it must be an instruction and its value")?;
         let value = value.trim();
         match instruction.to_ascii_uppercase().as_str() {
-            "CMD" => self.cmd = command(value)?,
-            "ENTRYPOINT" => self.entrypoint = command(value)?,
+            "CMD" => self.cmd = parse_command(value)?,
+            "ENTRYPOINT" => self.entrypoint = parse_command(value)?,
             "ENV" => {
                 for (name, value) in self.expand_pairs(value)? {
                     let prefix = format!("{name}=");
@@ -53,10 +53,10 @@ impl ImageConfig {
             }
             "EXPOSE" => {
                 for port in self.expand(value)?.split_whitespace() {
-                    insert_sorted(&mut self.exposed_ports, exposed_port(port)?);
+                    insert_sorted(&mut self.exposed_ports, parse_exposed_port(port)?);
                 }
             }
-            "HEALTHCHECK" => self.healthcheck = Some(healthcheck(value)?),
+            "HEALTHCHECK" => self.healthcheck = Some(parse_healthcheck(value)?),
             "ONBUILD" => {
                 let instruction = value.split_whitespace().next().unwrap_or_default();
                 let refused = ["ONBUILD", "FROM", "MAINTAINER"];
@@ -74,7 +74,7 @@ impl ImageConfig {
             "STOPSIGNAL" => self.stop_signal = self.expand(value)?,
             "USER" => self.user = self.expand(value)?,
             "VOLUME" => {
-                let paths = json_list(value)?
+                let paths = parse_json_list(value)?
                     .unwrap_or_else(|| value.split_whitespace().map(str::to_owned).collect());
                 for path in paths {
                     let path = self.expand(&path)?;
@@ -104,7 +104,8 @@ impl ImageConfig {
             let (_, value) = variables.rfind(|(known, _)| *known == name)?;
             Some(value.to_owned())
         };
-        let expanded = Expander::new('\\', &lookup).word(word);
+        let escape = '\\';
+        let expanded = Expander::new(escape, &lookup).word(word);
         expanded.map_err(|problem| oci::printable(problem.as_bytes()))
     }
 
@@ -112,7 +113,7 @@ impl ImageConfig {
     /// same instruction sets.
     fn expand_pairs(&self, text: &str) -> Result<Vec<(String, String)>, String> {
         let mut expanded = Vec::new();
-        for (name, value) in pairs(text)? {
+        for (name, value) in parse_pairs(text)? {
             let name = self.expand(name)?;
             if name.is_empty() {
                 return Err("a pair is `NAME=value`".to_owned());
@@ -124,13 +125,13 @@ impl ImageConfig {
 }
 
 /// Parses the exec form (a JSON list) or the shell form of a command.
-fn command(value: &str) -> Result<Vec<String>, &'static str> {
-    Ok(json_list(value)?
+fn parse_command(value: &str) -> Result<Vec<String>, &'static str> {
+    Ok(parse_json_list(value)?
         .unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned(), value.to_owned()]))
 }
 
 /// Parses `NONE`, or `[--interval=10s] CMD command`.
-fn healthcheck(value: &str) -> Result<Healthcheck, &'static str> {
+fn parse_healthcheck(value: &str) -> Result<Healthcheck, &'static str> {
     const FORM: &str = "a health check is `NONE`, or `CMD` with a command after its options";
     let mut check = Healthcheck::default();
     let mut rest = value;
@@ -157,7 +158,7 @@ fn healthcheck(value: &str) -> Result<Healthcheck, &'static str> {
     check.test = match rest.split_once(char::is_whitespace) {
         None if rest.eq_ignore_ascii_case("NONE") => vec!["NONE".to_owned()],
         Some((kind, command)) if kind.eq_ignore_ascii_case("CMD") => {
-            match json_list(command.trim())? {
+            match parse_json_list(command.trim())? {
                 Some(args) => [vec!["CMD".to_owned()], args].concat(),
                 None => vec!["CMD-SHELL".to_owned(), command.trim().to_owned()],
             }
@@ -168,7 +169,7 @@ fn healthcheck(value: &str) -> Result<Healthcheck, &'static str> {
 }
 
 /// Parses a JSON list, if the value starts like one.
-fn json_list(value: &str) -> Result<Option<Vec<String>>, &'static str> {
+fn parse_json_list(value: &str) -> Result<Option<Vec<String>>, &'static str> {
     if !value.starts_with('[') {
         return Ok(None);
     }
@@ -178,7 +179,7 @@ fn json_list(value: &str) -> Result<Option<Vec<String>>, &'static str> {
 }
 
 /// Parses `80`, `80/tcp` or `80/udp`, and adds the default protocol.
-fn exposed_port(text: &str) -> Result<String, &'static str> {
+fn parse_exposed_port(text: &str) -> Result<String, &'static str> {
     let (port, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let port: u16 = port.parse().map_err(|_| "a port is a number from 1 to 65535")?;
     if port == 0 || !["tcp", "udp", "sctp"].contains(&protocol) {
@@ -195,9 +196,9 @@ fn insert_sorted(set: &mut Vec<String>, value: String) {
 }
 
 /// Parses `A=b C="d e"`, or the legacy format `A value with spaces`.
-fn pairs(value: &str) -> Result<Vec<(&str, &str)>, &'static str> {
+fn parse_pairs(value: &str) -> Result<Vec<(&str, &str)>, &'static str> {
     const FORM: &str = "a pair is `NAME=value`";
-    let words = words(value)?;
+    let words = split_words(value)?;
     let first = words.first().ok_or("it has no value")?;
     if !first.contains('=') {
         let (name, rest) = value.split_once(char::is_whitespace).ok_or(FORM)?;
@@ -208,7 +209,7 @@ fn pairs(value: &str) -> Result<Vec<(&str, &str)>, &'static str> {
 
 /// Splits at spaces outside quotes. A backslash escapes the next character. Quotes and backslashes
 /// remain in the words.
-fn words(text: &str) -> Result<Vec<&str>, &'static str> {
+fn split_words(text: &str) -> Result<Vec<&str>, &'static str> {
     let mut words = Vec::new();
     let mut start = 0;
     let mut quote = None;
@@ -271,8 +272,8 @@ mod tests {
         let check = config.healthcheck.clone().expect("a health check");
         assert_eq!(check.test, ["CMD-SHELL", "curl -f localhost"]);
         assert_eq!((check.interval.as_secs(), check.retries), (5, 2));
-        config.apply("HEALTHCHECK NONE").expect("no health check");
-        assert_eq!(config.healthcheck.expect("NONE").test, ["NONE"]);
+        config.apply("HEALTHCHECK NONE").expect("valid");
+        assert_eq!(config.healthcheck.expect("a disabled health check").test, ["NONE"]);
     }
 
     #[test]
@@ -296,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_new_entrypoint_has_no_old_arguments() {
-        for (changes, cmd) in [
+        for (changes, expected_cmd) in [
             (&["ENTRYPOINT [\"/a\"]"][..], &[][..]),
             (&["cmd [\"new\"]", "ENTRYPOINT [\"/a\"]"], &["new"]),
             (&["USER 1"], &["old"]),
@@ -304,7 +305,7 @@ mod tests {
             let mut config = ImageConfig { cmd: vec!["old".to_owned()], ..ImageConfig::default() };
             let changes: Vec<String> = changes.iter().map(|change| (*change).to_owned()).collect();
             config.apply_all(&changes).expect("valid");
-            assert_eq!(config.cmd, cmd, "{changes:?}");
+            assert_eq!(config.cmd, expected_cmd, "{changes:?}");
         }
     }
 

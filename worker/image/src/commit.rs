@@ -2,14 +2,14 @@
 
 use std::io::Read;
 
-use oci::{Digest, ImageId};
+use oci::ImageId;
 use types::Timestamp;
 use types::image::Reference;
 
 use crate::config::{History, ImageConfig};
 use crate::layout::NewImage;
 use crate::staging::Staging;
-use crate::store::taggable;
+use crate::store::checked_tag;
 use crate::store_dir::Pins;
 use crate::{Error, ImageStore};
 
@@ -29,35 +29,36 @@ pub struct CommitChanges {
 }
 
 impl ImageStore {
-    /// Adds a layer with the changed files of a container to its image. `layer` is the archive of
-    /// the layer. Without changed files, the new image has the same layers.
+    /// Adds a layer with the changed files of a container to its image. `archive` is a tar
+    /// archive of those files. Without changed files, the new image has the same layers.
     ///
     /// # Errors
     /// If `name` contains a digest, the image of the container is incomplete, the archive is
     /// damaged, or the file system returns an error. The store is unchanged then.
     pub fn commit(
         &self,
-        layer: impl Read,
+        archive: impl Read,
         name: Option<Reference>,
         changes: CommitChanges,
     ) -> Result<ImageId, Error> {
-        let name = name.map(taggable).transpose()?;
+        let name = name.map(checked_tag).transpose()?;
         let parent = changes.parent;
         if !self.dir.state().database.images.contains_key(&parent) {
             return Err(Error::UnknownImage { name: parent.to_string() });
         }
-        let mut document = self.dir.document(parent)?;
-        // The pins keep the layers even if the parent image is removed during the commit.
+        let mut document = self.dir.read_config(parent)?;
+        // The pins keep the layers even if the parent image is removed during this call.
         let mut pins = Pins::new(self.dir.clone());
         for &layer in &document.rootfs.diff_ids {
-            if !pins.contains(layer) && !pins.pin(layer) {
+            let is_stored = pins.contains(layer) || pins.pin(layer);
+            if !is_stored {
                 return Err(Error::LayerMissing { image: parent, layer });
             }
         }
         let staging = Staging::new(&self.dir.tmp())?;
         let what = "the archive of the changed files";
-        let layer = staging.unpack_new(layer, what, &self.options.limits, &mut |_| {})?;
-        let layer = Some(layer).filter(|layer| layer.record.entries > 0);
+        let staged = staging.unpack_new(archive, what, &self.options.limits, &mut |_| {})?;
+        let layer = if staged.record.entries > 0 { Some(staged) } else { None };
         // History entries are matched to layers by position. If the parent's history is incomplete,
         // blank entries fill it, so that the new entry describes the new layer.
         let described = document.history.iter().filter(|step| !step.empty_layer);
@@ -74,18 +75,10 @@ impl ImageStore {
             comment: changes.message,
             empty_layer: layer.is_none(),
         });
-        let config = serde_json::to_vec(&document).expect("texts, lists and maps become JSON");
-        let id = ImageId(Digest::of(&config));
-        let image = NewImage {
-            id,
-            config,
-            document,
-            manifests: Vec::new(),
-            names: name.iter().cloned().collect(),
-            pulled_as: None,
-            parent: Some(parent),
-        };
-        self.dir.commit(layer.into_iter().collect(), vec![image])?;
+        let names = name.iter().cloned().collect();
+        let image = NewImage { names, parent: Some(parent), ..NewImage::from_document(document) };
+        let id = image.id;
+        self.dir.add_staged(layer.into_iter().collect(), vec![image])?;
         self.report("create", id, id);
         if let Some(name) = name {
             self.report("tag", id, name);

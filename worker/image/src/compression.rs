@@ -22,8 +22,8 @@ const MAGIC_BYTES: usize = 6;
 /// Memory limit of the xz decoder in KiB. The highest preset, `xz -9`, needs 65 MiB.
 const XZ_MEMORY_KIB_MAX: u32 = 128 * 1024;
 
-/// A stream that is decompressed if necessary. The caller limits its size: layers can contain large
-/// empty files, which become thousands of times smaller.
+/// A stream that is decompressed if necessary. The caller must limit its size: this type accepts
+/// any compression ratio, because large files of zeros in valid layers shrink thousands of times.
 pub struct Decompressed<R: Read>(Decoder<R>);
 
 enum Decoder<R: Read> {

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use oci::Digest;
 use serde::{Deserialize, Deserializer, Serialize};
 use types::container_spec::Healthcheck;
-use types::{Labels, Timestamp};
-
-use oci::Digest;
-use types::Platform;
+use types::{Labels, Platform, Timestamp};
 
 /// Defaults of a container. The JSON keys are those of Docker and OCI.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +30,7 @@ pub struct ImageConfig {
     /// Arguments of the entrypoint, or program and arguments if there is none.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub cmd: Vec<String>,
+    /// Paths in the container at which volumes are mounted.
     #[serde(
         deserialize_with = "keys",
         serialize_with = "as_keys",
@@ -88,12 +87,13 @@ pub(crate) struct ConfigDocument {
     pub(crate) history: Vec<History>,
 }
 
-/// Digests of the uncompressed layers, starting with the lowest one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RootFs {
+    /// Always `layers`.
     #[serde(rename = "type")]
     pub(crate) kind: String,
+    /// Digests of the uncompressed layers, starting with the lowest one.
     #[serde(deserialize_with = "null_as_default")]
     pub(crate) diff_ids: Vec<Digest>,
 }
@@ -114,7 +114,7 @@ pub struct History {
 }
 
 impl History {
-    /// Time of the step, or zero if it is invalid.
+    /// Time of the step, or zero if it is missing or invalid.
     pub(crate) fn created_at(&self) -> Timestamp {
         parse_time(self.created.as_deref())
     }
@@ -133,7 +133,7 @@ impl ConfigDocument {
         }
     }
 
-    /// Creation time, or zero if it is invalid. Only listings use it, so that is no error.
+    /// Creation time, or zero if it is missing or invalid: an image is usable without it.
     pub(crate) fn created_at(&self) -> Timestamp {
         parse_time(self.created.as_deref())
     }
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(config.cmd, ["sh"]);
         assert!(config.entrypoint.is_empty() && config.env.is_empty());
         assert_eq!(config.exposed_ports, ["443/tcp", "80/tcp"]);
-        let interval = config.healthcheck.as_ref().map(|h| h.interval);
+        let interval = config.healthcheck.as_ref().map(|check| check.interval);
         assert_eq!(interval, Some(std::time::Duration::from_secs(5)));
         assert_eq!(document.created_at(), Timestamp::from_secs(1_700_000_000));
         let again = serde_json::to_string(config).expect("writable");

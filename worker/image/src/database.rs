@@ -23,7 +23,6 @@ pub(crate) const FILE: &str = "repositories.json";
 /// Version of the file format.
 const VERSION: u32 = 1;
 
-/// The content of the database.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Database {
@@ -32,6 +31,7 @@ pub(crate) struct Database {
     pub(crate) names: BTreeMap<Reference, ImageId>,
     pub(crate) images: BTreeMap<ImageId, ImageRecord>,
     pub(crate) layers: BTreeMap<Digest, LayerRecord>,
+    /// New layers whose files may not be on disk yet.
     #[serde(default, skip_serializing_if = "Unsynced::is_empty")]
     pub(crate) unsynced: Unsynced,
 }
@@ -86,8 +86,8 @@ impl Database {
         Ok(database)
     }
 
-    /// Fills in the repo digests, which earlier versions did not record. An image may have been
-    /// pulled under any of its names, so each name is combined with each of its digests.
+    /// Fills in the repo digests (`REPOSITORY@DIGEST` of pulls and pushes), which older releases
+    /// did not record. Any name may have been pulled, so each is combined with each digest.
     fn assume_repo_digests(&mut self) {
         for (id, image) in &mut self.images {
             if image.repo_digests.is_some() {
@@ -172,30 +172,20 @@ impl Database {
     /// Digests of all configurations, manifests and indexes.
     pub(crate) fn documents(&self) -> BTreeSet<Digest> {
         let configurations = self.images.keys().map(|id| id.0);
-        let manifests = self
-            .images
-            .values()
-            .flat_map(|image| image.digests.iter().chain(&image.rebuilt_config).copied());
-        configurations.chain(manifests).collect()
+        let images = self.images.values();
+        let others = images.flat_map(|image| image.digests.iter().chain(&image.rebuilt_config));
+        configurations.chain(others.copied()).collect()
     }
 
-    /// The names of an image.
     pub(crate) fn names_of(&self, id: ImageId) -> Vec<Reference> {
-        self.names
-            .iter()
-            .filter(|(_, image_id)| **image_id == id)
-            .map(|(name, _)| name.clone())
-            .collect()
+        let names = self.names.iter().filter(|(_, image_id)| **image_id == id);
+        names.map(|(name, _)| name.clone()).collect()
     }
 
     /// Total size of the image's layers in bytes.
     pub(crate) fn bytes_of(&self, image: &ImageRecord) -> u64 {
-        image
-            .layers
-            .iter()
-            .filter_map(|layer| self.layers.get(layer))
-            .map(|layer| layer.bytes)
-            .sum()
+        let records = image.layers.iter().filter_map(|layer| self.layers.get(layer));
+        records.map(|record| record.bytes).sum()
     }
 
     /// Adds an image, or new names and digests of an existing one.
@@ -230,16 +220,13 @@ impl Database {
         }
     }
 
-    /// Removes and returns the layers that belong to no image and are not pinned.
+    /// Removes and returns the layers that belong to no image. Pinned ones, which are in use, stay.
     pub(crate) fn take_unreferenced(&mut self, is_pinned: impl Fn(&Digest) -> bool) -> Vec<Digest> {
         let needed: BTreeSet<Digest> =
             self.images.values().flat_map(|image| image.layers.iter().copied()).collect();
-        let unreferenced: Vec<Digest> = self
-            .layers
-            .keys()
-            .filter(|layer| !needed.contains(layer) && !is_pinned(layer))
-            .copied()
-            .collect();
+        let layers = self.layers.keys().copied();
+        let unreferenced: Vec<Digest> =
+            layers.filter(|layer| !needed.contains(layer) && !is_pinned(layer)).collect();
         for layer in &unreferenced {
             self.layers.remove(layer);
         }
@@ -247,7 +234,7 @@ impl Database {
     }
 
     /// Removes images whose layers were lost in a power failure. Returns whether there were any.
-    pub(crate) fn remove_lost(&mut self) -> bool {
+    pub(crate) fn remove_lost_in_power_failure(&mut self) -> bool {
         let lost = self.unsynced.take_lost();
         if lost.is_empty() {
             return false;
@@ -300,7 +287,8 @@ mod tests {
 
     #[test]
     fn images_of_earlier_versions_are_listed() {
-        for (version, dir) in stored::copies(&["manager/state/images"]) {
+        // Each directory is a copy of the state that an earlier release has written.
+        for (release, dir) in stored::copies(&["manager/state/images"]) {
             let dir = dir.path().join("images");
             let read = || -> Value {
                 serde_json::from_slice(&std::fs::read(dir.join(FILE)).unwrap()).unwrap()
@@ -308,7 +296,7 @@ mod tests {
             let old = read();
             Database::read(&dir).unwrap().write(&dir).unwrap();
             let lost = stored::lost_fields(&old, &read(), &[]);
-            assert!(lost.is_empty(), "{version}: {lost:?}");
+            assert!(lost.is_empty(), "{release}: {lost:?}");
             // The rest checks `assume_repo_digests`, which only applies to files without the field.
             if old.to_string().contains("repo_digests") {
                 continue;
@@ -317,7 +305,7 @@ mod tests {
             for (name, id) in &database.names {
                 let image = &database.images[id];
                 let known = image.repo_digests().filter(|known| known.is_same_repository(name));
-                assert_eq!(known.count(), image.digests.len(), "{version}: {name}");
+                assert_eq!(known.count(), image.digests.len(), "{release}: {name}");
             }
         }
     }

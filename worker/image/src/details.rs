@@ -1,4 +1,4 @@
-//! Information about images.
+//! Descriptions of images for listings and for `image inspect`.
 
 use serde::Serialize;
 use types::Timestamp;
@@ -32,7 +32,7 @@ pub struct ImageDetails {
     pub id: ImageId,
     #[serde(rename = "RepoTags", serialize_with = "as_texts")]
     pub names: Vec<Reference>,
-    /// `REPOSITORY@DIGEST` of its pulls and pushes.
+    /// `REPOSITORY@DIGEST` of its pulls and pushes, as in [`ImageSummary::repo_digests`].
     #[serde(rename = "RepoDigests", serialize_with = "as_texts")]
     pub digests: Vec<Reference>,
     /// Creation time; zero if unknown.
@@ -64,7 +64,6 @@ pub struct Origin {
     pub tagged_at: Timestamp,
 }
 
-/// The layers of an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct LayerDigests {

@@ -6,6 +6,9 @@ use oci::manifest::{Document, Manifest};
 use crate::Error;
 use crate::config::ConfigDocument;
 
+/// The media type for which [`Document::parse`] detects the kind of a document from its fields.
+pub(crate) const NO_MEDIA_TYPE: &str = "";
+
 /// The JSON documents of an image, unparsed, because their digests depend on each byte.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Documents {
@@ -28,18 +31,19 @@ impl Documents {
 }
 
 /// Checks that each document refers to the next one, and returns the manifest.
-pub(crate) fn manifest(documents: &Documents) -> Result<Manifest, Error> {
+pub(crate) fn verified_manifest(documents: &Documents) -> Result<Manifest, Error> {
     let unrelated = |what: &str| Error::Inconsistent {
         what: what.to_owned(),
         reason: "the document above does not refer to it".to_owned(),
     };
+    // The digests that the previous index lists. `None` for the first document.
     let mut expected: Option<Vec<Digest>> = None;
     for (position, bytes) in documents.manifests.iter().enumerate() {
         let digest = Digest::of(bytes);
         if expected.is_some_and(|expected| !expected.contains(&digest)) {
             return Err(unrelated("the manifest"));
         }
-        match Document::parse(bytes, "", &format!("the manifest {digest}"))? {
+        match Document::parse(bytes, NO_MEDIA_TYPE, &format!("the manifest {digest}"))? {
             Document::Index(index) => {
                 expected = Some(index.manifests.iter().map(|entry| entry.digest).collect());
             }

@@ -70,20 +70,10 @@ pub enum Error {
     },
     /// The path of an entry leads outside the archive.
     #[error("{what} is unsafe: its entry `{entry}` {reason}")]
-    Escapes {
-        what: String,
-        /// Path of the entry.
-        entry: String,
-        reason: String,
-    },
+    Escapes { what: String, entry: String, reason: String },
     /// An entry cannot be created.
     #[error("the entry `{entry}` of {what} {reason}")]
-    BadEntry {
-        what: String,
-        /// Path of the entry.
-        entry: String,
-        reason: String,
-    },
+    BadEntry { what: String, entry: String, reason: String },
     /// A tar archive is neither an image layout nor a `docker save` archive.
     #[error(
         "the archive contains no image: index.json and manifest.json are missing \
@@ -104,21 +94,10 @@ pub enum Error {
     Missing { what: String },
     /// The content does not match its digest.
     #[error("{what} has the wrong digest: expected {expected}, got {got}")]
-    DigestMismatch {
-        what: String,
-        expected: Digest,
-        /// The digest of the content.
-        got: Digest,
-    },
-    /// The content does not match its size.
+    DigestMismatch { what: String, expected: Digest, got: Digest },
+    /// The size of a blob, in bytes, differs from that in its descriptor.
     #[error("{what} has the wrong size: expected {expected} bytes, got {got}")]
-    SizeMismatch {
-        what: String,
-        /// The size in the descriptor, in bytes.
-        expected: u64,
-        /// The actual size, in bytes.
-        got: u64,
-    },
+    SizeMismatch { what: String, expected: u64, got: u64 },
     /// A manifest or index cannot be used.
     #[error(transparent)]
     Manifest(#[from] oci::manifest::Error),
@@ -163,19 +142,10 @@ pub enum Error {
     },
     /// A newer release wrote the database.
     #[error("the image database {} has version {found}, this release reads up to {known}", path.display())]
-    DatabaseVersion {
-        path: PathBuf,
-        /// Version found in it.
-        found: u32,
-        /// Latest version this release knows.
-        known: u32,
-    },
+    DatabaseVersion { path: PathBuf, found: u32, known: u32 },
     /// No image has this name or ID.
     #[error("no such image: {name}")]
-    UnknownImage {
-        /// The requested name or ID.
-        name: String,
-    },
+    UnknownImage { name: String },
     /// Several IDs start with this prefix.
     #[error("the ID `{prefix}` is ambiguous: it matches {} images", matches.len())]
     AmbiguousPrefix { prefix: String, matches: Vec<ImageId> },
@@ -186,16 +156,13 @@ pub enum Error {
         /// Its names, separated by commas.
         names: String,
     },
-    /// A container uses the image.
+    /// A container uses the image. `name` is the name or ID that the user has given.
     #[error("the image {name} is in use by a container")]
-    InUse {
-        /// The image as given by the user.
-        name: String,
-    },
+    InUse { name: String },
     /// A layer that the database lists is not on disk.
     #[error("the layer {layer} of image {image} is missing from the store: load the image again")]
     LayerMissing { image: ImageId, layer: Digest },
-    /// A layer of a build was removed.
+    /// A layer that a build needs is not in the store. No image is known that could restore it.
     #[error("the layer {layer} is missing from the store: build the image again")]
     LostLayer { layer: Digest },
 }
@@ -218,8 +185,8 @@ impl Error {
         }
     }
 
-    /// Creates the error of a failed read of `what`. `FileTooLarge` comes from a `LimitedReader`,
-    /// whose message is the limit, and `InvalidData` from a decompressor.
+    /// Creates the error of a failed read of `what`. Readers that limit the size fail with
+    /// `FileTooLarge` and the limit as their message, and decompressors with `InvalidData`.
     pub(crate) fn read(what: &str, source: io::Error) -> Self {
         let what = what.to_owned();
         if ends_early(&source) {
@@ -250,7 +217,7 @@ impl From<archive::Error> for Error {
     }
 }
 
-/// True if the cause of `error` is an early end of the input, which decompressors wrap.
+/// Whether the input ended too early. Decompressors wrap that error, so the causes are checked too.
 fn ends_early(error: &io::Error) -> bool {
     if error.kind() == io::ErrorKind::UnexpectedEof {
         return true;

@@ -1,7 +1,7 @@
 //! Archives that restore images with their digests and signatures, for backups.
 //!
-//! An OCI layout cannot do this: it must contain exactly the archives that a manifest lists. A node
-//! may have the same layer compressed differently, and a new manifest for that archive would not
+//! An OCI layout cannot do this: it must contain exactly the layer files that a manifest lists. A
+//! node may have the same layer compressed differently, and a new manifest for that file would not
 //! have the digest to which a service is pinned.
 
 use oci::{Digest, ImageId};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use types::trust::Signature;
 
 use crate::Error;
-use crate::documents::{Documents, manifest};
+use crate::documents::{Documents, verified_manifest};
 use crate::layout::{self, ArchivedImage, ArchivedLayer};
 use crate::options::Options;
 use crate::progress::Progress;
@@ -21,13 +21,15 @@ pub(crate) const LIST: &str = "swarm-images.json";
 /// Maximum number of indexes and manifests of an image. Real ones have two.
 const MANIFESTS_MAX: usize = 8;
 
+/// An image in [`LIST`]. Each digest names a blob of the archive.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
+    /// `REPOSITORY@DIGEST`.
     pub(crate) name: RepoDigest,
     /// The indexes, outermost first, and then the manifest.
     pub(crate) manifests: Vec<Digest>,
     pub(crate) config: Digest,
-    /// Digests of the archives, starting with the lowest layer.
+    /// Digests of the layer files as this node stores them, starting with the lowest layer.
     pub(crate) layers: Vec<Digest>,
     pub(crate) signatures: Vec<Signature>,
 }
@@ -39,7 +41,8 @@ pub(crate) struct Content {
     pub(crate) signatures: Vec<(ImageId, Vec<Signature>)>,
 }
 
-/// Finds the images of an archive. Without [`LIST`], it is an OCI layout or from `docker save`.
+/// Finds the images of a received archive, whose files are in `spool`. An archive without [`LIST`]
+/// is read as an OCI layout or as the output of `docker save`.
 pub(crate) fn content(
     spool: &Spool,
     options: &Options,
@@ -66,7 +69,7 @@ pub(crate) fn content(
     Ok(content)
 }
 
-/// Verifies the documents of an entry, as a pull does, and finds the archives of its layers.
+/// Verifies the documents of an entry, as a pull does, and finds its layer files.
 fn verify_image(entry: &Entry, spool: &Spool, options: &Options) -> Result<ArchivedImage, Error> {
     let RepoDigest(name) = &entry.name;
     let what = format!("the image {name}");
@@ -81,7 +84,7 @@ fn verify_image(entry: &Entry, spool: &Spool, options: &Options) -> Result<Archi
         manifests: entry.manifests.iter().map(read).collect::<Result<_, _>>()?,
         config: read(&entry.config)?,
     };
-    let manifest = manifest(&documents)?;
+    let manifest = verified_manifest(&documents)?;
     let mut image = layout::image_of_manifest(&manifest, &what, documents.config, options)?;
     if image.diff_ids().len() != entry.layers.len() {
         let reason = "the archive lists another number of layers".to_owned();
@@ -90,8 +93,8 @@ fn verify_image(entry: &Entry, spool: &Spool, options: &Options) -> Result<Archi
     image.manifests = documents.manifests;
     image.pulled_as = Some(name.clone());
     let mut layers = Vec::new();
-    for (&diff_id, &archive) in image.diff_ids().iter().zip(&entry.layers) {
-        let blob = spool.by_digest(archive, "the layer")?.clone();
+    for (&diff_id, &file) in image.diff_ids().iter().zip(&entry.layers) {
+        let blob = spool.by_digest(file, "the layer")?.clone();
         layers.push(ArchivedLayer { diff_id, blob });
     }
     Ok(ArchivedImage { image, layers })

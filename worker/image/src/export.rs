@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use types::image::Reference;
 
 use crate::database::Found;
+use crate::documents::NO_MEDIA_TYPE;
 use crate::exact_archive::{self, Entry};
 use crate::record::RepoDigest;
 use crate::{Error, ImageStore};
@@ -50,11 +51,8 @@ impl ImageStore {
         let id = self.resolve(name_or_id)?;
         let (layers, digests) = {
             let state = self.dir.state();
-            let image = state
-                .database
-                .images
-                .get(&id)
-                .ok_or_else(|| Error::UnknownImage { name: name_or_id.to_owned() })?;
+            let unknown = || Error::UnknownImage { name: name_or_id.to_owned() };
+            let image = state.database.images.get(&id).ok_or_else(unknown)?;
             let mut layers = vec![];
             for &layer in &image.layers {
                 let record = state.database.layers.get(&layer).copied();
@@ -62,7 +60,7 @@ impl ImageStore {
             }
             (layers, image.digests.clone())
         };
-        let config_bytes = self.dir.read_blob(id.0)?.len() as u64;
+        let config_size = self.dir.read_blob(id.0)?.len() as u64;
         let mut archives = vec![];
         for &(layer, record) in &layers {
             let archive = record.archive.ok_or(Error::LayerMissing { image: id, layer })?;
@@ -76,7 +74,8 @@ impl ImageStore {
         // A manifest's file can be missing, because early releases only stored its digest.
         for digest in digests.into_iter().filter(|digest| self.dir.blob(*digest).is_file()) {
             let bytes = self.dir.read_blob(digest)?;
-            if let Document::Manifest(manifest) = Document::parse(&bytes, "", "the manifest")?
+            if let Document::Manifest(manifest) =
+                Document::parse(&bytes, NO_MEDIA_TYPE, "the manifest")?
                 && lists_stored_archives(&manifest)
             {
                 original = Some((bytes, manifest));
@@ -84,7 +83,7 @@ impl ImageStore {
             }
         }
         let (bytes, manifest) = original.unwrap_or_else(|| {
-            let config = Descriptor::new(manifest::OCI_CONFIG, id.0, config_bytes);
+            let config = Descriptor::new(manifest::OCI_CONFIG, id.0, config_size);
             let layers = archives.iter().map(|(descriptor, _)| descriptor.clone());
             let manifest = Manifest {
                 schema_version: 2,
@@ -96,7 +95,7 @@ impl ImageStore {
             (bytes, manifest)
         });
         let media_type = match manifest.media_type.as_str() {
-            "" => manifest::OCI_MANIFEST.to_owned(),
+            NO_MEDIA_TYPE => manifest::OCI_MANIFEST.to_owned(),
             media_type => media_type.to_owned(),
         };
         let mut blobs = archives;
@@ -121,10 +120,9 @@ impl ImageStore {
     }
 
     /// Writes an archive from which [`ImageStore::load`] restores images with the digests in their
-    /// names, and with their signatures. They have no tags there.
+    /// `pinned` names (`REPOSITORY@DIGEST`), and with their signatures, but without tags.
     pub fn save_exact(&self, pinned: &[Reference], writer: impl Write) -> Result<(), Error> {
-        let mut archive =
-            Archive { tar: tar::Builder::new(writer), written_blobs: BTreeSet::new() };
+        let mut archive = ArchiveWriter::new(writer);
         let mut entries = Vec::new();
         for name in pinned {
             let digest: Digest = name.digest().unwrap_or_default().parse()?;
@@ -159,10 +157,9 @@ impl ImageStore {
         names_of_id: NamesOfId,
         writer: impl Write,
     ) -> Result<(), Error> {
-        let mut archive =
-            Archive { tar: tar::Builder::new(writer), written_blobs: BTreeSet::new() };
+        let mut archive = ArchiveWriter::new(writer);
         let mut index = Vec::new();
-        let mut saved = Vec::new();
+        let mut docker_entries = Vec::new();
         for key in names_or_ids {
             let upload = self.upload(key)?;
             let names = self.names_to_save(key, names_of_id)?;
@@ -182,7 +179,7 @@ impl ImageStore {
             });
             index.extend(index_entries(&descriptor, &names));
             let tags: Vec<String> = names.iter().map(Reference::to_string).collect();
-            saved.push(json!({"Config": config, "RepoTags": tags, "Layers": layers}));
+            docker_entries.push(json!({"Config": config, "RepoTags": tags, "Layers": layers}));
         }
         let index = json!({
             "schemaVersion": 2,
@@ -190,7 +187,7 @@ impl ImageStore {
             "manifests": index,
         });
         archive.add_file("index.json", index.to_string().as_bytes())?;
-        archive.add_file("manifest.json", Value::from(saved).to_string().as_bytes())?;
+        archive.add_file("manifest.json", Value::from(docker_entries).to_string().as_bytes())?;
         archive.add_file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
         archive.finish()?;
         for id in names_or_ids.iter().filter_map(|key| self.resolve(key).ok()) {
@@ -219,7 +216,7 @@ impl ImageStore {
     /// The steps that created an image, oldest first.
     pub fn history(&self, name_or_id: &str) -> Result<Vec<HistoryEntry>, Error> {
         let id: ImageId = self.resolve(name_or_id)?;
-        let document = self.dir.document(id)?;
+        let document = self.dir.read_config(id)?;
         let state = self.dir.state();
         let mut layers = document.rootfs.diff_ids.iter();
         let entries = document.history.into_iter().map(|step| {
@@ -236,23 +233,26 @@ impl ImageStore {
     }
 }
 
-/// The archive that is being written.
-struct Archive<W: Write> {
+/// Writes an archive of whole images, in which the archive of each layer is a blob.
+struct ArchiveWriter<W: Write> {
     tar: tar::Builder<W>,
     written_blobs: BTreeSet<Digest>,
 }
 
-impl<W: Write> Archive<W> {
+impl<W: Write> ArchiveWriter<W> {
+    fn new(writer: W) -> Self {
+        Self { tar: tar::Builder::new(writer), written_blobs: BTreeSet::new() }
+    }
+
     /// Adds a blob from a file, unless it was already added for another image.
     fn add_blob(&mut self, digest: Digest, path: &std::path::Path) -> Result<(), Error> {
         if !self.written_blobs.insert(digest) {
             return Ok(());
         }
         let file = File::open(path).map_err(|e| Error::store("open", path, e))?;
-        let size = file.metadata().map_err(|e| Error::store("read", path, e))?;
-        let mut header = header(size.len());
-        let appended = self.tar.append_data(&mut header, blob_path(digest), file);
-        appended.map_err(write_error)
+        let metadata = file.metadata().map_err(|e| Error::store("read", path, e))?;
+        let mut header = header(metadata.len());
+        self.tar.append_data(&mut header, blob_path(digest), file).map_err(write_error)
     }
 
     /// Adds a document as a blob, and returns its digest.
@@ -263,18 +263,16 @@ impl<W: Write> Archive<W> {
     }
 
     fn finish(self) -> Result<(), Error> {
-        let finished = self.tar.into_inner().and_then(|mut writer| writer.flush());
-        finished.map_err(write_error)
+        self.tar.into_inner().and_then(|mut writer| writer.flush()).map_err(write_error)
     }
 
     fn add_file(&mut self, path: &str, bytes: &[u8]) -> Result<(), Error> {
         let mut header = header(bytes.len() as u64);
-        let appended = self.tar.append_data(&mut header, path, bytes);
-        appended.map_err(write_error)
+        self.tar.append_data(&mut header, path, bytes).map_err(write_error)
     }
 }
 
-/// One index entry per name, as loaders expect.
+/// The entries of an image in index.json: one per name, because an entry can only have one name.
 fn index_entries(descriptor: &Value, names: &[Reference]) -> Vec<Value> {
     if names.is_empty() {
         return vec![descriptor.clone()];

@@ -1,4 +1,4 @@
-//! Images that the managers want on this node, because no registry has them.
+//! Kept images: the managers want a copy of them on this node, because no registry has them.
 //!
 //! The list is a file, so that it also applies after a restart without managers.
 
@@ -18,7 +18,7 @@ impl ImageStore {
             return Ok(());
         }
         let lines: Vec<String> = digests.iter().map(Digest::to_string).collect();
-        let path = self.dir.kept();
+        let path = self.dir.kept_file();
         let written = files::replace(&path, lines.join("\n").as_bytes());
         written.map_err(|error| Error::store("replace", &path, error))
     }
@@ -34,7 +34,7 @@ impl ImageStore {
     }
 
     fn kept_digests(&self) -> Result<BTreeSet<Digest>, Error> {
-        let path = self.dir.kept();
+        let path = self.dir.kept_file();
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => vec![],
@@ -49,7 +49,7 @@ impl ImageStore {
     /// other nodes by digest, without a tag. An image that was tagged before is not changed: it
     /// may have lost the tag to a newer image, and must not take it back.
     pub fn tag_copy(&self, name: &Reference) -> Result<(), Error> {
-        let Some(id) = self.find(name).filter(|_| name.tag().is_some()) else {
+        let (Some(id), Some(_tag)) = (self.find(name), name.tag()) else {
             return Ok(());
         };
         let is_copy = {

@@ -33,6 +33,17 @@ pub(crate) struct NewImage {
 }
 
 impl NewImage {
+    fn new(id: ImageId, config: Vec<u8>, document: ConfigDocument) -> Self {
+        let manifests = Vec::new();
+        Self { id, config, document, manifests, names: Vec::new(), pulled_as: None, parent: None }
+    }
+
+    /// An image that this node creates, still without names.
+    pub(crate) fn from_document(document: ConfigDocument) -> Self {
+        let config = serde_json::to_vec(&document).expect("texts, lists and maps become JSON");
+        Self::new(ImageId(Digest::of(&config)), config, document)
+    }
+
     /// Digests of the uncompressed layers, starting with the lowest one.
     pub(crate) fn diff_ids(&self) -> &[Digest] {
         &self.document.rootfs.diff_ids
@@ -47,10 +58,11 @@ pub(crate) struct ArchivedImage {
     pub(crate) layers: Vec<ArchivedLayer>,
 }
 
-/// A layer in the archive.
 #[derive(Clone, Debug)]
 pub(crate) struct ArchivedLayer {
+    /// Digest of the uncompressed layer.
     pub(crate) diff_id: Digest,
+    /// The temporary file with the layer, which can be compressed.
     pub(crate) blob: Blob,
 }
 
@@ -75,12 +87,12 @@ struct Found {
 /// An image for another platform, or an object that is no image.
 struct Unusable {
     names: Vec<Reference>,
-    /// Identifies an image without a name.
+    /// Reported if there are no names. If it is `None` too, nothing is reported.
     digest: Option<Digest>,
     reason: Error,
 }
 
-/// The images of an archive for this platform. Unusable images are reported as skipped.
+/// The images for this platform among an archive's files (`spool`). Others are reported as skipped.
 ///
 /// Archives of `docker save` since release 25 contain both an OCI layout and manifest.json. Both
 /// are read: only the layout has the manifests, and only manifest.json lists all images.
@@ -99,14 +111,14 @@ pub(crate) fn images(
         Layout { spool, options }.images(index, &mut found)?;
     }
     if let Some(saved) = saved {
-        let saved = saved_images(spool, saved)?;
-        // The loop below finds the layout's unusable images again. Without their digests, the
-        // nameless entries from the layout are not reported, so no image is reported twice.
+        let saved = read_manifest_json(spool, saved)?;
+        // manifest.json lists the layout's unusable images again. To report each nameless one only
+        // once, the layout's entries lose their digests, which suppresses their reports.
         for listed in &mut found.unusable {
             listed.digest = None;
         }
         for entry in &saved {
-            match saved_image(entry, spool, options) {
+            match verify_saved(entry, spool, options) {
                 Ok(image) => found.add_saved(image),
                 Err(reason) if reason.is_other_platform() => {
                     let names = entry.repo_tags.iter().flat_map(|name| as_tag(name));
@@ -124,7 +136,7 @@ pub(crate) fn images(
 }
 
 /// The entries of a manifest.json. If it has a `schemaVersion` instead, skopeo has written it.
-fn saved_images(spool: &Spool, blob: &Blob) -> Result<Vec<SavedImage>, Error> {
+fn read_manifest_json(spool: &Spool, blob: &Blob) -> Result<Vec<SavedImage>, Error> {
     let what = "manifest.json";
     spool.json(blob, what).map_err(|error| {
         let document = spool.json::<serde_json::Value>(blob, what);
@@ -172,7 +184,7 @@ impl Found {
         };
         for unusable in &self.unusable {
             let names = unusable.names.iter().filter(|name| !is_loaded(name));
-            let digest = unusable.digest.filter(|_| unusable.names.is_empty());
+            let digest = if unusable.names.is_empty() { unusable.digest } else { None };
             let names = names.map(Reference::to_string);
             for image in names.chain(digest.map(|digest| digest.to_string())) {
                 let reason = unusable.reason.to_string();
@@ -230,7 +242,8 @@ impl Layout<'_> {
         Ok(())
     }
 
-    /// Finds the image of a descriptor, directly or through nested indexes.
+    /// Finds the image of a descriptor, directly or through nested indexes. `depth` is the number
+    /// of indexes between index.json and the descriptor.
     fn image(&self, descriptor: &Descriptor, depth: usize) -> Result<ArchivedImage, Error> {
         let digest = descriptor.digest;
         if !self.options.platform.can_run(&descriptor.platform()) {
@@ -238,8 +251,8 @@ impl Layout<'_> {
         }
         let what = format!("the manifest {digest}");
         let bytes = self.spool.read(self.blob(descriptor, "the manifest")?, &what)?;
-        let mut image = match Document::parse(&bytes, &descriptor.media_type, &what)? {
-            Document::Manifest(manifest) => self.image_of_manifest(&manifest, &what)?,
+        let mut archived = match Document::parse(&bytes, &descriptor.media_type, &what)? {
+            Document::Manifest(manifest) => self.archived_image(&manifest, &what)?,
             Document::Index(_) if depth == INDEX_DEPTH_MAX => {
                 return Err(Error::Inconsistent {
                     what: spool::ARCHIVE.to_owned(),
@@ -248,14 +261,14 @@ impl Layout<'_> {
             }
             Document::Index(index) => self.image(index.best(&self.options.platform)?, depth + 1)?,
         };
-        image.image.manifests.insert(0, bytes);
+        archived.image.manifests.insert(0, bytes);
         if let Some(name) = annotated_name(descriptor) {
-            add_name(&mut image.image, name)?;
+            add_name(&mut archived.image, name)?;
         }
-        Ok(image)
+        Ok(archived)
     }
 
-    fn image_of_manifest(&self, manifest: &Manifest, what: &str) -> Result<ArchivedImage, Error> {
+    fn archived_image(&self, manifest: &Manifest, what: &str) -> Result<ArchivedImage, Error> {
         let config = self.blob(&manifest.config, "the configuration")?;
         let config = self.spool.read(config, "the configuration")?;
         let image = image_of_manifest(manifest, what, config, self.options)?;
@@ -281,7 +294,7 @@ impl Layout<'_> {
     }
 }
 
-/// Checks a manifest with its configuration.
+/// Checks a manifest, which errors call `what`, with its configuration, and returns their image.
 pub(crate) fn image_of_manifest(
     manifest: &Manifest,
     what: &str,
@@ -293,15 +306,7 @@ pub(crate) fn image_of_manifest(
     let document = check_config(&config, digest, options)?;
     let layers = document.rootfs.diff_ids.len();
     check_layer_count(digest, layers, manifest.layers.len(), options)?;
-    Ok(NewImage {
-        id: ImageId(digest),
-        config,
-        document,
-        manifests: Vec::new(),
-        names: Vec::new(),
-        pulled_as: None,
-        parent: None,
-    })
+    Ok(NewImage::new(ImageId(digest), config, document))
 }
 
 /// The image name in an index. containerd's annotation is complete; OCI's often contains only a
@@ -316,7 +321,7 @@ fn annotated_name(descriptor: &Descriptor) -> Option<&str> {
 
 // === docker save ===
 
-fn saved_image(
+fn verify_saved(
     saved: &SavedImage,
     spool: &Spool,
     options: &Options,
@@ -341,19 +346,10 @@ fn saved_image(
     check_layer_count(blob.digest, diff_ids.len(), saved.layers.len(), options)?;
     let mut layers = Vec::new();
     for (path, &diff_id) in saved.layers.iter().zip(diff_ids) {
-        let blob = spool.by_path(path).ok_or_else(|| missing("the layer", path))?;
-        let blob = blob.clone();
+        let blob = spool.by_path(path).ok_or_else(|| missing("the layer", path))?.clone();
         layers.push(ArchivedLayer { diff_id, blob });
     }
-    let mut image = NewImage {
-        id: ImageId(blob.digest),
-        config,
-        document,
-        manifests: Vec::new(),
-        names: Vec::new(),
-        pulled_as: None,
-        parent: None,
-    };
+    let mut image = NewImage::new(ImageId(blob.digest), config, document);
     for tag in &saved.repo_tags {
         add_name(&mut image, tag)?;
     }

@@ -5,7 +5,7 @@
 //! [`ImageStore::open`]:
 //!
 //! ```text
-//! repositories.json   names, images, signatures and layers; everything else is removed at startup
+//! repositories.json   names, images, signatures, layers; startup removes unlisted blobs and layers
 //! kept                digests of the images that the managers want on this node
 //! blobs/<hex>         image configurations, manifests and indexes, by digest
 //! layers/<hex>/       a layer, by the digest of its uncompressed archive

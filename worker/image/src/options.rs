@@ -2,12 +2,10 @@
 
 use types::Platform;
 
-/// Settings of an image store.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The platform to select from multi-platform archives.
     pub platform: Platform,
-    /// Limits for archives.
     pub limits: Limits,
 }
 

@@ -14,9 +14,10 @@ pub(crate) fn pack(
     out: impl Write,
 ) -> io::Result<(Digest, u64, Packed)> {
     let mut writer = HashingWriter { out, hasher: Hasher::default() };
-    let files = Node::at(rustix::fs::CWD, files)?;
+    let root = Node::at(rustix::fs::CWD, files)?;
+    // The packer reopens files through `/proc/self/fd`. The default `Ids` leave owners unchanged.
     let packer = Packer::new(&mut writer, Descriptors::open()?, Ids::default());
-    let packed = packer.layer(&files, is_opaque)?;
+    let packed = packer.layer(&root, is_opaque)?;
     let (digest, bytes) = writer.hasher.finish();
     Ok((digest, bytes, packed))
 }

@@ -25,7 +25,7 @@ struct PartialRecord {
     layer: LayerRecord,
 }
 
-/// Moves a verified layer to `dir`. If it is there already, the new one stays in the staging area.
+/// Moves a verified layer from its temporary directory to `dir`, unless `dir` already has it.
 pub(crate) fn keep(dir: &Path, layer: &StagedLayer) -> Result<(), Error> {
     let record = PartialRecord { boot_id: boot_id(), layer: layer.record };
     let json = serde_json::to_vec(&record).expect("texts and numbers become JSON");
@@ -38,7 +38,7 @@ pub(crate) fn keep(dir: &Path, layer: &StagedLayer) -> Result<(), Error> {
     std::fs::rename(&layer.path, &to).map_err(|e| Error::store("create", &to, e))
 }
 
-/// Finds a layer in `dir`.
+/// Finds a complete layer in `dir` that was written since the last boot.
 pub(crate) fn find(dir: &Path, digest: Digest) -> Option<StagedLayer> {
     let path = dir.join(digest.hex());
     let record = read_record(&path)?;

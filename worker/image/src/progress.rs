@@ -5,7 +5,7 @@ use oci::Digest;
 /// Number of bytes between reports.
 pub(crate) const REPORT_EVERY_BYTES: u64 = 4 * 1024 * 1024;
 
-/// A step of loading or importing an image.
+/// A step of loading, importing or pulling an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// The archive is being received.
@@ -19,9 +19,9 @@ pub enum Progress {
         /// Number of bytes unpacked so far.
         bytes: u64,
     },
-    /// An image of the archive cannot be used on this node, and is not loaded. Without a name,
-    /// `image` is its digest.
+    /// An image of the archive cannot be used on this node, and is not loaded. `image` is its name,
+    /// or its digest if it has none.
     Skipped { image: String, reason: String },
-    /// The layer already exists.
+    /// The store already has the layer, so it is not unpacked.
     Present { layer: Digest },
 }

@@ -23,11 +23,11 @@ use oci::{Digest, ImageId};
 use parking_lot::Mutex;
 use types::image::Reference;
 
-use crate::documents::{Documents, manifest};
+use crate::documents::{Documents, NO_MEDIA_TYPE, verified_manifest};
 use crate::layout::{self, NewImage};
 use crate::progress::Progress;
-use crate::receiving::LayerReader;
-use crate::staging::{ARCHIVE, FILES, Staging};
+use crate::receiving::{LayerReader, Outcome};
+use crate::staging::{ARCHIVE_FILE, FILES_DIR, Staging};
 use crate::store_dir::Pins;
 use crate::{Error, ImageStore, partial};
 
@@ -53,10 +53,12 @@ pub enum LayerSource {
 /// An image that is being received.
 pub struct Pull {
     store: ImageStore,
+    /// The temporary directory in which layers are unpacked.
     staging: Staging,
     documents: Arc<Documents>,
     image: NewImage,
     manifest: Manifest,
+    /// Protects the layers that the store already has from removal.
     pins: Mutex<Pins>,
     /// Layers that this pull received.
     received: Mutex<Vec<Digest>>,
@@ -69,7 +71,7 @@ impl ImageStore {
     /// If the documents are invalid or do not belong together, or the image is for another
     /// platform.
     pub fn pull(&self, documents: Documents, name: Option<&Reference>) -> Result<Pull, Error> {
-        let manifest = manifest(&documents)?;
+        let manifest = verified_manifest(&documents)?;
         let mut image = layout::image_of_manifest(
             &manifest,
             "the manifest",
@@ -95,8 +97,8 @@ impl ImageStore {
         })
     }
 
-    /// Verifies a layer that is no part of an image, and unpacks it to the new directory `name` in
-    /// `dir`. Returns whether it hides the layers below it.
+    /// Verifies a layer that is not for the store, such as a plugin's, and unpacks it to the new
+    /// directory `name` in `dir`. Returns whether it hides the layers below it.
     pub fn unpack_to(
         &self,
         layer: &Descriptor,
@@ -105,24 +107,25 @@ impl ImageStore {
         name: &str,
     ) -> Result<bool, Error> {
         let staging = Staging::new(dir)?;
-        let staged = staging.receive_archive(layer, reader, &self.options.limits)?;
+        let staged = staging.receive_without_diff_id(layer, reader, &self.options.limits)?;
         let target = dir.join(name);
-        std::fs::rename(staged.path.join(FILES), &target)
+        std::fs::rename(staged.path.join(FILES_DIR), &target)
             .map_err(|error| Error::store("create", &target, error))?;
         Ok(staged.record.is_opaque)
     }
 
-    /// The documents of an image, for another node. Waits up to `timeout` if the image is not
-    /// there yet.
+    /// The documents of the image with this manifest or index, for another node. Waits up to
+    /// `timeout` if the image is neither stored nor being received.
     pub fn documents(
         &self,
         image: Digest,
         timeout: Duration,
     ) -> Result<Option<Arc<Documents>>, Error> {
         self.dir.receiving.documents(image, timeout, || {
-            let is_known = self.dir.state().database.has_manifest(image);
-            let documents = is_known.then(|| self.stored_documents(image));
-            Ok(documents.transpose()?.map(Arc::new))
+            if !self.dir.state().database.has_manifest(image) {
+                return Ok(None);
+            }
+            Ok(Some(Arc::new(self.stored_documents(image)?)))
         })
     }
 
@@ -144,9 +147,10 @@ impl ImageStore {
             self.dir.archive(diff_id, &archive)?;
         }
         self.dir.receiving.open(diff_id, timeout, || {
+            // A layer whose archive was rebuilt is still stored under its original digest.
             let layer = self.dir.state().database.layer_of_archive(diff_id);
             for dir in [self.dir.layer(layer), self.dir.partial().join(diff_id.hex())] {
-                let path = dir.join(ARCHIVE);
+                let path = dir.join(ARCHIVE_FILE);
                 match File::open(&path) {
                     Ok(file) => return Ok(Some(file)),
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
@@ -163,7 +167,7 @@ impl ImageStore {
         let mut next = image;
         loop {
             let bytes = self.dir.read_blob(next)?;
-            let document = Document::parse(&bytes, "", &format!("the manifest {next}"))?;
+            let document = Document::parse(&bytes, NO_MEDIA_TYPE, &format!("the manifest {next}"))?;
             manifests.push(bytes);
             match document {
                 Document::Index(index) => next = index.best(&self.options.platform)?.digest,
@@ -203,17 +207,19 @@ impl Pull {
         let diff_id = layer.diff_id;
         let receiving = &self.store.dir.receiving;
         let archive = self.staging.archive(diff_id);
+        let expected_archive = (source == LayerSource::Registry).then_some(&layer.descriptor);
         let received = self.staging.receive(
             diff_id,
-            (source == LayerSource::Registry).then_some(&layer.descriptor),
+            expected_archive,
             reader,
             &self.store.options.limits,
             &|path| Some(receiving.start_layer(diff_id, path)),
             progress,
         );
-        let kept = received.and_then(|layer| partial::keep(&self.store.dir.partial(), &layer));
-        receiving.end_layer(diff_id, kept.is_ok());
-        match &kept {
+        let stored = received.and_then(|layer| partial::keep(&self.store.dir.partial(), &layer));
+        let outcome = if stored.is_ok() { Outcome::Complete } else { Outcome::Failed };
+        receiving.end_layer(diff_id, outcome);
+        match &stored {
             Ok(()) => self.received.lock().push(diff_id),
             // A new attempt needs to create the layer's staging directory again.
             Err(_) => {
@@ -222,7 +228,7 @@ impl Pull {
                 }
             }
         }
-        kept
+        stored
     }
 
     /// Adds the complete image to the store.
@@ -237,7 +243,7 @@ impl Pull {
             }
         }
         drop(pins);
-        self.store.dir.commit(staged.into_values().collect(), vec![self.image.clone()])?;
+        self.store.dir.add_staged(staged.into_values().collect(), vec![self.image.clone()])?;
         Ok(id)
     }
 

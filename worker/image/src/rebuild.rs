@@ -2,8 +2,8 @@
 //! and registries need archives.
 //!
 //! The original archive of such a layer is lost, and a new one has another digest. The image keeps
-//! its ID on this node, and has a manifest with a second configuration that contains the new
-//! digests. Other nodes receive it like any other image.
+//! its configuration and thus its ID on this node. It also gets a second configuration with the new
+//! digests, and a manifest for it, which other nodes receive like any other image.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::database::Database;
 use crate::packing::pack;
 use crate::record::{ArchiveRecord, Compression, ImageRecord, LayerRecord};
-use crate::staging::{ARCHIVE, FILES};
+use crate::staging::{ARCHIVE_FILE, FILES_DIR};
 use crate::store_dir::{Pins, manifest_of};
 use crate::{Error, ImageStore};
 
@@ -44,7 +44,7 @@ impl Database {
 
     /// Whether other nodes could not receive the image, because a layer has no archive, or no
     /// manifest lists its rebuilt archive.
-    fn is_incomplete(&self, image: &ImageRecord) -> bool {
+    fn needs_rebuild(&self, image: &ImageRecord) -> bool {
         let mut layers = image.layers.iter();
         layers.any(|layer| match self.layers.get(layer) {
             Some(record) if record.archive.is_some() => {
@@ -63,22 +63,19 @@ impl ImageStore {
     /// # Errors
     /// If the file system returns an error. The images remain available on this node.
     pub fn rebuild_archives(&self) -> Result<(), Error> {
-        let incomplete: Vec<ImageId> = {
+        let ids: Vec<ImageId> = {
             let database = &self.dir.state().database;
-            database
-                .images
-                .iter()
-                .filter(|(_, image)| database.is_incomplete(image))
-                .map(|(id, _)| *id)
-                .collect()
+            let images = database.images.iter();
+            images.filter(|(_, image)| database.needs_rebuild(image)).map(|(id, _)| *id).collect()
         };
-        for id in incomplete {
+        for id in ids {
             self.rebuild(id)?;
         }
         Ok(())
     }
 
     fn rebuild(&self, id: ImageId) -> Result<(), Error> {
+        // The pins protect the layers from removal while their files are read.
         let mut pins = Pins::new(self.dir.clone());
         let Some(image) = self.dir.state().database.images.get(&id).cloned() else {
             return Ok(());
@@ -105,11 +102,11 @@ impl ImageStore {
     /// Creates the archive of a layer from its files.
     fn create_archive(&self, layer: Digest, is_opaque: bool) -> Result<ArchiveRecord, Error> {
         let dir = self.dir.layer(layer);
-        let path = dir.join(ARCHIVE);
+        let path = dir.join(ARCHIVE_FILE);
         let unfinished = dir.join("archive.tmp");
         let create = || -> io::Result<ArchiveRecord> {
             let file = File::create(&unfinished)?;
-            let (digest, bytes, _) = pack(&dir.join(FILES), is_opaque, &file)?;
+            let (digest, bytes, _) = pack(&dir.join(FILES_DIR), is_opaque, &file)?;
             file.sync_all()?;
             std::fs::rename(&unfinished, &path)?;
             Ok(ArchiveRecord { digest, bytes, compression: Compression::None, is_on_demand: false })
@@ -129,6 +126,7 @@ impl ImageStore {
             let diff_id = record.rebuilt_digest(*layer).unwrap_or(*layer);
             Some((diff_id, record.archive?.descriptor()))
         });
+        // No manifest is possible while a layer or its archive is missing.
         let Some((diff_ids, archives)) = records.collect::<Option<(Vec<_>, Vec<_>)>>() else {
             return Ok(());
         };
@@ -147,10 +145,11 @@ impl ImageStore {
         }
         if let Some(image) = database.images.get_mut(&id) {
             image.rebuilt_config = Some(config_id);
+            // The new manifest comes first, because the original ones list lost archives.
             image.digests.retain(|known| *known != digest);
             image.digests.insert(0, digest);
         }
         tracing::info!(image = %id, "created the archives of an image from its files");
-        self.dir.replace(&mut state, database)
+        self.dir.publish(&mut state, database)
     }
 }

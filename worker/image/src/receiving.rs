@@ -1,8 +1,8 @@
 //! Layers that are being received. Other nodes can already read what has arrived, so that a layer
 //! flows through a chain of nodes without waiting at each of them.
 //!
-//! A [`Recorder`] writes the archive of a layer to a file and counts its bytes in an [`Arriving`].
-//! Each [`LayerReader`] reads the same file, and waits whenever it has caught up:
+//! A [`Recorder`] writes the archive of a layer to a file and counts its bytes in a
+//! [`GrowingArchive`]. Each [`LayerReader`] reads that file, and waits whenever it has caught up:
 //!
 //! ```text
 //! pull                                    reader for another node
@@ -40,21 +40,34 @@ struct ReceivingState {
     /// Documents of images, by the digests of their manifests and indexes.
     images: BTreeMap<Digest, Arc<Documents>>,
     /// By the digest of the uncompressed archive.
-    layers: BTreeMap<Digest, Arc<Arriving>>,
+    layers: BTreeMap<Digest, Arc<GrowingArchive>>,
 }
 
 /// The archive of a layer that is being received.
-pub(crate) struct Arriving {
+pub(crate) struct GrowingArchive {
     path: PathBuf,
-    progress: Mutex<Arrived>,
+    progress: Mutex<Growth>,
     changed: Condvar,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Arrived {
+struct Growth {
     bytes: u64,
-    /// `None` while the archive is being received, then whether the transfer succeeded.
-    is_complete: Option<bool>,
+    /// `None` while the archive is being received.
+    outcome: Option<Outcome>,
+}
+
+/// The end of the transfer of a layer.
+#[derive(Clone, Copy)]
+pub(crate) enum Outcome {
+    Complete,
+    Failed,
+}
+
+/// The part of an archive that can be read without waiting.
+enum Readable {
+    FirstBytes(u64),
+    All,
 }
 
 impl Receiving {
@@ -89,30 +102,29 @@ impl Receiving {
         })
     }
 
-    /// Whether an image is being received.
     pub(crate) fn has_image(&self, image: Digest) -> bool {
         self.state.lock().images.contains_key(&image)
     }
 
     /// Announces a layer whose archive is written to `path`.
-    pub(crate) fn start_layer(&self, layer: Digest, path: &Path) -> Arc<Arriving> {
-        let arriving = Arc::new(Arriving {
+    pub(crate) fn start_layer(&self, layer: Digest, path: &Path) -> Arc<GrowingArchive> {
+        let growing = Arc::new(GrowingArchive {
             path: path.to_owned(),
             progress: Mutex::default(),
             changed: Condvar::new(),
         });
-        self.state.lock().layers.insert(layer, arriving.clone());
+        self.state.lock().layers.insert(layer, growing.clone());
         self.changed.notify_all();
-        arriving
+        growing
     }
 
     /// Unregisters a layer and wakes its readers. After a success, move the layer first, so that
     /// new readers still find it.
-    pub(crate) fn end_layer(&self, layer: Digest, is_complete: bool) {
+    pub(crate) fn end_layer(&self, layer: Digest, outcome: Outcome) {
         let ended = self.state.lock().layers.remove(&layer);
-        if let Some(arriving) = ended {
-            arriving.progress.lock().is_complete.get_or_insert(is_complete);
-            arriving.changed.notify_all();
+        if let Some(growing) = ended {
+            growing.progress.lock().outcome.get_or_insert(outcome);
+            growing.changed.notify_all();
         }
         self.changed.notify_all();
     }
@@ -126,13 +138,13 @@ impl Receiving {
         stored: impl Fn() -> Result<Option<File>, Error>,
     ) -> Result<Option<LayerReader>, Error> {
         self.wait(timeout, |state| {
-            let reader = |file, arriving| LayerReader { file, position: 0, arriving };
+            let reader = |file, growing| LayerReader { file, position: 0, growing };
             // A complete layer is moved before it leaves the list. So if its file is gone here,
             // `stored` finds it.
-            if let Some(arriving) = state.layers.get(&layer)
-                && let Ok(file) = File::open(&arriving.path)
+            if let Some(growing) = state.layers.get(&layer)
+                && let Ok(file) = File::open(&growing.path)
             {
-                return Ok(Some(reader(file, Some(arriving.clone()))));
+                return Ok(Some(reader(file, Some(growing.clone()))));
             }
             Ok(stored()?.map(|file| reader(file, None)))
         })
@@ -165,7 +177,7 @@ pub struct LayerReader {
     file: File,
     position: u64,
     /// `None` if the archive was already stored when it was opened.
-    arriving: Option<Arc<Arriving>>,
+    growing: Option<Arc<GrowingArchive>>,
 }
 
 impl LayerReader {
@@ -182,12 +194,11 @@ impl LayerReader {
         Ok(self.available(timeout)?.is_some())
     }
 
-    /// Number of bytes that have arrived, or `u64::MAX` for a complete archive. `None` if nothing
-    /// beyond the current position arrives within `timeout`.
-    fn available(&self, timeout: Duration) -> io::Result<Option<u64>> {
-        match &self.arriving {
-            Some(arriving) => arriving.wait_beyond(self.position, timeout),
-            None => Ok(Some(u64::MAX)),
+    /// `None` if nothing beyond the current position arrives within `timeout`.
+    fn available(&self, timeout: Duration) -> io::Result<Option<Readable>> {
+        match &self.growing {
+            Some(growing) => growing.wait_beyond(self.position, timeout),
+            None => Ok(Some(Readable::All)),
         }
     }
 }
@@ -199,16 +210,20 @@ impl Read for LayerReader {
                 break available;
             }
         };
-        let length = usize::try_from(available.saturating_sub(self.position))
-            .unwrap_or(usize::MAX)
-            .min(buf.len());
+        let length = match available {
+            Readable::All => buf.len(),
+            Readable::FirstBytes(bytes) => {
+                let unread = bytes.saturating_sub(self.position);
+                usize::try_from(unread).unwrap_or(usize::MAX).min(buf.len())
+            }
+        };
         let n = self.file.read_at(&mut buf[..length], self.position)?;
         self.position += n as u64;
         Ok(n)
     }
 }
 
-impl Arriving {
+impl GrowingArchive {
     fn advance(&self, bytes: u64) {
         self.progress.lock().bytes += bytes;
         self.changed.notify_all();
@@ -216,23 +231,20 @@ impl Arriving {
 
     /// Lets readers reach the end of the archive before the layer is verified and moved.
     fn mark_complete(&self) {
-        self.progress.lock().is_complete = Some(true);
+        self.progress.lock().outcome = Some(Outcome::Complete);
         self.changed.notify_all();
     }
 
-    /// Waits for bytes after `position`. Returns the number of bytes so far, or `u64::MAX` if
-    /// the archive is complete. `None` after `timeout`.
-    fn wait_beyond(&self, position: u64, timeout: Duration) -> io::Result<Option<u64>> {
+    /// Waits for bytes after `position`, or for the end of the transfer. `None` after `timeout`.
+    fn wait_beyond(&self, position: u64, timeout: Duration) -> io::Result<Option<Readable>> {
         let is_waiting =
-            |progress: &mut Arrived| progress.is_complete.is_none() && progress.bytes <= position;
+            |progress: &mut Growth| progress.outcome.is_none() && progress.bytes <= position;
         let mut progress = self.progress.lock();
         self.changed.wait_while_for(&mut progress, is_waiting, timeout);
-        match *progress {
-            Arrived { is_complete: Some(true), .. } => Ok(Some(u64::MAX)),
-            Arrived { is_complete: Some(false), .. } => {
-                Err(io::Error::other("the layer could not be received"))
-            }
-            Arrived { bytes, .. } => Ok((bytes > position).then_some(bytes)),
+        match progress.outcome {
+            Some(Outcome::Complete) => Ok(Some(Readable::All)),
+            Some(Outcome::Failed) => Err(io::Error::other("the layer could not be received")),
+            None => Ok((progress.bytes > position).then_some(Readable::FirstBytes(progress.bytes))),
         }
     }
 }
@@ -242,21 +254,22 @@ pub(crate) struct Recorder<R> {
     inner: R,
     file: File,
     hasher: Hasher,
-    arriving: Option<Arc<Arriving>>,
+    /// `None` if no reader follows the file.
+    growing: Option<Arc<GrowingArchive>>,
     /// Kept here because the caller of `read` cannot distinguish it from an error of `inner`.
     write_error: Option<io::Error>,
 }
 
 impl<R: Read> Recorder<R> {
-    pub(crate) fn new(inner: R, file: File, arriving: Option<Arc<Arriving>>) -> Self {
-        Self { inner, file, hasher: Hasher::default(), arriving, write_error: None }
+    pub(crate) fn new(inner: R, file: File, growing: Option<Arc<GrowingArchive>>) -> Self {
+        Self { inner, file, hasher: Hasher::default(), growing, write_error: None }
     }
 
     /// Reads the rest. Returns digest and size of the file.
     pub(crate) fn finish(&mut self) -> io::Result<(Digest, u64)> {
         io::copy(self, &mut io::sink())?;
-        if let Some(arriving) = &self.arriving {
-            arriving.mark_complete();
+        if let Some(growing) = &self.growing {
+            growing.mark_complete();
         }
         Ok(std::mem::take(&mut self.hasher).finish())
     }
@@ -276,8 +289,8 @@ impl<R: Read> Read for Recorder<R> {
             return Err(kind.into());
         }
         self.hasher.update(&buf[..n]);
-        if let Some(arriving) = &self.arriving {
-            arriving.advance(n as u64);
+        if let Some(growing) = &self.growing {
+            growing.advance(n as u64);
         }
         Ok(n)
     }
@@ -307,8 +320,8 @@ mod tests {
             })
         };
         let file = File::create(&path).expect("a file");
-        let arriving = receiving.start_layer(layer, &path);
-        let mut recorder = Recorder::new(pipe_reader, file, Some(arriving));
+        let growing = receiving.start_layer(layer, &path);
+        let mut recorder = Recorder::new(pipe_reader, file, Some(growing));
         let writer = std::thread::spawn(move || {
             for part in ["one ", "two ", "three"] {
                 pipe_writer.write_all(part.as_bytes()).expect("writable");
@@ -316,8 +329,7 @@ mod tests {
         });
         let (digest, bytes) = recorder.finish().expect("complete");
         opened.recv().expect("the reader has opened the layer");
-        let is_complete = true;
-        receiving.end_layer(layer, is_complete);
+        receiving.end_layer(layer, Outcome::Complete);
         writer.join().expect("written");
         assert_eq!((digest, bytes), (Digest::of(b"one two three"), 13));
         let text = reader.join().expect("read").expect("complete");
@@ -335,8 +347,7 @@ mod tests {
         let not_stored = || Ok(None);
         let opened = receiving.open(layer, Duration::ZERO, not_stored);
         let mut reader = opened.expect("readable").expect("announced");
-        let is_complete = false;
-        receiving.end_layer(layer, is_complete);
+        receiving.end_layer(layer, Outcome::Failed);
         assert!(reader.read(&mut [0; 1]).is_err());
         let opened = receiving.open(layer, Duration::ZERO, not_stored);
         assert!(opened.expect("no error").is_none());

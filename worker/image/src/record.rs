@@ -15,15 +15,15 @@ pub(crate) struct ImageRecord {
     /// The indexes and manifests that refer to the image, outermost first. Their content is in
     /// `blobs/`.
     pub(crate) digests: Vec<Digest>,
-    /// If the archives of its layers were rebuilt, the digest of a second configuration, which
-    /// lists their new digests. See [`crate::rebuild`].
+    /// If missing archives of its layers were rebuilt from their files, the digest of a second
+    /// configuration, which lists their new digests. See [`crate::rebuild`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rebuilt_config: Option<Digest>,
     /// Signatures, starting with the oldest one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) signatures: Vec<Signature>,
-    /// The repositories from which it was pulled or to which it was pushed. Only missing in files
-    /// of versions that did not record them.
+    /// The repositories from which it was pulled or to which it was pushed. `None` only in the
+    /// files of older releases, until reading the database fills it in.
     #[serde(default)]
     pub(crate) repo_digests: Option<Vec<RepoDigest>>,
     /// If it was committed from a container, the image of that container.
@@ -43,9 +43,11 @@ impl ImageRecord {
     /// Notes that the repository of `name` has the image with this manifest or index.
     pub(crate) fn add_repo_digest(&mut self, name: &Reference, digest: Digest) {
         let known = self.repo_digests.get_or_insert_default();
-        let new = name.clone().with_digest(&digest.to_string()).map(RepoDigest);
-        let new = new.ok().filter(|new| !known.contains(new));
-        known.extend(new);
+        if let Ok(new) = name.clone().with_digest(&digest.to_string()).map(RepoDigest)
+            && !known.contains(&new)
+        {
+            known.push(new);
+        }
     }
 }
 
@@ -68,7 +70,6 @@ impl TryFrom<String> for RepoDigest {
     }
 }
 
-/// A layer in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LayerRecord {
     /// The archive of the layer as received. Older releases did not keep it.
@@ -111,7 +112,7 @@ pub(crate) enum Compression {
 }
 
 impl ArchiveRecord {
-    /// The layer in a manifest.
+    /// The entry for this archive in a manifest.
     pub(crate) fn descriptor(&self) -> Descriptor {
         let suffix = match self.compression {
             Compression::None => "",

@@ -5,7 +5,7 @@ use types::trust::Signature;
 
 use crate::{Error, ImageStore};
 
-/// Maximum number of signatures of an image. A new one replaces the oldest.
+/// Maximum number of signatures of an image.
 pub const SIGNATURES_MAX: usize = 8;
 
 /// The digests and signatures of an image.
@@ -46,7 +46,7 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Adds a signature, which is removed with the image.
+    /// Adds a signature, and drops the oldest one if there are more than [`SIGNATURES_MAX`].
     pub fn add_signature(&self, id: &ImageId, signature: Signature) -> Result<(), Error> {
         let mut state = self.dir.state();
         let mut database = state.database.clone();
@@ -57,6 +57,6 @@ impl ImageStore {
         }
         signatures.push(signature);
         signatures.drain(..signatures.len().saturating_sub(SIGNATURES_MAX));
-        self.dir.replace(&mut state, database)
+        self.dir.publish(&mut state, database)
     }
 }

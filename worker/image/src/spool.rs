@@ -75,11 +75,11 @@ impl Spool {
                     limit: format!("{} entries", limits.entries_max),
                 });
             }
-            let path = normalize(&entry.path, &[])?;
+            let path = normalize(&entry.path, None)?;
             let item = match &entry.kind {
                 Kind::File => Item::Blob(receiver.store_entry()?),
-                Kind::Symlink { target } => Item::Link(normalize(&entry.path, target)?),
-                Kind::Hardlink { target } => Item::Link(normalize(target, &[])?),
+                Kind::Symlink { target } => Item::Link(normalize(&entry.path, Some(&target[..]))?),
+                Kind::Hardlink { target } => Item::Link(normalize(target, None)?),
                 Kind::Directory
                 | Kind::CharDevice { .. }
                 | Kind::BlockDevice { .. }
@@ -88,13 +88,14 @@ impl Spool {
             items.insert(path, item);
         }
         receiver.tar.require_end_marker()?;
+        // Reading the rest lets the decompressor verify its checksum.
         receiver.tar.drain()?;
         Ok(Self { items, document_bytes_max: limits.document_bytes_max })
     }
 
     /// Finds a file by path and follows links.
     pub(crate) fn by_path(&self, path: &str) -> Option<&Blob> {
-        let mut path = normalize(path.as_bytes(), &[]).ok()?;
+        let mut path = normalize(path.as_bytes(), None).ok()?;
         for _link in 0..=LINKS_MAX {
             match self.items.get(&path)? {
                 Item::Blob(blob) => return Some(blob),
@@ -120,6 +121,7 @@ impl Spool {
         Ok(blob)
     }
 
+    /// Reads a document, which errors call `what`, unless it exceeds the limit for documents.
     pub(crate) fn read(&self, blob: &Blob, what: &str) -> Result<Vec<u8>, Error> {
         if blob.bytes > self.document_bytes_max {
             return Err(Error::TooLarge {
@@ -175,16 +177,16 @@ impl<R: Read> Receiver<'_, R> {
     }
 }
 
-/// The normalized `path` of an entry. If `target` is not empty, the entry is a symbolic link, and
-/// the result is the normalized path to which it leads.
-fn normalize(path: &[u8], target: &[u8]) -> Result<Vec<u8>, Error> {
+/// The `path` of an entry without empty components and `.`. For a symbolic link with a non-empty
+/// `link_target`, the result is the path to which it leads instead.
+fn normalize(path: &[u8], link_target: Option<&[u8]>) -> Result<Vec<u8>, Error> {
     let escapes = |reason: &str| Error::Escapes {
         what: ARCHIVE.to_owned(),
         entry: printable(path),
         reason: reason.to_owned(),
     };
     let mut parts: Vec<&[u8]> = archive::components(path).map_err(|e| escapes(e.reason()))?;
-    if !target.is_empty() {
+    if let Some(target) = link_target.filter(|target| !target.is_empty()) {
         if target.starts_with(b"/") {
             return Err(escapes("links to an absolute path"));
         }

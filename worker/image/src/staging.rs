@@ -1,5 +1,5 @@
-//! The staging area of a load or import. Its files are moved to the store when they are complete,
-//! and removed otherwise.
+//! The staging area, in which a load, import, pull or build unpacks layers. Complete layers are
+//! moved to the store, and the rest is removed. A diff ID is the digest of an uncompressed layer.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -18,20 +18,20 @@ use crate::layout::ArchivedLayer;
 use crate::options::Limits;
 use crate::progress::Progress;
 use crate::readers::{HashingReader, LimitedReader};
-use crate::receiving::{Arriving, Recorder};
+use crate::receiving::{GrowingArchive, Recorder};
 use crate::record::{ArchiveRecord, Compression, LayerRecord};
 use crate::unpack::{Unpacked, unpack};
 
 /// Subdirectory for the files of a layer.
-pub(crate) const FILES: &str = "diff";
+pub(crate) const FILES_DIR: &str = "diff";
 /// The archive of the layer, for registries and other nodes.
-pub(crate) const ARCHIVE: &str = "archive";
+pub(crate) const ARCHIVE_FILE: &str = "archive";
 /// Length of the longest magic number of a compression, which is that of xz.
 const MAGIC_BYTES: u64 = 6;
 
 /// Called with the path of an archive as soon as the file exists. Returns the state through which
 /// readers for other nodes follow the growing file, or `None` if it is not shared.
-type Announce<'a> = &'a dyn Fn(&Path) -> Option<Arc<Arriving>>;
+type Announce<'a> = &'a dyn Fn(&Path) -> Option<Arc<GrowingArchive>>;
 
 /// A temporary directory on the same file system as the layers.
 pub(crate) struct Staging {
@@ -51,8 +51,7 @@ struct Contents {
     /// Digest of the uncompressed archive.
     digest: Digest,
     files: Unpacked,
-    /// Whether the archive had an end marker.
-    is_complete: bool,
+    has_end_marker: bool,
 }
 
 impl Staging {
@@ -68,11 +67,12 @@ impl Staging {
         Ok(staging)
     }
 
-    /// Directory for the files of an archive.
+    /// Directory for the files of an image archive, such as the output of `docker save`.
     pub(crate) fn spool(&self) -> PathBuf {
         self.dir.path().join("files")
     }
 
+    /// Receives the directories that later entries of a layer replace.
     fn trash(&self) -> PathBuf {
         self.dir.path().join("trash")
     }
@@ -80,13 +80,13 @@ impl Staging {
     fn create_layer_dir(&self, name: &str) -> Result<PathBuf, Error> {
         let path = self.dir.path().join(name);
         create_directory(&path)?;
-        create_directory(&path.join(FILES))?;
+        create_directory(&path.join(FILES_DIR))?;
         Ok(path)
     }
 
     /// Path of the archive while the layer is being received.
     pub(crate) fn archive(&self, layer: Digest) -> PathBuf {
-        self.dir.path().join(layer.hex()).join(ARCHIVE)
+        self.dir.path().join(layer.hex()).join(ARCHIVE_FILE)
     }
 
     /// Unpacks a layer of an image archive and verifies its digest.
@@ -108,8 +108,8 @@ impl Staging {
         let path = self.create_layer_dir(&diff_id.hex())?;
         let mut report = progress_reporter(*diff_id, progress);
         let contents = self.unpack(reader, &what, &path, limits, &mut report)?;
-        contents.check(*diff_id)?;
-        let archive = path.join(ARCHIVE);
+        contents.check_digest(*diff_id)?;
+        let archive = path.join(ARCHIVE_FILE);
         std::fs::rename(&blob.file, &archive).map_err(|e| Error::store("create", &archive, e))?;
         let archive = ArchiveRecord {
             digest: blob.digest,
@@ -117,11 +117,11 @@ impl Staging {
             compression,
             is_on_demand: false,
         };
-        Ok(contents.staged(path, archive))
+        Ok(contents.into_staged(path, archive))
     }
 
     /// Receives a layer from a registry or another node, unpacks it, and verifies its digests.
-    /// `announce` is called when the archive exists.
+    /// If `expected` is given, the archive itself must have that size and digest.
     pub(crate) fn receive(
         &self,
         diff_id: Digest,
@@ -139,12 +139,12 @@ impl Staging {
         if let Some(expected) = expected {
             check_archive(&archive, expected, what)?;
         }
-        contents.check(diff_id)?;
-        Ok(contents.staged(path, archive))
+        contents.check_digest(diff_id)?;
+        Ok(contents.into_staged(path, archive))
     }
 
     /// Like [`Self::receive`], for a layer whose uncompressed digest is not known in advance.
-    pub(crate) fn receive_archive(
+    pub(crate) fn receive_without_diff_id(
         &self,
         expected: &Descriptor,
         reader: impl Read,
@@ -155,7 +155,7 @@ impl Staging {
         let (contents, archive) =
             self.unpack_and_keep(reader, &what, &path, limits, &|_| None, &mut |_| {})?;
         check_archive(&archive, expected, what)?;
-        Ok(contents.staged(path, archive))
+        Ok(contents.into_staged(path, archive))
     }
 
     /// Unpacks the archive of a new layer, which error messages call `what`, and compresses it for
@@ -173,10 +173,10 @@ impl Staging {
         let mut report = |bytes| progress(Progress::Receiving { bytes });
         let (contents, archive) =
             self.unpack_and_keep(input, what, &path, limits, &|_| None, &mut report)?;
-        if !contents.is_complete {
+        if !contents.has_end_marker {
             return Err(Error::Truncated { what: what.to_owned() });
         }
-        Ok(contents.staged(path, archive))
+        Ok(contents.into_staged(path, archive))
     }
 
     /// Unpacks a layer and keeps its archive. Archives with a compression that manifests cannot
@@ -191,9 +191,9 @@ impl Staging {
         progress: &mut dyn FnMut(u64),
     ) -> Result<(Contents, ArchiveRecord), Error> {
         let bytes_max = limits.layer_bytes_max;
-        let archive = path.join(ARCHIVE);
+        let archive = path.join(ARCHIVE_FILE);
         let file = File::create_new(&archive).map_err(|e| Error::store("create", &archive, e))?;
-        let arriving = announce(&archive);
+        let growing = announce(&archive);
         let (received, detected) = detect_compression(LimitedReader::new(reader, bytes_max))
             .map_err(|e| Error::read(what, e))?;
         let (kept, compression): (Box<dyn Read + '_>, _) = match detected {
@@ -204,7 +204,7 @@ impl Staging {
                 (Box::new(limited), Compression::None)
             }
         };
-        let mut recorder = Recorder::new(kept, file, arriving);
+        let mut recorder = Recorder::new(kept, file, growing);
         let unpacked = self.unpack(&mut recorder, what, path, limits, progress);
         let recorded = unpacked.and_then(|contents| {
             let (digest, bytes) = recorder.finish().map_err(|e| Error::read(what, e))?;
@@ -230,15 +230,16 @@ impl Staging {
         let hashing = HashingReader::new(LimitedReader::new(plain, limits.layer_bytes_max));
         let mut tar = TarReader::new(hashing, what);
         let trash = self.trash();
-        let files = unpack(&mut tar, &path.join(FILES), &trash, what, limits, progress)?;
-        let is_complete = tar.require_end_marker().is_ok();
+        let files = unpack(&mut tar, &path.join(FILES_DIR), &trash, what, limits, progress)?;
+        let has_end_marker = tar.require_end_marker().is_ok();
+        // The digest also covers the data after the end marker.
         tar.drain()?;
-        Ok(Contents { digest: tar.into_inner().digest(), files, is_complete })
+        Ok(Contents { digest: tar.into_inner().digest(), files, has_end_marker })
     }
 }
 
 impl Contents {
-    fn check(&self, diff_id: Digest) -> Result<(), Error> {
+    fn check_digest(&self, diff_id: Digest) -> Result<(), Error> {
         if self.digest == diff_id {
             return Ok(());
         }
@@ -249,7 +250,7 @@ impl Contents {
         })
     }
 
-    fn staged(self, path: PathBuf, archive: ArchiveRecord) -> StagedLayer {
+    fn into_staged(self, path: PathBuf, archive: ArchiveRecord) -> StagedLayer {
         StagedLayer {
             digest: self.digest,
             path,
@@ -288,8 +289,8 @@ fn progress_reporter(layer: Digest, progress: &mut dyn FnMut(Progress)) -> impl 
     move |bytes| progress(Progress::Unpacking { layer, bytes })
 }
 
-/// Reads the first bytes of an archive. Returns its compression, or `None` if manifests cannot
-/// describe it, and the complete archive.
+/// Reads the first bytes of an archive. Returns the complete archive and its compression, which is
+/// `Some(Compression::None)` for plain tar, and `None` if manifests have no media type for it.
 fn detect_compression<R: Read>(mut reader: R) -> io::Result<(impl Read, Option<Compression>)> {
     let mut magic = Vec::new();
     reader.by_ref().take(MAGIC_BYTES).read_to_end(&mut magic)?;

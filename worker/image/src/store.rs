@@ -21,7 +21,7 @@ use crate::layout::NewImage;
 use crate::options::Options;
 use crate::progress::Progress;
 use crate::spool::Spool;
-use crate::staging::{FILES, StagedLayer, Staging};
+use crate::staging::{FILES_DIR, StagedLayer, Staging};
 use crate::store_dir::{Pins, StoreDir};
 use oci::{Digest, ImageId};
 use types::image::Reference;
@@ -87,8 +87,8 @@ impl ImageStore {
         let name = name.to_string();
         let config = self.resolve(&id).and_then(|image| self.config(&image));
         let mut attributes = config.map(|config| config.labels).unwrap_or_default();
-        // Events with these labels count as events of tasks, which more users may read. An image
-        // must not be able to set them.
+        // An event with these labels counts as an event of a task, which more users may read than
+        // one of an image. The author of an image must not be able to cause that.
         attributes.retain(|label, _| !label.starts_with(TASK_LABEL_PREFIX));
         let event = Event::local(Timestamp::now(), EventKind::Image, action, id);
         self.events.report(Event { attributes, ..event }.with("name", name));
@@ -122,6 +122,7 @@ impl ImageStore {
         let spool = Spool::receive(reader, &staging.spool(), limits, progress)?;
         let Content { images, signatures } =
             exact_archive::content(&spool, &self.options, progress)?;
+        // The pins protect the layers that the store already has from removal during the load.
         let mut pins = Pins::new(self.dir.clone());
         let mut staged: BTreeMap<Digest, StagedLayer> = BTreeMap::new();
         for layer in images.iter().flat_map(|image| &image.layers) {
@@ -138,7 +139,7 @@ impl ImageStore {
         }
         let images: Vec<NewImage> = images.into_iter().map(|entry| entry.image).collect();
         let names: Vec<_> = images.iter().map(|image| (image.id, image.names.clone())).collect();
-        self.dir.commit(staged.into_values().collect(), images)?;
+        self.dir.add_staged(staged.into_values().collect(), images)?;
         for (id, signatures) in signatures {
             self.merge_signatures(&id, signatures)?;
         }
@@ -164,23 +165,15 @@ impl ImageStore {
         changes: ImportChanges,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<ImageId, Error> {
-        let name = name.map(taggable).transpose()?;
+        let name = name.map(checked_tag).transpose()?;
         let staging = Staging::new(&self.dir.tmp())?;
         let limits = &self.options.limits;
         let layer = staging.unpack_new(reader, IMPORTED, limits, progress)?;
         let document = imported_config(&layer, changes, &self.options);
-        let config = serde_json::to_vec(&document).expect("texts, lists and maps become JSON");
-        let id = ImageId(Digest::of(&config));
-        let image = NewImage {
-            id,
-            config,
-            document,
-            manifests: Vec::new(),
-            names: name.iter().cloned().collect(),
-            pulled_as: None,
-            parent: None,
-        };
-        self.dir.commit(vec![layer], vec![image])?;
+        let names = name.iter().cloned().collect();
+        let image = NewImage { names, ..NewImage::from_document(document) };
+        let id = image.id;
+        self.dir.add_staged(vec![layer], vec![image])?;
         if let Some(name) = name {
             self.report("tag", id, name);
         }
@@ -188,7 +181,7 @@ impl ImageStore {
         Ok(id)
     }
 
-    /// Notifies of each change of the images.
+    /// Returns a receiver that is notified when images, their names or their signatures change.
     pub fn watch(&self) -> watch::Receiver<()> {
         self.dir.changed.subscribe()
     }
@@ -225,7 +218,7 @@ impl ImageStore {
         let size_bytes = database.bytes_of(image);
         let layers = image.layers.clone();
         drop(state);
-        let document = self.dir.document(id)?;
+        let document = self.dir.read_config(id)?;
         Ok(ImageDetails {
             id,
             names,
@@ -256,13 +249,13 @@ impl ImageStore {
         let state = self.dir.state();
         let database = &state.database;
         let parent = |id: &ImageId| database.images.get(id)?.parent;
-        let mut keys = vec![];
+        let mut ids_and_names = vec![];
         // `take` ends a cycle of parents in a damaged database.
         for id in std::iter::successors(parent(&id), parent).take(database.images.len()) {
-            keys.push(id.to_string());
-            keys.extend(database.names_of(id).iter().map(Reference::to_string));
+            ids_and_names.push(id.to_string());
+            ids_and_names.extend(database.names_of(id).iter().map(Reference::to_string));
         }
-        keys
+        ids_and_names
     }
 
     /// Finds an image by name (`web`, `web:1`, `web@sha256:…`), ID or prefix of an ID.
@@ -286,30 +279,26 @@ impl ImageStore {
     /// If the image does not exist or one of its layers is missing on disk.
     pub fn layers(&self, id: &ImageId) -> Result<Vec<PathBuf>, Error> {
         let state = self.dir.state();
-        let image = state
-            .database
-            .images
-            .get(id)
-            .ok_or_else(|| Error::UnknownImage { name: id.to_string() })?;
+        let unknown = || Error::UnknownImage { name: id.to_string() };
+        let image = state.database.images.get(id).ok_or_else(unknown)?;
         let mut directories = Vec::new();
         for &layer in image.layers.iter().rev() {
-            let path = self.dir.layer(layer).join(FILES);
+            let path = self.dir.layer(layer).join(FILES_DIR);
             if directories.contains(&path) {
                 continue;
             }
-            let record = state
-                .database
-                .layers
-                .get(&layer)
-                .filter(|_| path.is_dir())
-                .ok_or(Error::LayerMissing { image: *id, layer })?;
+            let record = match state.database.layers.get(&layer) {
+                Some(record) if path.is_dir() => record,
+                _ => return Err(Error::LayerMissing { image: *id, layer }),
+            };
             directories.push(path);
+            // An opaque layer hides all layers below it.
             if record.is_opaque {
                 break;
             }
         }
         if directories.is_empty() {
-            directories.push(self.dir.empty());
+            directories.push(self.dir.empty_layer());
         }
         Ok(directories)
     }
@@ -319,7 +308,7 @@ impl ImageStore {
         if !self.dir.state().database.images.contains_key(id) {
             return Err(Error::UnknownImage { name: id.to_string() });
         }
-        Ok(self.dir.document(*id)?.config)
+        Ok(self.dir.read_config(*id)?.config)
     }
 
     /// Adds a name to an image. An image that had this name before loses it.
@@ -328,12 +317,12 @@ impl ImageStore {
     /// See [`ImageStore::resolve`]. Also if `name` contains a digest, or the file system returns an
     /// error.
     pub fn tag(&self, name_or_id: &str, name: Reference) -> Result<(), Error> {
-        let name = taggable(name)?;
+        let name = checked_tag(name)?;
         let mut state = self.dir.state();
         let mut database = state.database.clone();
         let id = database.find(name_or_id)?.id();
         database.tag(id, name.clone());
-        self.dir.replace(&mut state, database)?;
+        self.dir.publish(&mut state, database)?;
         drop(state);
         self.report("tag", id, name);
         Ok(())
@@ -367,7 +356,7 @@ impl ImageStore {
         let mut database = state.database.clone();
         let old_database = state.database.clone();
         let removed = database.remove(name_or_id, force, in_use)?;
-        self.dir.shrink(state, database)?;
+        self.dir.write_and_prune(state, database)?;
         self.report_removal(&removed, &old_database);
         Ok(removed)
     }
@@ -389,12 +378,12 @@ impl ImageStore {
         for id in ids {
             if (all || database.names_of(id).is_empty()) && !in_use(&id) {
                 let force = true;
-                let mut image = database.remove(&id.to_string(), force, in_use)?;
-                removed.untagged.append(&mut image.untagged);
-                removed.deleted.append(&mut image.deleted);
+                let mut next = database.remove(&id.to_string(), force, in_use)?;
+                removed.untagged.append(&mut next.untagged);
+                removed.deleted.append(&mut next.deleted);
             }
         }
-        let reclaimed = self.dir.shrink(state, database)?;
+        let reclaimed = self.dir.write_and_prune(state, database)?;
         self.report_removal(&removed, &old_database);
         Ok((removed, reclaimed))
     }
@@ -404,12 +393,9 @@ impl ImageStore {
         let state = self.dir.state();
         let database = &state.database;
         let has_layer = |id: &ImageId| {
-            let layers = database.images.get(id).map(|image| &image.layers);
-            layers.into_iter().flatten().any(|layer| {
-                let record = database.layers.get(layer);
-                record
-                    .and_then(|record| record.archive)
-                    .is_some_and(|known| known.digest == archive)
+            database.images.get(id).is_some_and(|image| {
+                let records = image.layers.iter().filter_map(|layer| database.layers.get(layer));
+                records.filter_map(|record| record.archive).any(|known| known.digest == archive)
             })
         };
         let names = database.names.iter().filter(|(_, id)| has_layer(id));
@@ -420,13 +406,8 @@ impl ImageStore {
     /// have.
     pub fn disk_usage(&self, in_use: &dyn Fn(&ImageId) -> bool) -> (u64, u64) {
         let state = self.dir.state();
-        let used: BTreeSet<&Digest> = state
-            .database
-            .images
-            .iter()
-            .filter(|(id, _)| in_use(id))
-            .flat_map(|(_, image)| &image.layers)
-            .collect();
+        let used_images = state.database.images.iter().filter(|(id, _)| in_use(id));
+        let used: BTreeSet<&Digest> = used_images.flat_map(|(_, image)| &image.layers).collect();
         let mut all = 0;
         let mut reclaimable = 0;
         let listed: BTreeSet<&Digest> =
@@ -445,8 +426,8 @@ impl ImageStore {
     /// use is stored as the modification time of the image's configuration file.
     pub fn touch(&self, id: &ImageId) {
         let configuration = std::fs::File::open(self.dir.blob(id.0));
-        let touched = configuration
-            .and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH + since_epoch()));
+        let now = || SystemTime::UNIX_EPOCH + Duration::from_nanos(Timestamp::now().0);
+        let touched = configuration.and_then(|file| file.set_modified(now()));
         if let Err(error) = touched {
             tracing::warn!(image = %id, %error, "failed to record the use of an image");
         }
@@ -498,12 +479,8 @@ impl ImageStore {
     }
 }
 
-fn since_epoch() -> Duration {
-    Duration::from_nanos(Timestamp::now().0)
-}
-
 /// Checks that `name` can be given to an image, and adds the default tag if it has none.
-pub(crate) fn taggable(name: Reference) -> Result<Reference, Error> {
+pub(crate) fn checked_tag(name: Reference) -> Result<Reference, Error> {
     if name.digest().is_some() {
         return Err(Error::DigestInName { name });
     }

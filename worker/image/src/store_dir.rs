@@ -38,11 +38,11 @@ pub(crate) struct StoreState {
     pub(crate) database: Database,
     /// Number of running operations that protect each layer from removal.
     pub(crate) pins: HashMap<Digest, usize>,
-    /// Number of commits so far, by which a sync notices that layers were added while it ran.
-    pub(crate) commits: u64,
+    /// Counts the calls of `add_staged`, so that a flush to disk notices layers added meanwhile.
+    pub(crate) additions: u64,
 }
 
-/// Layer of images without layers.
+/// An empty directory, which overlayfs mounts for an image without layers.
 const EMPTY: &str = "empty";
 /// Operations in progress.
 const TMP: &str = "tmp";
@@ -55,12 +55,12 @@ impl StoreDir {
         let lock = lock_directory(dir)?;
         create_subdirectories(dir)?;
         let mut database = Database::read(dir)?;
-        if database.remove_lost() {
+        if database.remove_lost_in_power_failure() {
             database.write(dir)?;
         }
         let store = Self {
             dir: dir.to_owned(),
-            state: Mutex::new(StoreState { database, pins: HashMap::new(), commits: 0 }),
+            state: Mutex::new(StoreState { database, pins: HashMap::new(), additions: 0 }),
             receiving: Receiving::default(),
             changed: watch::Sender::default(),
             _lock: lock,
@@ -69,7 +69,7 @@ impl StoreDir {
         Ok(store)
     }
 
-    pub(crate) fn empty(&self) -> PathBuf {
+    pub(crate) fn empty_layer(&self) -> PathBuf {
         self.dir.join(EMPTY)
     }
 
@@ -78,11 +78,11 @@ impl StoreDir {
     }
 
     /// The list of images that the managers want on this node.
-    pub(crate) fn kept(&self) -> PathBuf {
+    pub(crate) fn kept_file(&self) -> PathBuf {
         self.dir.join("kept")
     }
 
-    /// Layers of interrupted pulls.
+    /// The directory for complete layers of unfinished pulls.
     pub(crate) fn partial(&self) -> PathBuf {
         self.dir.join("partial")
     }
@@ -106,12 +106,12 @@ impl StoreDir {
         self.state.lock()
     }
 
-    pub(crate) fn document(&self, id: ImageId) -> Result<ConfigDocument, Error> {
+    pub(crate) fn read_config(&self, id: ImageId) -> Result<ConfigDocument, Error> {
         spool::parse(&self.read_blob(id.0)?, &format!("the configuration {id}"))
     }
 
     /// Writes a new database to disk, and notifies the watchers of the store.
-    pub(crate) fn replace(&self, state: &mut StoreState, database: Database) -> Result<(), Error> {
+    pub(crate) fn publish(&self, state: &mut StoreState, database: Database) -> Result<(), Error> {
         self.write(state, database)?;
         self.changed.send_replace(());
         Ok(())
@@ -124,8 +124,9 @@ impl StoreDir {
         Ok(())
     }
 
-    /// Moves staged layers into the store and adds the images, or changes nothing.
-    pub(crate) fn commit(
+    /// Moves layers from their temporary directories into the store and adds the images, or changes
+    /// nothing.
+    pub(crate) fn add_staged(
         &self,
         layers: Vec<StagedLayer>,
         mut images: Vec<NewImage>,
@@ -139,8 +140,9 @@ impl StoreDir {
                 database.layers.insert(layer.digest, layer.record);
             }
         }
+        // Until these layers are flushed to disk, a power failure removes their images.
         database.unsynced.add(layers.iter().map(|layer| layer.digest));
-        state.commits += 1;
+        state.additions += 1;
         for image in &mut images {
             if image.manifests.is_empty() {
                 image.manifests.extend(generate_manifest(image, &database));
@@ -156,6 +158,7 @@ impl StoreDir {
                 parent: image.parent,
                 tagged_at: None,
             };
+            // An image is pulled by the digest of its outermost index, or else of its manifest.
             let outermost = record.digests.first().copied();
             database.add(image.id, record, &image.names);
             if let (Some(name), Some(digest)) = (&image.pulled_as, outermost) {
@@ -165,7 +168,7 @@ impl StoreDir {
         let mut placed = Vec::new();
         let done = self
             .place(&layers, &images, &mut placed)
-            .and_then(|()| self.replace(&mut state, database));
+            .and_then(|()| self.publish(&mut state, database));
         if done.is_err() {
             let removed = self.move_to_trash(placed.into_iter());
             drop(state);
@@ -204,7 +207,7 @@ impl StoreDir {
 
     /// Replaces the database, and deletes layers and documents that it no longer needs. Returns the
     /// size of the deleted layers.
-    pub(crate) fn shrink(
+    pub(crate) fn write_and_prune(
         &self,
         mut state: MutexGuard<'_, StoreState>,
         mut database: Database,
@@ -216,7 +219,7 @@ impl StoreDir {
         }
         let sizes = layers.iter().map(|layer| state.database.layers.get(layer));
         let bytes = sizes.flatten().map(LayerRecord::disk_bytes).sum();
-        self.replace(&mut state, database)?;
+        self.publish(&mut state, database)?;
         let layer_paths = layers.into_iter().map(|layer| self.layer(layer));
         let document_paths = documents.into_iter().map(|digest| self.blob(digest));
         let removed = self.move_to_trash(layer_paths.chain(document_paths));
@@ -232,6 +235,7 @@ impl StoreDir {
         paths: impl Iterator<Item = PathBuf>,
     ) -> Option<RemoveOnDrop> {
         let mut paths = paths.filter(|path| path.exists()).peekable();
+        // Without an existing path, no directory is needed.
         paths.peek()?;
         let trash = match tempfile::Builder::new().prefix("gone-").tempdir_in(self.tmp()) {
             Ok(trash) => RemoveOnDrop::new(trash.keep()),
@@ -347,7 +351,7 @@ impl Drop for Pins {
         // If the images of these layers were removed while they were pinned, the layers are unused
         // now, and must be deleted here.
         let database = state.database.clone();
-        if let Err(error) = self.dir.shrink(state, database) {
+        if let Err(error) = self.dir.write_and_prune(state, database) {
             tracing::warn!(%error, "failed to delete unused layers, retrying at next image removal");
         }
     }

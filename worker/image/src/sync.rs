@@ -1,4 +1,4 @@
-//! Flushes the files of new images to disk. [`crate::unsynced`] explains why this is deferred.
+//! Flushes the files of new images to disk. This is slow, so it happens after they become usable.
 
 use std::fs::File;
 
@@ -11,22 +11,23 @@ impl ImageStore {
     /// # Errors
     /// If the file system returns an error. The images remain available.
     pub fn sync(&self) -> Result<(), Error> {
+        // Any directory of the store identifies its file system.
         let path = self.dir.tmp();
-        let commits_before = {
+        let additions_before = {
             let state = self.dir.state();
             if state.database.unsynced.is_empty() {
                 return Ok(());
             }
-            state.commits
+            state.additions
         };
         // Syncing the file system is faster than syncing each file.
         File::open(&path)
             .and_then(|dir| Ok(rustix::fs::syncfs(dir)?))
             .map_err(|e| Error::store("write", &path, e))?;
         let mut state = self.dir.state();
-        if state.commits != commits_before {
-            // The sync may have missed the files of an image that was added meanwhile. Its commit
-            // has notified the daemon, which calls this function again.
+        if state.additions != additions_before {
+            // The sync may have missed the files of an image that was added meanwhile. Adding it
+            // has notified the watchers of the store, so the daemon calls this function again.
             return Ok(());
         }
         let mut database = state.database.clone();

@@ -18,7 +18,7 @@ use writer::Writer;
 
 /// Maximum size of a part of a file in bytes.
 const CONTENT_BYTES_MAX: u64 = 128 * 1024;
-/// Size in bytes from which the collected steps are sent to the writer. Small files are sent
+/// Size in bytes at which a batch of [`Step`]s is sent to the writer. Small files are sent
 /// together, because waking the other thread takes as long as creating a file.
 const BATCH_BYTES: usize = 256 * 1024;
 /// Maximum number of batches that wait for the writer.
@@ -43,7 +43,8 @@ enum Step {
 }
 
 /// Unpacks all entries of `tar` into the empty directory `into`. The caller reads the rest of the
-/// stream. `progress` receives the number of bytes so far, and errors call the layer `what`.
+/// stream. `trash` receives directories that later entries replace. `progress` receives the number
+/// of bytes so far, and errors call the layer `what`.
 pub(crate) fn unpack<R: Read>(
     tar: &mut TarReader<R>,
     into: &Path,
@@ -110,6 +111,7 @@ impl<'a> Reader<'a> {
                 return Ok(self.unpacked);
             }
         }
+        // If the writer has failed, `unpack` returns its error.
         self.flush();
         Ok(self.unpacked)
     }
@@ -122,7 +124,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns false if the writer has failed.
+    /// Adds a step to the batch, and sends a full batch. Returns false if the writer has failed.
     fn send(&mut self, step: Step) -> bool {
         self.batch_bytes += step.bytes();
         self.batch.push(step);

@@ -1,4 +1,4 @@
-//! Decodes gzip files with one or more members. Like gzip, it ignores trailing garbage.
+//! Decodes gzip files with one or more members (concatenated streams), and ignores trailing data.
 
 use std::io::{self, Read};
 
@@ -27,7 +27,8 @@ impl<R: Read> Read for GzipReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         loop {
             let n = self.member.read(buf)?;
-            if n > 0 || buf.is_empty() || self.member.get_mut().peek(MAGIC.len())? != MAGIC {
+            let has_member_ended = n == 0 && !buf.is_empty();
+            if !has_member_ended || self.member.get_mut().peek(MAGIC.len())? != MAGIC {
                 return Ok(n);
             }
             // Another member follows. The decoder can only be reset by replacing its input, so the

@@ -2,13 +2,12 @@
 
 use std::io::{self, BufRead, Read};
 
-/// Size of the buffer in bytes.
 const BUFFER_BYTES: usize = 64 * 1024;
 
 /// Buffers the source of a decoder, and records whether reading it has failed.
 pub(super) struct Input<R> {
-    /// The source. `None` in the placeholder that [`Self::empty`] creates.
-    inner: Option<R>,
+    /// `None` in the placeholder that [`Self::empty`] creates.
+    source: Option<R>,
     buffer: Vec<u8>,
     /// `buffer[start..end]` has been read from the source, but not yet consumed.
     start: usize,
@@ -17,12 +16,13 @@ pub(super) struct Input<R> {
 }
 
 impl<R> Input<R> {
-    pub(super) fn new(inner: R) -> Self {
-        Self { inner: Some(inner), buffer: vec![0; BUFFER_BYTES], ..Self::empty() }
+    pub(super) fn new(source: R) -> Self {
+        Self { source: Some(source), buffer: vec![0; BUFFER_BYTES], ..Self::empty() }
     }
 
+    /// A placeholder without data, for taking the real input out of a decoder.
     pub(super) fn empty() -> Self {
-        Self { inner: None, buffer: Vec::new(), start: 0, end: 0, has_failed: false }
+        Self { source: None, buffer: Vec::new(), start: 0, end: 0, has_failed: false }
     }
 
     /// Whether the source returned an error.
@@ -46,6 +46,7 @@ impl<R: Read> Input<R> {
 
     /// Reads more data into the buffer. Returns false at the end of the input.
     fn read_more(&mut self) -> io::Result<bool> {
+        // The buffer is taken out because `read_source` borrows all of `self`.
         let mut buffer = std::mem::take(&mut self.buffer);
         let read = self.read_source(&mut buffer[self.end..]);
         self.buffer = buffer;
@@ -55,11 +56,11 @@ impl<R: Read> Input<R> {
     }
 
     fn read_source(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let Some(inner) = &mut self.inner else {
+        let Some(source) = &mut self.source else {
             return Ok(0);
         };
         loop {
-            match inner.read(buf) {
+            match source.read(buf) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 read => {
                     self.has_failed = read.is_err();

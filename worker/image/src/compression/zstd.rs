@@ -41,6 +41,7 @@ impl<R: Read> Read for ZstdReader<R> {
             }
             let status = self.decoder.run_on_buffers(available, buf)?;
             self.input.consume(status.bytes_read);
+            // zstd reports zero exactly when it has decoded and returned a complete frame.
             self.in_frame = status.remaining > 0;
             if status.bytes_written > 0 {
                 return Ok(status.bytes_written);

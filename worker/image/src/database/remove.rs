@@ -1,4 +1,5 @@
-//! Removes names and images from the database. An image stays while any reference to it remains.
+//! Removes names and images from the database. An image stays while a reference to it remains: a
+//! name (`REPOSITORY:TAG`), or a repo digest (the `REPOSITORY@DIGEST` of a pull or push).
 
 use oci::ImageId;
 use types::image::Reference;
@@ -7,9 +8,9 @@ use super::{Database, Found};
 use crate::Error;
 use crate::record::RepoDigest;
 
-/// The result of a removal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Removed {
+    /// The removed names, or the removed repo digests if no name and no image was removed.
     pub untagged: Vec<Reference>,
     pub deleted: Vec<ImageId>,
 }
@@ -27,6 +28,7 @@ impl Database {
     ) -> Result<Removed, Error> {
         let found = self.find(text)?;
         let id = found.id();
+        // `None` if the user has given an ID, which selects all references.
         let reference = match found {
             Found::Name(name, _) => Some(name),
             Found::Id(_) => text.parse().ok().filter(|name: &Reference| name.digest().is_some()),
@@ -34,36 +36,31 @@ impl Database {
         let Selection { mut untagged, repo_digests, is_last } = self.select(id, reference.as_ref());
         // An image is found by its digest alone, so it may have no reference in this repository.
         if untagged.is_empty() && repo_digests.is_empty() && !is_last {
-            let name = text.to_owned();
-            return Err(Error::UnknownImage { name });
+            return Err(Error::UnknownImage { name: text.to_owned() });
         }
-        let is_used = is_last && in_use(&id);
+        // A container only prevents the removal of the last reference.
+        let is_needed = is_last && in_use(&id);
         let is_forced_untag = force && reference.is_some() && !untagged.is_empty();
-        if is_used && !is_forced_untag {
-            let name = text.to_owned();
-            return Err(Error::InUse { name });
+        if is_needed && !is_forced_untag {
+            return Err(Error::InUse { name: text.to_owned() });
         }
         if untagged.len() > 1 && !force {
             let names: Vec<String> = untagged.iter().map(Reference::to_string).collect();
-            let names = names.join(", ");
-            return Err(Error::SeveralNames { id, names });
+            return Err(Error::SeveralNames { id, names: names.join(", ") });
         }
         self.names.retain(|name, _| !untagged.contains(name));
-        if is_last && !is_used {
+        if is_last && !is_needed {
             self.images.remove(&id);
-            let deleted = vec![id];
-            return Ok(Removed { untagged, deleted });
+            return Ok(Removed { untagged, deleted: vec![id] });
         }
         let image = self.images.get_mut(&id);
         if let Some(known) = image.and_then(|image| image.repo_digests.as_mut()) {
             known.retain(|RepoDigest(known)| !repo_digests.contains(known));
         }
-        // If no tag was removed, the result lists the removed repo digests instead.
         if untagged.is_empty() {
             untagged = repo_digests;
         }
-        let deleted = vec![];
-        Ok(Removed { untagged, deleted })
+        Ok(Removed { untagged, deleted: vec![] })
     }
 
     /// The references to an image that are removed with `reference`; all of them if it is `None`.

@@ -1,8 +1,9 @@
 //! Writes the entries of a layer.
 //!
-//! Whiteouts are converted: `.wh.name` to a character device 0:0 with this name, `.wh..wh..opq` to
-//! an attribute of the directory. Device nodes are created as in Docker. This is safe because only
-//! root can access the directory, and the device cgroup restricts containers.
+//! Whiteouts, which hide files of lower layers, are converted for overlayfs: `.wh.name` to a
+//! character device 0:0 with this name, and `.wh..wh..opq`, which hides the lower content of its
+//! directory, to an attribute. Device nodes are created as in Docker. This is safe because only
+//! root can access the layer, and the device cgroup restricts containers.
 
 use std::fs::File;
 use std::io::Write;
@@ -17,7 +18,7 @@ use crate::Error;
 
 /// Prefix of whiteouts (OCI image specification, layers).
 const WHITEOUT: &[u8] = b".wh.";
-/// Prefix of AUFS metadata, which is not part of the layer.
+/// Prefix of the metadata of AUFS, Docker's former union file system. It is not part of the layer.
 const AUFS: &[u8] = b".wh..wh.";
 /// Directory in which AUFS keeps the targets of hard links.
 const AUFS_LINKS: &[u8] = b".wh..wh.plnk";
@@ -25,12 +26,14 @@ const AUFS_LINKS: &[u8] = b".wh..wh.plnk";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 
 pub(super) struct Writer<'a> {
+    /// Creates files below `into`, in the directory that was last entered.
     tree: Tree,
     into: &'a Path,
     /// Name of the layer in error messages.
     what: &'a str,
     /// The file whose content follows.
     file: Option<(File, Entry)>,
+    /// Whether the root is opaque, so that the layer hides all layers below it.
     is_opaque: bool,
     /// Whether [`AUFS_LINKS`] was created, and must be removed at the end.
     has_aufs_links: bool,
@@ -65,7 +68,7 @@ impl<'a> Writer<'a> {
     /// Sets the metadata of directories. Returns whether the layer hides all layers below it.
     pub(super) fn finish(mut self) -> Result<bool, Error> {
         if self.has_aufs_links {
-            self.tree.enter(&[])?;
+            self.tree.enter(&[])?; // The root.
             self.tree.remove(AUFS_LINKS)?;
         }
         self.tree.finish()?;
@@ -81,6 +84,7 @@ impl<'a> Writer<'a> {
 
     /// Writes an entry. For a regular file, returns the open file, to which the content is written.
     fn write_entry(&mut self, entry: &Entry) -> Result<Option<File>, Error> {
+        // The components of the path. As in a chroot, `..` cannot leave the root.
         let names = confined(&entry.path).map_err(|e| self.bad_entry(entry, e.reason()))?;
         let Some((&name, parents)) = names.split_last() else {
             return match entry.kind {

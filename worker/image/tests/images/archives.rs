@@ -103,7 +103,9 @@ pub(crate) fn config(layers: &[&[u8]]) -> Value {
 /// Creates an OCI image layout.
 #[derive(Default)]
 pub(crate) struct Layout {
+    /// By the hex digits of their digests.
     pub(crate) blobs: BTreeMap<String, Vec<u8>>,
+    /// The descriptors in index.json.
     pub(crate) index: Vec<Value>,
     /// Files outside `blobs`, written last.
     pub(crate) extra: Vec<(String, Vec<u8>)>,
@@ -113,6 +115,8 @@ pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(crate) const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub(crate) const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 pub(crate) const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
+pub(crate) const GZIP_LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
+pub(crate) const ZSTD_LAYER: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
 
 impl Layout {
     /// Adds a blob and returns its descriptor.
@@ -124,29 +128,25 @@ impl Layout {
     }
 
     /// Adds configuration, layers and manifest, and returns the manifest's descriptor. Each layer
-    /// comes with the suffix of its media type, such as `+gzip`.
+    /// comes with its media type.
     pub(crate) fn manifest(&mut self, config: &Value, layers: &[(&str, Vec<u8>)]) -> Value {
         let config = self.blob(CONFIG, config.to_string().into_bytes());
-        let layers: Vec<Value> = layers
-            .iter()
-            .map(|(suffix, bytes)| self.blob(&format!("{LAYER}{suffix}"), bytes.clone()))
-            .collect();
+        let layers: Vec<Value> =
+            layers.iter().map(|(media_type, bytes)| self.blob(media_type, bytes.clone())).collect();
         let manifest = json!({"schemaVersion": 2, "config": config, "layers": layers});
         self.blob(MANIFEST, manifest.to_string().into_bytes())
     }
 
     /// Adds an image with uncompressed layers.
     pub(crate) fn image(&mut self, name: &str, layers: &[&[u8]]) {
-        let stored: Vec<_> = layers.iter().map(|layer| ("", layer.to_vec())).collect();
+        let stored: Vec<_> = layers.iter().map(|layer| (LAYER, layer.to_vec())).collect();
         let manifest = self.manifest(&config(layers), &stored);
         self.named(name, manifest);
     }
 
-    /// Adds a descriptor to the index, with a name unless it is empty.
+    /// Adds a descriptor to the index, with the name of its image.
     pub(crate) fn named(&mut self, name: &str, mut descriptor: Value) {
-        if !name.is_empty() {
-            descriptor["annotations"] = json!({"io.containerd.image.name": name});
-        }
+        descriptor["annotations"] = json!({"io.containerd.image.name": name});
         self.index.push(descriptor);
     }
 
@@ -168,7 +168,7 @@ impl Layout {
 }
 
 /// An image layout with one image.
-pub(crate) fn layout(name: &str, layers: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn oci_layout(name: &str, layers: &[&[u8]]) -> Vec<u8> {
     let mut layout = Layout::default();
     layout.image(name, layers);
     layout.build()

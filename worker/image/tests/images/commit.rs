@@ -3,9 +3,10 @@
 use image::{CommitChanges, Error, ImageId};
 use types::Timestamp;
 
-use crate::archives::{Tar, layout};
+use crate::archives::{Tar, oci_layout};
 use crate::{FORCE, Fixture, UNUSED};
 
+/// Commits the changed files in `layer` on top of `parent`, and changes the user to `daemon`.
 fn commit(fixture: &Fixture, parent: ImageId, layer: &[u8], name: &str) -> Result<ImageId, Error> {
     let mut config = fixture.store.config(&parent).unwrap_or_default();
     config.apply_all(&["USER daemon".to_owned()]).unwrap();
@@ -24,7 +25,7 @@ fn commit(fixture: &Fixture, parent: ImageId, layer: &[u8], name: &str) -> Resul
 fn a_commit_adds_a_layer_to_the_image_of_a_container() {
     let fixture = Fixture::new();
     let base = Tar::new().file("a", "1").file("b", "1").build();
-    fixture.load(&layout("web", &[&base])).unwrap();
+    fixture.load(&oci_layout("web", &[&base])).unwrap();
     let parent = fixture.store.resolve("web").unwrap();
     let changes = Tar::new().file("a", "2").file(".wh.b", "").build();
     let id = commit(&fixture, parent, &changes, "web:2").unwrap();
@@ -34,21 +35,23 @@ fn a_commit_adds_a_layer_to_the_image_of_a_container() {
     assert_eq!(fixture.store.layers(&id).unwrap().len(), 2);
     let history = fixture.store.history("web:2").unwrap();
     let last = history.last().unwrap();
+    // The only file of the new layer has one byte.
     assert_eq!((&*last.created_by, &*last.comment, last.size_bytes), ("sh", "by hand", 1));
     // An upload contains both layers and the configuration.
     assert_eq!(fixture.store.upload("web:2").unwrap().blobs.len(), 3);
 
     let same = commit(&fixture, id, &Tar::new().build(), "web:3").unwrap();
-    assert_eq!(fixture.store.layers(&same).unwrap().len(), 2, "nothing has changed");
+    assert_eq!(fixture.store.layers(&same).unwrap().len(), 2, "no changes add no layer");
     // The committed image keeps the layers of its removed parent.
     fixture.store.remove("web", FORCE, UNUSED).unwrap();
     assert_eq!(fixture.store.layers(&id).unwrap().len(), 2);
 
-    let before = fixture.paths();
+    // Failed commits leave no files.
+    let before = fixture.store_paths();
     let truncated = &changes[..700];
     let unknown_parent = ImageId(image::Digest::of(b""));
     for (layer, parent) in [(truncated, id), (&changes, unknown_parent)] {
         commit(&fixture, parent, layer, "web:4").unwrap_err();
-        assert_eq!(fixture.paths(), before);
+        assert_eq!(fixture.store_paths(), before);
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use image::{Error, ImageStore, Options};
 
-use crate::archives::{Tar, layout};
+use crate::archives::{Tar, oci_layout};
 use failure::chain;
 
 fn open(dir: &Path) -> Result<ImageStore, Error> {
@@ -15,11 +15,11 @@ fn open(dir: &Path) -> Result<ImageStore, Error> {
 /// Loads an image whose only file has the same name as the image.
 fn load(store: &ImageStore, name: &str) -> image::ImageId {
     let layer = Tar::new().file(name, "").build();
-    let loaded = store.load(&layout(name, &[&layer])[..], &mut |_| {});
+    let loaded = store.load(&oci_layout(name, &[&layer])[..], &mut |_| {});
     loaded.unwrap()[0].id
 }
 
-fn count(dir: &Path) -> usize {
+fn count_entries(dir: &Path) -> usize {
     std::fs::read_dir(dir).unwrap().count()
 }
 
@@ -45,7 +45,7 @@ fn images_are_complete_or_gone_after_a_power_failure() {
     let lost = load(&store, "new");
     drop(store);
     let store = open(dir.path()).unwrap();
-    assert_eq!(store.list().len(), 2, "only the daemon has crashed");
+    assert_eq!(store.list().len(), 2, "without a reboot, the unsynced image stays");
     drop(store);
     // Simulates a reboot: the unsynced layer now has the boot ID of another boot.
     let database = dir.path().join("repositories.json");
@@ -58,7 +58,7 @@ fn images_are_complete_or_gone_after_a_power_failure() {
     assert_eq!(images, [written]);
     assert!(store.layers(&lost).is_err());
     assert!(store.layers(&written).unwrap()[0].join("web").exists());
-    assert_eq!(count(&dir.path().join("layers")), 1);
+    assert_eq!(count_entries(&dir.path().join("layers")), 1);
 }
 
 #[test]
@@ -72,13 +72,14 @@ fn only_leftovers_of_a_crash_are_deleted() {
     let unfinished = dir.path().join("tmp/work-123/files");
     std::fs::create_dir_all(&unfinished).unwrap();
     std::fs::write(unfinished.join("0"), "half").unwrap();
+    // The cleanup must remove this link without following it.
     std::os::unix::fs::symlink("/", dir.path().join("tmp/link")).unwrap();
     std::fs::create_dir_all(dir.path().join("layers").join(&stray).join("diff/a")).unwrap();
     std::fs::write(dir.path().join("blobs").join(&stray), "{}").unwrap();
     let store = open(dir.path()).unwrap();
-    assert_eq!(count(&dir.path().join("tmp")), 0);
-    assert_eq!(count(&dir.path().join("layers")), 1);
-    assert_eq!(count(&dir.path().join("blobs")), 2, "configuration and manifest");
+    assert_eq!(count_entries(&dir.path().join("tmp")), 0);
+    assert_eq!(count_entries(&dir.path().join("layers")), 1);
+    assert_eq!(count_entries(&dir.path().join("blobs")), 2, "configuration and manifest");
     assert!(store.layers(&id).unwrap()[0].join("web").exists());
 }
 
@@ -90,7 +91,7 @@ fn the_store_is_locked_by_one_process() {
     assert!(error.to_string().ends_with("is in use by another process"), "{error}");
     let clone = store.clone();
     drop(store);
-    assert!(open(dir.path()).is_err(), "a clone holds it as well");
+    assert!(open(dir.path()).is_err(), "a clone keeps the lock");
     drop(clone);
     assert!(open(dir.path()).is_ok());
 }
@@ -126,7 +127,7 @@ fn unreadable_databases_are_not_changed() {
         let error = open(dir.path()).map(drop).unwrap_err();
         assert!(chain(&error).contains(expected), "{}", chain(&error));
         assert_eq!(std::fs::read_to_string(&database).unwrap(), text);
-        assert_eq!(count(&dir.path().join("layers")), 1, "layers are left alone as well");
+        assert_eq!(count_entries(&dir.path().join("layers")), 1, "layers are left alone as well");
     }
 }
 
@@ -147,16 +148,17 @@ fn deleted_layers_are_restored_by_the_next_load() {
 fn a_load_that_cannot_be_listed_is_undone() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
-    // A directory cannot be replaced by a file, even by root.
+    // Makes writing the database fail: even root cannot replace a directory by a file.
     let database = dir.path().join("repositories.json");
     std::fs::create_dir(&database).unwrap();
-    let archive = layout("web", &[&Tar::new().file("x", "").build()]);
+    let archive = oci_layout("web", &[&Tar::new().file("x", "").build()]);
     let error = store.load(&archive[..], &mut |_| {}).unwrap_err();
     assert!(error.to_string().contains("could not replace"), "{error}");
     assert!(store.list().is_empty());
     for part in ["layers", "blobs", "tmp"] {
-        assert_eq!(count(&dir.path().join(part)), 0, "{part}");
+        assert_eq!(count_entries(&dir.path().join(part)), 0, "{part}");
     }
+    // The store is still usable.
     std::fs::remove_dir(&database).unwrap();
     load(&store, "web");
 }
@@ -171,5 +173,5 @@ fn foreign_directories_are_not_changed() {
     let error = open(dir.path()).map(drop).unwrap_err();
     assert!(error.to_string().ends_with("is not empty and not an image store"), "{error}");
     assert!(dir.path().join("tmp/letter").exists());
-    assert_eq!(count(dir.path()), 2);
+    assert_eq!(count_entries(dir.path()), 2, "nothing was added");
 }

@@ -9,8 +9,8 @@ use image::{Digest, ImageStore, LayerSource, Options};
 use serde_json::Value;
 use tar::EntryType;
 
-use crate::archives::{Tar, layout};
-use crate::{Fixture, is_root};
+use crate::archives::{Tar, oci_layout};
+use crate::{Fixture, is_root_or_skip};
 
 /// Converts a store to the format of those releases.
 fn without_archives(fixture: Fixture) -> Fixture {
@@ -37,7 +37,7 @@ fn without_archives(fixture: Fixture) -> Fixture {
 }
 
 /// Describes each file below `dir` by its mode, owner, time, xattrs and content.
-fn files(dir: &Path) -> BTreeMap<String, String> {
+fn describe_files(dir: &Path) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     let mut pending = vec![dir.to_owned()];
     while let Some(path) = pending.pop() {
@@ -61,20 +61,20 @@ fn files(dir: &Path) -> BTreeMap<String, String> {
             _ => format!("device {}", metadata.rdev()),
         };
         let owner = (metadata.uid(), metadata.gid());
-        let line = format!("{:o} {owner:?} {} {content}", metadata.mode(), metadata.mtime());
         let name = path.strip_prefix(dir).unwrap().display().to_string();
-        // The time of a whiteout has no meaning.
-        let line = if metadata.rdev() == 0 && line.contains("device") {
+        // A whiteout is the device 0:0. Its metadata has no meaning.
+        let line = if content == "device 0" {
             "whiteout".to_owned()
         } else {
-            line
+            format!("{:o} {owner:?} {} {content}", metadata.mode(), metadata.mtime())
         };
         found.insert(name, line);
     }
     found
 }
 
-/// Two layers with everything that an archive must preserve.
+/// Two layers with everything that an archive must preserve. `.wh.` starts the name of a whiteout,
+/// and PAX records give the next entry a long path or an extended attribute.
 fn layers() -> [Vec<u8>; 2] {
     // The file capability `cap_net_raw=ep`.
     let capability = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\x0a\0\0\0";
@@ -103,32 +103,29 @@ fn layers() -> [Vec<u8>; 2] {
 
 #[test]
 fn images_without_archives_reach_other_nodes() {
-    if !is_root("images_without_archives_reach_other_nodes") {
+    if !is_root_or_skip("images_without_archives_reach_other_nodes") {
         return;
     }
     let [lower, upper] = layers();
     let fixture = Fixture::new();
-    let id = fixture.load(&layout("web:1", &[&lower, &upper])).unwrap()[0].id;
+    let id = fixture.load(&oci_layout("web:1", &[&lower, &upper])).unwrap()[0].id;
     let fixture = without_archives(fixture);
-    assert!(fixture.store.upload("web:1").is_err(), "the layers have archives");
+    assert!(fixture.store.upload("web:1").is_err(), "an upload needs archives");
     fixture.store.rebuild_archives().unwrap();
 
-    assert_eq!(fixture.store.resolve("web:1").unwrap(), id, "the ID has changed");
+    assert_eq!(fixture.store.resolve("web:1").unwrap(), id, "the ID stays the same");
     // The rebuilt manifest is listed before the original digests, whose documents are lost.
     let digest: Digest = fixture.store.list()[0].digests[0];
-    let before = fixture.paths();
+    let before = fixture.store_paths();
     fixture.store.rebuild_archives().unwrap();
-    let Fixture { store, dir } = fixture;
-    drop(store);
-    let store = ImageStore::open(&dir.path().join("store"), Options::default()).unwrap();
-    let fixture = Fixture { store, dir };
-    assert_eq!(fixture.paths(), before, "archives are created once");
+    let fixture = fixture.restart();
+    assert_eq!(fixture.store_paths(), before, "a second rebuild and a restart change no paths");
 
-    // Another node pulls the image.
+    // A second node pulls the image.
     let documents = fixture.store.documents(digest, Duration::ZERO).unwrap().unwrap();
-    let other = Fixture::new();
+    let second = Fixture::new();
     let name = "web:1".parse().unwrap();
-    let pull = other.store.pull((*documents).clone(), Some(&name)).unwrap();
+    let pull = second.store.pull((*documents).clone(), Some(&name)).unwrap();
     for layer in pull.missing() {
         let archive = fixture.store.open_layer(layer.diff_id, Duration::ZERO).unwrap();
         pull.receive(&layer, LayerSource::Registry, archive.unwrap(), &mut |_| {}).unwrap();
@@ -141,12 +138,12 @@ fn images_without_archives_reach_other_nodes() {
     assert_eq!(third.load(&saved).unwrap()[0].id, received);
 
     let expected = fixture.store.layers(&id).unwrap();
-    for store in [&other.store, &third.store] {
+    for store in [&second.store, &third.store] {
         assert_eq!(store.config(&received).unwrap(), fixture.store.config(&id).unwrap());
         let layers = store.layers(&received).unwrap();
         assert_eq!(layers.len(), expected.len());
         for (layer, expected) in layers.iter().zip(&expected) {
-            assert_eq!(files(layer), files(expected));
+            assert_eq!(describe_files(layer), describe_files(expected));
         }
     }
 }

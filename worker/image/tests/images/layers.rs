@@ -1,4 +1,5 @@
-//! Files of an unpacked layer.
+//! Files of an unpacked layer. `Tar::with` adds an entry and lets a closure change its header, and
+//! `Tar::pax` sets a path, a time or extended attributes (`SCHILY.xattr.*`) of the next entry.
 
 use std::io::Read as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -6,8 +7,8 @@ use std::path::PathBuf;
 
 use tar::EntryType;
 
-use crate::archives::{Layout, Tar, XZ, bzip2, config, gzip, layout, zstd};
-use crate::{Fixture, is_root};
+use crate::archives::{LAYER, Layout, Tar, XZ, bzip2, config, gzip, oci_layout, zstd};
+use crate::{Fixture, is_root_or_skip};
 use failure::chain;
 
 /// Loads an image with this layer and returns the layer's directory.
@@ -18,7 +19,7 @@ fn unpack(fixture: &Fixture, layer: &[u8]) -> PathBuf {
 /// Like [`unpack`], but the image archive contains `stored`, which decompresses to `layer`.
 fn unpack_stored(fixture: &Fixture, layer: &[u8], stored: &[u8]) -> PathBuf {
     let mut archive = Layout::default();
-    let manifest = archive.manifest(&config(&[layer]), &[("", stored.to_vec())]);
+    let manifest = archive.manifest(&config(&[layer]), &[(LAYER, stored.to_vec())]);
     archive.named("web", manifest);
     let loaded = fixture.load(&archive.build()).unwrap_or_else(|e| panic!("{}", chain(&e)));
     fixture.store.layers(&loaded[0].id).unwrap().remove(0)
@@ -56,7 +57,7 @@ fn modes_times_and_links_are_restored() {
     assert_eq!(metadata("locked/program").mtime(), 7);
     assert_eq!(metadata("locked/program").ino(), metadata("program").ino());
     assert_eq!(metadata("absolute").ino(), metadata("absolute-too").ino());
-    assert_eq!(metadata("absolute").mtime(), 1_000_000_000);
+    assert_eq!(metadata("absolute").mtime(), 1_000_000_000, "the default time of `Tar`");
     let target = std::fs::read_link(dir.join("outside")).unwrap();
     assert_eq!(target, PathBuf::from("../../../../x"));
     assert!(metadata("pipe").file_type().is_fifo());
@@ -66,7 +67,7 @@ fn modes_times_and_links_are_restored() {
 
 #[test]
 fn owners_devices_and_capabilities_are_restored() {
-    if !is_root("owners_devices_and_capabilities_are_restored") {
+    if !is_root_or_skip("owners_devices_and_capabilities_are_restored") {
         return;
     }
     let fixture = Fixture::new();
@@ -109,6 +110,7 @@ fn owners_devices_and_capabilities_are_restored() {
     };
     assert_eq!(xattr("security.capability").as_deref(), Ok(&capability[..]));
     assert_eq!(xattr("user.note").as_deref(), Ok(&b"kept"[..]));
+    // Security labels and attributes of overlayfs belong to the host that wrote the archive.
     assert!(xattr("security.selinux").is_err());
     assert!(xattr("trusted.overlay.redirect").is_err());
 }
@@ -127,6 +129,7 @@ fn attributes_of_other_systems_are_ignored() {
 #[test]
 fn hard_links_of_aufs_keep_their_content() {
     let fixture = Fixture::new();
+    // AUFS keeps the targets of hard links in this directory, which is not part of the layer.
     let layer = Tar::new()
         .dir(".wh..wh.plnk/")
         .file(".wh..wh.plnk/1.2", "shared")
@@ -177,6 +180,7 @@ fn last_entry_with_the_same_path_wins() {
 #[test]
 fn archives_of_other_tools_are_unpacked_as_in_docker() {
     let fixture = Fixture::new();
+    // Absolute paths start at the layer's root, and paths lead through the layer's own links.
     let layer = Tar::new()
         .with("/", EntryType::Directory, b"", |h| h.set_mode(0o711))
         .dir("/usr/")
@@ -208,6 +212,7 @@ fn digests_cover_data_after_the_end_of_the_archive() {
     let with_junk = [&tar[..], b"junk"].concat();
     for plain in [&without_end, &with_junk, &tar.repeat(2), &Vec::new(), &vec![0; 1024]] {
         let (first, second) = plain.split_at(plain.len() / 2);
+        // Two gzip streams, followed by padding and other data, which are ignored.
         let members = [gzip(first), gzip(second), vec![0; 100], b"junk".to_vec()].concat();
         for stored in [plain, &members, &zstd(plain), &bzip2(plain)] {
             let fixture = Fixture::new();
@@ -226,6 +231,6 @@ fn layers_and_archives_may_be_compressed_with_xz_or_bzip2() {
     let fixture = Fixture::new();
     let dir = unpack_stored(&fixture, &tar, XZ);
     assert_eq!(std::fs::read_to_string(dir.join("bin/web")).unwrap(), "program");
-    fixture.load(&bzip2(&layout("packed", &[&tar]))).unwrap();
+    fixture.load(&bzip2(&oci_layout("packed", &[&tar]))).unwrap();
     assert!(fixture.store.resolve("packed").is_ok());
 }

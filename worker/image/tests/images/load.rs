@@ -5,7 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use image::{Digest, Error, Loaded, Progress};
 use serde_json::json;
 
-use crate::archives::{INDEX, Layout, MANIFEST, Tar, config, docker_save, gzip, layout, zstd};
+use crate::archives::{
+    GZIP_LAYER, INDEX, LAYER, Layout, MANIFEST, Tar, ZSTD_LAYER, config, docker_save, gzip,
+    oci_layout, zstd,
+};
 use crate::{Fixture, NO_FORCE, UNUSED};
 use failure::chain;
 
@@ -38,7 +41,7 @@ fn a_layout_loads_with_layers_of_every_compression() {
     let mut archive = Layout::default();
     let manifest = archive.manifest(
         &config(&[&base, &app, &top]),
-        &[("", base.clone()), ("+gzip", gzip(&app)), ("+zstd", zstd(&top))],
+        &[(LAYER, base.clone()), (GZIP_LAYER, gzip(&app)), (ZSTD_LAYER, zstd(&top))],
     );
     let digest = manifest["digest"].as_str().unwrap().to_owned();
     archive.named("docker.io/library/web:1", manifest);
@@ -74,12 +77,15 @@ fn docker_save_archives_load_in_the_old_form_and_the_new() {
     // `base` is in the image twice but listed once, because overlayfs rejects duplicates.
     assert_eq!(fixture.store.layers(&first[0].id).unwrap().len(), 2);
 
+    // The new form is an OCI layout with a manifest.json, which here alone has the name.
     let mut new = Layout::default();
-    new.image("", &[&base, &app]);
-    let config = config(&[&base, &app]).to_string();
-    let config = format!("blobs/sha256/{}", Digest::of(config.as_bytes()).hex());
-    let layers = [&base, &app].map(|layer| format!("blobs/sha256/{}", Digest::of(layer).hex()));
-    let saved = json!([{"Config": config, "RepoTags": ["web:3"], "Layers": layers}]);
+    let layers = [(LAYER, base.clone()), (LAYER, app.clone())];
+    let nameless = new.manifest(&config(&[&base, &app]), &layers);
+    new.index.push(nameless);
+    let path = |blob: &[u8]| format!("blobs/sha256/{}", Digest::of(blob).hex());
+    let config_path = path(config(&[&base, &app]).to_string().as_bytes());
+    let layer_paths = [path(&base), path(&app)];
+    let saved = json!([{"Config": config_path, "RepoTags": ["web:3"], "Layers": layer_paths}]);
     new.extra.push(("manifest.json".to_owned(), saved.to_string().into_bytes()));
     let second = fixture.load(&new.build()).unwrap();
     assert_eq!(names(&second), [["web:3"]]);
@@ -95,9 +101,9 @@ fn an_index_gives_the_image_of_this_platform() {
     let mut archive = Layout::default();
     let mut foreign_config = config(&[&app]);
     foreign_config["architecture"] = json!("mips");
-    let mut foreign = archive.manifest(&foreign_config, &[("", app.clone())]);
+    let mut foreign = archive.manifest(&foreign_config, &[(LAYER, app.clone())]);
     foreign["platform"] = json!({"os": "linux", "architecture": "mips"});
-    let mut own = archive.manifest(&config(&[&base]), &[("", base.clone())]);
+    let mut own = archive.manifest(&config(&[&base]), &[(LAYER, base.clone())]);
     own["platform"] = json!({
         "os": "linux", "architecture": image::Platform::current().architecture,
     });
@@ -110,6 +116,7 @@ fn an_index_gives_the_image_of_this_platform() {
     archive.named("web", index);
     assert_eq!(names(&fixture.load(&archive.build()).unwrap()), [["web:latest"]]);
     assert_eq!(read(&fixture, "web", "etc/base"), "base");
+    // The digest of the index finds the image, whatever the repository is.
     assert!(fixture.store.resolve(&format!("other@{index_digest}")).is_ok());
 }
 
@@ -120,10 +127,10 @@ fn errors_list_the_platforms_of_an_archive() {
     let mut foreign = config(&[&app]);
     foreign["architecture"] = json!("mips");
     let mut direct = Layout::default();
-    let manifest = direct.manifest(&foreign, &[("", app.clone())]);
+    let manifest = direct.manifest(&foreign, &[(LAYER, app.clone())]);
     direct.named("web", manifest);
     let mut indexed = Layout::default();
-    let mut manifest = indexed.manifest(&foreign, &[("", app.clone())]);
+    let mut manifest = indexed.manifest(&foreign, &[(LAYER, app.clone())]);
     manifest["platform"] = json!({"os": "linux", "architecture": "mips", "variant": "v2"});
     let index = json!({"manifests": [manifest]}).to_string();
     let index = indexed.blob(INDEX, index.into_bytes());
@@ -141,7 +148,7 @@ fn annotations_name_images_only_when_they_are_names() {
     for (annotation, expected) in [("web:7", vec!["web:7"]), ("latest", vec![])] {
         let fixture = Fixture::new();
         let mut archive = Layout::default();
-        let mut manifest = archive.manifest(&config(&[&app]), &[("", app.clone())]);
+        let mut manifest = archive.manifest(&config(&[&app]), &[(LAYER, app.clone())]);
         manifest["annotations"] = json!({"org.opencontainers.image.ref.name": annotation});
         archive.index.push(manifest);
         assert_eq!(names(&fixture.load(&archive.build()).unwrap()), [expected]);
@@ -153,9 +160,9 @@ fn shared_layers_are_stored_once() {
     let fixture = Fixture::new();
     let base = base();
     let app = app();
-    fixture.load(&layout("one", &[&base])).unwrap();
+    fixture.load(&oci_layout("one", &[&base])).unwrap();
     let mut present = Vec::new();
-    let two = layout("two", &[&base, &app]);
+    let two = oci_layout("two", &[&base, &app]);
     let mut note = |progress| {
         if let Progress::Present { layer } = progress {
             present.push(layer);
@@ -179,9 +186,10 @@ fn layers_used_by_a_load_are_kept() {
     let fixture = Fixture::new();
     let base = base();
     let app = app();
-    fixture.load(&layout("one", &[&base])).unwrap();
+    fixture.load(&oci_layout("one", &[&base])).unwrap();
     let remove = || fixture.store.remove("one", NO_FORCE, UNUSED);
-    let two = layout("two", &[&base, &app]);
+    let two = oci_layout("two", &[&base, &app]);
+    // Removes the only image with `base` as soon as the load has decided to reuse that layer.
     let mut remove_during_load = |progress| {
         if let Progress::Present { .. } = progress {
             remove().unwrap();
@@ -192,16 +200,16 @@ fn layers_used_by_a_load_are_kept() {
 
     // After a failed load, `base` stays while image `one` has it. If that image was removed during
     // the load, `base` is deleted.
-    fixture.load(&layout("one", &[&base])).unwrap();
+    fixture.load(&oci_layout("one", &[&base])).unwrap();
     fixture.store.remove("two", NO_FORCE, UNUSED).unwrap();
-    let before = fixture.paths();
+    let before = fixture.store_paths();
     let mut invalid = Layout::default();
     let wrong_config = config(&[&base, b"something else"]);
-    let manifest = invalid.manifest(&wrong_config, &[("", base.clone()), ("", app.clone())]);
+    let manifest = invalid.manifest(&wrong_config, &[(LAYER, base.clone()), (LAYER, app.clone())]);
     invalid.named("two", manifest);
     let invalid = invalid.build();
     assert!(fixture.load(&invalid).is_err());
-    assert_eq!(fixture.paths(), before);
+    assert_eq!(fixture.store_paths(), before);
     assert!(fixture.store.load(&invalid[..], &mut remove_during_load).is_err());
     let layers = std::fs::read_dir(fixture.dir.path().join("store/layers")).unwrap();
     assert_eq!(layers.count(), 0);
@@ -212,8 +220,8 @@ fn concurrent_loads_and_removals_leave_complete_images() {
     let fixture = Fixture::new();
     let base = base();
     let app = app();
-    let one = layout("one", &[&base]);
-    let two = layout("two", &[&base, &app]);
+    let one = oci_layout("one", &[&base]);
+    let two = oci_layout("two", &[&base, &app]);
     std::thread::scope(|scope| {
         for archive in [&one, &two] {
             for _thread in 0..2 {
@@ -243,11 +251,12 @@ fn concurrent_loads_and_removals_leave_complete_images() {
 #[test]
 fn names_move_to_the_latest_image() {
     let fixture = Fixture::new();
-    let first = fixture.load(&layout("web", &[&base()])).unwrap();
-    let second = fixture.load(&layout("web", &[&app()])).unwrap();
+    let first = fixture.load(&oci_layout("web", &[&base()])).unwrap();
+    let second = fixture.load(&oci_layout("web", &[&app()])).unwrap();
     assert_ne!(first[0].id, second[0].id);
     assert_eq!(fixture.store.resolve("web").unwrap(), second[0].id);
     assert_eq!(fixture.store.list().len(), 2, "the first one stays, without a name");
+    // Within one archive, the last image gets the name.
     let mut both = Layout::default();
     both.image("x", &[&base()]);
     both.image("x", &[&app()]);
@@ -258,7 +267,7 @@ fn names_move_to_the_latest_image() {
 #[test]
 fn an_image_without_layers_has_an_empty_directory() {
     let fixture = Fixture::new();
-    let loaded = fixture.load(&layout("scratch-like", &[])).unwrap();
+    let loaded = fixture.load(&oci_layout("scratch-like", &[])).unwrap();
     let layers = fixture.store.layers(&loaded[0].id).unwrap();
     assert_eq!(layers.len(), 1);
     assert_eq!(std::fs::read_dir(&layers[0]).unwrap().count(), 0);
@@ -272,7 +281,8 @@ fn other_media_types_are_refused_by_name() {
     let app = app();
     let encrypted = {
         let mut archive = Layout::default();
-        let manifest = archive.manifest(&config(&[&app]), &[("+gzip+encrypted", app.clone())]);
+        let media_type = format!("{GZIP_LAYER}+encrypted");
+        let manifest = archive.manifest(&config(&[&app]), &[(media_type.as_str(), app.clone())]);
         archive.named("web", manifest);
         archive.build()
     };

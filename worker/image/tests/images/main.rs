@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 
 use image::{Error, ImageId, ImageStore, Loaded, Options};
 
-// Values for the parameters `force` and `in_use` of `ImageStore::remove`.
+// Arguments of `ImageStore::remove`: whether to force it, and whether a container uses the image.
 const FORCE: bool = true;
 const NO_FORCE: bool = false;
 const UNUSED: &dyn Fn(&ImageId) -> bool = &|_| false;
@@ -46,8 +46,16 @@ impl Fixture {
         self.store.load(archive, &mut |_| {})
     }
 
+    /// Closes the store and opens it again, like a restart of the daemon.
+    pub(crate) fn restart(self) -> Self {
+        let Self { store, dir } = self;
+        drop(store);
+        let store = ImageStore::open(&dir.path().join("store"), Options::default()).unwrap();
+        Self { store, dir }
+    }
+
     /// All paths in the store, sorted. Tests compare them before and after a failed operation.
-    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+    pub(crate) fn store_paths(&self) -> Vec<PathBuf> {
         let mut paths = Vec::new();
         collect(&self.dir.path().join("store"), &mut paths);
         paths.sort();
@@ -66,7 +74,7 @@ fn collect(dir: &Path, paths: &mut Vec<PathBuf>) {
 }
 
 /// Whether the process runs as root. If not, prints that `test` is skipped.
-pub(crate) fn is_root(test: &str) -> bool {
+pub(crate) fn is_root_or_skip(test: &str) -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
         eprintln!("skipped: {test} needs root");

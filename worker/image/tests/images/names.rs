@@ -1,9 +1,10 @@
-//! Finding, tagging and removing images by name and id.
+//! Finding, tagging and removing images by name and ID. `USED` and `UNUSED` state whether a
+//! container uses the image that is removed.
 
 use image::{Error, ImageId, ImportChanges, Reference};
 use types::Timestamp;
 
-use crate::archives::{Tar, layout};
+use crate::archives::{Tar, oci_layout};
 use crate::{FORCE, Fixture, NO_FORCE, UNUSED, USED};
 use failure::chain;
 
@@ -136,7 +137,7 @@ fn forced_removal_by_id_removes_all_names() {
 #[test]
 fn digests_match_under_every_name() {
     let fixture = Fixture::new();
-    let loaded = fixture.load(&layout("web:1", &[&Tar::new().file("x", "").build()]));
+    let loaded = fixture.load(&oci_layout("web:1", &[&Tar::new().file("x", "").build()]));
     let id = loaded.unwrap()[0].id;
     let digest = fixture.store.list()[0].digests[0];
     for name in ["web@", "web:1@", "web:other@", "registry:5000/mirror@"] {
@@ -178,6 +179,7 @@ fn removal_keeps_the_references_of_other_repositories() {
         for name in pushed.split_whitespace() {
             store.record_push(id, &reference(name), digest).unwrap();
         }
+        // The names and repo digests in the notation of the table, or `None` without the image.
         let references = || {
             let details = store.inspect(&id.short()).ok()?;
             let all: Vec<String> =
@@ -202,6 +204,6 @@ fn removal_keeps_the_references_of_other_repositories() {
 fn lists_start_with_the_latest_image() {
     let fixture = Fixture::new();
     import_many(&fixture, 3);
-    let created: Vec<u64> = fixture.store.list().iter().map(|i| i.created.0).collect();
-    assert_eq!(created, [2_000_000_000, 1_000_000_000, 0]);
+    let created: Vec<Timestamp> = fixture.store.list().iter().map(|image| image.created).collect();
+    assert_eq!(created, [2, 1, 0].map(Timestamp::from_secs));
 }

@@ -1,8 +1,8 @@
 //! Paths and links to the outside of a layer stay in its directory or are rejected.
 
-use crate::archives::{Tar, layout};
-use crate::hostile::refuse_layers;
-use crate::{Fixture, is_root};
+use crate::archives::{Tar, oci_layout};
+use crate::hostile::assert_layers_refused;
+use crate::{Fixture, is_root_or_skip};
 use failure::chain;
 
 #[test]
@@ -20,20 +20,21 @@ fn paths_that_cannot_be_created_are_refused() {
             "lies more than 256 directories deep",
         ),
     ];
-    refuse_layers(&Fixture::new(), table);
+    assert_layers_refused(&Fixture::new(), table);
 }
 
 /// Docker accepts these layers, too. Everything they contain must stay in the layer's directory.
 #[test]
 fn absolute_and_parent_paths_stay_in_the_layer() {
     let fixture = Fixture::new();
-    fixture.load(&layout("first", &[&Tar::new().file("web", "").build()])).unwrap();
+    // Creates the database, so that later loads add no entry to the store's directory.
+    fixture.load(&oci_layout("first", &[&Tar::new().file("web", "").build()])).unwrap();
     let outside = fixture.dir.path().join("outside");
     std::fs::create_dir(&outside).unwrap();
     std::fs::write(outside.join("secret"), "untouched").unwrap();
     let outside_path = outside.to_str().unwrap();
     let secret_path = format!("{outside_path}/secret");
-    let out = || Tar::new().symlink("out", outside_path);
+    let with_link_out = || Tar::new().symlink("out", outside_path);
     // Each layer, and the path that it must create, relative to the layer's own directory.
     let mut table = vec![
         (Tar::new().file("../x", ""), "x"),
@@ -43,14 +44,14 @@ fn absolute_and_parent_paths_stay_in_the_layer() {
         (Tar::new().symlink("out", "../../..").file("out/x/y", ""), "x/y"),
         (Tar::new().symlink("self", ".").file("self/x", ""), "x"),
         (Tar::new().symlink("a", "/b").symlink("b", "../c").file("a/x", ""), "c/x"),
-        (out().file("out/secret", "stolen"), &secret_path),
-        (out().dir("out/secret/"), &secret_path),
-        (out().symlink("out/secret", "/etc/passwd"), &secret_path),
-        (out().file("x", "").hardlink("out/secret", "../x"), &secret_path),
+        (with_link_out().file("out/secret", "stolen"), &secret_path),
+        (with_link_out().dir("out/secret/"), &secret_path),
+        (with_link_out().symlink("out/secret", "/etc/passwd"), &secret_path),
+        (with_link_out().file("x", "").hardlink("out/secret", "../x"), &secret_path),
     ];
-    if is_root("whiteouts in absolute_and_parent_paths_stay_in_the_layer") {
-        table.push((out().file("out/.wh.secret", ""), &secret_path));
-        table.push((out().file("out/.wh..wh..opq", ""), outside_path));
+    if is_root_or_skip("whiteouts in absolute_and_parent_paths_stay_in_the_layer") {
+        table.push((with_link_out().file("out/.wh.secret", ""), &secret_path));
+        table.push((with_link_out().file("out/.wh..wh..opq", ""), outside_path));
     }
     let list_names = |dir: &std::path::Path| {
         let entries = std::fs::read_dir(dir).unwrap();
@@ -62,7 +63,7 @@ fn absolute_and_parent_paths_stay_in_the_layer() {
     let before = (list_names(fixture.dir.path()), list_names(&store));
     for (row, (layer, path)) in table.into_iter().enumerate() {
         let loaded = fixture
-            .load(&layout("web", &[&layer.build()]))
+            .load(&oci_layout("web", &[&layer.build()]))
             .unwrap_or_else(|e| panic!("row {row}: {}", chain(&e)));
         let dir = fixture.store.layers(&loaded[0].id).unwrap().remove(0);
         let made = dir.join(path.trim_start_matches('/'));
@@ -82,6 +83,7 @@ fn hard_links_to_the_outside_are_refused() {
     std::fs::create_dir(&outside).unwrap();
     std::fs::write(outside.join("secret"), "untouched").unwrap();
     let outside_path = outside.to_str().unwrap();
+    // The part of the error that names the entry.
     let about_link = "`got` of the layer";
     let table = vec![
         (Tar::new().hardlink("got", "/etc/passwd"), about_link),
@@ -91,11 +93,11 @@ fn hard_links_to_the_outside_are_refused() {
         (Tar::new().hardlink("got", "./"), about_link),
         (Tar::new().dir("d/").hardlink("got", "d"), "is a hard link to a directory"),
     ];
-    refuse_layers(&fixture, table);
+    assert_layers_refused(&fixture, table);
     // A link that replaces a directory is not followed. Links to the outside are allowed.
     let layer =
         Tar::new().dir("d/").file("d/x", "").symlink("d", outside_path).symlink("e", "d/secret");
-    fixture.load(&layout("web", &[&layer.build()])).unwrap();
+    fixture.load(&oci_layout("web", &[&layer.build()])).unwrap();
     assert_eq!(std::fs::read_to_string(outside.join("secret")).unwrap(), "untouched");
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 1);
 }

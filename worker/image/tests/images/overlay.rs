@@ -7,8 +7,8 @@ use rustix::fs::{Mode, OFlags};
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags};
 use tar::EntryType;
 
-use crate::archives::{Tar, layout};
-use crate::{Fixture, is_root};
+use crate::archives::{Tar, oci_layout};
+use crate::{Fixture, is_root_or_skip};
 
 /// A detached, read-only overlay mount, which exists as long as its file descriptor.
 struct Overlay(OwnedFd);
@@ -69,19 +69,20 @@ fn walk(root: &Path, dir: &Path, paths: &mut Vec<String>) {
     }
 }
 
-/// Loads an image with these layers, and lists the paths in its overlay mount.
+/// Loads an image with these layers, and lists the paths in its overlay mount. `None` if `test` is
+/// skipped because overlayfs is unavailable.
 fn merged(layers: &[Vec<u8>], test: &str) -> Option<Vec<String>> {
     let fixture = Fixture::new();
     let layers: Vec<&[u8]> = layers.iter().map(Vec::as_slice).collect();
-    let loaded = fixture.load(&layout("web", &layers)).unwrap();
+    let loaded = fixture.load(&oci_layout("web", &layers)).unwrap();
     let directories = fixture.store.layers(&loaded[0].id).unwrap();
     Some(Overlay::mount(&directories, test)?.paths())
 }
 
 /// Puts the layer of each row on the same base, and expects the row's paths in the overlay. In a
 /// layer, `.wh.NAME` is a whiteout, and `.wh..wh..opq` makes its directory opaque.
-fn compare(test: &str, table: Vec<(&str, Tar, &[&str])>) {
-    if !is_root(test) {
+fn assert_overlay_paths(test: &str, table: Vec<(&str, Tar, &[&str])>) {
+    if !is_root_or_skip(test) {
         return;
     }
     for (case, top, expected) in table {
@@ -141,11 +142,12 @@ fn whiteouts_hide_lower_layers_only() {
             &["a", "b/", "b/1", "c"],
         ),
     ];
-    compare("whiteouts_hide_lower_layers_only", table);
+    assert_overlay_paths("whiteouts_hide_lower_layers_only", table);
 }
 
 #[test]
 fn whiteouts_do_not_hide_files_of_their_own_layer() {
+    // The new `a/3` replaces the content that `a/` has in the base.
     let replaced: &[&str] = &["a/", "a/3", "b/", "b/1", "c"];
     let table = vec![
         ("marked before", Tar::new().file("a/.wh..wh..opq", "").file("a/3", ""), replaced),
@@ -163,13 +165,13 @@ fn whiteouts_do_not_hide_files_of_their_own_layer() {
             &["a/", "a/1", "a/2", "b/", "b/1", "c"],
         ),
     ];
-    compare("what_a_layer_brings_stays_beside_its_own_whiteouts", table);
+    assert_overlay_paths("whiteouts_do_not_hide_files_of_their_own_layer", table);
 }
 
 #[test]
 fn an_opaque_root_hides_all_layers_below() {
     let test = "an_opaque_root_hides_all_layers_below";
-    if !is_root(test) {
+    if !is_root_or_skip(test) {
         return;
     }
     let layers = [

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::io::Read as _;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use image::{Digest, Documents, Error, LayerSource, MissingLayer, Pull};
 use serde_json::json;
 
 use crate::Fixture;
-use crate::archives::{Tar, config, gzip, zstd};
+use crate::archives::{CONFIG, GZIP_LAYER, Tar, ZSTD_LAYER, config, gzip, zstd};
 use failure::chain;
 
 /// An image with two layers as a registry has it.
@@ -25,15 +25,14 @@ impl Remote {
         ];
         let config = config(&[&layers[0], &layers[1]]).to_string().into_bytes();
         let layers = vec![gzip(&layers[0]), zstd(&layers[1])];
-        let descriptor = |media_type: &str, bytes: &[u8]| json!({"mediaType": media_type, "digest": Digest::of(bytes), "size": bytes.len()});
-        let layer = "application/vnd.oci.image.layer.v1.tar";
+        let descriptor = |media_type: &str, bytes: &[u8]| {
+            let digest = Digest::of(bytes);
+            json!({"mediaType": media_type, "digest": digest, "size": bytes.len()})
+        };
         let manifest = json!({
             "schemaVersion": 2,
-            "config": descriptor("application/vnd.oci.image.config.v1+json", &config),
-            "layers": [
-                descriptor(&format!("{layer}+gzip"), &layers[0]),
-                descriptor(&format!("{layer}+zstd"), &layers[1]),
-            ],
+            "config": descriptor(CONFIG, &config),
+            "layers": [descriptor(GZIP_LAYER, &layers[0]), descriptor(ZSTD_LAYER, &layers[1])],
         });
         Self {
             documents: Documents { manifests: vec![manifest.to_string().into_bytes()], config },
@@ -70,12 +69,14 @@ fn a_pulled_image_runs_and_can_be_passed_on() {
     assert!(layers[0].join("bin/web").exists() && layers[1].join("etc/base").exists());
 
     let digest = Digest::of(&remote.documents.manifests[0]);
+    // A new tag adds no repo digest: only the repository `web` is known to have the image.
     let other = "other:1".parse().unwrap();
     fixture.store.tag("web:1", other).unwrap();
     let repo_digests = fixture.store.inspect("other:1").unwrap().digests;
     assert_eq!(repo_digests, [format!("web@{digest}").parse().unwrap()]);
     let documents = fixture.store.documents(digest, Duration::ZERO).unwrap();
     assert_eq!(documents.as_deref(), Some(&remote.documents));
+    // Another node gets the same archives that the registry has sent.
     let again = remote.pull(&Fixture::new());
     for layer in again.missing() {
         let archive = fixture.store.open_layer(layer.diff_id, Duration::ZERO);
@@ -96,10 +97,9 @@ fn an_interrupted_pull_continues_after_a_restart() {
     let truncated = &remote.bytes(&layers[0])[..20];
     let error = pull.receive(&layers[0], LayerSource::Registry, truncated, &mut |_| {});
     assert!(matches!(error, Err(Error::Truncated { .. })), "{error:?}");
-    let Fixture { store, dir } = fixture;
-    drop((pull, store));
-    let store = image::ImageStore::open(&dir.path().join("store"), image::Options::default());
-    let fixture = Fixture { store: store.unwrap(), dir };
+    // The pull would keep the store locked.
+    drop(pull);
+    let fixture = fixture.restart();
     assert!(fixture.store.list().is_empty());
     let pull = remote.pull(&fixture);
     assert_eq!(pull.missing(), layers[..1]);
@@ -112,7 +112,7 @@ fn an_interrupted_pull_continues_after_a_restart() {
 fn invalid_images_leave_no_files() {
     let remote = Remote::new();
     let fixture = Fixture::new();
-    let before = fixture.paths();
+    let before = fixture.store_paths();
     let pull = remote.pull(&fixture);
     let layers = pull.missing();
     remote.receive(&pull, &layers[0]).unwrap();
@@ -124,7 +124,7 @@ fn invalid_images_leave_no_files() {
     assert!(matches!(error, Err(Error::DigestMismatch { .. })));
     pull.discard();
     drop(pull);
-    assert_eq!(fixture.paths(), before);
+    assert_eq!(fixture.store_paths(), before);
 }
 
 #[test]
@@ -144,12 +144,12 @@ fn documents_must_belong_together() {
 
 #[test]
 fn the_longest_unused_images_are_removed_first() {
-    use std::time::{Duration, SystemTime};
     let fixture = Fixture::new();
     let load = |name: &str, days_unused: u64| {
         let layer = Tar::new().file(name, name).build();
-        let archive = crate::archives::layout(name, &[&layer]);
+        let archive = crate::archives::oci_layout(name, &[&layer]);
         let id = fixture.load(&archive).unwrap()[0].id;
+        // The store records the last use as the modification time of the configuration.
         let path = fixture.dir.path().join("store/blobs").join(id.0.hex());
         let used = {
             let now = Duration::from_nanos(types::Timestamp::now().0);
@@ -159,6 +159,7 @@ fn the_longest_unused_images_are_removed_first() {
         id
     };
     let ids = [load("a", 9), load("b", 8), load("c", 7), load("d", 0)];
+    // Removes unused images until at most `images_max` remain, and returns the remaining ones.
     let reclaim = |images_max: usize| {
         let is_enough = || fixture.store.list().len() <= images_max;
         let day = Duration::from_secs(24 * 3600);
@@ -178,7 +179,7 @@ fn the_longest_unused_images_are_removed_first() {
 
 /// Receives the image from a node that has the same layers uncompressed. Returns its name with the
 /// digest and without a tag.
-fn copy(remote: &Remote, fixture: &Fixture) -> image::Reference {
+fn copy_from_node(remote: &Remote, fixture: &Fixture) -> image::Reference {
     let digest = Digest::of(&remote.documents.manifests[0]);
     let name: image::Reference = format!("web@{digest}").parse().unwrap();
     let pull = fixture.store.pull(remote.documents.clone(), Some(&name)).unwrap();
@@ -197,7 +198,7 @@ fn exact_archives_keep_digests_and_signatures() {
     let remote = Remote::new();
     let old = Fixture::new();
     let new = Fixture::new();
-    let name = copy(&remote, &old);
+    let name = copy_from_node(&remote, &old);
     let id = old.store.find(&name).unwrap();
     let signature = types::trust::Signature::default();
     old.store.add_signature(&id, signature).unwrap();
@@ -213,12 +214,13 @@ fn exact_archives_keep_digests_and_signatures() {
 fn copies_get_the_tag_of_a_task_only_once() {
     let remote = Remote::new();
     let fixture = Fixture::new();
-    let name = copy(&remote, &fixture);
+    let name = copy_from_node(&remote, &fixture);
     let pinned = format!("web:1@{}", name.digest().unwrap()).parse().unwrap();
     assert!(fixture.store.resolve("web:1").is_err());
     fixture.store.tag_copy(&pinned).unwrap();
     assert_eq!(fixture.store.resolve("web:1").ok(), fixture.store.find(&name));
 
+    // After a newer image has taken the tag, the copy does not take it back.
     let files = Tar::new().file("newer", "program").build();
     let tag = "web:1".parse().ok();
     let changes = image::ImportChanges::default();
@@ -233,11 +235,9 @@ fn kept_images_are_known_after_a_restart() {
     let fixture = Fixture::new();
     let digest = Digest::of(&remote.documents.manifests[0]);
     fixture.store.keep(&BTreeSet::from([digest])).unwrap();
-    let name = copy(&remote, &fixture);
-    let Fixture { store, dir } = fixture;
-    drop(store);
-    let store =
-        image::ImageStore::open(&dir.path().join("store"), image::Options::default()).unwrap();
+    let name = copy_from_node(&remote, &fixture);
+    let fixture = fixture.restart();
+    let store = &fixture.store;
     let kept: Vec<_> = store.kept().unwrap().into_iter().collect();
     assert_eq!(kept, [store.find(&name).unwrap()]);
     store.keep(&BTreeSet::new()).unwrap();

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tar::EntryType;
 
 use crate::Fixture;
-use crate::archives::{INDEX, Layout, MANIFEST, Tar, config, gzip};
+use crate::archives::{INDEX, LAYER, Layout, MANIFEST, Tar, config, gzip};
 use failure::chain;
 use image::{Digest, Progress};
 
@@ -23,19 +23,19 @@ fn image(files: &[&str]) -> Image {
 }
 
 impl Image {
-    fn config(&self) -> Vec<u8> {
+    fn config_bytes(&self) -> Vec<u8> {
         self.config.to_string().into_bytes()
     }
 
     /// Adds the image to a layout, and returns its descriptor.
     fn add_to(&self, layout: &mut Layout) -> Value {
-        let layers: Vec<_> = self.layers.iter().map(|layer| ("", layer.clone())).collect();
+        let layers: Vec<_> = self.layers.iter().map(|layer| (LAYER, layer.clone())).collect();
         layout.manifest(&self.config, &layers)
     }
 
     /// Like [`Self::add_to`], with the layers in reverse order.
     fn add_reversed_to(&self, layout: &mut Layout) -> Value {
-        let layers: Vec<_> = self.layers.iter().rev().map(|layer| ("", layer.clone())).collect();
+        let layers: Vec<_> = self.layers.iter().rev().map(|layer| (LAYER, layer.clone())).collect();
         layout.manifest(&self.config, &layers)
     }
 }
@@ -59,7 +59,7 @@ fn docker_25(images: &[(&Image, Value)], mut layout: Layout) -> Vec<u8> {
     let entries = images.iter().map(|(image, tags)| {
         image.add_to(&mut layout);
         let layers = image.layers.iter().map(|layer| blob_path(layer));
-        saved(blob_path(&image.config()), tags, layers.collect())
+        saved(blob_path(&image.config_bytes()), tags, layers.collect())
     });
     let manifest = Value::from(entries.collect::<Vec<_>>()).to_string();
     let extra = ("manifest.json".to_owned(), manifest.into_bytes());
@@ -77,8 +77,8 @@ fn files_only(
     let mut tar = Tar::new();
     let mut entries = Vec::new();
     for (image, tags) in images {
-        let config = config_name(&hex(&image.config()));
-        tar = tar.with(&config, EntryType::Regular, &image.config(), |_| {});
+        let config = config_name(&hex(&image.config_bytes()));
+        tar = tar.with(&config, EntryType::Regular, &image.config_bytes(), |_| {});
         let mut layers = Vec::new();
         for layer in &image.layers {
             let path = layer_name(&hex(layer));
@@ -92,7 +92,8 @@ fn files_only(
 }
 
 /// Loads an archive, and returns a line `NAMES FILES` per image: `web:1 a,b` has the layers with
-/// the files `a` and `b`, lowest first. An image without names starts with the space.
+/// the files `a` and `b`, lowest first. An image without names starts with the space. `what`
+/// describes the archive in a failure.
 fn load(what: &str, archive: &[u8]) -> Vec<String> {
     let fixture = Fixture::new();
     let loaded = fixture.load(archive).unwrap_or_else(|error| panic!("{what}: {}", chain(&error)));
@@ -114,12 +115,13 @@ fn load(what: &str, archive: &[u8]) -> Vec<String> {
 fn docker_archives_load_completely() {
     let web = image(&["a", "b", "c"]);
     let db = image(&["d"]);
-    let both = |first: Value, second: Value| [(&web, first), (&db, second)];
+    let both = |web_tags: Value, db_tags: Value| [(&web, web_tags), (&db, db_tags)];
     let unnamed = || both(Value::Null, Value::Null);
 
+    // In the first three archives, index.json lacks images that manifest.json lists without tags.
     let mut one_listed = Layout::default();
     let listed = web.add_to(&mut one_listed);
-    one_listed.named("", listed);
+    one_listed.index.push(listed);
     let archive = docker_25(&unnamed(), one_listed);
     assert_eq!(load("two digests", &archive), [" a,b,c", " d"]);
 
@@ -213,6 +215,7 @@ fn images_of_other_platforms_are_skipped_with_a_warning() {
     let web = image(&["a"]);
     let mut db = image(&["d"]);
     db.config["architecture"] = json!("mips");
+    // Each name of the unusable image is reported, except `web:1`, which a usable image has too.
     let mut layout = Layout::default();
     let listed = db.add_to(&mut layout);
     layout.named("docker.io/library/listed:1", listed);
@@ -225,7 +228,7 @@ fn images_of_other_platforms_are_skipped_with_a_warning() {
     let listed = db.add_to(&mut layout);
     layout.index.push(listed);
     let images = [(&web, json!(["web:1"])), (&db, json!(null))];
-    let id = Digest::of(&db.config()).to_string();
+    let id = Digest::of(&db.config_bytes()).to_string();
     assert_eq!(skipped(&docker_25(&images, layout)), [id]);
 
     // Without manifest.json, it is reported by the digest of its manifest.

@@ -24,16 +24,16 @@ pub enum PullError {
     /// The registry has something else under the name of a plugin.
     #[error("{name} is not a plugin: {reason}")]
     NoPlugin { name: Reference, reason: String },
-    /// The source sends too little.
+    /// The registry or node sends its data too slowly.
     #[error("the download makes no progress")]
     Stalled,
-    /// The lookup of a tag takes too long.
+    /// The lookup of a tag takes longer than `LOOKUP_MAX`.
     #[error("the registry did not name the current image within {} s", LOOKUP_MAX.as_secs())]
     Slow,
     /// Another node cannot provide the image.
     #[error("node {node} cannot provide the image: {reason}")]
     Node { node: NodeId, reason: String },
-    /// All copies of an image without a registry are gone.
+    /// An image existed only on `nodes`, none of which provides it, and its registry has failed.
     #[error(
         "no node can provide image {name}, which was on {}: start one of them, or build or load the \
          image and update the service; the registry in its name is no source either",
@@ -83,4 +83,9 @@ impl PullError {
             | Self::Lost { .. } => false,
         }
     }
+}
+
+/// Displays an error followed by its causes.
+pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> executor::Error {
+    executor::Error::fatal(error)
 }

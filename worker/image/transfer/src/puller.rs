@@ -48,8 +48,8 @@ use self::documents::documents;
 pub use self::plugins::RemotePlugin;
 pub use self::trust::Untrusted;
 use crate::chunks;
-use crate::limits::Limits;
-use crate::pull_error::{LOOKUP_MAX, PullError};
+use crate::limits::KeyedSemaphore;
+use crate::pull_error::{LOOKUP_MAX, PullError, with_causes};
 use crate::transfer::{LayerStream, Peer, PeerDialer};
 
 /// Maximum number of layers of an image that are downloaded at the same time, as in Docker.
@@ -81,24 +81,24 @@ struct Shared {
     images: ImageStore,
     registry: Client,
     peers: Option<Arc<dyn PeerDialer>>,
-    /// `None` until the agent has started.
+    /// Selects the node or registry for each download. `None` until the agent has started.
     sources: watch::Sender<Option<Arc<dyn ImageSources>>>,
     /// The images that this node must keep; `None` until the managers have sent the list.
     copies: watch::Sender<Option<Vec<ImageCopy>>>,
     /// One permit per name, because the tasks of a service start at the same time and need the same
     /// image.
-    pulls: Limits<Reference>,
+    pulls: KeyedSemaphore<Reference>,
     /// The time of the last failed lookup, by image name or, if the whole registry does not
     /// respond, by its domain.
     unavailable: Mutex<BTreeMap<String, Instant>>,
     /// Recent searches that found no trusted signature: when each ended, and its error.
     refusals: Mutex<BTreeMap<Reference, (Instant, Untrusted)>>,
-    /// Keys for the images of containers without a service, and of builds.
+    /// Keys that verify the signatures of images for local containers and builds.
     local_keys: watch::Sender<Vec<TrustedKey>>,
-    /// One permit per layer, because different images can have the same layers.
-    layers: Limits<Digest>,
+    /// One permit per layer, because images share layers, and one per image ID for the last step.
+    layers: KeyedSemaphore<Digest>,
     /// [`DOWNLOADS_MAX`] permits for each registry or node.
-    downloads: Limits<String>,
+    downloads: KeyedSemaphore<String>,
 }
 
 impl ImagePuller {
@@ -112,12 +112,12 @@ impl ImagePuller {
                 peers,
                 sources: watch::Sender::default(),
                 copies: watch::Sender::default(),
-                pulls: Limits::new(1),
+                pulls: KeyedSemaphore::new(1),
                 unavailable: Mutex::default(),
                 refusals: Mutex::default(),
                 local_keys: watch::Sender::default(),
-                layers: Limits::new(1),
-                downloads: Limits::new(DOWNLOADS_MAX),
+                layers: KeyedSemaphore::new(1),
+                downloads: KeyedSemaphore::new(DOWNLOADS_MAX),
             }),
         }
     }
@@ -142,21 +142,23 @@ impl ImagePuller {
         sources.expect("the puller owns the sender")
     }
 
-    /// Selects the images that the node can remove to make room for a task.
+    /// Lets the [`ImageSources`] select those of `images` that can be removed for a task's image.
     pub async fn removable(&self, task: TaskId, images: Vec<ImageSummary>) -> Vec<ImageId> {
-        let Some(sources) = self.shared.sources.borrow().clone().filter(|_| !images.is_empty())
-        else {
+        let Some(sources) = self.shared.sources.borrow().clone() else {
             return vec![];
         };
+        if images.is_empty() {
+            return vec![];
+        }
         let described: Vec<NodeImage> =
             images.iter().take(NODE_IMAGES_MAX).map(node_image).collect();
         let positions = sources.removable(task, &described).await.into_iter();
         positions.filter_map(|position| Some(images.get(position)?.id)).collect()
     }
 
-    /// Makes sure that the node has the image of a task. A pinned image is only downloaded if it is
-    /// missing. A tag is looked up in the registry; if that fails or is slow, an image that the
-    /// node already has under this tag is used.
+    /// Makes sure that the node has the image of a task. A name with a digest is only downloaded if
+    /// it is missing. A tag is looked up in the registry; if that fails or is slow, an image that
+    /// the node already has under this tag is used.
     pub async fn prepare(&self, task: &Task) -> Result<(), PullError> {
         // An ID refers to an image on this node.
         let Ok(ImageName::Reference(name)) = task.spec.container.image.value() else {
@@ -165,6 +167,7 @@ impl ImagePuller {
         let _pull = self.shared.pulls.acquire(name).await;
         let is_here = self.shared.images.find(name).is_some();
         if is_here && name.digest().is_some() {
+            // The image may have been copied from another node by digest, without its tag.
             self.tag_copy(name).await;
             return Ok(());
         }
@@ -175,7 +178,7 @@ impl ImagePuller {
             Err(error) if is_here => {
                 tracing::warn!(
                     image = %name,
-                    error = %executor::Error::fatal(&error),
+                    error = %with_causes(&error),
                     "failed to look for a newer image, using the one on this node"
                 );
                 let unavailable = if error.is_registry_unavailable() {
@@ -225,13 +228,12 @@ impl ImagePuller {
         Ok(id)
     }
 
-    /// Downloads the image of a task. With `is_here`, the node has an older image that the task can
-    /// use.
+    /// Downloads the image of a task. `has_fallback`: the node has an older image with this tag.
     async fn pull_for(
         &self,
         task: &Task,
         name: &Reference,
-        is_here: bool,
+        has_fallback: bool,
     ) -> Result<ImageId, PullError> {
         let sources = self.sources().await;
         let mut failed = BTreeSet::new();
@@ -240,7 +242,7 @@ impl ImagePuller {
                 ImageSource::Node { id, addr } => match self.pull_from_node(name, id, addr).await {
                     Ok(image) => return Ok(image),
                     Err(error) => {
-                        let error = executor::Error::fatal(&error);
+                        let error = with_causes(&error);
                         tracing::info!(image = %name, %error, "failed to download image, trying another source");
                         failed.insert(id);
                     }
@@ -250,7 +252,7 @@ impl ImagePuller {
                         credentials.and_then(|json| serde_json::from_slice(&json).ok());
                     let credentials = credentials.as_ref();
                     let pulled = async {
-                        let image = self.resolve(name, credentials, is_here).await?;
+                        let image = self.resolve(name, credentials, has_fallback).await?;
                         let progress = Arc::new(|_| {});
                         self.pull_from_registry(name, image, credentials, progress).await
                     };
@@ -258,22 +260,23 @@ impl ImagePuller {
                     if pulled.is_err() {
                         sources.abandon(task.id);
                     }
+                    // `lost_on` lists the nodes that had the only copies of the image, if any.
                     return pulled.map_err(|error| error.with_lost_copies(name, lost_on));
                 }
             }
         }
     }
 
-    /// Finds the current image of a name in its registry. With `is_here`, the node has an image to
-    /// fall back on, so there is only one short attempt.
+    /// Finds the current image of a name in its registry. If the node has an image to fall back on,
+    /// there is only one short attempt.
     async fn resolve(
         &self,
         name: &Reference,
         credentials: Option<&Credentials>,
-        is_here: bool,
+        has_fallback: bool,
     ) -> Result<Descriptor, PullError> {
         let client = &self.shared.registry;
-        if !is_here {
+        if !has_fallback {
             return Ok(client.resolve(name, credentials).await?);
         }
         let client = client.clone().with_single_attempt();
@@ -290,8 +293,8 @@ impl ImagePuller {
     ) -> Result<ImageId, PullError> {
         let client = &self.shared.registry;
         let documents = documents(client, name, image, credentials).await?;
-        let origin = Origin::Registry { client, name, credentials };
-        self.receive(name, documents, &origin, progress).await
+        let downloader = Downloader::Registry { client, name, credentials };
+        self.receive(name, documents, &downloader, progress).await
     }
 
     async fn pull_from_node(
@@ -307,15 +310,15 @@ impl ImagePuller {
         };
         let channel = peers.dial(node, addr).await.map_err(|error| {
             let error: Box<dyn std::error::Error> = error;
-            failed(executor::Error::fatal(&*error).to_string())
+            failed(with_causes(&*error).to_string())
         })?;
         let peer = Box::new(Peer::new(channel));
         let documents = tokio::time::timeout(PROGRESS_TIMEOUT, peer.documents(image))
             .await
-            .unwrap_or_else(|_| Err(stalled()))
+            .unwrap_or_else(|_| Err(no_response()))
             .map_err(|status| failed(status.message().to_owned()))?;
-        let origin = Origin::Node { node, peer, image };
-        self.receive(name, documents, &origin, Arc::new(|_| {})).await
+        let downloader = Downloader::Node { node, peer, image };
+        self.receive(name, documents, &downloader, Arc::new(|_| {})).await
     }
 
     /// Receives the missing layers of an image, and adds it to the store.
@@ -323,11 +326,11 @@ impl ImagePuller {
         &self,
         name: &Reference,
         documents: Documents,
-        origin: &Origin<'_>,
+        downloader: &Downloader<'_>,
         progress: OnProgress,
     ) -> Result<ImageId, PullError> {
         let invalid = |source| PullError::Image { name: name.clone(), source };
-        let config = Digest::of(&documents.config);
+        let id_digest = Digest::of(&documents.config);
         let images = self.shared.images.clone();
         let tag = name.clone();
         let pull = blocking(move || images.pull(documents, Some(&tag))).await;
@@ -335,7 +338,7 @@ impl ImagePuller {
         let receiving = stream::iter(pull.missing().into_iter().map(Ok));
         let received = receiving
             .try_for_each_concurrent(LAYERS_MAX, |layer| {
-                self.receive_layer(name, &pull, layer, origin, progress.clone())
+                self.receive_layer(name, &pull, layer, downloader, progress.clone())
             })
             .await;
         if let Err(PullError::Image { .. }) = &received {
@@ -346,7 +349,7 @@ impl ImagePuller {
         received?;
         // Two pulls can receive the same image at once. The permit for the image ID makes them
         // finish one after the other, so only the first moves the layers into the store.
-        let _finish = self.shared.layers.acquire(&config).await;
+        let _finish = self.shared.layers.acquire(&id_digest).await;
         let id = blocking(move || pull.finish()).await.map_err(invalid)?;
         self.shared.images.report("pull", name, name);
         Ok(id)
@@ -357,16 +360,16 @@ impl ImagePuller {
         name: &Reference,
         pull: &Arc<Pull>,
         layer: MissingLayer,
-        origin: &Origin<'_>,
+        downloader: &Downloader<'_>,
         progress: OnProgress,
     ) -> Result<(), PullError> {
         let _layer = self.shared.layers.acquire(&layer.diff_id).await;
-        let _download = self.shared.downloads.acquire(&origin.name()).await;
+        let _download = self.shared.downloads.acquire(&downloader.source_name()).await;
         // Another pull may have received it in the meantime.
         if !pull.missing().contains(&layer) {
             return Ok(());
         }
-        let mut archive = origin.open(&layer).await?;
+        let mut archive = downloader.open(&layer).await?;
         let received = store_layer(name, pull, &layer, &mut archive, progress.clone()).await;
         match (&received, archive) {
             (Err(error), Archive::Registry(download)) if error.is_wrong_content() => {
@@ -378,7 +381,7 @@ impl ImagePuller {
             }
             _ => return received,
         }
-        let mut archive = origin.open(&layer).await?;
+        let mut archive = downloader.open(&layer).await?;
         store_layer(name, pull, &layer, &mut archive, progress).await
     }
 }
@@ -438,6 +441,7 @@ async fn store_with<T: Send + 'static>(
     if matches!(archive, Archive::Registry(_)) {
         window.start += CACHE_TIMEOUT;
     }
+    // If the channel closes, `store` has ended, and its result is returned below.
     let sent = loop {
         match archive.timely_chunk(&mut window).await {
             Ok(Some(chunk)) => {
@@ -456,14 +460,15 @@ async fn store_with<T: Send + 'static>(
             }
         }
     };
+    // Ends the input of `store`.
     drop(chunks);
     let stored = storing.await;
     sent?;
     stored.map_err(|source| PullError::Image { name: name.clone(), source })
 }
 
-/// Where the layers of an image come from.
-enum Origin<'a> {
+/// Opens the downloads of an image's layers from the selected source.
+enum Downloader<'a> {
     Registry { client: &'a Client, name: &'a Reference, credentials: Option<&'a Credentials> },
     Node { node: NodeId, peer: Box<Peer>, image: Digest },
 }
@@ -474,9 +479,9 @@ enum Archive {
     Node(NodeId, Box<LayerStream>),
 }
 
-impl Origin<'_> {
+impl Downloader<'_> {
     /// Name of the registry or node.
-    fn name(&self) -> String {
+    fn source_name(&self) -> String {
         match self {
             Self::Registry { name, .. } => name.domain().to_owned(),
             Self::Node { node, .. } => node.to_string(),
@@ -493,7 +498,7 @@ impl Origin<'_> {
                 let stream = peer.layer(*image, layer.diff_id);
                 let stream = tokio::time::timeout(PROGRESS_TIMEOUT, stream)
                     .await
-                    .unwrap_or_else(|_| Err(stalled()))
+                    .unwrap_or_else(|_| Err(no_response()))
                     .map_err(|status| node_error(*node, &status))?;
                 Ok(Archive::Node(*node, Box::new(stream)))
             }
@@ -501,7 +506,7 @@ impl Origin<'_> {
     }
 }
 
-fn stalled() -> tonic::Status {
+fn no_response() -> tonic::Status {
     tonic::Status::deadline_exceeded("it does not respond")
 }
 

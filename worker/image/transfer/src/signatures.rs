@@ -1,5 +1,7 @@
 //! Signatures in a registry. Cosign 2 keeps those of an image in one manifest with the tag
-//! `sha256-HEX.sig`. Cosign 3 writes a bundle for each, in a manifest that refers to the image.
+//! `sha256-HEX.sig`. Cosign 3 writes each as a bundle (a JSON file) in a referrer: a manifest that
+//! names the image as its subject. A registry lists the referrers through its referrers API, or
+//! else clients maintain an index with the tag `sha256-HEX`.
 
 use oci::Digest;
 use oci::manifest::{Descriptor, Document, Manifest, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST};
@@ -15,8 +17,11 @@ use types::trust::Signature;
 
 /// Maximum number of signatures of an image that are read in each format.
 const READ_MAX: usize = 64;
-/// The annotation that distinguishes a bundle with a signature from one with a report.
+/// The annotation that distinguishes a bundle with a signature from one with other content.
 const PREDICATE_ANNOTATION: &str = "dev.sigstore.bundle.predicateType";
+/// Suffixes of the tag `sha256-HEX`: for the signatures of cosign 2, and the index of referrers.
+const SIGNATURES_SUFFIX: &str = ".sig";
+const INDEX_SUFFIX: &str = "";
 /// Media type and content of the configuration of an artifact that needs none.
 const EMPTY_TYPE: &str = "application/vnd.oci.empty.v1+json";
 const EMPTY_CONFIG: &[u8] = b"{}";
@@ -51,7 +56,8 @@ impl RegistrySignatures<'_> {
         Ok(verify(digests, &signatures, keys))
     }
 
-    /// Adds a signature as a bundle if it has that format, otherwise under the `.sig` tag.
+    /// Adds a signature as a bundle if it has that format, otherwise under the `.sig` tag. Does
+    /// nothing if the key has already signed the image in that format.
     pub async fn add(&self, new: &Verified) -> Result<(), Error> {
         match signature::to_bundle(&new.signature, &new.key) {
             Some(bundle) => Box::pin(self.add_bundle(new, &bundle)).await,
@@ -88,6 +94,7 @@ impl RegistrySignatures<'_> {
         client.upload_document(&image, bundle, credentials).await?;
         let name = self.by_digest(Digest::of(&manifest));
         client.put_manifest(&name, OCI_MANIFEST, &manifest, credentials).await?;
+        // The listing is dropped: it only shows whether the registry has the API.
         let has_referrers_api = client.referrers(&image, new.digest, credentials, drop).await?;
         if has_referrers_api {
             return Ok(());
@@ -101,12 +108,12 @@ impl RegistrySignatures<'_> {
     /// Adds a referrer to the index that replaces the referrers API in registries without it. The
     /// entries of other programs keep all their fields.
     async fn add_to_index(&self, image: Digest, entry: Value) -> Result<(), Error> {
-        let old = self.tagged(image, "").await?.unwrap_or_default();
+        let old = self.tagged(image, INDEX_SUFFIX).await?.unwrap_or_default();
         let old: Value = serde_json::from_slice(&old).unwrap_or_default();
         let mut manifests = old["manifests"].as_array().cloned().unwrap_or_default();
         manifests.push(entry);
         let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests});
-        let name = self.tag(image, "");
+        let name = self.tag(image, INDEX_SUFFIX);
         let index = index.to_string();
         self.client.put_manifest(&name, OCI_INDEX, index.as_bytes(), self.credentials).await
     }
@@ -135,7 +142,7 @@ impl RegistrySignatures<'_> {
             layers,
         };
         let manifest = serde_json::to_vec(&manifest).expect("texts and numbers become JSON");
-        let name = self.tag(new.digest, ".sig");
+        let name = self.tag(new.digest, SIGNATURES_SUFFIX);
         client.upload_document(&name, message, credentials).await?;
         client.upload_document(&name, config.as_bytes(), credentials).await?;
         client.put_manifest(&name, OCI_MANIFEST, &manifest, credentials).await
@@ -143,7 +150,7 @@ impl RegistrySignatures<'_> {
 
     /// The layers with signatures of cosign 2.
     async fn tagged_layers(&self, image: Digest) -> Result<Vec<Descriptor>, Error> {
-        Ok(layers_of(self.tagged(image, ".sig").await?))
+        Ok(layers_of(self.tagged(image, SIGNATURES_SUFFIX).await?))
     }
 
     /// The first layer of each of the image's referrers that are most likely to be signatures.
@@ -159,7 +166,7 @@ impl RegistrySignatures<'_> {
         let listing = self.client.referrers(self.repository, image, self.credentials, &mut add);
         let has_referrers_api = listing.await?;
         if !has_referrers_api
-            && let Some(index) = self.tagged(image, "").await?
+            && let Some(index) = self.tagged(image, INDEX_SUFFIX).await?
             && let Ok(page) = serde_json::from_slice::<Referrers>(&index)
         {
             add(page);
@@ -221,8 +228,8 @@ impl RegistrySignatures<'_> {
     }
 }
 
-/// Ranks a referrer by how likely it is a signature. The types only rank and never exclude, because
-/// registries do not reliably list artifact types.
+/// Ranks a referrer by how likely it is a signature, from 0 (unlikely) to 3. No type is excluded,
+/// because registries do not reliably list artifact types.
 fn likelihood(referrer: &Referrer) -> u8 {
     let kind = referrer.artifact_type.as_str();
     match referrer.descriptor.annotations.get(PREDICATE_ANNOTATION) {
@@ -235,7 +242,8 @@ fn likelihood(referrer: &Referrer) -> u8 {
 
 /// The layers of a manifest. Other documents have none.
 fn layers_of(document: Option<Vec<u8>>) -> Vec<Descriptor> {
-    match document.map(|bytes| Document::parse(&bytes, "", "the manifest")) {
+    let no_media_type = "";
+    match document.map(|bytes| Document::parse(&bytes, no_media_type, "the manifest")) {
         Some(Ok(Document::Manifest(manifest))) => manifest.layers,
         Some(Ok(Document::Index(_)) | Err(_)) | None => vec![],
     }

@@ -37,23 +37,22 @@ use tonic::{Request, Response, Status};
 use types::NodeId;
 use types::trust::Signature;
 
-use crate::limits::Limits;
+use crate::limits::KeyedSemaphore;
 
-/// How long a request waits for the permission of the managers, and for the start of a download.
+/// How long a request waits for the managers' permission, and for this node to start its own pull.
 const WAIT_MAX: Duration = Duration::from_secs(20);
-/// Maximum number of requests of a node for an image that are served at the same time. Each one
-/// uses a thread. Requests for other images do not wait, because this image may itself arrive
-/// slowly.
+/// Maximum number of concurrent requests of one node for one image. Each uses a thread. The limit
+/// is per image, so that an image that arrives here slowly does not delay requests for others.
 const REQUESTS_MAX: usize = 4;
-/// Maximum time to wait for a node that does not read what it has requested. A node that receives
-/// nothing gives up earlier.
+/// Maximum time to wait for a client that does not read its chunks. It is longer than the time
+/// after which a client that receives nothing gives up.
 const UNREAD_MAX: Duration = Duration::from_secs(60);
 /// Interval between empty chunks, which tell a node that the layer is still arriving here.
-const ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for which a permission allows new downloads. Each served layer renews it. A removed node
 /// keeps its permissions until they expire.
-const PERMISSION_MAX: Duration = Duration::from_secs(300);
-/// Maximum number of permissions.
+const PERMISSION_LIFETIME: Duration = Duration::from_secs(300);
+/// Maximum number of permissions. Further ones are ignored until others expire.
 const PERMISSIONS_MAX: usize = 10_000;
 /// Maximum size of a chunk in bytes. It is small because the client only sees complete chunks.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -86,7 +85,7 @@ impl ImagePermissions {
     pub fn allow(&self, node: NodeId, image: Digest) {
         let now = Instant::now();
         let mut permissions = self.permissions.lock();
-        permissions.retain(|_, since| now.duration_since(*since) < PERMISSION_MAX);
+        permissions.retain(|_, since| now.duration_since(*since) < PERMISSION_LIFETIME);
         if permissions.len() < PERMISSIONS_MAX {
             permissions.insert((node, image), now);
         }
@@ -115,7 +114,7 @@ impl ImagePermissions {
     fn is_allowed(&self, node: NodeId, image: Digest) -> bool {
         let permissions = self.permissions.lock();
         let since = permissions.get(&(node, image));
-        since.is_some_and(|since| since.elapsed() < PERMISSION_MAX)
+        since.is_some_and(|since| since.elapsed() < PERMISSION_LIFETIME)
     }
 }
 
@@ -125,8 +124,8 @@ impl ImagePermissions {
 pub struct ImageTransferService {
     images: ImageStore,
     permissions: ImagePermissions,
-    requests: Arc<Limits<(NodeId, Digest)>>,
-    alive_interval: Duration,
+    requests: Arc<KeyedSemaphore<(NodeId, Digest)>>,
+    keepalive_interval: Duration,
 }
 
 impl ImageTransferService {
@@ -135,8 +134,8 @@ impl ImageTransferService {
         Self {
             images,
             permissions,
-            requests: Arc::new(Limits::new(REQUESTS_MAX)),
-            alive_interval: ALIVE_INTERVAL,
+            requests: Arc::new(KeyedSemaphore::new(REQUESTS_MAX)),
+            keepalive_interval: KEEPALIVE_INTERVAL,
         }
     }
 
@@ -192,7 +191,7 @@ impl ImageTransfer for ImageTransferService {
             images: self.images.clone(),
             chunks,
             runtime: Handle::current(),
-            alive_interval: self.alive_interval,
+            keepalive_interval: self.keepalive_interval,
         };
         let permissions = self.permissions.clone();
         // The thread outlives this call. It ends with the layer, or when the node stops reading.
@@ -220,14 +219,14 @@ struct LayerSender {
     images: ImageStore,
     chunks: mpsc::Sender<Result<GetLayerResponse, Status>>,
     runtime: Handle,
-    alive_interval: Duration,
+    keepalive_interval: Duration,
 }
 
 impl LayerSender {
     fn send(&self, image: Digest, layer: Digest) -> Result<(), Status> {
         let mut archive = self.open(image, layer)?;
         loop {
-            while !archive.wait(self.alive_interval).map_err(internal)? {
+            while !archive.wait(self.keepalive_interval).map_err(internal)? {
                 self.send_keepalive()?;
             }
             let mut chunk = vec![0; CHUNK_BYTES];
@@ -246,7 +245,7 @@ impl LayerSender {
         let start = Instant::now();
         loop {
             let is_arriving = self.images.is_receiving(image);
-            let opened = self.images.open_layer(layer, self.alive_interval);
+            let opened = self.images.open_layer(layer, self.keepalive_interval);
             if let Some(archive) = opened.map_err(internal)? {
                 return Ok(archive);
             }
@@ -390,8 +389,9 @@ mod tests {
 
     #[tokio::test]
     async fn nodes_read_slow_images_to_their_end() {
-        let dirs = [(), ()].map(|()| tempfile::tempdir().unwrap());
-        let [source, images] = [&dirs[0], &dirs[1]].map(store);
+        // The serving node, with the store `images`, is itself still pulling from `source`.
+        let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let [source, images] = dirs.each_ref().map(store);
         let image = import_image(&source);
         let documents = source.documents(image, Duration::ZERO).unwrap().unwrap();
         let pull = images.pull(Documents::clone(&documents), None).unwrap();
@@ -399,16 +399,16 @@ mod tests {
 
         let permissions = ImagePermissions::default();
         let mut service = ImageTransferService::new(images, permissions.clone());
-        service.alive_interval = Duration::from_millis(1);
+        service.keepalive_interval = Duration::from_millis(1);
         let node = NodeId::from_number(1);
         permissions.allow(node, image);
         let request = layer_request(node, image, missing.diff_id);
         let mut chunks = service.get_layer(request).await.unwrap().into_inner();
-        // The permission for the start of the download expires.
+        // Simulates that the permission expires during the download.
         permissions.permissions.lock().clear();
         for _ in 0..3 {
-            let first = chunks.next().await.unwrap().unwrap();
-            assert!(first.chunk.is_empty(), "the layer has not arrived here");
+            let keepalive = chunks.next().await.unwrap().unwrap();
+            assert!(keepalive.chunk.is_empty(), "the layer has not arrived here");
         }
         let archive = source.open_layer(missing.diff_id, Duration::ZERO).unwrap().unwrap();
         let receiving = on_thread(move || {
@@ -436,7 +436,7 @@ mod tests {
         let node = NodeId::from_number(1);
         let other = NodeId::from_number(2);
         let image = Digest::of(b"image");
-        let fast = Digest::of(b"fast");
+        let other_image = Digest::of(b"other");
         let requests = &service.requests;
         let mut served = Vec::new();
         for _ in 0..REQUESTS_MAX {
@@ -446,7 +446,7 @@ mod tests {
         assert!(next.is_err(), "the node has to wait");
         // Other nodes and other images are not blocked, and a finished request frees a permit.
         drop(requests.acquire(&(other, image)).await);
-        drop(requests.acquire(&(node, fast)).await);
+        drop(requests.acquire(&(node, other_image)).await);
         served.pop();
         drop(requests.acquire(&(node, image)).await);
     }

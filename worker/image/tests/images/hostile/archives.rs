@@ -1,4 +1,5 @@
-//! Archives with contradictory, escaping or too many entries.
+//! Archives that are truncated, too large, or have contradictory or escaping entries. Each table
+//! pairs an input with a part of the expected error. `.wh.NAME` is a whiteout, which hides `NAME`.
 
 use super::*;
 
@@ -12,7 +13,7 @@ fn entries_that_contradict_each_other_are_refused() {
         (Tar::new().file(".wh.a/b", ""), "lies below a whiteout"),
         (Tar::new().symlink("s", ""), "is a symbolic link without a target"),
     ];
-    refuse_layers(&Fixture::new(), table);
+    assert_layers_refused(&Fixture::new(), table);
 }
 
 #[test]
@@ -25,31 +26,30 @@ fn archives_cannot_write_outside_their_directory() {
         (Tar::new().hardlink("index.json", "/etc/passwd"), "contains no image: index.json"),
     ];
     for (archive, expected) in table {
-        let message = refused(&fixture, &archive.build());
+        let message = assert_refused(&fixture, &archive.build());
         assert!(message.contains(expected), "{message}");
     }
+    // A loop of links counts as a missing file.
     let looped = Tar::new().symlink("manifest.json", "b").symlink("b", "manifest.json").build();
-    assert!(refused(&fixture, &looped).contains("contains no image: index.json"));
+    assert!(assert_refused(&fixture, &looped).contains("contains no image: index.json"));
 }
 
 #[test]
 fn truncated_archives_are_rejected() {
     let fixture = Fixture::new();
-    let archive = layout("web", &[&app()]);
-    for whole in [archive.clone(), gzip(&archive), zstd(&archive), docker_save(&["web"], &[&app()])]
+    let archive = oci_layout("web", &[&web_layer()]);
+    for whole in
+        [archive.clone(), gzip(&archive), zstd(&archive), docker_save(&["web"], &[&web_layer()])]
     {
         // An uncompressed archive consists of 512-byte blocks and ends with two zero blocks, of
         // which the second is not required. A compressed archive needs all its bytes.
-        let needed = if whole.len() == archive.len() || whole.len() % 512 == 0 {
-            whole.len() - 512
-        } else {
-            whole.len()
-        };
-        // Truncate within blocks and between them.
+        let is_uncompressed = whole.len() % 512 == 0;
+        let needed = if is_uncompressed { whole.len() - 512 } else { whole.len() };
+        // Truncates at 20 or more positions within blocks, and at each boundary between them.
         let within = (0..needed).step_by(97.min(needed / 20));
         let between = (512..needed).step_by(512);
         for cut in within.chain(between).chain([needed - 1]) {
-            let message = refused(&fixture, &whole[..cut]);
+            let message = assert_refused(&fixture, &whole[..cut]);
             assert!(message.contains("truncated"), "cut at {cut} of {}: {message}", whole.len());
         }
     }
@@ -57,7 +57,7 @@ fn truncated_archives_are_rejected() {
 
 #[test]
 fn archives_beyond_the_limits_are_refused() {
-    let limits = |change: fn(&mut Limits)| {
+    let with = |change: fn(&mut Limits)| {
         let mut limits = Limits::default();
         change(&mut limits);
         limits
@@ -65,28 +65,29 @@ fn archives_beyond_the_limits_are_refused() {
     let zeroes = Tar::new().file("zeroes", &"\0".repeat(1_000_000)).build();
     let small: Vec<Vec<u8>> = (0..5).map(|n| Tar::new().file(&n.to_string(), "").build()).collect();
     let small: Vec<&[u8]> = small.iter().map(Vec::as_slice).collect();
+    // A small archive whose layer decompresses to a megabyte.
     let mut bomb = Layout::default();
-    let manifest = bomb.manifest(&config(&[&zeroes]), &[("+gzip", gzip(&zeroes))]);
+    let manifest = bomb.manifest(&config(&[&zeroes]), &[(GZIP_LAYER, gzip(&zeroes))]);
     bomb.named("web", manifest);
     let bomb = bomb.build();
     let table = [
         (
-            limits(|l| l.archive_bytes_max = 5_000),
+            with(|limits| limits.archive_bytes_max = 5_000),
             bomb.clone(),
             "the archive is too large: more than 5000 bytes",
         ),
         (
-            limits(|l| l.layer_bytes_max = 10_000),
+            with(|limits| limits.layer_bytes_max = 10_000),
             bomb.clone(),
             "is too large: more than 10000 bytes",
         ),
         (
-            limits(|l| l.entries_max = 5),
+            with(|limits| limits.entries_max = 5),
             bomb.clone(),
             "the archive is too large: more than 5 entries",
         ),
-        (limits(|l| l.layers_max = 4), layout("web", &small), "more than 4 layers"),
-        (limits(|l| l.document_bytes_max = 100), bomb, "index.json is too large"),
+        (with(|limits| limits.layers_max = 4), oci_layout("web", &small), "more than 4 layers"),
+        (with(|limits| limits.document_bytes_max = 100), bomb, "index.json is too large"),
     ];
     for (limits, archive, expected) in table {
         let dir = tempfile::tempdir().unwrap();

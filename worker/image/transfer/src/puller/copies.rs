@@ -23,9 +23,9 @@ use types::image_copies::ImageCopy;
 
 use super::ImagePuller;
 use super::trust::NODE_TIMEOUT;
-use crate::pull_error::PullError;
+use crate::pull_error::{PullError, with_causes};
 
-/// Delay between the attempts for an image. It doubles each time, up to `PAUSE_MAX`.
+/// Pause between the attempts for an image. It doubles each time, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Interval for checking the disk during a download.
@@ -43,7 +43,7 @@ impl ImagePuller {
     }
 
     /// Protects the images of [`Self::keep`] and downloads the missing ones, until dropped.
-    /// `shortage` describes the problem if the disk is nearly full, which aborts the download.
+    /// `shortage` returns a description if the disk is nearly full, which aborts the download.
     pub async fn keep_copies(self, shortage: impl Fn() -> Option<String> + Send + Sync) {
         let downloading = Box::pin(self.download_copies(&shortage));
         tokio::join!(self.protect_copies(), downloading);
@@ -55,7 +55,7 @@ impl ImagePuller {
         let images = self.shared.images.clone();
         let tag = name.clone();
         if let Err(error) = blocking(move || images.tag_copy(&tag)).await {
-            let error = executor::Error::fatal(&error);
+            let error = with_causes(&error);
             tracing::warn!(image = %name, %error, "failed to tag image");
         }
     }
@@ -66,12 +66,13 @@ impl ImagePuller {
         loop {
             let digests = copies.borrow_and_update().as_deref().map(digests_of);
             let images = self.shared.images.clone();
+            // Until the managers have sent a list, the one in the store stays in effect.
             let stored = match digests {
                 Some(digests) => blocking(move || images.keep(&digests)).await,
                 None => Ok(()),
             };
             if let Err(error) = &stored {
-                let error = executor::Error::fatal(error);
+                let error = with_causes(error);
                 tracing::error!(%error, "failed to store the list of kept images");
             }
             tokio::select! {
@@ -85,13 +86,14 @@ impl ImagePuller {
     /// Downloads one image at a time, which leaves most of the disk and the network to tasks.
     async fn download_copies(&self, shortage: &(dyn Fn() -> Option<String> + Sync)) {
         let mut copies = self.shared.copies.subscribe();
-        // For each copy, the time of the next attempt and the delay before it. The sources are part
+        // For each copy, the time of the next attempt and the pause before it. The sources are part
         // of the key, so a copy with new sources is tried immediately.
         let mut retries: BTreeMap<ImageCopy, (Instant, Duration)> = BTreeMap::new();
         loop {
             let mut missing = copies.borrow_and_update().clone().unwrap_or_default();
             missing.retain(|copy| !copy.sources.is_empty());
             retries.retain(|copy, _| missing.contains(copy));
+            // `None` is the smallest key, so copies that were never tried come first.
             let due_at = |copy: &ImageCopy| retries.get(copy).map(|(time, _)| *time);
             let Some(copy) = missing.into_iter().min_by_key(due_at) else {
                 // This cannot fail, because the puller owns the sender.
@@ -110,7 +112,7 @@ impl ImagePuller {
                 problem = wait_for_shortage(shortage) => Err(problem),
                 () = self.wait_until_withdrawn(&copy.name) => Ok(()),
                 copied = self.copy_from_any_source(&copy) => {
-                    copied.map_err(|error| executor::Error::fatal(&error).to_string())
+                    copied.map_err(|error| with_causes(&error).to_string())
                 }
             };
             if let Err(error) = result {

@@ -1,4 +1,4 @@
-//! Downloads the documents of an image from its registry.
+//! Downloads the documents of an image (indexes, manifest and configuration) from its registry.
 
 use image::Documents;
 use oci::manifest::{Descriptor, Document, Manifest};
@@ -18,7 +18,7 @@ pub(super) async fn documents(
     descriptor: Descriptor,
     credentials: Option<&Credentials>,
 ) -> Result<Documents, PullError> {
-    let (manifest, manifests) = manifests(client, name, descriptor, credentials).await?;
+    let (manifest, manifests) = download_manifests(client, name, descriptor, credentials).await?;
     // Artifacts that are not images are rejected first, because their configuration may not exist.
     let checked = manifest.check(&name.to_string());
     checked.map_err(|error| invalid(name, error))?;
@@ -28,7 +28,7 @@ pub(super) async fn documents(
 
 /// Downloads the manifest for this platform. Also returns the raw bytes of each index that leads to
 /// it, outermost first, followed by those of the manifest.
-pub(super) async fn manifests(
+pub(super) async fn download_manifests(
     client: &Client,
     name: &Reference,
     mut descriptor: Descriptor,

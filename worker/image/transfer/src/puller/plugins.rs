@@ -8,7 +8,7 @@ use oci::manifest::Descriptor;
 use registry::Credentials;
 use types::image::Reference;
 
-use super::documents::manifests;
+use super::documents::download_manifests;
 use super::{Archive, ImagePuller, store_with};
 use crate::pull_error::PullError;
 
@@ -16,6 +16,7 @@ const PLUGIN_CONFIG: &str = "application/vnd.docker.plugin.v1+json";
 
 /// A plugin in a registry.
 pub struct RemotePlugin {
+    /// The digest to which its name resolves: that of its manifest or index.
     pub digest: Digest,
     /// Its `config.json`.
     pub config: Vec<u8>,
@@ -24,7 +25,7 @@ pub struct RemotePlugin {
 }
 
 impl ImagePuller {
-    /// Downloads the description of a plugin.
+    /// Downloads the manifest and configuration of a plugin, but not its layers.
     pub async fn find_plugin(
         &self,
         name: &Reference,
@@ -33,7 +34,7 @@ impl ImagePuller {
         let client = &self.shared.registry;
         let descriptor = client.resolve(name, credentials).await?;
         let digest = descriptor.digest;
-        let (manifest, _) = manifests(client, name, descriptor, credentials).await?;
+        let (manifest, _) = download_manifests(client, name, descriptor, credentials).await?;
         let config_type = &manifest.config.media_type;
         let count = manifest.layers.len();
         let count_max = image::Limits::default().layers_max;
@@ -54,7 +55,7 @@ impl ImagePuller {
     }
 
     /// Unpacks the layers of a plugin to subdirectories of `dir`. Returns their names, the topmost
-    /// first. Layers below an opaque layer are hidden, and therefore not downloaded.
+    /// first. A layer can be opaque: it hides all layers below it, which are then not downloaded.
     pub async fn unpack_plugin(
         &self,
         plugin: &RemotePlugin,

@@ -57,9 +57,8 @@ async fn damaged_layers_are_downloaded_again() {
     let name = format!("{}/team/web:1", registry.host()).parse().unwrap();
     puller.pull(&name, None, Arc::new(|_| {})).await.unwrap();
     assert!(images.find(&name).is_some());
-    let requests = registry.requests();
-    let blobs = requests.iter().filter(|request| request.endpoint == Endpoint::Blob);
-    assert_eq!(blobs.count(), 4, "the configuration, two parts of the layer, and the whole layer");
+    let blobs = blob_requests(&registry);
+    assert_eq!(blobs, 4, "the configuration, two parts of the layer, and the whole layer");
 }
 
 #[tokio::test]
@@ -69,14 +68,12 @@ async fn caches_may_need_a_minute_for_the_first_bytes() {
     registry.push("web", "1", &image);
     registry.add_fault("delay=60 on=blob skip=1");
     let dir = tempfile::tempdir().unwrap();
-    let images = ImageStore::open(dir.path(), image::Options::default()).unwrap();
-    let client = Client::new(registry::Options::default());
-    let puller = ImagePuller::new(images, client, None);
+    let puller = puller(dir.path());
     let name = format!("{}/web:1", registry.host()).parse().unwrap();
     let pull = puller.pull(&name, None, Arc::new(|_| {}));
     let skip_minute = async {
-        let is_blob = |request: &test_registry::Request| request.endpoint == Endpoint::Blob;
-        while registry.requests().iter().filter(|request| is_blob(request)).count() < 2 {
+        // The second blob is the layer, whose response is delayed.
+        while blob_requests(&registry) < 2 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         tokio::time::pause();
@@ -98,10 +95,10 @@ fn limits_apply_to_progress_and_not_to_the_whole_layer() {
         (window.start - start).as_secs()
     };
     assert_eq!(receive_at(40, &chunk), 0);
-    assert_eq!(receive_at(44, &chunk), 44, "the layer arrives slowly");
+    assert_eq!(receive_at(44, &chunk), 44, "two halves complete a window");
     assert_eq!(receive_at(60, &chunk), 44);
-    let waiting = Bytes::new();
-    assert_eq!(receive_at(80, &waiting), 80, "the other node waits itself");
+    let keepalive = Bytes::new();
+    assert_eq!(receive_at(80, &keepalive), 80, "an empty chunk counts as progress");
     assert_eq!(receive_at(100, &chunk), 80);
 }
 
@@ -129,7 +126,11 @@ impl ImageSources for FromRegistry {
     }
 }
 
-/// A node with images and a registry client.
+fn blob_requests(registry: &Registry) -> usize {
+    registry.requests().iter().filter(|request| request.endpoint == Endpoint::Blob).count()
+}
+
+/// A puller with its store in `dir`, which downloads only from registries.
 fn puller(dir: &std::path::Path) -> ImagePuller {
     let images = ImageStore::open(dir, image::Options::default()).unwrap();
     let client = Client::new(registry::Options::default());
@@ -153,34 +154,33 @@ async fn tasks_do_not_ask_a_broken_registry_one_after_the_other() {
     registry.push("other", "1", &image);
     let dir = tempfile::tempdir().unwrap();
     let puller = puller(dir.path());
-    // Prepares a task, and returns whether the registry was contacted. In the messages below, "it"
-    // is the registry.
-    let prepare = async |number, name| {
+    // Prepares the image of a task, and returns whether the registry was contacted.
+    let contacts = async |number, name| {
         registry.clear_requests();
         let image = format!("{}/{name}", registry.host());
         puller.prepare(&task(number, &image)).await.unwrap();
         !registry.requests().is_empty()
     };
-    assert!(prepare(1, "web:1").await, "it has the only image");
-    assert!(prepare(2, "web:1").await, "it can have a newer image");
-    assert!(prepare(3, "other:1").await, "it has the only image");
+    assert!(contacts(1, "web:1").await, "the node lacks the image");
+    assert!(contacts(2, "web:1").await, "the tag may have moved");
+    assert!(contacts(3, "other:1").await, "the node lacks the image");
+    // From now on, the registry responds with "not found".
     registry.add_fault("missing");
-    assert!(prepare(4, "web:1").await, "it can have a newer image");
-    assert!(!prepare(5, "web:1").await, "it did not have it before");
+    assert!(contacts(4, "web:1").await, "the tag may have moved");
+    assert!(!contacts(5, "web:1").await, "the last lookup of this tag has failed");
     registry.clear_faults();
     registry.add_fault("hang");
-    assert!(prepare(6, "other:1").await, "it can have a newer image");
-    assert!(!prepare(7, "other:1").await, "it did not respond");
+    assert!(contacts(6, "other:1").await, "the tag may have moved");
+    assert!(!contacts(7, "other:1").await, "the registry did not respond before");
     // The pause for the whole registry also covers `web:1` once its own entry is gone.
     puller.shared.unavailable().retain(|name, _| !name.ends_with("web:1"));
-    assert!(!prepare(8, "web:1").await, "it did not respond");
+    assert!(!contacts(8, "web:1").await, "the registry did not respond before");
 }
 
 #[tokio::test]
 async fn slow_downloads_do_not_stop_those_from_other_registries() {
-    let [slow, other] = [(), ()].map(|()| Registry::start(Settings::default()));
-    let slow = slow.await.unwrap();
-    let other = other.await.unwrap();
+    let slow = Registry::start(Settings::default()).await.unwrap();
+    let fast = Registry::start(Settings::default()).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let puller = puller(dir.path());
     let mut waiting = tokio::task::JoinSet::new();
@@ -195,14 +195,12 @@ async fn slow_downloads_do_not_stop_those_from_other_registries() {
         waiting.spawn(async move { puller.prepare(&task).await });
     }
     // Waits until the stalled layers hold all permits. Each image requests two blobs.
-    let is_download = |request: &test_registry::Request| request.endpoint == Endpoint::Blob;
-    while slow.requests().iter().filter(|request| is_download(request)).count() < 2 * DOWNLOADS_MAX
-    {
+    while blob_requests(&slow) < 2 * DOWNLOADS_MAX {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let image = TestImage::new().layer(&[("web", "program", 0o755)]);
-    other.push("web", "1", &image);
-    let task = task(99, &format!("{}/web:1", other.host()));
+    fast.push("web", "1", &image);
+    let task = task(99, &format!("{}/web:1", fast.host()));
     puller.prepare(&task).await.unwrap();
-    assert!(waiting.try_join_next().is_none());
+    assert!(waiting.try_join_next().is_none(), "the slow downloads are still waiting");
 }

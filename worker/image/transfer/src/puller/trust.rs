@@ -18,6 +18,7 @@ use types::{NodeId, Task};
 
 use super::{ImagePuller, LOOKUP_PAUSE};
 use crate::RegistrySignatures;
+use crate::pull_error::with_causes;
 
 /// Time limit for the signatures of another node.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,7 +27,7 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of keys that an error names.
 const NAMED_KEYS_MAX: usize = 3;
 
-/// The swarm does not permit an image. The text starts with the reason, because tables shorten it.
+/// The swarm does not permit an image. The reason comes first, because tables cut off messages.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("image {reason}: {image} needs a signature of key {keys}{problem}")]
 pub struct Untrusted {
@@ -61,18 +62,20 @@ struct SignatureSearch<'a> {
     keys: &'a [PublicKey],
 }
 
-/// The keys of which an image needs a signature; `None` if it needs none.
+/// The keys, one of which must have signed the image `name`. `None` if it needs no signature.
 fn required_keys(keys: &[TrustedKey], name: &str) -> Option<Vec<PublicKey>> {
-    let mut keys = keys.iter().filter(|key| key.applies_to(name)).peekable();
-    keys.peek()?;
-    // A key of a kind that only newer versions know is skipped, but a signature is still required.
-    Some(keys.filter_map(|key| key.public_key.parse().ok()).collect())
+    let keys: Vec<_> = keys.iter().filter(|key| key.applies_to(name)).collect();
+    if keys.is_empty() {
+        return None;
+    }
+    // A key of a kind that only newer daemons know is skipped, but a signature is still required.
+    Some(keys.iter().filter_map(|key| key.public_key.parse().ok()).collect())
 }
 
 impl ImagePuller {
     /// Checks that an image may run under this name, with the signatures on this node.
     pub async fn check_trust(&self, name: &str, id: ImageId) -> Result<(), Untrusted> {
-        let Some(keys) = self.keys_for(name).await else {
+        let Some(keys) = self.required_task_keys(name).await else {
             return Ok(());
         };
         let verified = self.verify_stored(id, &keys);
@@ -82,7 +85,7 @@ impl ImagePuller {
     /// Makes sure that the node has a trusted signature of an image that a task uses, if it needs
     /// one.
     pub async fn prepare_signature(&self, task: &Task, name: &str) -> Result<(), Untrusted> {
-        let Some(keys) = self.keys_for(name).await else {
+        let Some(keys) = self.required_task_keys(name).await else {
             return Ok(());
         };
         // A search needs an image on this node and a name that is a reference. Otherwise, later
@@ -106,14 +109,15 @@ impl ImagePuller {
             sources = self.sources().await.signature_sources(task.id).await;
         }
         let untrusted = Untrusted::new(reason, name, &keys);
-        let login = sources.credentials.and_then(|json| serde_json::from_slice(&json).ok());
+        let credentials = sources.credentials.and_then(|json| serde_json::from_slice(&json).ok());
         let search = SignatureSearch {
             image: &image,
             id,
             digests: self.shared.images.signed(&id).digests,
             keys: &keys,
         };
-        let found = Box::pin(self.search(search, &sources.nodes, login.as_ref(), untrusted)).await;
+        let found =
+            Box::pin(self.search(search, &sources.nodes, credentials.as_ref(), untrusted)).await;
         found.inspect_err(|error| {
             let mut refusals = refusals();
             refusals.retain(|_, (end, _)| end.elapsed() < LOOKUP_PAUSE);
@@ -135,25 +139,29 @@ impl ImagePuller {
         name: &str,
         id: ImageId,
         index: Option<Digest>,
-        login: Option<&Credentials>,
+        credentials: Option<&Credentials>,
     ) -> Result<(), Untrusted> {
         let Some(keys) = required_keys(&self.shared.local_keys.borrow(), name) else {
             return Ok(());
         };
         let mut signed = self.shared.images.signed(&id);
-        signed.digests.splice(..0, index);
+        if let Some(index) = index {
+            signed.digests.insert(0, index);
+        }
         let Err(reason) = verify(&signed.digests, &signed.signatures, &keys) else {
             return Ok(());
         };
         let mut untrusted = Untrusted::new(reason, name, &keys);
         untrusted.problem = " (add one with `swarmctl image sign`)".to_owned();
-        // An image that was built here has no digest, and no registry has a signature for an ID.
-        let (Ok(ImageName::Reference(image)), false) = (name.parse(), signed.digests.is_empty())
-        else {
+        // The registry can only be searched with a repository, which an ID lacks, and a digest.
+        let Ok(ImageName::Reference(image)) = name.parse() else {
             return Err(untrusted);
         };
+        if signed.digests.is_empty() {
+            return Err(untrusted);
+        }
         let search = SignatureSearch { image: &image, id, digests: signed.digests, keys: &keys };
-        self.search(search, &[], login, untrusted).await
+        self.search(search, &[], credentials, untrusted).await
     }
 
     /// Whether [`Self::verify_local`] needs a signature.
@@ -162,7 +170,7 @@ impl ImagePuller {
         required_keys(&self.shared.local_keys.borrow(), name).is_some()
     }
 
-    async fn keys_for(&self, name: &str) -> Option<Vec<PublicKey>> {
+    async fn required_task_keys(&self, name: &str) -> Option<Vec<PublicKey>> {
         required_keys(&self.sources().await.trusted_keys().await, name)
     }
 
@@ -172,7 +180,7 @@ impl ImagePuller {
     }
 
     /// Looks for a trusted signature on other nodes and then in the registry, and stores it. On
-    /// failure, returns `untrusted` with the most specific reason, which is the greatest.
+    /// failure, returns `untrusted` with the most specific reason, which is last in their order.
     async fn search(
         &self,
         SignatureSearch { image, id, digests, keys }: SignatureSearch<'_>,
@@ -182,6 +190,7 @@ impl ImagePuller {
     ) -> Result<(), Untrusted> {
         let requests = nodes.iter().map(|&(node, addr)| async move {
             let signatures = timeout(NODE_TIMEOUT, self.signatures_of_node(image, node, addr));
+            // A node that fails or is too slow contributes no signatures.
             signatures.await.ok().flatten().unwrap_or_default()
         });
         let mut found = verify(&digests, &join_all(requests).await.concat(), keys);
@@ -196,7 +205,7 @@ impl ImagePuller {
             found = match timeout(REGISTRY_TIMEOUT, registry.find(&digests, keys)).await {
                 Ok(Ok(found)) => found,
                 Ok(Err(error)) => {
-                    return Err(untrusted.with_failure(action, executor::Error::fatal(&error)));
+                    return Err(untrusted.with_failure(action, with_causes(&error)));
                 }
                 Err(_) => return Err(untrusted.with_failure(action, "it does not respond")),
             };
@@ -205,9 +214,7 @@ impl ImagePuller {
             Ok(Verified { signature, .. }) => {
                 let images = self.shared.images.clone();
                 let stored = blocking(move || images.add_signature(&id, signature)).await;
-                stored.map_err(|error| {
-                    untrusted.with_failure("store it", executor::Error::fatal(&error))
-                })
+                stored.map_err(|error| untrusted.with_failure("store it", with_causes(&error)))
             }
             Err(reason) => {
                 untrusted.reason = untrusted.reason.max(reason);

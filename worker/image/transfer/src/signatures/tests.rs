@@ -7,7 +7,8 @@ use super::*;
 
 fn key() -> PrivateKey {
     let file = include_str!("../../../../../base/image/signature/src/tests/openssl.key");
-    file.parse::<KeyFile>().unwrap().open("secret").unwrap()
+    let password = "secret";
+    file.parse::<KeyFile>().unwrap().open(password).unwrap()
 }
 
 /// Pushes an image and a signature bundle, calls `meanwhile`, and expects to find the signature.
@@ -25,7 +26,7 @@ async fn bundle_is_found(registry: &Registry, meanwhile: impl FnOnce(Digest)) {
     Box::pin(signatures.add(&first)).await.unwrap();
     Box::pin(signatures.add(&sign())).await.unwrap();
     let layers = Box::pin(signatures.referring_layers(digest)).await.unwrap();
-    assert_eq!(layers.len(), 1, "a key signs once");
+    assert_eq!(layers.len(), 1, "the second signature of the same key is not added");
     meanwhile(digest);
     let found = Box::pin(signatures.find(&[digest], &[key.public_key()])).await;
     assert_eq!(found.unwrap(), Ok(first));
@@ -35,6 +36,7 @@ async fn bundle_is_found(registry: &Registry, meanwhile: impl FnOnce(Digest)) {
 async fn bundle_is_found_among_many_reports() {
     let registry = Registry::start(Settings::default()).await.unwrap();
     let attach_reports = |image: Digest| {
+        // Far more artifacts refer to the image than a search reads, and all are newer.
         for number in 0..20 * READ_MAX {
             let report = json!({
                 "artifactType": "application/sarif+json",
@@ -53,10 +55,10 @@ async fn bundle_is_listed_under_a_tag_if_the_registry_has_no_referrers() {
     let registry = Registry::start(Settings::default()).await.unwrap();
     // The registry responds to the referrers API with "not found".
     registry.add_fault("missing on=referrers");
-    let has_tag = |image: Digest| {
+    let assert_index_tag = |image: Digest| {
         let tag = format!("sha256-{}", image.hex());
         let (media_type, ..) = registry.manifest("web", &tag).unwrap();
         assert_eq!(media_type, OCI_INDEX);
     };
-    Box::pin(bundle_is_found(&registry, has_tag)).await;
+    Box::pin(bundle_is_found(&registry, assert_index_tag)).await;
 }

@@ -15,13 +15,13 @@ use crate::task_records::TaskRecords;
 use crate::tasks::Tasks;
 use crate::{ManagerDialer, Options, images, leader_discovery};
 
+/// The part of a node that receives its tasks from the leader, and runs them.
 pub struct Agent {
     options: Options,
     leaving: CancellationToken,
 }
 
 impl Agent {
-    /// Creates an agent, which [`Self::run`] starts.
     #[must_use]
     pub fn new(options: Options) -> Self {
         Self { options, leaving: CancellationToken::new() }
@@ -54,9 +54,8 @@ impl Agent {
             mut tls,
             system,
         } = self.options;
-        let created = state.create_dir();
-        created.map_err(failed_to("create the directory", state.path()))?;
-        let (files, records) = TaskRecords::open(records)?;
+        state.create_dir().map_err(failed_to("create the directory", state.path()))?;
+        let (record_files, records) = TaskRecords::open(records)?;
         // The endpoints are restored before any task resumes, because tasks need their networks.
         let endpoints = EndpointStore::open(state, networks.clone());
         let recorded_ids: BTreeSet<_> = records.keys().copied().collect();
@@ -72,8 +71,8 @@ impl Agent {
             }
         };
         description.tls = Some((&*tls.borrow_and_update()).into());
-        let tasks =
-            Tasks::resume(executor.clone(), files, records, endpoints.watch(), system.clone());
+        let table = endpoints.watch();
+        let tasks = Tasks::resume(executor.clone(), record_files, records, table, system.clone());
         let (sources, images) = images::channel(tasks.shared.contents.clone(), notices.subscribe());
         executor.set_image_sources(Arc::new(sources));
         let mut context = Context {
@@ -103,7 +102,8 @@ impl Agent {
     }
 }
 
-/// Opens sessions until `shutdown`.
+/// Opens sessions until `shutdown`. In a recovery, one manager replaces all others after a loss of
+/// quorum. The node remembers the time of the last one, so that it can skip the replaced managers.
 async fn keep_session(
     context: &mut Context,
     dialer: &Arc<dyn ManagerDialer>,

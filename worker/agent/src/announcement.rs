@@ -20,7 +20,7 @@ const MANAGERS_MAX: usize = 64;
 pub struct Announcement {
     /// Time of the recovery; zero without one.
     pub recovered_at: Timestamp,
-    /// Raft members with their addresses, `host:port`.
+    /// The `host:port` of each manager, by its Raft ID.
     pub managers: BTreeMap<u64, String>,
 }
 
@@ -106,10 +106,10 @@ mod tests {
     fn obsolete_managers_are_ignored() {
         let mut known = Announcement::default();
         assert!(known.update(announcement(0, &[(1, "a:1")])));
-        assert!(known.update(announcement(0, &[(1, "a:1")])));
+        assert!(known.update(announcement(0, &[(1, "a:1")])), "a repetition is accepted too");
         assert!(known.update(announcement(5, &[(2, "b:1")])));
-        assert!(!known.update(announcement(4, &[(1, "a:1")])));
-        assert!(!known.record_recovery(Timestamp(5)));
+        assert!(!known.update(announcement(4, &[(1, "a:1")])), "an earlier recovery is refused");
+        assert!(!known.record_recovery(Timestamp(5)), "a known recovery changes nothing");
         assert_eq!(known, announcement(5, &[(2, "b:1")]));
         assert!(known.record_recovery(Timestamp(6)));
         assert_eq!(known, announcement(6, &[]));

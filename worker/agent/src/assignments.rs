@@ -1,4 +1,4 @@
-//! Decodes assignment sets and checks their order.
+//! Decodes assignment sets, the messages with what a node must run, and checks their order.
 //!
 //! The first set of a session is complete. The `applies_to` of each incremental set must equal the
 //! `results_in` of the previous set. Otherwise the agent opens a new session, which starts with a
@@ -34,7 +34,7 @@ pub(crate) enum Effect {
 pub(crate) struct Changes {
     /// Whether `updates` contains all tasks that the managers have assigned to the node.
     pub(crate) is_complete: bool,
-    /// A complete set replaces everything, unless the managers have an older state than the node.
+    /// `Replace` for a complete set. The session changes it if the managers' state is outdated.
     pub(crate) effect: Effect,
     /// Store index of the managers' state; zero if unknown.
     pub(crate) version: u64,
@@ -48,16 +48,16 @@ pub(crate) struct Changes {
     pub(crate) networks: Vec<Change>,
     /// Changes of secrets and configs.
     pub(crate) contents: content::Changes,
-    /// Tasks that this release cannot decode, with the reason.
+    /// Tasks that this daemon cannot decode, with the reason.
     pub(crate) unreadable: Vec<(TaskId, ConvertError)>,
 }
 
 /// A set that does not follow the previous one: the session must be reopened.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("received an assignment set for version {applies_to}, but the current version is {have:?}")]
+#[error("received an assignment set for version {applies_to}, but the current version is {last:?}")]
 pub(crate) struct Mismatch {
     applies_to: u64,
-    have: Option<u64>,
+    last: Option<u64>,
 }
 
 /// Position in the sequence of assignment sets.
@@ -72,7 +72,7 @@ impl Cursor {
     pub(crate) fn accept(&mut self, set: wire::Assignments) -> Result<Changes, Mismatch> {
         let is_complete = set.kind() == Kind::Complete;
         if !is_complete && self.position != Some(set.applies_to) {
-            return Err(Mismatch { applies_to: set.applies_to, have: self.position });
+            return Err(Mismatch { applies_to: set.applies_to, last: self.position });
         }
         self.position = Some(set.results_in);
         // An invalid trace is not a reason to reject a task.
@@ -111,7 +111,7 @@ impl Cursor {
                     | Change::RemovePeer(_)
                     | Change::NetworkSettings(_)),
                 ) => changes.networks.push(change),
-                // Protobuf decodes a kind of change that only a newer release knows as `None`.
+                // Protobuf decodes a kind of change that only a newer daemon knows as `None`.
                 None => tracing::warn!("ignored an assignment of an unknown kind"),
             }
         }
@@ -146,12 +146,12 @@ mod tests {
     #[test]
     fn assignment_sets_must_be_consecutive() {
         let mut cursor = Cursor::default();
-        assert!(cursor.accept(set(Kind::Incremental, 0, 1)).is_err(), "there is no previous set");
+        assert!(cursor.accept(set(Kind::Incremental, 0, 1)).is_err(), "a first set is complete");
         assert!(cursor.accept(set(Kind::Complete, 0, 5)).unwrap().is_complete);
         assert!(!cursor.accept(set(Kind::Incremental, 5, 6)).unwrap().is_complete);
         let error = cursor.accept(set(Kind::Incremental, 7, 8)).unwrap_err();
-        assert_eq!(error, Mismatch { applies_to: 7, have: Some(6) });
-        assert!(cursor.accept(set(Kind::Incremental, 5, 6)).is_err(), "a repeated set");
+        assert_eq!(error, Mismatch { applies_to: 7, last: Some(6) });
+        assert!(cursor.accept(set(Kind::Incremental, 5, 6)).is_err(), "a repeated set is refused");
     }
 
     #[test]
@@ -162,9 +162,9 @@ mod tests {
             service_id: "no id".to_owned(),
             ..Default::default()
         };
-        let updates = [Change::UpdateTask(Box::new(task)), Change::RemoveTask("?".to_owned())];
+        let invalid = [Change::UpdateTask(Box::new(task)), Change::RemoveTask("no id".to_owned())];
         message.changes =
-            updates.map(|c| wire::AssignmentChange { change: Some(c) }).into_iter().collect();
+            invalid.map(|change| wire::AssignmentChange { change: Some(change) }).into();
         let changes = Cursor::default().accept(message).unwrap();
         assert_eq!(changes.unreadable[0].0, TaskId::from_number(3));
         assert!(changes.updates.is_empty() && changes.removals.is_empty());

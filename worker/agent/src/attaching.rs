@@ -1,8 +1,8 @@
 //! Requests to the leader for the addresses of local containers on networks of the swarm.
 //!
-//! A leader of an earlier version ignores these requests, and does not report its version. To
-//! detect such a leader, each session starts with a request, usually without containers. A current
-//! leader responds to an empty request at once, so silence means that the leader is too old.
+//! A leader with an older daemon ignores these requests, and does not report its version. To detect
+//! such a leader, each session starts with a request, usually without containers. A current leader
+//! responds to an empty request at once, so silence means that the leader is too old.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ impl Attaching {
         self.pending.is_none() || self.support == Support::Missing
     }
 
-    /// Notes a request, which the caller sends.
+    /// Records a request for the addresses of `containers`, which the caller then sends.
     ///
     /// # Errors
     /// If the leader would ignore the request: a refusal for each container, in place of its
@@ -48,7 +48,7 @@ impl Attaching {
         containers: &ConnectedContainers,
         now: Instant,
     ) -> Result<(), Vec<ContainerAttachments>> {
-        let mut ids = containers.iter().flat_map(|all| all.keys().copied());
+        let mut ids = containers.iter().flat_map(|by_id| by_id.keys().copied());
         if self.support == Support::Missing {
             let refusal = |id| ContainerAttachments {
                 id,
@@ -73,12 +73,12 @@ impl Attaching {
         self.pending.take()
     }
 
-    /// Records that the leader supports the requests, as any message that old leaders lack proves.
+    /// Records that the leader supports the requests. Any message that old leaders lack proves it.
     pub(crate) fn confirm(&mut self) {
         self.support = Support::Confirmed;
     }
 
-    /// Completes once if the leader turns out to be too old.
+    /// Waits for the deadline of an empty request, if any, and then marks the leader as too old.
     pub(crate) async fn expired(&mut self) {
         let Support::ExpectedUntil(end) = self.support else {
             return std::future::pending().await;
@@ -115,7 +115,7 @@ mod tests {
     async fn containers_are_refused_while_the_leader_ignores_requests() {
         let mut attaching = Attaching::default();
         attaching.request(&containers(0), Instant::now()).unwrap();
-        assert!(!attaching.is_ready());
+        assert!(!attaching.is_ready(), "the next request waits for the response");
         assert!(expires(&mut attaching).await && attaching.is_ready());
         let refused = attaching.request(&containers(1), Instant::now());
         assert!(refused.unwrap_err()[0].problem.contains("upgrade managers"));

@@ -15,13 +15,14 @@ use types::{Event, EventIndex, EventKind, Timestamp};
 
 /// Version of the file's format.
 const VERSION: u32 = 1;
-/// Name of the file after a clean stop of the daemon, and its name while a daemon runs.
+/// Name of the file after a clean stop of the daemon.
 const CLOSED: &str = "audit";
+/// Name of the file while a daemon runs, and after a crash.
 const OPEN: &str = "audit.open";
 /// Maximum size of the encoded events. Beyond it, the oldest are only counted.
 const BYTES_MAX: usize = 2 << 20;
 
-/// The causes that "missed" events state.
+/// This text and the next are causes for [`missed`], the event that reports lost events.
 const NOT_CLOSED: &str =
     "the daemon crashed or could not write to its disk, so its last events may be missing";
 pub(crate) const NO_MANAGER: &str = "the node could not send them to a manager in time";
@@ -31,7 +32,7 @@ pub(crate) const NO_MANAGER: &str = "the node could not send them to a manager i
 struct Stored {
     #[prost(uint32, tag = "1")]
     version: u32,
-    /// The [`EventIndex::entry`] of the events of the daemon that wrote the file.
+    /// The first part of an event index, which is the same for all events of one run of a daemon.
     #[prost(uint64, tag = "2")]
     entry: u64,
     #[prost(uint64, tag = "3")]
@@ -44,7 +45,7 @@ struct Stored {
 /// last index (`None` without events), and the number of dropped events.
 pub(crate) type Extent = (Option<(EventIndex, EventIndex)>, u64);
 
-/// Copies of the audit events of a journal, which drops old events and is lost at a restart.
+/// Copies of the audit events in the journal, the daemon's buffer in memory of its recent events.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     journal: Journal,
@@ -95,8 +96,7 @@ impl Backlog {
         let entry = Journal::starting_at(now).last().entry.max(stored.entry.saturating_add(1));
         let mut backlog = Self::new(&Journal::after(EventIndex { entry, number: 0 }));
         backlog.dropped = stored.dropped;
-        let events = stored.events.iter();
-        for event in events.filter_map(|event| decode_event(event).ok()) {
+        for event in stored.events.iter().filter_map(|event| decode_event(event).ok()) {
             backlog.push(&event);
         }
         // The version is 0 if the file was empty or could not be decoded.
@@ -124,16 +124,16 @@ impl Backlog {
         self.dropped = 0;
     }
 
-    /// Copies the new audit events of the journal, and reports it if the journal has dropped some.
+    /// Copies the new audit events of the journal, and reports a gap if it has dropped some first.
     fn copy_new_events(&mut self) {
         while let Some(batch) = self.follower.take() {
-            if let Some(next) = batch.events.first().filter(|_| batch.missed > 0) {
+            if batch.missed > 0
+                && let Some(next) = batch.events.first()
+            {
                 let cause = "the node had more events than it could keep";
-                let event = missed(EventKind::Audit, next.time, cause);
-                self.journal.report(event);
+                self.journal.report(missed(EventKind::Audit, next.time, cause));
             }
-            let events = batch.events.iter();
-            for event in events.filter(|event| event.kind == EventKind::Audit) {
+            for event in batch.events.iter().filter(|event| event.kind == EventKind::Audit) {
                 self.push(event);
             }
         }
@@ -172,7 +172,9 @@ impl Backlog {
                 _ => self.dropped = self.dropped.saturating_sub(1),
             }
         }
-        if let Some(next) = stored.first().filter(|_| self.dropped > 0) {
+        if self.dropped > 0
+            && let Some(next) = stored.first()
+        {
             let event = missed(EventKind::Audit, next.time, NO_MANAGER);
             let count = std::mem::take(&mut self.dropped);
             self.journal.report(event.with("events", count));
@@ -216,7 +218,7 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// An event that reports lost ones.
+/// An event that reports lost events. It concerns no object, so its object ID is empty.
 pub(crate) fn missed(kind: EventKind, time: Timestamp, cause: &str) -> Event {
     Event::local(time, kind, "missed", "").with("cause", cause)
 }

@@ -44,7 +44,7 @@ impl Changes {
         self.removals.extend(config_key(Some(key)));
     }
 
-    /// Applies the changes to the contents of the node.
+    /// Applies the changes to the secrets and configs that the node keeps in memory.
     pub(crate) fn apply(self, effect: Effect, contents: &Contents) {
         if effect == Effect::Replace {
             let assigned: BTreeSet<_> = self.updates.iter().map(|(key, _)| *key).collect();
@@ -67,7 +67,8 @@ fn config_key(message: Option<wire::ContentKey>) -> Option<ContentKey> {
     decode_key(message, |id| id.parse().ok().map(ContentId::Config))
 }
 
-/// Returns `None` if the key is missing or has an invalid ID. An empty task ID means all tasks.
+/// Decodes the key that identifies one version of a secret or config, for one task or, with an
+/// empty task ID, for all tasks. Returns `None` if the key is missing or has an invalid ID.
 fn decode_key(
     message: Option<wire::ContentKey>,
     parse_id: impl Fn(&str) -> Option<ContentId>,
@@ -99,35 +100,35 @@ mod tests {
         let contents = Contents::new();
         let secret = SecretId::from_number(1).to_string();
         let config = ConfigId::from_number(1).to_string();
-        let mut first = Changes::default();
-        first.update_secret(wire::SecretContent {
+        let mut complete_set = Changes::default();
+        complete_set.update_secret(wire::SecretContent {
             key: key(secret.clone(), 1),
             ..wire::SecretContent::default()
         });
-        first.update_config(wire::ConfigContent {
+        complete_set.update_config(wire::ConfigContent {
             key: key(config.clone(), 4),
             ..wire::ConfigContent::default()
         });
-        first.update_secret(wire::SecretContent {
+        complete_set.update_secret(wire::SecretContent {
             key: key("?".into(), 1),
             ..wire::SecretContent::default()
         });
-        first.apply(Effect::Replace, &contents);
+        complete_set.apply(Effect::Replace, &contents);
         assert_eq!(contents.keys().len(), 2, "the invalid ID is ignored");
 
-        let mut second = Changes::default();
-        second.remove_config(key(config, 4).unwrap());
-        second.apply(Effect::Merge, &contents);
-        assert_eq!(contents.keys().len(), 1);
+        let mut removal = Changes::default();
+        removal.remove_config(key(config, 4).unwrap());
+        removal.apply(Effect::Merge, &contents);
+        assert_eq!(contents.keys().len(), 1, "the secret remains");
 
-        let mut third = Changes::default();
-        third.update_secret(wire::SecretContent {
+        let mut new_version = Changes::default();
+        new_version.update_secret(wire::SecretContent {
             key: key(secret, 2),
             ..wire::SecretContent::default()
         });
-        third.apply(Effect::Replace, &contents);
-        assert_eq!(contents.keys()[0].version, 2);
+        new_version.apply(Effect::Replace, &contents);
+        assert_eq!(contents.keys()[0].version, 2, "the old version is replaced");
         Changes::default().apply(Effect::Replace, &contents);
-        assert_eq!(contents.keys(), []);
+        assert_eq!(contents.keys(), [], "an empty complete set removes everything");
     }
 }

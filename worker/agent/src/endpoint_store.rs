@@ -1,5 +1,5 @@
-//! Endpoint table of the node: forwarded to its networks, and saved so that they work without
-//! managers.
+//! The endpoint table: the networks, peers, and addresses of tasks and services that this node
+//! knows. It is forwarded to the node's networks, and saved so that they work without managers.
 //!
 //! After a kill, the next daemon applies the saved table. If that table were older than the rules
 //! in the kernel, connections would go to tasks that have stopped. So each change is appended to
@@ -19,14 +19,14 @@ use types::endpoint_table::EndpointTable;
 use crate::Files;
 use crate::assignments::Effect;
 
-/// Name of the file: a complete assignment set that contains only these records, and later changes.
-/// Protobuf reads them as one message.
+/// Name of the file. It has the table as one `wire::Assignments` message, followed by such messages
+/// with later changes. Protobuf reads concatenated messages as one.
 const FILE: &str = "networks";
 
 /// Delay for collecting changes before the file is rewritten.
 const SAVE_DELAY: Duration = Duration::from_secs(1);
 
-/// Endpoint table of the node.
+/// The current table, with its file and its subscribers.
 pub(crate) struct EndpointStore {
     files: Files,
     networks: Arc<dyn NodeNetworks>,
@@ -57,7 +57,6 @@ impl EndpointStore {
         this
     }
 
-    /// Subscribes to the table.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<EndpointTable>> {
         self.published.subscribe()
     }
@@ -87,10 +86,10 @@ impl EndpointStore {
                 tracing::error!(%error, "failed to decode network update from manager");
             }
         }
-        if is_complete && (self.endpoints != previous || !self.can_append) {
-            self.write();
-        } else if !is_complete {
+        if !is_complete {
             self.save_at.get_or_insert_with(|| Instant::now() + SAVE_DELAY);
+        } else if self.endpoints != previous || !self.can_append {
+            self.write();
         }
         // An unchanged complete set is published too, because the networks wait for a first table.
         if is_complete || self.endpoints != previous {
@@ -100,18 +99,18 @@ impl EndpointStore {
 
     /// Sum of the fingerprints of all records, for comparison with the managers' records.
     pub(crate) fn fingerprint(&self) -> u64 {
-        let prints = changes(&self.endpoints).map(|change| proto::fingerprint(&change));
+        let prints = as_changes(&self.endpoints).map(|change| proto::fingerprint(&change));
         prints.fold(0, u64::wrapping_add)
     }
 
-    /// Waits until it is time to call [`Self::save`].
-    pub(crate) async fn unsaved(&self) {
+    pub(crate) async fn save_due(&self) {
         match self.save_at {
             Some(at) => tokio::time::sleep_until(at).await,
             None => std::future::pending().await,
         }
     }
 
+    /// Compacts the file if it has appended changes. It is called when [`Self::save_due`] returns.
     pub(crate) fn save(&mut self) {
         if self.save_at.take().is_some() {
             self.write();
@@ -119,7 +118,7 @@ impl EndpointStore {
     }
 
     fn write(&mut self) {
-        let written = self.files.write(FILE, &encode(changes(&self.endpoints)));
+        let written = self.files.write(FILE, &encode(as_changes(&self.endpoints)));
         self.can_append = written.is_ok();
         if let Err(error) = written {
             tracing::error!(%error, "failed to write network records");
@@ -127,7 +126,7 @@ impl EndpointStore {
     }
 }
 
-/// Applies a change. Changes of other kinds are ignored.
+/// Applies a change to the table. Changes of tasks, secrets and configs are ignored.
 fn apply_change(endpoints: &mut EndpointTable, change: Change) -> Result<(), ConvertError> {
     let invalid_id =
         |field| move |error: types::id::ParseIdError| ConvertError::new(field, error.to_string());
@@ -208,8 +207,8 @@ fn encode(changes: impl Iterator<Item = Change>) -> Vec<u8> {
     wire::Assignments { changes: changes.collect(), ..Default::default() }.encode_to_vec()
 }
 
-/// The table as changes.
-fn changes(endpoints: &EndpointTable) -> impl Iterator<Item = Change> {
+/// The changes that build this table from an empty one. The settings come last.
+fn as_changes(endpoints: &EndpointTable) -> impl Iterator<Item = Change> {
     let settings = endpoints.settings.as_ref();
     let settings = settings.map(|settings| Change::NetworkSettings(settings.into()));
     endpoints

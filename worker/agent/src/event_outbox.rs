@@ -1,8 +1,8 @@
 //! Events of this node on their way to the leader.
 //!
-//! Events come from the journal of the daemon, which only keeps recent ones. Audit events are also
-//! copied to the backlog, which is saved and survives a restart. One message is on its way at a
-//! time. It is sent again in the next session unless the leader has acknowledged it.
+//! Events come from the journal, the daemon's buffer of recent events. Audit events are also copied
+//! to the backlog, which is saved and survives a restart. One message is on its way at a time. It
+//! is sent again in the next session unless the leader has acknowledged it.
 //!
 //! ```text
 //! journal has dropped 1 to 5, of which 2 is an audit event, and still has 6 and 7
@@ -29,7 +29,8 @@ use crate::audit_backlog::{self, Backlog, Extent, NO_MANAGER, missed};
 const SAVE_DELAY: Duration = Duration::from_millis(250);
 /// Maximum number of events of the backlog in a message.
 const BACKLOG_BATCH_MAX: usize = 500;
-/// The extent of a backlog without events.
+/// The extent of a backlog without events. An extent, which is the range of its event indexes and
+/// the number of dropped events, shows whether the backlog has changed since it was saved.
 const EMPTY: Extent = (None, 0);
 
 /// The events that the leader has not received yet. Clones share them, so that a restarted agent
@@ -46,7 +47,7 @@ pub struct NodeEvents {
 
 type SharedBacklog = Arc<SyncMutex<Backlog>>;
 
-/// The events of this node, while an agent sends them.
+/// The state of sending, which one agent at a time has locked.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     follower: Follower,
@@ -132,13 +133,14 @@ impl NodeEvents {
                 tracing::error!(%error, "failed to save unsent audit events, retrying");
             }
             has_failed = result.is_err();
-            saved = result.unwrap_or_default();
+            saved = result.unwrap_or(None);
             let is_idle = !has_failed && saved.is_none_or(|saved| saved == EMPTY);
             let due = async {
                 if is_idle {
                     new_events.next().await;
                 }
                 tokio::time::sleep(SAVE_DELAY).await;
+                // The events only serve as a signal here, so they are discarded.
                 while new_events.take().is_some() {}
             };
             if stopping.run_until_cancelled(due).await.is_none() {
@@ -147,8 +149,8 @@ impl NodeEvents {
         }
     }
 
-    /// Runs `work` while no save is in progress, because a concurrent write could make the removal
-    /// of the directory fail.
+    /// Runs `work` while no save is in progress. A concurrent write could, for example, make the
+    /// removal of the agent's directory fail.
     pub async fn without_saving<T>(&self, work: impl Future<Output = T>) -> T {
         let _saving = self.saving.lock().await;
         work.await
@@ -212,9 +214,9 @@ impl Outbox {
     /// has.
     async fn next_events(&mut self) -> Vec<Event> {
         let start = self.backlog.lock().start();
-        let restored = self.backlog.lock().oldest_until(start, BACKLOG_BATCH_MAX);
-        if !restored.is_empty() {
-            return restored;
+        let of_earlier_runs = self.backlog.lock().oldest_until(start, BACKLOG_BATCH_MAX);
+        if !of_earlier_runs.is_empty() {
+            return of_earlier_runs;
         }
         let mut batch = match self.held_batch.take() {
             Some(batch) => batch,
@@ -223,7 +225,7 @@ impl Outbox {
         let Some(first) = batch.events.first() else {
             return vec![];
         };
-        // Missed events happened before the first one that remains.
+        // The journal has dropped `batch.missed` events before `first`. The backlog may have some.
         let before = first.index.previous();
         let time = first.time;
         let displaced = self.backlog.lock().oldest_until(before, BACKLOG_BATCH_MAX);
@@ -232,12 +234,12 @@ impl Outbox {
             self.held_batch = Some(batch);
             return displaced;
         }
-        let note = (batch.missed > 0).then(|| Event {
+        let missed_event = (batch.missed > 0).then(|| Event {
             index: before,
             ..missed(EventKind::Daemon, time, NO_MANAGER).with("events", batch.missed)
         });
         let events = batch.events.iter().map(|event| Event::clone(event));
-        note.into_iter().chain(events).collect()
+        missed_event.into_iter().chain(events).collect()
     }
 
     /// Records that the leader has stored the message with this number. Ignores other numbers.

@@ -48,7 +48,6 @@ impl Files {
         }
     }
 
-    /// Names of all files.
     pub(crate) fn names(&self) -> io::Result<Vec<String>> {
         match &self.0 {
             Storage::Directory(path) => std::fs::read_dir(path)?

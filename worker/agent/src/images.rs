@@ -21,7 +21,7 @@ const REQUESTS_MAX: usize = 256;
 /// Time limit for a response. Without managers, a node downloads from the registry.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends requests to the session.
+/// The executor's end of the channel, which sends requests to the session.
 #[derive(Clone)]
 pub(crate) struct SessionSources {
     requests: mpsc::Sender<Request>,
@@ -30,17 +30,19 @@ pub(crate) struct SessionSources {
 }
 
 enum Request {
-    Select { message: wire::ImageRequest, task: TaskId, reply: oneshot::Sender<wire::ImageSource> },
+    /// Any request that expects a response. `wire::ImageSource` is the response to all of them.
+    Query { message: wire::ImageRequest, task: TaskId, reply: oneshot::Sender<wire::ImageSource> },
+    /// Reports that the download for this task has failed or was given up.
     Abandon(TaskId),
 }
 
-/// Requests of this node, and those that wait for a response.
+/// The session's end of the channel: queued requests, and sent ones that wait for a response.
 pub(crate) struct ImageRequests {
     requests: mpsc::Receiver<Request>,
     waiting: BTreeMap<TaskId, (wire::ImageRequest, oneshot::Sender<wire::ImageSource>)>,
 }
 
-/// Creates both ends. `contents` decrypts credentials.
+/// Creates both ends. `contents` has the node's key, which decrypts credentials for registries.
 pub(crate) fn channel(
     contents: Contents,
     notices: watch::Receiver<Option<NodeNotice>>,
@@ -54,12 +56,13 @@ pub(crate) fn channel(
 /// Decodes the images that the managers want on this node. Skips invalid entries.
 pub(crate) fn copies(copies: &[wire::ImageCopy]) -> Vec<ImageCopy> {
     let valid = copies.iter().filter_map(|copy| {
-        Some(ImageCopy { name: copy.name.parse().ok()?, sources: holders(&copy.sources) })
+        Some(ImageCopy { name: copy.name.parse().ok()?, sources: decode_holders(&copy.sources) })
     });
     valid.collect()
 }
 
-fn holders(holders: &[wire::ImageHolder]) -> Vec<(NodeId, IpAddr)> {
+/// Decodes the nodes that have an image. Skips invalid entries.
+fn decode_holders(holders: &[wire::ImageHolder]) -> Vec<(NodeId, IpAddr)> {
     let valid = holders
         .iter()
         .filter_map(|holder| Some((holder.node_id.parse().ok()?, holder.addr.parse().ok()?)));
@@ -85,8 +88,7 @@ impl ImageSources for SessionSources {
             ..wire::ImageRequest::default()
         };
         let response = self.request(task, request).await.unwrap_or_default();
-        let positions = response.removable_images.into_iter();
-        positions.map(|position| position as usize).collect()
+        response.removable_images.into_iter().map(|position| position as usize).collect()
     }
 
     fn abandon(&self, task: TaskId) {
@@ -102,7 +104,7 @@ impl ImageSources for SessionSources {
         };
         match keys {
             Some(keys) => keys,
-            // The node is stopping. An empty list of keys would permit all images.
+            // The node is stopping. This never returns, because an empty list permits all images.
             None => std::future::pending().await,
         }
     }
@@ -112,7 +114,7 @@ impl ImageSources for SessionSources {
             wire::ImageRequest { needs_signatures: true, ..wire::ImageRequest::default() };
         let response = self.request(task, request).await.unwrap_or_default();
         SignatureSources {
-            nodes: holders(&response.holders),
+            nodes: decode_holders(&response.holders),
             credentials: self.decrypt_credentials(task, &response.credentials),
         }
     }
@@ -127,13 +129,12 @@ impl SessionSources {
     ) -> Option<wire::ImageSource> {
         let (reply, response) = oneshot::channel();
         let message = wire::ImageRequest { task_id: task.to_string(), ..request };
-        let request = Request::Select { message, task, reply };
-        let source = async {
+        let request = Request::Query { message, task, reply };
+        let exchange = async {
             self.requests.send(request).await.ok()?;
             response.await.ok()
         };
-        let source = tokio::time::timeout(RESPONSE_TIMEOUT, source).await;
-        source.ok().flatten()
+        tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.ok()?
     }
 
     fn decode_source(&self, task: TaskId, source: wire::ImageSource) -> ImageSource {
@@ -159,7 +160,7 @@ impl ImageRequests {
     /// Waits for the next message to the managers. Cancel safe.
     pub(crate) async fn next(&mut self) -> wire::ImageRequest {
         match self.requests.recv().await {
-            Some(Request::Select { message, task, reply }) => {
+            Some(Request::Query { message, task, reply }) => {
                 // Removes the requests whose caller has given up.
                 self.waiting.retain(|_, (_, reply)| !reply.is_closed());
                 self.waiting.insert(task, (message.clone(), reply));
@@ -175,10 +176,9 @@ impl ImageRequests {
         }
     }
 
-    /// Requests without a response, for a new session.
+    /// The requests that have no response yet, which a new session sends again.
     pub(crate) fn waiting(&self) -> Vec<wire::ImageRequest> {
-        let waiting = self.waiting.values().map(|(message, _)| message.clone());
-        waiting.collect()
+        self.waiting.values().map(|(message, _)| message.clone()).collect()
     }
 
     /// Passes a response to its caller.
@@ -225,7 +225,7 @@ mod tests {
         assert!(matches!(source.await, ImageSource::Registry { credentials: None, .. }));
         let unused = [NodeImage::default()];
         let removable = sources.removable(TaskId::from_number(7), &unused).await;
-        assert!(removable.is_empty(), "a service may need the image");
+        assert!(removable.is_empty(), "an image is kept unless the leader permits its removal");
         let keys = tokio::time::timeout(RESPONSE_TIMEOUT, sources.trusted_keys()).await;
         assert!(keys.is_err(), "without a notice, it waits instead of trusting all images");
     }

@@ -33,18 +33,18 @@ use crate::{DialError, ManagerDialer};
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a lost session a new leader usually appears soon. During this time the managers are
 /// contacted in quick succession.
-const QUICK_SPAN: Duration = Duration::from_secs(5);
+const QUICK_PHASE: Duration = Duration::from_secs(5);
 /// Mean delay between two attempts during this time.
 const QUICK_DELAY: Duration = Duration::from_millis(40);
-/// Limits of the mean delay after [`QUICK_SPAN`], which doubles with each turn. All managers are
+/// Limits of the mean delay, which doubles with each turn after [`QUICK_PHASE`]. All managers are
 /// then contacted at once, so this is also the delay between two attempts to reach the same
-/// manager, and must stay below [`proto::SESSION_RETRY_MAX`].
+/// manager. It must stay below [`proto::SESSION_RETRY_MAX`], the time that a new leader waits.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of messages that wait for the connection.
 const OUTGOING_MAX: usize = 16;
 
-/// Largest message from a manager. A complete set contains all tasks of the node.
+/// Largest message from a manager. One message can contain all tasks of the node.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
 /// A session that the leader has accepted with the message `started`.
@@ -73,8 +73,8 @@ enum Failure {
     Timeout,
 }
 
-/// Contacts managers until one accepts a session. Skips managers whose last recovery is earlier
-/// than `recovered_at`, because they were replaced. Cancel safe.
+/// Contacts managers until one accepts a session. Cancel safe. `recovered_at` is the time of the
+/// last recovery, in which one manager replaced all others. Managers that lack it are skipped.
 pub(crate) async fn search(
     dialer: &Arc<dyn ManagerDialer>,
     addrs: &[String],
@@ -99,11 +99,12 @@ pub(crate) async fn search(
     };
     loop {
         // At first, one manager is contacted in each turn. After each has had its turn and
-        // `QUICK_SPAN` has passed, all are contacted at once.
-        let is_quick = turn + 1 < addrs.len() || began.elapsed() < QUICK_SPAN;
-        let due = match addrs.len() {
-            1.. if is_quick => &addrs[turn % addrs.len()..][..1],
-            _ => addrs,
+        // `QUICK_PHASE` has passed, all are contacted at once.
+        let is_quick = turn + 1 < addrs.len() || began.elapsed() < QUICK_PHASE;
+        let due = if is_quick && !addrs.is_empty() {
+            std::slice::from_ref(&addrs[turn % addrs.len()])
+        } else {
+            addrs
         };
         for addr in due {
             start(addr, &mut in_progress, &mut attempts);
@@ -168,8 +169,8 @@ async fn open(
     outgoing.try_send(message).expect("a new queue has capacity");
     let client =
         DispatcherClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let mut incoming = client.session(ReceiverStream::new(queue)).await.map_err(refused)?;
-    let first = incoming.message().await.map_err(refused)?.and_then(|m| m.message);
+    let mut incoming = client.session(ReceiverStream::new(queue)).await.map_err(failure_of)?;
+    let first = incoming.message().await.map_err(failure_of)?.and_then(|first| first.message);
     let Some(manager_message::Message::Started(started)) = first else {
         return Err(Failure::Protocol);
     };
@@ -179,7 +180,7 @@ async fn open(
     Ok(Established { addr: addr.to_owned(), channel, outgoing, incoming, started })
 }
 
-fn refused(status: Status) -> Failure {
+fn failure_of(status: Status) -> Failure {
     if status.code() == Code::FailedPrecondition {
         let leader = status.metadata().get(proto::LEADER_KEY).and_then(|value| value.to_str().ok());
         Failure::NotLeader { leader: leader.map(str::to_owned) }

@@ -5,9 +5,9 @@
 //! - A [`task_runner`] per task advances it through its states. It receives the desired state
 //!   through a `watch` and reports statuses to the [`outbox`], which keeps the latest status of
 //!   each task until a manager has stored it. Task runners do not depend on a session.
-//! - Records of tasks and endpoints let both survive a restart ([`task_records`],
-//!   [`endpoint_store`]).
-//! - One [`logs`] publisher per session, with one task per subscription.
+//! - Files keep the tasks ([`task_records`]) and the addresses on the cluster's networks
+//!   ([`endpoint_store`]) across a restart.
+//! - During a session, [`logs`] sends the output of containers to which users have subscribed.
 //!
 //! Containers keep running when the agent stops. The panic of a task runner only restarts this
 //! runner; any other panic ends the agent, and the caller of [`Agent::run`] starts a new one.

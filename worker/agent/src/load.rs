@@ -58,6 +58,7 @@ impl LoadMeter {
     }
 }
 
+/// The mean load of each task that is in both readings, in billionths of a CPU.
 fn report(tasks: &[TaskId], (start, before): &Reading, (end, after): &Reading) -> wire::LoadReport {
     let elapsed = end.duration_since(*start).as_nanos();
     let load = |task: &TaskId| {
@@ -74,13 +75,14 @@ mod tests {
 
     #[test]
     fn load_needs_two_readings_of_a_requested_task() {
-        let [old, new, other] = [1, 2, 3].map(TaskId::from_number);
+        let [read_twice, read_once, unselected] = [1, 2, 3].map(TaskId::from_number);
         let start = Instant::now();
         let secs = Duration::from_secs;
-        let before = (start, [(old, secs(10)), (other, secs(0))].into());
-        let after = (start + secs(4), [old, new, other].map(|task| (task, secs(11))).into());
-        let report = report(&[old, new], &before, &after);
+        let before = (start, [(read_twice, secs(10)), (unselected, secs(0))].into());
+        let times = [read_twice, read_once, unselected].map(|task| (task, secs(11)));
+        let after = (start + secs(4), times.into());
+        let report = report(&[read_twice, read_once], &before, &after);
         // One second of CPU time in four seconds is a quarter of a CPU.
-        assert_eq!(report.nano_cpus, [(old.to_string(), 250_000_000)].into());
+        assert_eq!(report.nano_cpus, [(read_twice.to_string(), 250_000_000)].into());
     }
 }

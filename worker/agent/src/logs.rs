@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use background::joined;
 use futures::StreamExt;
+use proto::logs as wire;
 use proto::logs::broker_message::Message;
 use proto::logs::log_broker_client::LogBrokerClient;
-use proto::logs::{self as wire};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_stream::wrappers::ReceiverStream;
@@ -35,14 +35,15 @@ const REOPEN_DELAY: Duration = Duration::from_millis(250);
 /// Publishes logs until the caller drops it at the end of the session.
 pub(crate) async fn publish(channel: Channel, tasks: Tasks, node_id: NodeId) -> Infallible {
     loop {
-        if let Err(status) = publish_once(channel.clone(), &tasks, node_id).await {
+        if let Err(status) = serve_stream(channel.clone(), &tasks, node_id).await {
             tracing::debug!(%status, "log stream failed");
         }
         tokio::time::sleep(REOPEN_DELAY).await;
     }
 }
 
-async fn publish_once(
+/// Opens one stream to the broker, and serves its subscriptions until the stream ends.
+async fn serve_stream(
     channel: Channel,
     tasks: &Tasks,
     node_id: NodeId,
@@ -75,12 +76,12 @@ async fn publish_once(
                     outgoing: outgoing.clone(),
                     credit: credit.clone(),
                 };
-                let task = running.spawn(publication.run(subscription, tasks.clone()));
-                subscriptions.insert(id, (task, credit));
+                let handle = running.spawn(publication.run(subscription, tasks.clone()));
+                subscriptions.insert(id, (handle, credit));
             }
             Some(Message::Close(id)) => {
-                if let Some((task, _)) = subscriptions.remove(&id) {
-                    task.abort();
+                if let Some((handle, _)) = subscriptions.remove(&id) {
+                    handle.abort();
                 }
             }
             Some(Message::Credit(more)) => {
@@ -98,7 +99,7 @@ fn permits(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
 }
 
-/// State of a subscription.
+/// The sending side of one subscription. `credit` has one permit for each byte that it may send.
 #[derive(Clone)]
 struct Publication {
     id: String,
@@ -117,12 +118,12 @@ impl Publication {
         added.mark_unchanged();
         let sources = tasks.sources(&selector, self.node_id);
         let mut seen: BTreeSet<_> = sources.iter().map(|source| source.task.id).collect();
-        // Tasks have no logs before they start.
-        let has_started = |source: &LogSource| {
+        // With `follow`, tasks that have not started, and so have no logs yet, are read later.
+        let is_read_now = |source: &LogSource| {
             !options.follow || source.observed.borrow().state >= TaskState::Starting
         };
-        let (started, unstarted): (Vec<_>, Vec<_>) = sources.into_iter().partition(has_started);
-        let (logs, problems) = self.publish_history(started, options, tasks.now()).await;
+        let (read_now, unstarted): (Vec<_>, Vec<_>) = sources.into_iter().partition(is_read_now);
+        let (logs, problems) = self.publish_history(read_now, options, tasks.now()).await;
         if options.follow {
             let caught_up = wire::PublishMessage { caught_up: true, ..self.message() };
             self.send(caught_up).await;
@@ -163,7 +164,7 @@ impl Publication {
             let message = wire::PublishMessage { tail_length: length, ..self.message() };
             self.send(message).await;
         }
-        let mut lines = Lines::new(self);
+        let mut lines = LineBuffer::new(self);
         while let Some((source, line)) = history.next().await {
             lines.add(source, line).await;
         }
@@ -173,18 +174,16 @@ impl Publication {
 
     /// Publishes the logs of a task that had not started yet.
     async fn follow_new(&self, mut source: LogSource, options: LogOptions) {
+        let has_started = |status: &types::TaskStatus| status.state >= TaskState::Starting;
         // An error means that the task was removed.
-        let started = |status: &types::TaskStatus| status.state >= TaskState::Starting;
-        drop(source.observed.wait_for(started).await);
+        drop(source.observed.wait_for(has_started).await);
         let stream = source.controller.logs(LogOptions { tail: None, ..options });
-        let lines = VecDeque::new();
-        let stream = Some(stream);
-        self.follow(TaskLog { source, stream, lines }).await;
+        self.follow(TaskLog { source, stream: Some(stream), lines: VecDeque::new() }).await;
     }
 
     /// Publishes new lines of a task until its log ends.
     async fn follow(&self, log: TaskLog) {
-        let mut lines = Lines::new(self);
+        let mut lines = LineBuffer::new(self);
         for line in log.lines {
             lines.add(&log.source, line).await;
         }
@@ -213,7 +212,7 @@ impl Publication {
     }
 
     async fn send(&self, message: wire::PublishMessage) {
-        // If the stream is broken, `publish_once` returns and thereby aborts this subscription.
+        // If the stream is broken, `serve_stream` returns and thereby aborts this subscription.
         drop(self.outgoing.send(message).await);
     }
 
@@ -222,14 +221,14 @@ impl Publication {
     }
 }
 
-/// Lines of a message that is not complete yet.
-struct Lines<'a> {
+/// Collects lines in a message, and sends it when it would cost more than [`MESSAGE_COST_MAX`].
+struct LineBuffer<'a> {
     publication: &'a Publication,
     message: wire::PublishMessage,
     cost: usize,
 }
 
-impl<'a> Lines<'a> {
+impl<'a> LineBuffer<'a> {
     fn new(publication: &'a Publication) -> Self {
         Self { publication, message: publication.message(), cost: 0 }
     }

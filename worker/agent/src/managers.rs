@@ -27,9 +27,8 @@ impl Managers {
             return;
         }
         // Known addresses keep their order.
-        let old = self.addrs.iter().filter(|addr| is_listed(addr));
-        let new = addrs.iter();
-        self.addrs = normalized(old.chain(new).cloned().collect::<Vec<_>>().into_iter());
+        let kept = self.addrs.iter().filter(|addr| is_listed(addr));
+        self.addrs = normalized(kept.chain(addrs).cloned());
     }
 
     /// Adds addresses, to be tried first. Known ones among them move to the front.
@@ -40,6 +39,7 @@ impl Managers {
 
     /// Moves an address to the end after its session was lost.
     pub(crate) fn demote(&mut self, addr: &str) {
+        // The sort is stable, and `false` comes before `true`.
         self.addrs.sort_by_key(|known| known == addr);
     }
 }

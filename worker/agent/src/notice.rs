@@ -11,7 +11,7 @@ use types::volume_move::MoveOrder;
 /// The settings and orders of the cluster for one node, apart from its assignments.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeNotice {
-    /// The node as the managers see it. Its role can differ from the certificate's.
+    /// The node as the managers see it. After a change of role, its certificate has the old one.
     pub node: Arc<Node>,
     /// `host:port` of each manager.
     pub managers: Vec<String>,

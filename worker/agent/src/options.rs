@@ -12,22 +12,20 @@ use crate::{Announcement, ContainerPermissions, Files, NodeEvents, NodeNotice};
 
 /// Options of an agent.
 pub struct Options {
-    /// ID of this node.
     pub node_id: NodeId,
-    /// Contains the endpoint table, so that networks work without managers after a reboot.
+    /// Keeps the known networks and addresses, so that they work without managers after a reboot.
     pub state: Files,
-    /// Contains task records. On a tmpfs, because they contain secrets of tasks.
+    /// Keeps one file for each assigned task. On a tmpfs, because tasks contain secrets.
     pub records: Files,
     pub dialer: Arc<dyn ManagerDialer>,
     /// `host:port` of known managers. The caller saves them from `notices` for the next start.
     pub managers: Vec<String>,
-    /// The latest announcement of managers. The agent also records later recoveries in it.
+    /// The addresses that managers have last sent to this node, and the time of the last recovery,
+    /// in which one manager replaced all others. The agent records later recoveries in it.
     pub announcements: watch::Sender<Announcement>,
-    /// Executor of the tasks.
     pub executor: Arc<dyn Executor>,
-    /// Networks of the tasks.
     pub networks: Arc<dyn NodeNetworks>,
-    /// Receives the latest notice from the managers.
+    /// Receives the latest settings for this node from the managers, such as their addresses.
     pub notices: watch::Sender<Option<NodeNotice>>,
     /// Receives the permissions for requests that managers send to containers of this node.
     pub permissions: ContainerPermissions,
@@ -35,7 +33,7 @@ pub struct Options {
     pub events: NodeEvents,
     /// Receives whether the agent has a session with the leader.
     pub connected: watch::Sender<bool>,
-    /// Marks the steps of the session, so that an observer notices a step that hangs.
+    /// Marks when the agent is busy with a message, so that an observer notices a hang.
     pub activity: Activity,
     /// Trusted root CA and certificate issuer, which are reported to the managers.
     pub tls: watch::Receiver<TlsInfo>,

@@ -1,4 +1,4 @@
-//! Statuses on their way to the managers: the latest of each task, kept until it is stored.
+//! Statuses on their way to the managers: the latest of each task, kept until they acknowledge it.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,12 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    /// Stores the latest status of a task, replacing an earlier one.
+    /// Queues the latest status of a task, replacing an earlier one.
     pub(crate) fn put(&self, task: TaskId, status: TaskStatus) {
         self.with_queue(|queue| queue.pending.insert(task, status));
         self.wake.notify_one();
     }
 
-    /// Removes the status of a task.
     pub(crate) fn forget(&self, task: TaskId) {
         self.with_queue(|queue| queue.pending.remove(&task));
     }
@@ -66,6 +65,7 @@ pub(crate) struct Batch {
 
 #[derive(Debug, Default)]
 struct Queue {
+    /// Number of the last batch.
     sequence: u64,
     pending: BTreeMap<TaskId, TaskStatus>,
     in_flight: Option<Batch>,
@@ -127,7 +127,7 @@ mod tests {
         queue.pending.insert(task(1), status(TaskState::Running));
         queue.pending.insert(task(2), status(TaskState::Running));
         assert_eq!(queue.take(), None, "one batch at a time");
-        queue.acknowledge(first.sequence + 7);
+        queue.acknowledge(first.sequence + 1);
         assert_eq!(queue.take(), None, "other acknowledgments are ignored");
         queue.acknowledge(first.sequence);
         let second = queue.take().unwrap();
@@ -143,7 +143,7 @@ mod tests {
         let mut queue = Queue::default();
         queue.pending.insert(task(1), status(TaskState::Starting));
         queue.pending.insert(task(2), status(TaskState::Starting));
-        queue.take().unwrap();
+        let _unacknowledged = queue.take().unwrap();
         queue.pending.insert(task(2), status(TaskState::Running));
         queue.resend();
         assert_eq!(

@@ -1,6 +1,6 @@
 //! Permissions of the leader for requests that managers send to containers of this node.
 //!
-//! The certificate of the requesting manager is not enough: it remains valid after a demotion.
+//! The requesting manager's certificate is not enough: it stays valid after a demotion to worker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const LIFE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of unused permissions.
 const PERMISSIONS_MAX: usize = 1000;
 
-/// Unused permissions. Clones share all of them.
+/// Unused permissions, by their ID. Clones share all of them.
 #[derive(Clone, Default)]
 pub struct ContainerPermissions {
     unused: Arc<Mutex<BTreeMap<String, Permission>>>,
@@ -53,7 +53,7 @@ impl ContainerPermissions {
 
     /// Consumes the permission `id`, and returns the request that it permits. Waits up to five
     /// seconds, because it can arrive after the request. `None` if it does not arrive, has expired,
-    /// or is for another manager or method.
+    /// or is for another manager or RPC method.
     pub async fn take(&self, id: &str, manager: NodeId, method: &str) -> Option<ContainerRequest> {
         let arrived = async {
             loop {
@@ -95,7 +95,7 @@ mod tests {
     async fn permissions_are_valid_once_for_one_manager_and_method() {
         let permissions = ContainerPermissions::default();
         let [manager, other] = [1, 2].map(NodeId::from_number);
-        for (taken_by, method, age, expected) in [
+        for (taken_by, method, age, is_permitted) in [
             (manager, "Exec", Duration::ZERO, true),
             (other, "Exec", Duration::ZERO, false),
             (manager, "Attach", Duration::ZERO, false),
@@ -104,9 +104,9 @@ mod tests {
             permissions.add(permission("a"));
             tokio::time::advance(age).await;
             let taken = permissions.take("a", taken_by, method).await;
-            assert_eq!(taken.is_some(), expected, "{taken_by} {method} {age:?}");
+            assert_eq!(taken.is_some(), is_permitted, "{taken_by} {method} {age:?}");
             let again = permissions.take("a", manager, "Exec").await;
-            assert_eq!(again, None, "used twice");
+            assert_eq!(again, None, "any attempt consumes the permission");
         }
     }
 
@@ -114,7 +114,7 @@ mod tests {
     async fn requests_wait_for_their_permission() {
         let permissions = ContainerPermissions::default();
         let arrive = async {
-            permissions.add(permission("b"));
+            permissions.add(permission("for another request"));
             tokio::time::sleep(WAIT_MAX / 2).await;
             permissions.add(permission("a"));
         };
@@ -132,6 +132,6 @@ mod tests {
         assert_eq!(permissions.with_unused(|unused| unused.len()), PERMISSIONS_MAX);
         tokio::time::advance(LIFE_MAX).await;
         permissions.add(permission("a"));
-        assert_eq!(permissions.with_unused(|unused| unused.len()), 1);
+        assert_eq!(permissions.with_unused(|unused| unused.len()), 1, "expired ones are removed");
     }
 }

@@ -1,5 +1,6 @@
-//! The part of a session that concerns the proxy: receives its TLS keys, and reports its request
-//! counts, by which the leader compares the error rates of the two sides of a trial.
+//! The part of a session that concerns the node's HTTP proxy: receives its TLS keys, and reports
+//! its request counts. The leader needs them for autoscaling, and to compare the error rates of the
+//! old (stable) and the new (candidate) version in a canary deployment.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,7 +18,7 @@ use types::{SecretBytes, ServiceId, Timestamp};
 
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
 
-/// Applies changes to `keys`, and passes them to the proxy after the last message of a series.
+/// Applies changes to `keys`, and passes them to the proxy unless more changes follow.
 pub(crate) fn receive_keys(
     keys: &mut RouteKeys,
     changes: wire::RouteKeys,
@@ -41,8 +42,8 @@ pub(crate) fn receive_keys(
     }
 }
 
-/// Reports request counts for the services that have `counted_since` in the endpoint table. While
-/// there is no such service, it does not query the proxy.
+/// Reports request counts for the services that the leader has marked in `table` with
+/// `counted_since`. While there is no such service, it does not query the proxy.
 pub(crate) async fn report_requests(
     mut table: watch::Receiver<Arc<EndpointTable>>,
     networks: Arc<dyn NodeNetworks>,
@@ -56,15 +57,10 @@ pub(crate) async fn report_requests(
             if services.is_empty() {
                 break;
             }
-            // Reports early when the counted services change, as at a new step of a trial, so that
-            // no report mixes the requests of two steps.
-            drop(
-                tokio::time::timeout(
-                    REPORT_PERIOD,
-                    table.wait_for(|table| counted_services(table) != services),
-                )
-                .await,
-            );
+            // Reports early when the counted services change, as at a new step of a canary
+            // deployment, so that no report mixes the requests of two steps.
+            let changed = table.wait_for(|table| counted_services(table) != services);
+            drop(tokio::time::timeout(REPORT_PERIOD, changed).await);
             let after = totals(networks.proxy_statistics().await);
             if let (Some(before), Some(after)) = (&before, &after) {
                 let report = |(service, counted_since)| {
@@ -90,8 +86,10 @@ pub(crate) async fn report_requests(
 
 /// The services whose requests are counted, with the start of the count. Empty without a proxy.
 fn counted_services(table: &EndpointTable) -> Vec<(ServiceId, Timestamp)> {
-    let has_proxy = table.settings.as_ref().is_some_and(|settings| settings.proxy.is_some());
-    let services = table.services.values().take_while(|_| has_proxy);
+    if table.settings.as_ref().is_none_or(|settings| settings.proxy.is_none()) {
+        return vec![];
+    }
+    let services = table.services.values();
     services.filter_map(|service| Some((service.service, service.routing.counted_since?))).collect()
 }
 
@@ -108,7 +106,7 @@ fn totals(statistics: Option<ProxyStatistics>) -> Option<BTreeMap<ServiceId, Req
             (&mut sum.stable, &mut sum.stable_errors)
         };
         *all = route.responses.into_iter().fold(*all, u64::saturating_add);
-        // The last class of responses is 5xx.
+        // Responses are counted by their class, from 1xx at index 0 to 5xx at index 4.
         *errors = errors.saturating_add(route.responses[4]).saturating_add(route.other_errors);
     }
     Some(totals)

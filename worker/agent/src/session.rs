@@ -13,6 +13,9 @@
 //! agent  -> leader   Heartbeat                   each period; the leader answers each one
 //! agent  -> leader   Disconnect                  when the daemon stops
 //! ```
+//!
+//! In a *recovery*, one manager replaces all others after a loss of quorum. The *endpoint table*
+//! has the networks, peers, and addresses of tasks and services that this node knows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +75,7 @@ pub(crate) struct Context {
     pub(crate) events: OwnedMutexGuard<Outbox>,
     /// Canceled if the node leaves the swarm permanently.
     pub(crate) leaving: CancellationToken,
-    /// Marks the steps of the session, so that an observer notices a step that hangs.
+    /// Marks the session as busy while a guard from `begin` lives, so that a hang is noticed.
     pub(crate) activity: Activity,
     pub(crate) description: proto::objects::NodeDescription,
     /// Trusted root CA and certificate issuer.
@@ -105,8 +108,8 @@ pub(crate) async fn run(
     established: Established,
     shutdown: &CancellationToken,
 ) -> Ended {
-    let publisher = logs::publish(established.channel, context.tasks.clone(), context.node_id);
-    let requests = routes::report_requests(
+    let publish_logs = logs::publish(established.channel, context.tasks.clone(), context.node_id);
+    let report_requests = routes::report_requests(
         context.endpoints.watch(),
         context.networks.clone(),
         established.outgoing.clone(),
@@ -115,7 +118,7 @@ pub(crate) async fn run(
         context,
         outgoing: established.outgoing,
         cursor: Cursor::default(),
-        period: heartbeat_period(established.started.heartbeat_period),
+        heartbeat_period: clamped_period(established.started.heartbeat_period),
         recovered_at: Timestamp(established.started.recovered_at),
         last_message_at: Instant::now(),
         checks: JoinSet::new(),
@@ -137,22 +140,24 @@ pub(crate) async fn run(
     session.context.dead_peers.mark_changed();
     tokio::select! {
         ended = session.serve(established.incoming, shutdown) => ended,
-        never = publisher => match never {},
-        never = requests => match never {},
+        never = publish_logs => match never {},
+        never = report_requests => match never {},
     }
 }
 
 struct Session<'a> {
     context: &'a mut Context,
     outgoing: tokio::sync::mpsc::Sender<wire::AgentMessage>,
+    /// Checks that no set of assignments is missing.
     cursor: Cursor,
-    period: Duration,
+    heartbeat_period: Duration,
     /// Last recovery that the manager knows.
     recovered_at: Timestamp,
     last_message_at: Instant,
     checks: JoinSet<wire::NetworksChecked>,
-    /// Waits until the networks use the endpoint table of the last request.
+    /// Waits until the networks use the endpoint table, after the last `ConfirmEndpoints`.
     applying: JoinSet<()>,
+    /// Requests for the addresses of local containers on networks of the swarm.
     attaching: Attaching,
     load: LoadMeter,
     route_keys: RouteKeys,
@@ -167,16 +172,16 @@ impl Session<'_> {
         let tasks = self.context.tasks.clone();
         let executor = Arc::clone(&self.context.executor);
         let networks = Arc::clone(&self.context.networks);
-        let mut describe = tokio::time::interval(DESCRIBE_PERIOD);
-        describe.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        describe.reset();
-        let mut beat_at = Instant::now() + self.period;
+        let mut describe_timer = tokio::time::interval(DESCRIBE_PERIOD);
+        describe_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        describe_timer.reset();
+        let mut beat_at = Instant::now() + self.heartbeat_period;
         let mut announced = self.context.announcements.subscribe();
         let mut containers = networks.connected_containers();
         // A new leader may not know the local containers yet.
         containers.mark_changed();
         loop {
-            let silent_at = self.last_message_at + self.period * SILENT_PERIODS_MAX;
+            let silent_at = self.last_message_at + self.heartbeat_period * SILENT_PERIODS_MAX;
             let result = tokio::select! {
                 biased;
                 () = shutdown.cancelled() => return self.send_disconnect(incoming).await,
@@ -194,12 +199,12 @@ impl Session<'_> {
                 }
                 events = self.context.events.next() => self.send(agent_message::Message::Events(events)),
                 () = tokio::time::sleep_until(beat_at) => {
-                    beat_at = Instant::now() + self.period;
+                    beat_at = Instant::now() + self.heartbeat_period;
                     self.send(agent_message::Message::Heartbeat(wire::Heartbeat {}))
                 }
                 () = tokio::time::sleep_until(silent_at) => self.check_silence(silent_at),
-                () = self.context.endpoints.unsaved() => {
-                    let _step = self.context.activity.begin();
+                () = self.context.endpoints.save_due() => {
+                    let _busy = self.context.activity.begin();
                     self.context.endpoints.save();
                     Ok(())
                 }
@@ -212,7 +217,7 @@ impl Session<'_> {
                     self.send(agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}))
                 }
                 load = self.load.next(&executor) => self.send(agent_message::Message::Load(load)),
-                _ = describe.tick() => self.update_description().await,
+                _ = describe_timer.tick() => self.update_description().await,
                 () = executor.description_changed() => self.update_description().await,
                 () = networks.description_changed() => self.update_description().await,
                 Ok(()) = self.context.tls.changed() => self.send_tls_info(),
@@ -233,7 +238,7 @@ impl Session<'_> {
     /// node was suspended or overloaded and messages may be unread, so the time limit restarts.
     fn check_silence(&mut self, silent_at: Instant) -> Result<(), Ended> {
         let now = Instant::now();
-        if now.duration_since(silent_at) < self.period / 2 {
+        if now.duration_since(silent_at) < self.heartbeat_period / 2 {
             return Err(Ended::Silent);
         }
         self.last_message_at = now;
@@ -248,14 +253,14 @@ impl Session<'_> {
     }
 
     async fn handle_message(&mut self, message: wire::ManagerMessage) -> Result<(), Ended> {
-        let _step = self.context.activity.begin();
+        let _busy = self.context.activity.begin();
         self.last_message_at = Instant::now();
         match message.message {
             Some(manager_message::Message::Started(started)) => {
-                self.period = heartbeat_period(started.heartbeat_period);
+                self.heartbeat_period = clamped_period(started.heartbeat_period);
             }
             Some(manager_message::Message::Heartbeat(ack)) => {
-                self.period = heartbeat_period(ack.heartbeat_period);
+                self.heartbeat_period = clamped_period(ack.heartbeat_period);
             }
             Some(manager_message::Message::Assignments(set)) => self.apply_assignments(set)?,
             Some(manager_message::Message::Ack(ack)) => {
@@ -282,8 +287,7 @@ impl Session<'_> {
             }
             Some(manager_message::Message::ImagePermission(permission)) => {
                 if let Ok(node) = permission.node_id.parse() {
-                    let executor = &self.context.executor;
-                    executor.allow_image(node, &permission.image_digest);
+                    self.context.executor.allow_image(node, &permission.image_digest);
                 }
             }
             Some(manager_message::Message::ContainerPermission(permission)) => {
@@ -304,7 +308,7 @@ impl Session<'_> {
                     self.context.networks.set_attachments(&containers, attached);
                 }
             }
-            // A message of a newer release.
+            // A message that only a newer daemon knows.
             None => {}
         }
         Ok(())
@@ -326,7 +330,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Sends all local containers on networks of the swarm, once they are known.
+    /// Requests addresses for the local containers on networks of the swarm, once they are known.
     fn send_containers(&mut self, containers: &ConnectedContainers) -> Result<(), Ended> {
         let Some(all) = containers else {
             return Ok(());
@@ -356,7 +360,7 @@ impl Session<'_> {
         let executor = context.executor.clone();
         let networks = context.networks.clone();
         let system = context.system.clone();
-        let host = order.host.clone().map(HostCheckOrder::try_from);
+        let host_order = order.host.clone().map(HostCheckOrder::try_from);
         let mut response = wire::NetworksChecked {
             id: order.id,
             fingerprint: context.endpoints.fingerprint(),
@@ -367,7 +371,7 @@ impl Session<'_> {
                 Ok(check) => response.check = Some((&check).into()),
                 Err(error) => response.error = error.to_string(),
             }
-            match host {
+            match host_order {
                 Some(Ok(order)) => {
                     let (findings, mut host) =
                         tokio::join!(executor.check_host(), networks.check_connections(order));
@@ -383,8 +387,7 @@ impl Session<'_> {
     }
 
     fn apply_notice(&mut self, notice: wire::NodeNotice) {
-        let copies = images::copies(&notice.image_copies);
-        self.context.executor.keep_images(copies);
+        self.context.executor.keep_images(images::copies(&notice.image_copies));
         let verifies_local_images = notice.verify_local_images;
         let notice = match NodeNotice::try_from(notice) {
             Ok(notice) => notice,
@@ -393,9 +396,11 @@ impl Session<'_> {
                 return;
             }
         };
-        let keys = notice.trusted_keys.iter().filter(|_| verifies_local_images);
-        self.context.executor.set_local_keys(keys.cloned().collect());
+        // These keys must have signed the images of local containers and builds.
+        let signing_keys = if verifies_local_images { notice.trusted_keys.clone() } else { vec![] };
+        self.context.executor.set_local_keys(signing_keys);
         self.context.managers.replace(&notice.managers);
+        // Peers only use those of this node's WireGuard keys that the managers have stored.
         let description = notice.node.description.as_ref();
         let known_keys = description.map(|description| description.network.wireguard_keys.clone());
         self.context.networks.set_known_keys(known_keys.unwrap_or_default());
@@ -403,7 +408,7 @@ impl Session<'_> {
     }
 
     async fn update_description(&mut self) -> Result<(), Ended> {
-        let _step = self.context.activity.begin();
+        let _busy = self.context.activity.begin();
         match describe(&*self.context.executor, &*self.context.networks).await {
             Ok(description) => {
                 let mut description = proto::objects::NodeDescription::from(&description);
@@ -436,8 +441,7 @@ impl Session<'_> {
     async fn send_disconnect(&mut self, mut incoming: Streaming<wire::ManagerMessage>) -> Ended {
         let leaving = self.context.leaving.is_cancelled();
         let disconnect = wire::Disconnect { leaving };
-        let sent = self.send(agent_message::Message::Disconnect(disconnect));
-        if sent.is_ok() {
+        if self.send(agent_message::Message::Disconnect(disconnect)).is_ok() {
             // The manager closes the stream after it has processed the disconnect message.
             let drain = async { while let Ok(Some(_)) = incoming.message().await {} };
             drop(tokio::time::timeout(DISCONNECT_TIMEOUT, drain).await);
@@ -451,8 +455,8 @@ pub(crate) async fn describe(
     executor: &dyn Executor,
     networks: &dyn NodeNetworks,
 ) -> Result<NodeDescription, executor::Error> {
-    // Describing the networks marks their change as seen. If an error of the executor skipped that,
-    // `description_changed` would cause an immediate retry.
+    // The networks come first: describing them resets their `description_changed`, which would
+    // otherwise complete again at once after each error of the executor.
     let network = networks.describe();
     let description = executor.describe().await?;
     Ok(NodeDescription { network, feature_level: FEATURE_LEVEL, ..description })
@@ -469,6 +473,6 @@ fn status_message(batch: Batch) -> agent_message::Message {
     })
 }
 
-fn heartbeat_period(nanos: u64) -> Duration {
+fn clamped_period(nanos: u64) -> Duration {
     Duration::from_nanos(nanos).clamp(PERIOD_MIN, PERIOD_MAX)
 }

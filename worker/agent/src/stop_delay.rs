@@ -7,8 +7,8 @@ use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::network::{NetworkAttachment, TASK_DNS_TTL_SECS};
 
 /// Time for connections that are in flight, and for nodes to remove the task from their load
-/// balancers if the leader has not awaited their confirmation, as with nodes of earlier releases.
-/// Such nodes change their rules within 500 ms unless overloaded.
+/// balancers. The leader usually awaits that removal, but not on nodes with an older daemon. Those
+/// change their rules within 500 ms unless overloaded.
 const PROPAGATION_TIME: Duration = Duration::from_millis(750);
 
 /// The time between the request to stop a running task and its stop signal.
@@ -65,7 +65,7 @@ mod tests {
         }
     }
 
-    /// A table with the service of the test task, and a second task of it on `other_network`.
+    /// A table with the test task's service and its second task, which serves if `is_serving`.
     fn endpoints(other_network: u128, is_serving: bool) -> EndpointTable {
         let service = crate::tests::task(1).service_id;
         let mut endpoints = EndpointTable::default();
@@ -108,23 +108,24 @@ mod tests {
     #[test]
     fn task_serves_longer_than_clients_cache_its_address() {
         let ttl = Duration::from_secs(TASK_DNS_TTL_SECS.into());
-        let removed = EndpointTable { services: [].into(), ..endpoints(OVERLAY, true) };
-        for (what, own_network, endpoints, outlasts_cache) in [
-            ("rolling update", OVERLAY, endpoints(OVERLAY, true), true),
-            ("published ports only", INGRESS, endpoints(INGRESS, true), false),
-            ("other network", INGRESS, endpoints(OVERLAY, true), false),
+        let with_other_task_on = |network| endpoints(network, true);
+        let removed = EndpointTable { services: [].into(), ..with_other_task_on(OVERLAY) };
+        for (case, own_network, endpoints, outlasts_cache) in [
+            ("rolling update", OVERLAY, with_other_task_on(OVERLAY), true),
+            ("published ports only", INGRESS, with_other_task_on(INGRESS), false),
+            ("other network", INGRESS, with_other_task_on(OVERLAY), false),
             ("single task", OVERLAY, endpoints(OVERLAY, false), false),
             ("removed service", OVERLAY, removed, false),
         ] {
             let mut task = crate::tests::task(1);
-            assert_eq!(stop_delay(&task, &endpoints), Duration::ZERO, "{what}: no network");
+            assert_eq!(stop_delay(&task, &endpoints), Duration::ZERO, "{case}: no network");
             task.attachments = vec![attachment(own_network)];
             let delay = stop_delay(&task, &endpoints);
-            assert!(delay >= PROPAGATION_TIME, "{what}");
-            assert_eq!(delay > ttl, outlasts_cache, "{what}");
+            assert!(delay >= PROPAGATION_TIME, "{case}");
+            assert_eq!(delay > ttl, outlasts_cache, "{case}");
             let requested = Duration::from_secs(30);
             Arc::make_mut(&mut task.spec).container.stop_delay = Some(requested);
-            assert_eq!(stop_delay(&task, &endpoints), requested, "{what}");
+            assert_eq!(stop_delay(&task, &endpoints), requested, "{case}");
         }
     }
 }

@@ -14,12 +14,11 @@ use types::{Task, TaskId};
 
 use crate::Files;
 
-/// Record of a task.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Record {
     /// The task with the last observed status.
     pub(crate) task: Task,
-    /// Whether the managers have removed the task.
+    /// Whether the task is no longer assigned to this node, so that it must be stopped and removed.
     pub(crate) is_withdrawn: bool,
 }
 
@@ -27,9 +26,7 @@ pub(crate) struct Record {
 pub(crate) struct TaskRecords(Files);
 
 impl TaskRecords {
-    /// Reads the records.
-    ///
-    /// Invalid records are removed, because the managers send the tasks again.
+    /// Reads the records. Invalid ones are removed, because the managers send the tasks again.
     pub(crate) fn open(files: Files) -> Result<(Self, BTreeMap<TaskId, Record>), FileError> {
         let dir = files.path();
         files.create_dir().map_err(failed_to("create the directory", dir))?;
@@ -80,15 +77,14 @@ pub fn recorded_tasks(files: &Files) -> Vec<Task> {
 /// A recorded task of a node, whether its agent runs or not.
 #[must_use]
 pub fn recorded_task(files: &Files, id: TaskId) -> Option<Task> {
-    let record = read(files, id.as_str()).ok()?;
-    Some(record.task)
+    read(files, id.as_str()).ok().map(|record| record.task)
 }
 
 fn read(files: &Files, name: &str) -> Result<Record, String> {
-    let bytes = files.read(name).map_err(|e| e.to_string())?.ok_or("it was removed")?;
-    let record = wire::TaskRecord::decode(bytes.as_slice()).map_err(|e| e.to_string())?;
+    let bytes = files.read(name).map_err(|error| error.to_string())?.ok_or("it was removed")?;
+    let record = wire::TaskRecord::decode(bytes.as_slice()).map_err(|error| error.to_string())?;
     let task = record.task.ok_or("it contains no task")?;
-    let task = Task::try_from(task).map_err(|e| e.to_string())?;
+    let task = Task::try_from(task).map_err(|error| error.to_string())?;
     if name != task.id.as_str() {
         return Err(format!("it is of task {}", task.id));
     }
@@ -105,10 +101,11 @@ mod tests {
 
     #[test]
     fn tasks_of_earlier_versions_are_restored() {
-        for (version, dir) in stored::copies(&["manager/run/tasks"]) {
+        // Each directory is a copy of the records that an older daemon has written.
+        for (archive, dir) in stored::copies(&["manager/run/tasks"]) {
             let files = Files::in_dir(dir.path().join("tasks"));
             for name in files.names().unwrap() {
-                read(&files, &name).expect(&version);
+                read(&files, &name).expect(&archive);
             }
         }
     }
@@ -117,27 +114,28 @@ mod tests {
     fn valid_records_are_restored_and_others_removed() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("worker/tasks");
-        let (files, found) = TaskRecords::open(Files::in_dir(&dir)).unwrap();
+        let (records, found) = TaskRecords::open(Files::in_dir(&dir)).unwrap();
         assert!(found.is_empty());
         let kept = Record { task: task(1), is_withdrawn: true };
-        files.save(&kept);
+        records.save(&kept);
         for number in [2, 3] {
-            files.save(&Record { task: task(number), is_withdrawn: false });
+            records.save(&Record { task: task(number), is_withdrawn: false });
         }
-        files.remove(task(2).id);
-        files.remove(task(9).id);
+        records.remove(task(2).id);
+        let never_saved = task(9).id;
+        records.remove(never_saved);
 
         let path = dir.join(task(1).id.as_str());
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, 0o700);
         // Three invalid files: a truncated record, a record under another ID, a temporary file.
-        let third = dir.join(task(3).id.as_str());
-        let bytes = fs::read(&third).unwrap();
-        fs::write(&third, &bytes[..bytes.len() / 2]).unwrap();
+        let truncated = dir.join(task(3).id.as_str());
+        let bytes = fs::read(&truncated).unwrap();
+        fs::write(&truncated, &bytes[..bytes.len() / 2]).unwrap();
         fs::copy(&path, dir.join(task(4).id.as_str())).unwrap();
         fs::write(dir.join("left.tmp"), b"").unwrap();
 
-        let (_files, found) = TaskRecords::open(Files::in_dir(&dir)).unwrap();
+        let (_, found) = TaskRecords::open(Files::in_dir(&dir)).unwrap();
         assert_eq!(found.into_values().collect::<Vec<_>>(), [kept]);
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "unreadable records are removed");
     }

@@ -22,7 +22,7 @@ use crate::stop_delay::stop_delay;
 use crate::task_records::Record;
 use crate::tasks::Shared;
 
-/// Desired state of a task.
+/// A task as the managers have last assigned it, with its desired state.
 #[derive(Clone, Debug)]
 pub(crate) struct DesiredTask {
     /// Latest assignment. Its status only matters if the task is new here.
@@ -32,25 +32,25 @@ pub(crate) struct DesiredTask {
 }
 
 impl DesiredTask {
-    /// Adopts a newer assignment. Returns false if nothing has changed.
+    /// Adopts a newer assignment, except its status and metadata. Returns whether that is a change.
     pub(crate) fn merge(&mut self, mut task: Task) -> bool {
-        // A task that the managers gave up must not continue, for example an orphaned task whose
-        // node returned.
+        // A task that the managers consider ended must stop, as when its node returns after a long
+        // absence. `advance` returns the later of two states, so the desired state never goes back.
         if task.status.state.is_terminal() {
             task.desired_state = task.desired_state.advance(TaskState::Shutdown);
         }
         task.desired_state = self.task.desired_state.advance(task.desired_state);
         task.status = self.task.status.clone();
         task.meta = self.task.meta;
-        let is_new = task != *self.task;
-        if is_new {
+        let has_changed = task != *self.task;
+        if has_changed {
             self.task = Arc::new(task);
         }
-        is_new
+        has_changed
     }
 }
 
-/// A task with its runner.
+/// Runs one task through its `controller`, which manages the task's container.
 pub(crate) struct TaskRunner {
     shared: Arc<Shared>,
     controller: Arc<dyn Controller>,
@@ -58,7 +58,7 @@ pub(crate) struct TaskRunner {
     observed: watch::Sender<TaskStatus>,
     task: Task,
     is_withdrawn: bool,
-    /// Problem that the controller reports while a step continues.
+    /// Problem that the controller reports while a step continues; empty without one.
     problem: watch::Receiver<String>,
     /// The trace to which the start of the task belongs.
     trace: Option<TraceContext>,
@@ -106,8 +106,7 @@ impl TaskRunner {
                 self.remove().await;
                 return;
             }
-            let outcome = self.step().await;
-            match outcome {
+            match self.interruptible_step().await {
                 None => self.adopt_desired().await,
                 Some(Outcome::Moved { state, message, err }) => {
                     self.enter_state(state, message, err);
@@ -119,9 +118,10 @@ impl TaskRunner {
                         self.adopt_desired().await;
                     }
                 }
+                // There is nothing to do until the assignment changes.
                 Some(Outcome::Rest) => {
-                    // The agent has ended, and with it this runner.
                     if self.desired.changed().await.is_err() {
+                        // The agent has ended, and with it this runner.
                         return;
                     }
                     self.adopt_desired().await;
@@ -131,7 +131,7 @@ impl TaskRunner {
     }
 
     /// Executes the next step. Returns `None` if the desired state interrupts it.
-    async fn step(&mut self) -> Option<Outcome> {
+    async fn interruptible_step(&mut self) -> Option<Outcome> {
         let shared = self.shared.clone();
         let controller = self.controller.clone();
         let task = self.task.clone();
@@ -179,6 +179,7 @@ impl TaskRunner {
         }
     }
 
+    /// Moves the task to a later state and reports it. `err` is empty unless a step has failed.
     fn enter_state(&mut self, state: TaskState, message: &str, err: String) {
         assert!(state > self.task.status.state, "states only grow");
         if err.is_empty() {
@@ -233,7 +234,7 @@ impl TaskRunner {
 
     fn save(&self) {
         let record = Record { task: self.task.clone(), is_withdrawn: self.is_withdrawn };
-        self.shared.files.save(&record);
+        self.shared.records.save(&record);
     }
 
     /// Removes all resources of the task, with retries.
@@ -242,7 +243,7 @@ impl TaskRunner {
             tracing::error!(task = %self.task.id, %error, "failed to clean up task");
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        self.shared.files.remove(self.task.id);
+        self.shared.records.remove(self.task.id);
         self.shared.forget(self.task.id);
     }
 }
@@ -252,7 +253,7 @@ fn is_serving(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.is_runnable()
 }
 
-/// Executes a step with its span.
+/// Executes a step. Preparing and starting the container are recorded as spans of `trace`.
 async fn traced_step(
     shared: &Shared,
     task: &Task,
@@ -273,7 +274,8 @@ async fn traced_step(
     };
     let span = span.with("swarm.task.id", task.id);
     let outcome = span.within(step(task, controller)).await;
-    span.end(matches!(&outcome, Outcome::Moved { err, .. } if err.is_empty()));
+    let is_success = matches!(&outcome, Outcome::Moved { err, .. } if err.is_empty());
+    span.end(is_success);
     outcome
 }
 

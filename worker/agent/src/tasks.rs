@@ -17,7 +17,7 @@ use crate::outbox::Outbox;
 use crate::task_records::{Record, TaskRecords};
 use crate::task_runner::{DesiredTask, TaskRunner};
 
-/// Time limit for runners that stop. They can be dropped at any await point.
+/// Time limit for runners to end when the agent stops. Dropping them at any await point is safe.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The tasks of a node. Clones share all state; dropping the last one ends all runners.
@@ -31,8 +31,9 @@ pub(crate) struct Tasks {
 pub(crate) struct Shared {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) outbox: Outbox,
-    pub(crate) files: TaskRecords,
-    /// The latest endpoint table.
+    /// The files from which a restarted agent resumes its tasks.
+    pub(crate) records: TaskRecords,
+    /// The networks, and the addresses of tasks and services, that this node knows.
     pub(crate) endpoints: watch::Receiver<Arc<EndpointTable>>,
     /// Secrets and configs, in memory only.
     pub(crate) contents: Contents,
@@ -65,11 +66,11 @@ impl Shared {
 }
 
 impl Tasks {
-    /// Resumes the recorded tasks.
+    /// Starts a runner for each of the `recorded` tasks.
     pub(crate) fn resume(
         executor: Arc<dyn Executor>,
-        files: TaskRecords,
-        records: BTreeMap<TaskId, Record>,
+        records: TaskRecords,
+        recorded: BTreeMap<TaskId, Record>,
         endpoints: watch::Receiver<Arc<EndpointTable>>,
         system: System,
     ) -> Self {
@@ -80,13 +81,13 @@ impl Tasks {
             endpoints,
             contents,
             outbox: Outbox::default(),
-            files,
+            records,
             system,
             entries: Mutex::default(),
             added: watch::Sender::new(()),
         };
         let tasks = Self { shared: Arc::new(shared), runners: Arc::default() };
-        for record in records.into_values() {
+        for record in recorded.into_values() {
             tasks.start_runner(record, None);
         }
         tasks
@@ -94,8 +95,8 @@ impl Tasks {
 
     /// Whether this node has a task that changed after the store index `version` (0 if unknown).
     /// The managers were then restored from an old copy, so a task that they lack was not removed.
-    /// Tasks from before `recovered_at` do not count, because a recovery returns to an old state on
-    /// purpose.
+    /// Tasks from before `recovered_at` do not count: a recovery, in which one manager replaces all
+    /// others, returns to an old state on purpose.
     pub(crate) fn are_newer_than(&self, version: u64, recovered_at: Timestamp) -> bool {
         let entries = self.shared.entries.lock();
         let mut assigned = entries.values().map(|entry| entry.desired.borrow().task.meta);
@@ -103,7 +104,7 @@ impl Tasks {
         version > 0 && assigned.any(is_newer)
     }
 
-    /// Applies an assignment set.
+    /// Applies the changes from one message of the leader: starts, updates and withdraws tasks.
     pub(crate) fn apply(&self, changes: Changes) {
         // Secrets and configs must be there before the tasks that use them.
         changes.contents.apply(changes.effect, &self.shared.contents);
@@ -126,18 +127,18 @@ impl Tasks {
                 None => self.shared.outbox.forget(*task),
             }
         }
-        let updates = changes.updates.into_iter();
-        let new: Vec<Record> = updates
-            .filter_map(|task| self.update(task, changes.is_complete))
-            .map(|task| Record { task, is_withdrawn: false })
-            .collect();
+        let mut new: Vec<Record> = vec![];
+        for task in changes.updates {
+            let unknown = self.update_if_known(task, changes.is_complete);
+            new.extend(unknown.map(|task| Record { task, is_withdrawn: false }));
+        }
         if new.is_empty() {
             return;
         }
         // Tasks are recorded before any resource is created, because a restart removes resources
         // without a record.
         for record in &new {
-            self.shared.files.save(record);
+            self.shared.records.save(record);
         }
         for record in new {
             let trace = changes.traces.get(&record.task.id).copied();
@@ -146,8 +147,8 @@ impl Tasks {
         self.shared.added.send_replace(());
     }
 
-    /// Updates a known task, or returns it if it has no runner.
-    fn update(&self, task: Task, is_complete: bool) -> Option<Task> {
+    /// Passes a task to its runner, or returns it if it has none yet.
+    fn update_if_known(&self, task: Task, is_complete: bool) -> Option<Task> {
         let entries = self.shared.entries.lock();
         let Some(entry) = entries.get(&task.id) else {
             return Some(task);
@@ -226,6 +227,7 @@ impl Tasks {
     }
 }
 
+/// Marks a task as no longer assigned, so that its runner stops and removes it.
 fn withdraw(entry: &Entry) {
     entry.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.is_withdrawn, true));
 }

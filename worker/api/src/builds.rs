@@ -10,7 +10,7 @@ pub use runtime::spec::Resources;
 
 use crate::{ContainerParts, ErrorKind, required};
 
-/// The builds of this machine.
+/// The builds of this machine. It contains `None` if the node runs no containers.
 #[derive(Clone)]
 pub struct Builds(pub(crate) Option<ContainerParts>);
 
@@ -20,7 +20,7 @@ impl Builds {
         Ok(&required(self.0.as_ref())?.builder)
     }
 
-    /// The size of the cache.
+    /// The size of the cache, which is empty on a node without a builder.
     pub async fn usage(&self) -> CacheUsage {
         let Ok(builder) = self.builder().cloned() else {
             return CacheUsage::default();

@@ -39,11 +39,12 @@ pub use wait::Exit;
 pub struct Containers {
     /// `None` if this node runs no containers, as in simulations.
     parts: Option<ContainerParts>,
-    /// Records of the agent's tasks.
+    /// The files in which the agent records the tasks that are assigned to this node.
     records: Files,
     events: Journal,
-    /// Running commits, which finish and unpause their container even if the client disconnects.
+    /// Running `docker commit`s, which unpause their container even if the client disconnects.
     commits: TaskTracker,
+    /// The latest resource usage of all containers, which clients share.
     measurements: Arc<Measurements>,
     process_reader: ProcessReader,
 }

@@ -1,10 +1,10 @@
-//! The error of all operations, and the kind of each error of a component.
+//! The one error type of this API, and its conversions from the errors of the node's components.
 
 use failure::chain;
 use image_transfer::PullError;
 use network_services::LocalNetworkError;
 
-/// A request has failed. Front ends choose their code by its kind.
+/// A request has failed. Front ends choose their gRPC or HTTP status by its kind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {

@@ -30,7 +30,7 @@ use users::{InUse, images_in_use};
 #[derive(Clone)]
 pub struct Images {
     store: ImageStore,
-    /// Returns the images that containers use, which cannot be removed.
+    /// A function that returns the images in use, each with the names of its containers.
     in_use: InUse,
     puller: ImagePuller,
     registry: Client,
@@ -95,7 +95,7 @@ impl Images {
         .await
     }
 
-    /// The images that match the filters, whose keys are [`selection::image::KEYS`]. With a
+    /// The images that match the filters, which are those of [`selection::image::KEYS`]. With a
     /// `reference` filter, each image only lists its matching names.
     pub async fn select(&self, filters: Filters<'_>) -> Result<Vec<ListedImage>, Error> {
         let patterns = Patterns::new(filters.values("reference"))?;
@@ -162,8 +162,8 @@ impl Images {
             removed.map_err(|error| {
                 let id = store.resolve(&key).ok();
                 match (&error, id.and_then(|id| used.get(&id)?.first())) {
-                    (image::Error::InUse { .. }, Some(task)) => ErrorKind::Conflict
-                        .error(format!("{error}: {task} uses it; remove it or its service")),
+                    (image::Error::InUse { .. }, Some(user)) => ErrorKind::Conflict
+                        .error(format!("{error}: {user} uses it; remove it or its service")),
                     _ => error.into(),
                 }
             })
@@ -194,12 +194,14 @@ impl Images {
         let pruned = self.with_store(move |store| {
             let used = in_use();
             let kept = store.kept()?;
+            // The closure returns true for the images that must stay.
             store.prune(all, &|id| used.contains_key(id) || kept.contains(id) || !is_selected(id))
         });
         pruned.await
     }
 }
 
+/// The properties of an image that filters examine.
 fn candidate(listed: &ListedImage) -> Candidate {
     let image = &listed.image;
     Candidate {

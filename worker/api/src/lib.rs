@@ -1,10 +1,10 @@
 //! The API of a machine: its containers, images, volumes, plugins, networks and builds.
 //!
-//! Every front end calls [`MachineApi`], so each rule exists once. It takes and returns domain
-//! types, fails with one [`Error`], and knows no protocol. Each module also exports the types of
-//! its arguments and results, so that front ends need no other crate of `worker`.
+//! Both front ends, gRPC and Docker's API, call [`MachineApi`], so each rule exists once. It takes
+//! and returns domain types, fails with one [`Error`], and knows no protocol. Each module exports
+//! the types of its arguments and results, so that front ends need no other crate of `worker`.
 //!
-//! | spawned task | ends |
+//! | background work | ends |
 //! |---|---|
 //! | commit of a container | when the image exists, even if the client disconnects |
 //! | export of a volume | when its containers are unpaused, even if the client disconnects |
@@ -46,7 +46,7 @@ pub struct MachineApi {
 pub struct Parts {
     /// `None` if the node runs no containers, as in simulations. Images and volumes still work.
     pub containers: Option<ContainerParts>,
-    /// Records of the agent's tasks.
+    /// The files in which the agent records the tasks that are assigned to this node.
     pub records: Files,
     pub images: ImageStore,
     pub puller: ImagePuller,

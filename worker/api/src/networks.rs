@@ -11,7 +11,7 @@ use types::{NetworkId, NetworkSpec};
 
 use crate::{ContainerParts, Error, ErrorKind, required};
 
-/// The networks of this machine.
+/// The networks of this machine. It contains `None` if the node runs no containers.
 #[derive(Clone)]
 pub struct Networks(pub(crate) Option<ContainerParts>);
 
@@ -24,7 +24,7 @@ impl Networks {
         Ok(self.parts()?.networks.create_network(spec).await?)
     }
 
-    /// The predefined networks, then the others sorted by name.
+    /// The predefined networks, such as `bridge` and `host`, then the others sorted by name.
     pub fn list(&self) -> Result<Vec<LocalNetwork>, Error> {
         let mut networks = self.parts()?.networks.list_networks();
         for local in networks.iter_mut().filter(|local| local.is_predefined) {
@@ -45,8 +45,7 @@ impl Networks {
 
     /// The running containers of this machine on a network of the cluster.
     pub fn endpoints_on(&self, network: &types::Network) -> Vec<LocalEndpoint> {
-        let parts = self.parts();
-        parts.map(|parts| parts.networks.endpoints_on(network)).unwrap_or_default()
+        self.parts().map(|parts| parts.networks.endpoints_on(network)).unwrap_or_default()
     }
 
     pub async fn remove(&self, key: &str) -> Result<(), Error> {
@@ -59,7 +58,8 @@ impl Networks {
         Ok(self.parts()?.networks.prune_networks(filters).await?)
     }
 
-    /// Connects a container without a service to a network of this machine or of the cluster.
+    /// Connects a local container, one without a service, to a network of this machine or the
+    /// cluster. `links` are its `--link`s to containers on that network.
     pub async fn connect(
         &self,
         container: &str,
@@ -90,7 +90,7 @@ impl Networks {
         }
     }
 
-    /// The names of the containers without a service that use networks of the cluster.
+    /// The names of the local containers that use networks of the cluster.
     pub fn containers_on_swarm(&self) -> Vec<String> {
         self.parts().map(|parts| parts.local.on_swarm()).unwrap_or_default()
     }

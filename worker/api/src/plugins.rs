@@ -5,7 +5,8 @@ use registry::Credentials;
 
 use crate::{ContainerParts, Error, required};
 
-/// The plugins of this machine. A `key` is a name, an ID, or a unique prefix of one.
+/// The plugins of this machine; it contains `None` if the node runs no containers. A `key` is a
+/// name, an ID, or a unique prefix of one.
 #[derive(Clone)]
 pub struct Plugins(pub(crate) Option<ContainerParts>);
 
@@ -14,7 +15,7 @@ impl Plugins {
         Ok(&required(self.0.as_ref())?.plugins)
     }
 
-    /// The privileges that a plugin in a registry needs.
+    /// The privileges that a plugin needs. `remote` is its name in a registry.
     #[boxed::future]
     pub async fn privileges(
         &self,
@@ -45,6 +46,7 @@ impl Plugins {
         Ok(self.plugins()?.enable(key, timeout_seconds).await?)
     }
 
+    /// Stops a plugin. With `force`, containers may lose their volumes.
     pub async fn disable(&self, key: &str, force: bool) -> Result<(), Error> {
         Ok(self.plugins()?.disable(key, force).await?)
     }
@@ -54,6 +56,7 @@ impl Plugins {
         Ok(self.plugins()?.set(key, settings).await?)
     }
 
+    /// Removes a plugin. With `force`, it may be enabled and have volumes, which remain.
     pub async fn remove(&self, key: &str, force: bool) -> Result<(), Error> {
         Ok(self.plugins()?.remove(key, force).await?)
     }

@@ -50,7 +50,7 @@ impl Volumes {
         let store = self.store.clone();
         blocking(move || {
             let with_size = |summary: VolumeSummary| {
-                let size = with_sizes.then(|| store.size(&summary.volume)).flatten();
+                let size = if with_sizes { store.size(&summary.volume) } else { None };
                 (summary, size)
             };
             volumes.into_iter().map(with_size).collect()
@@ -58,6 +58,7 @@ impl Volumes {
         .await
     }
 
+    /// The volumes that this node has registered, and those that only their plugins know.
     async fn all(&self) -> Vec<VolumeSummary> {
         let store = self.store.clone();
         let mut volumes = blocking(move || store.list()).await;
@@ -73,7 +74,7 @@ impl Volumes {
         volumes
     }
 
-    /// The volumes that determine where tasks can run.
+    /// The volumes as this node reports them to the managers, which place tasks by them.
     pub async fn describe(&self) -> Vec<NodeVolume> {
         let store = self.store.clone();
         blocking(move || store.describe()).await
@@ -110,6 +111,7 @@ impl Volumes {
     }
 }
 
+/// The properties of a volume that filters examine.
 fn candidate(summary: &VolumeSummary) -> Candidate<'_> {
     let volume = &summary.volume;
     Candidate {

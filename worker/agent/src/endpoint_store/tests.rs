@@ -60,15 +60,15 @@ async fn records_are_applied_saved_and_restored() {
     assert_eq!(ids, [network(1).id, network(3).id]);
     assert_eq!(last.settings.as_ref().unwrap().gossip_keys.len(), 1);
 
-    store.unsaved().await;
+    store.save_due().await;
     store.save();
     let bytes = files.read(FILE).unwrap().unwrap();
     assert!(!bytes.windows(GOSSIP_KEY.len()).any(|part| part == GOSSIP_KEY));
     let restarted_networks = Arc::new(NoNetworks::default());
     let received = restarted_networks.endpoints.subscribe();
     let mut store = EndpointStore::open(files, restarted_networks);
-    let kept = EndpointTable { settings: Some(settings(vec![])), ..EndpointTable::clone(&last) };
-    assert_eq!(received.borrow().as_deref(), Some(&kept));
+    let keyless = EndpointTable { settings: Some(settings(vec![])), ..EndpointTable::clone(&last) };
+    assert_eq!(received.borrow().as_deref(), Some(&keyless));
     // A complete set without networks removes all of them.
     store.apply(vec![], Effect::Replace);
     assert_eq!(received.borrow().as_deref(), Some(&EndpointTable::default()));
@@ -80,34 +80,34 @@ async fn invalid_file_is_ignored() {
     files.write(FILE, b"\xff\xff\xff").unwrap();
     let networks = Arc::new(NoNetworks::default());
     drop(EndpointStore::open(files, networks.clone()));
-    assert_eq!(*networks.endpoints.borrow(), None);
+    assert_eq!(*networks.endpoints.borrow(), None, "opening forwards no table");
 }
 
 #[tokio::test]
 async fn killed_daemon_restores_the_table_that_it_has_applied() {
     let files = Files::in_memory();
     let mut store = EndpointStore::open(files.clone(), Arc::new(NoNetworks::default()));
-    let keys =
+    let settings_with_key =
         || Change::NetworkSettings((&settings(vec![SecretBytes::new(GOSSIP_KEY.to_vec())])).into());
-    let peers = || Vec::from_iter(saved_endpoints(&files).unwrap().peers.into_keys());
-    store.apply(vec![Change::UpdatePeer((&peer(1)).into()), keys()], Effect::Replace);
-    assert_eq!(peers(), [peer(1).node]);
+    let saved_peers = || Vec::from_iter(saved_endpoints(&files).unwrap().peers.into_keys());
+    store.apply(vec![Change::UpdatePeer((&peer(1)).into()), settings_with_key()], Effect::Replace);
+    assert_eq!(saved_peers(), [peer(1).node]);
     let table_len = files.read(FILE).unwrap().unwrap().len();
     store.apply(
         vec![
-            keys(),
+            settings_with_key(),
             Change::UpdatePeer((&peer(2)).into()),
             Change::RemovePeer(peer(1).node.to_string()),
         ],
         Effect::Merge,
     );
-    assert_eq!(peers(), [peer(2).node]);
+    assert_eq!(saved_peers(), [peer(2).node]);
 
     let bytes = files.read(FILE).unwrap().unwrap();
     assert!(!bytes.windows(GOSSIP_KEY.len()).any(|part| part == GOSSIP_KEY));
     // If the file is cut within the appended changes, the complete table before them survives.
     for end in table_len..bytes.len() {
         files.write(FILE, &bytes[..end]).unwrap();
-        assert!(peers().contains(&peer(1).node), "cut at {end}");
+        assert!(saved_peers().contains(&peer(1).node), "cut at {end}");
     }
 }

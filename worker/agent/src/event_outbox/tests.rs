@@ -4,7 +4,8 @@ use futures::FutureExt as _;
 
 use super::*;
 
-fn report(journal: &Journal, ids: std::ops::Range<usize>) {
+/// Reports an ordinary event, which is not audited, for each of these object IDs.
+fn report_tags(journal: &Journal, ids: std::ops::Range<usize>) {
     for id in ids {
         journal.report(Event::local(Timestamp(1), EventKind::Image, "tag", id));
     }
@@ -17,13 +18,13 @@ fn ids(message: &wire::NodeEvents) -> Vec<&str> {
 #[tokio::test(start_paused = true)]
 async fn events_are_sent_until_a_leader_acknowledges_them() {
     let journal = Journal::default();
-    report(&journal, 0..1);
+    report_tags(&journal, 0..1);
     let events = NodeEvents::new(&journal);
-    report(&journal, 1..3);
+    report_tags(&journal, 1..3);
     let mut outbox = events.open().await;
     let first = outbox.next().await;
     assert_eq!(ids(&first), ["0", "1", "2"]);
-    report(&journal, 3..4);
+    report_tags(&journal, 3..4);
     assert!(outbox.next().now_or_never().is_none(), "one message at a time");
     // The leader has changed before it responded, and the agent starts again.
     drop(outbox);
@@ -32,7 +33,7 @@ async fn events_are_sent_until_a_leader_acknowledges_them() {
     let second = outbox.next().await;
     assert_eq!(second.events, first.events);
     outbox.acknowledge(first.sequence);
-    assert!(outbox.next().now_or_never().is_none());
+    assert!(outbox.next().now_or_never().is_none(), "an outdated acknowledgment is ignored");
     outbox.acknowledge(second.sequence);
     assert_eq!(ids(&outbox.next().await), ["3"]);
     drop(outbox);
@@ -46,7 +47,7 @@ async fn events_are_sent_until_a_leader_acknowledges_them() {
 async fn leader_learns_how_many_events_are_missing() {
     let journal = Journal::default();
     let events = NodeEvents::new(&journal);
-    report(&journal, 0..20_000);
+    report_tags(&journal, 0..20_000);
     // The journal keeps 5,000 events. The backlog adds a "missed" event, which displaces one more.
     let mut outbox = events.open().await;
     let message = outbox.next().await;
@@ -56,7 +57,7 @@ async fn leader_learns_how_many_events_are_missing() {
 
 const NOW: Timestamp = Timestamp(5_000_000_000);
 
-fn audit(events: &NodeEvents, id: &str) {
+fn report_audit(events: &NodeEvents, id: &str) {
     events.journal().report(Event::local(NOW, EventKind::Audit, "exec_start", id));
 }
 
@@ -75,7 +76,7 @@ async fn deliver(events: &NodeEvents) -> Vec<Event> {
 }
 
 /// Like [`deliver`], with each event as `ACTION ID`. A "missed" event has an empty ID.
-async fn delivered(events: &NodeEvents) -> Vec<String> {
+async fn deliver_as_text(events: &NodeEvents) -> Vec<String> {
     let events = deliver(events).await.into_iter();
     events.map(|event| format!("{} {}", event.action, event.id)).collect()
 }
@@ -83,62 +84,64 @@ async fn delivered(events: &NodeEvents) -> Vec<String> {
 #[tokio::test]
 async fn unconfirmed_audit_events_survive_restarts() {
     let dir = tempfile::tempdir().unwrap();
-    let start = || NodeEvents::restore(dir.path().to_owned(), NOW);
-    let events = start();
-    audit(&events, "confirmed");
+    let start_daemon = || NodeEvents::restore(dir.path().to_owned(), NOW);
+    let events = start_daemon();
+    report_audit(&events, "confirmed");
     deliver(&events).await;
-    audit(&events, "first");
+    report_audit(&events, "first");
     events.close().await;
-    let events = start();
-    audit(&events, "second");
+    let events = start_daemon();
+    report_audit(&events, "second");
     events.close().await;
-    let events = start();
-    assert_eq!(delivered(&events).await, ["exec_start first", "exec_start second"]);
+    let events = start_daemon();
+    assert_eq!(deliver_as_text(&events).await, ["exec_start first", "exec_start second"]);
 
-    // The daemon crashes.
-    audit(&events, "saved");
+    // The daemon crashes: the next one starts without a `close`, and reports a possible loss.
+    report_audit(&events, "saved");
     events.save(None).unwrap();
-    audit(&events, "lost");
-    let events = start();
-    assert_eq!(delivered(&events).await, ["exec_start saved", "missed "]);
-    audit(&events, "of another swarm");
+    report_audit(&events, "lost");
+    let events = start_daemon();
+    assert_eq!(deliver_as_text(&events).await, ["exec_start saved", "missed "]);
+    report_audit(&events, "of another swarm");
     events.forget().await;
     events.close().await;
-    assert!(delivered(&start()).await.is_empty());
+    assert!(deliver_as_text(&start_daemon()).await.is_empty());
 }
 
 #[tokio::test]
 async fn damaged_and_newer_backlogs_are_reported() {
     // The files are empty, invalid, and of a newer format: `[8, 2]` is protobuf for `version: 2`.
-    for (content, remains) in [(&[][..], false), (&[0xff], false), (&[8, 2], true)] {
+    for (content, is_file_kept) in [(&[][..], false), (&[0xff], false), (&[8, 2], true)] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit");
         std::fs::write(&path, content).unwrap();
         let events = NodeEvents::restore(dir.path().to_owned(), NOW);
-        assert_eq!(delivered(&events).await, ["missed "]);
+        assert_eq!(deliver_as_text(&events).await, ["missed "]);
         events.close().await;
-        assert_eq!(std::fs::read(path).unwrap() == content, remains);
+        assert_eq!(std::fs::read(path).unwrap() == content, is_file_kept);
     }
 }
 
 #[tokio::test]
 async fn audit_events_are_not_displaced_and_counted_beyond_their_limit() {
     let events = NodeEvents::new(&Journal::default());
+    // `extent` copies new audit events from the journal, as the periodic save of a daemon does.
     let copy_to_backlog = || events.backlog.lock().extent();
-    audit(&events, "early");
+    report_audit(&events, "early");
+    // 10,000 ordinary events displace the audit event from the journal, which keeps 5,000.
     for _ in 0..10 {
-        report(&events.journal(), 0..1000);
+        report_tags(&events.journal(), 0..1000);
         copy_to_backlog();
     }
-    assert_eq!(delivered(&events).await, ["exec_start early"]);
+    assert_eq!(deliver_as_text(&events).await, ["exec_start early"]);
 
     // The 2 MiB of the backlog hold 20 of these 30 events of 100 KiB.
     for _ in 0..30 {
-        audit(&events, &"x".repeat(100 << 10));
+        report_audit(&events, &"x".repeat(100 << 10));
         copy_to_backlog();
     }
     let mut all = deliver(&events).await;
-    let note = all.pop().unwrap();
-    assert_eq!((all.len(), note.attribute("events")), (20, "10"));
-    assert_eq!(note.attribute("cause"), NO_MANAGER);
+    let missed_event = all.pop().unwrap();
+    assert_eq!((all.len(), missed_event.attribute("events")), (20, "10"));
+    assert_eq!(missed_event.attribute("cause"), NO_MANAGER);
 }

@@ -24,15 +24,15 @@ pub(super) struct History {
     /// Lines after this time are not part of the history.
     opened_at: Timestamp,
     /// Tasks whose logs are not open yet, oldest first.
-    waiting: VecDeque<LogSource>,
+    unopened: VecDeque<LogSource>,
     logs: Vec<TaskLog>,
     /// For each log with existing lines left: the time of its next line, and its index in `logs`.
     heads: BinaryHeap<Reverse<(Timestamp, usize)>>,
+    /// The selection of the last lines; `None` without `--tail`, or if it exceeds [`LINES_MAX`].
     tail: Option<Tail>,
     problems: BTreeSet<String>,
 }
 
-/// The log of a task.
 pub(super) struct TaskLog {
     pub(super) source: LogSource,
     /// `None` after its end.
@@ -68,7 +68,7 @@ impl History {
                 ..options
             },
             opened_at,
-            waiting: sources.into(),
+            unopened: sources.into(),
             logs: Vec::new(),
             heads: BinaryHeap::new(),
             tail,
@@ -89,8 +89,8 @@ impl History {
                 let created_at = source.task.meta.created_at;
                 earliest.is_none_or(|at| created_at <= at.plus(CLOCK_SKEW_MAX))
             };
-            if self.waiting.front().is_some_and(may_be_earlier) {
-                let source = self.waiting.pop_front()?;
+            if self.unopened.front().is_some_and(may_be_earlier) {
+                let source = self.unopened.pop_front()?;
                 self.logs.push(TaskLog {
                     stream: Some(source.controller.logs(self.options)),
                     source,
@@ -103,6 +103,7 @@ impl History {
             if !self.tail.as_mut().is_some_and(|tail| tail.excludes(at)) {
                 break index;
             }
+            // The line is not among the last ones, so it is skipped.
             self.logs[index].lines.pop_front();
             self.read_ahead(index).await;
         };
@@ -129,6 +130,7 @@ impl History {
                 None => log.stream = None,
             }
         }
+        // With `follow`, later lines stay in `log.lines`, for the caller of `finish`.
         if let Some(line) = log.lines.front()
             && (!self.options.follow || line.timestamp <= self.opened_at)
         {

@@ -1,4 +1,4 @@
-//! The last lines of several tasks.
+//! Finds the time at which the last N log lines of several tasks together begin, for `--tail`.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -28,7 +28,7 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Reads the logs of these tasks, sorted by age, to find their last `count` lines.
+    /// Reads the logs of these tasks, which come oldest first, to find their last `count` lines.
     pub(super) async fn find(sources: &[LogSource], options: LogOptions, count: u64) -> Self {
         let mut tail = Self {
             length_max: usize::try_from(count).unwrap_or(usize::MAX),
@@ -37,7 +37,7 @@ impl Tail {
             since: options.since,
         };
         for source in sources.iter().rev() {
-            let mut lines = source.controller.logs(LogOptions {
+            let mut batches = source.controller.logs(LogOptions {
                 follow: false,
                 details: false,
                 tail: None,
@@ -45,7 +45,7 @@ impl Tail {
                 ..options
             });
             // Errors are reported when the lines are read again.
-            while let Some(Ok(lines)) = lines.next().await {
+            while let Some(Ok(lines)) = batches.next().await {
                 lines.iter().for_each(|line| tail.add(line.timestamp));
             }
         }
@@ -71,7 +71,7 @@ impl Tail {
         self.times.len() as u64
     }
 
-    /// The time from which to read the logs for the selected lines; the maximum for a tail of 0.
+    /// The time from which to read the logs. For a tail of 0, it is a time that no line reaches.
     pub(super) fn since(&self) -> Timestamp {
         match self.times.peek() {
             Some(Reverse(first)) if self.times.len() == self.length_max => *first,
@@ -80,7 +80,7 @@ impl Tail {
         }
     }
 
-    /// Whether to exclude the next line, which has this time.
+    /// Whether to skip the next line, which has this time. Counts it off `excluded` if so.
     pub(super) fn excludes(&mut self, at: Timestamp) -> bool {
         let is_excluded = self.excluded > 0 && at <= self.since();
         self.excluded -= usize::from(is_excluded);

@@ -1,10 +1,10 @@
-//! Publishing logs. Each simulated container has ten lines of 1000 bytes.
+//! Publishing logs. All tasks belong to service 1, and each has ten lines of 1000 bytes.
 
+use proto::logs as wire;
 use proto::logs::broker_message::Message;
-use proto::logs::{self as wire};
 use types::{ServiceId, TaskId, TaskState};
 
-use super::manager::{Manager, Network, Node, Publisher};
+use super::manager::{Publisher, start_in_session};
 use super::task;
 
 /// More credit, in bytes, than any subscription of these tests uses.
@@ -39,11 +39,7 @@ impl Publisher {
 
 #[tokio::test]
 async fn logs_are_published_within_credit() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let (mut manager, _node, mut session) = start_in_session().await;
     let mut publisher = manager.publisher().await;
     session.assign_all(&[task(1)]).await;
     session.wait_for_state(1, TaskState::Running).await;
@@ -70,11 +66,7 @@ async fn logs_are_published_within_credit() {
 
 #[tokio::test]
 async fn follow_includes_later_tasks() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let (mut manager, _node, mut session) = start_in_session().await;
     let mut publisher = manager.publisher().await;
     let follow = wire::LogOptions { follow: true, ..Default::default() };
     publisher.subscribe("a", AMPLE_CREDIT, follow).await;
@@ -89,33 +81,30 @@ async fn follow_includes_later_tasks() {
 
 #[tokio::test]
 async fn lines_of_several_tasks_are_in_the_order_of_time() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let (mut manager, node, mut session) = start_in_session().await;
     let mut publisher = manager.publisher().await;
     session.assign_all(&[task(1), task(2), task(3)]).await;
+    // The agent sends "wait" to the machine for each container that runs.
     node.until(|node| {
         let requests = node.machine.take_requests();
         requests.iter().filter(|request| request.starts_with("wait")).count() == 3
     })
     .await;
     // Each of the three tasks has two lines at 0, 100, 200, 300 and 400, plus its number.
-    let mut all_times: Vec<u64> = (0..30).map(|line| line / 6 * 100 + line % 3 + 1).collect();
-    all_times.sort_unstable();
+    let times_at = |base: u64| [1, 1, 2, 2, 3, 3].map(|task_number| base + task_number);
+    let all_times = [0, 100, 200, 300, 400].map(times_at).concat();
     for follow in [false, true] {
         for tail in [None, Some(0), Some(1), Some(7), Some(30), Some(1000), Some(u64::MAX)] {
             let options = wire::LogOptions { follow, tail, ..Default::default() };
             let id = format!("{follow} {tail:?}");
             publisher.subscribe(&id, AMPLE_CREDIT, options).await;
             let mut times = vec![];
-            let mut length = 0;
+            let mut announced_length = 0;
             loop {
                 let message = publisher.next().await;
                 assert_eq!(message.subscription_id, id);
                 times.extend(message.lines.iter().map(|line| line.timestamp));
-                length += message.tail_length;
+                announced_length += message.tail_length;
                 if message.done || message.caught_up {
                     break;
                 }
@@ -124,7 +113,7 @@ async fn lines_of_several_tasks_are_in_the_order_of_time() {
             assert_eq!(times, all_times[30 - count..], "{id}");
             // A tail of `u64::MAX` exceeds the limit and counts as no tail, so no length is sent.
             let is_limited = tail.is_some_and(|tail| tail <= 1000);
-            assert_eq!(length, if is_limited { count as u64 } else { 0 }, "{id}");
+            assert_eq!(announced_length, if is_limited { count as u64 } else { 0 }, "{id}");
         }
     }
 }

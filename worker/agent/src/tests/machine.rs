@@ -14,16 +14,16 @@ use types::{TaskId, Timestamp};
 #[derive(Default)]
 pub(super) struct Machine {
     containers: SimulatedContainers,
-    /// Requests in order, such as `start 3`.
+    /// Requests in order, each as its kind and the number of its task, such as `start 3`.
     requests: Mutex<Vec<String>>,
     /// Errors for the next requests of a kind.
     errors: Mutex<Vec<(&'static str, Error)>>,
     /// Number of the next requests that panic.
     pub(super) panics: Mutex<usize>,
     /// Whether `prepare` never completes.
-    hangs: Mutex<bool>,
+    hangs_in_prepare: Mutex<bool>,
     pub(super) description: Mutex<NodeDescription>,
-    /// The problem of every task.
+    /// The problem that every task reports while it continues to run; empty for none.
     pub(super) problem: watch::Sender<String>,
 }
 
@@ -39,7 +39,7 @@ impl Machine {
     }
 
     pub(super) fn hang_in_prepare(&self) {
-        *self.hangs.lock() = true;
+        *self.hangs_in_prepare.lock() = true;
     }
 
     /// Requests since the last call.
@@ -59,7 +59,7 @@ fn number_of(task: TaskId) -> u64 {
         .expect("a test's task")
 }
 
-/// An executor on the machine, as in a new process.
+/// An executor on the machine. Each agent gets a new one, and finds the containers of the last.
 #[derive(Clone)]
 pub(super) struct MachineExecutor(pub(super) Arc<Machine>);
 
@@ -88,7 +88,7 @@ impl SimulatedExecutor for MachineExecutor {
     }
 
     fn hangs_in_prepare(&self) -> bool {
-        *self.0.hangs.lock()
+        *self.0.hangs_in_prepare.lock()
     }
 
     fn problem(&self) -> watch::Receiver<String> {
@@ -108,7 +108,7 @@ impl SimulatedExecutor for MachineExecutor {
             is_partial: false,
             details: Default::default(),
         };
-        let times = (0..10).map(|line| 100 * (line / 2) + number_of(task));
+        let times = (0..10).map(|index| 100 * (index / 2) + number_of(task));
         let lines = times.filter(|at| *at >= options.since.0).map(line).collect();
         let end = futures::stream::once(async move {
             if options.follow {
@@ -116,6 +116,7 @@ impl SimulatedExecutor for MachineExecutor {
             }
             Ok(vec![])
         });
+        // An empty batch marks the end of the existing lines.
         Box::pin(futures::stream::iter([Ok(lines), Ok(vec![])]).chain(end))
     }
 }

@@ -27,7 +27,7 @@ use super::machine::{Machine, MachineExecutor};
 use crate::{Agent, Announcement, DialError, Files, ManagerDialer, NodeNotice, Options};
 
 /// Longer than anything a test waits for.
-const LONG: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 const HEARTBEAT_NANOS: u64 = 1_000_000_000;
 
 /// The managers, by address.
@@ -42,6 +42,7 @@ impl ManagerDialer for Network {
         let manager = self.addrs.lock().get(addr).cloned().ok_or("connection refused")?;
         let (client, server) = tokio::io::duplex(256 << 10);
         manager.send(server).await?;
+        // The stream exists only once, so the channel cannot reconnect.
         let mut client = Some(client);
         let connect = tower::service_fn(move |_| {
             let client = client.take();
@@ -51,31 +52,38 @@ impl ManagerDialer for Network {
     }
 }
 
+/// Only the leader accepts sessions.
+#[derive(Clone, Copy)]
+pub(super) enum Role {
+    Leader,
+    /// Redirects agents to the leader at this address.
+    FollowerOf(&'static str),
+    WithoutLeader,
+}
+
 pub(super) struct Manager {
     sessions: mpsc::Receiver<Session>,
     publishers: mpsc::Receiver<Publisher>,
-    /// `None` while this manager is the leader. Otherwise it refuses sessions, and redirects agents
-    /// to this address; an empty address means that it knows no leader.
-    pub(super) leader: watch::Sender<Option<String>>,
-    /// Last recovery of the cluster that it knows.
+    pub(super) role: watch::Sender<Role>,
+    /// Time of the last recovery, in which one manager replaced all others; 0 without one.
     pub(super) recovered_at: u64,
     _server: JoinSet<()>,
 }
 
 #[derive(Clone)]
-struct Service {
+struct GrpcService {
     sessions: mpsc::Sender<Session>,
     publishers: mpsc::Sender<Publisher>,
-    leader: watch::Receiver<Option<String>>,
+    role: watch::Receiver<Role>,
 }
 
 /// Manager side of a session.
 pub(super) struct Session {
     incoming: Streaming<wire::AgentMessage>,
     outgoing: mpsc::Sender<Result<wire::ManagerMessage, Status>>,
-    /// The `results_in` of the last assignment set.
+    /// Number of the last assignment set, to which the next incremental set refers.
     last_set: u64,
-    /// Store index of the state of which the manager sends assignments.
+    /// The store index that the manager states in its assignments; 0 for unknown.
     pub(super) version: u64,
     answers_heartbeats: bool,
 }
@@ -92,9 +100,9 @@ impl Manager {
         network.addrs.lock().insert(addr.to_owned(), dial);
         let (sessions_tx, sessions) = mpsc::channel(16);
         let (publishers_tx, publishers) = mpsc::channel(16);
-        let (leader, leader_rx) = watch::channel(None);
+        let (role, role_rx) = watch::channel(Role::Leader);
         let service =
-            Service { sessions: sessions_tx, publishers: publishers_tx, leader: leader_rx };
+            GrpcService { sessions: sessions_tx, publishers: publishers_tx, role: role_rx };
         let mut server = JoinSet::new();
         server.spawn(async move {
             let incoming = futures::StreamExt::map(ReceiverStream::new(dialled), |stream| {
@@ -106,16 +114,13 @@ impl Manager {
                 .serve_with_incoming(incoming);
             drop(served.await);
         });
-        Self { sessions, publishers, leader, recovered_at: 0, _server: server }
+        Self { sessions, publishers, role, recovered_at: 0, _server: server }
     }
 
     /// Accepts the next session: receives `Register`, and responds with `Started`.
     pub(super) async fn session(&mut self) -> Session {
-        self.session_within(LONG).await.expect("a session is opened")
-    }
-
-    pub(super) async fn session_within(&mut self, time: Duration) -> Option<Session> {
-        let mut session = tokio::time::timeout(time, self.sessions.recv()).await.ok()??;
+        let opened = tokio::time::timeout(WAIT_MAX, self.sessions.recv()).await;
+        let mut session = opened.expect("a session is opened").unwrap();
         let first = session.incoming.message().await.unwrap().unwrap().message.unwrap();
         assert!(matches!(first, agent_message::Message::Register(_)), "{first:?}");
         let started = wire::SessionStarted {
@@ -124,17 +129,17 @@ impl Manager {
             recovered_at: self.recovered_at,
         };
         session.send(manager_message::Message::Started(started)).await;
-        Some(session)
+        session
     }
 
     pub(super) async fn publisher(&mut self) -> Publisher {
-        let publisher = tokio::time::timeout(LONG, self.publishers.recv()).await;
+        let publisher = tokio::time::timeout(WAIT_MAX, self.publishers.recv()).await;
         publisher.expect("a stream of logs is opened").unwrap()
     }
 }
 
 #[boxed::future]
-impl Dispatcher for Service {
+impl Dispatcher for GrpcService {
     async fn permit_container(
         &self,
         _: Request<wire::PermitContainerRequest>,
@@ -146,10 +151,10 @@ impl Dispatcher for Service {
         &self,
         request: Request<Streaming<wire::AgentMessage>>,
     ) -> Result<Response<Responses<Box<dyn Encode>>>, Status> {
-        let leader = self.leader.borrow().clone();
-        if let Some(leader) = leader {
+        let role = *self.role.borrow();
+        if !matches!(role, Role::Leader) {
             let mut status = Status::failed_precondition("not the leader");
-            if !leader.is_empty() {
+            if let Role::FollowerOf(leader) = role {
                 status.metadata_mut().insert(proto::LEADER_KEY, leader.parse().unwrap());
             }
             return Err(status);
@@ -169,7 +174,7 @@ impl Dispatcher for Service {
 }
 
 #[boxed::future]
-impl LogBroker for Service {
+impl LogBroker for GrpcService {
     async fn publish(
         &self,
         request: Request<Streaming<proto::logs::PublishMessage>>,
@@ -204,23 +209,22 @@ impl Session {
 
     pub(super) async fn assign(&mut self, kind: Kind, applies_to: u64, changes: Vec<Change>) {
         self.last_set += 1;
-        let changes =
-            changes.into_iter().map(|c| wire::AssignmentChange { change: Some(c) }).collect();
+        let wrap = |change| wire::AssignmentChange { change: Some(change) };
         let set = wire::Assignments {
             kind: kind.into(),
             applies_to,
             results_in: self.last_set,
-            changes,
+            changes: changes.into_iter().map(wrap).collect(),
             version: self.version,
             ..wire::Assignments::default()
         };
         self.send(manager_message::Message::Assignments(set)).await;
     }
 
-    /// Returns the next message other than a heartbeat or a confirmation; `None` after the end.
+    /// Returns the next message except heartbeats and `EndpointsApplied`; `None` after the end.
     pub(super) async fn receive(&mut self) -> Option<agent_message::Message> {
         loop {
-            let message = tokio::time::timeout(LONG, self.incoming.message())
+            let message = tokio::time::timeout(WAIT_MAX, self.incoming.message())
                 .await
                 .expect("the agent sends a message")
                 .ok()??;
@@ -269,6 +273,16 @@ impl Session {
     }
 }
 
+/// Starts a manager at the address `m1` and a node, and accepts the session of that node.
+pub(super) async fn start_in_session() -> (Manager, Node, Session) {
+    let network = Network::default();
+    let mut manager = Manager::start(&network, "m1");
+    let mut node = Node::new(&network);
+    node.start(&["m1"]);
+    let session = manager.session().await;
+    (manager, node, session)
+}
+
 /// A node: a machine, a directory and at most one agent.
 pub(super) struct Node {
     pub(super) machine: Arc<Machine>,
@@ -302,7 +316,7 @@ impl Node {
             state: Files::in_dir(self.dir.path().join("worker")),
             records: Files::in_dir(self.dir.path().join("worker/tasks")),
             dialer: Arc::new(self.network.clone()),
-            managers: managers.iter().map(|m| (*m).to_owned()).collect(),
+            managers: managers.iter().map(|addr| (*addr).to_owned()).collect(),
             announcements: self.announcements.clone(),
             executor: Arc::new(MachineExecutor(self.machine.clone())),
             networks: Arc::new(NoNetworks::default()),
@@ -325,7 +339,7 @@ impl Node {
     pub(super) async fn stop(&mut self) {
         let (token, mut running) = self.running.take().expect("it runs");
         token.cancel();
-        let stopped = tokio::time::timeout(LONG, running.join_next()).await;
+        let stopped = tokio::time::timeout(WAIT_MAX, running.join_next()).await;
         stopped.expect("the agent stops").unwrap().unwrap();
     }
 
@@ -349,6 +363,6 @@ impl Node {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
-        tokio::time::timeout(LONG, wait).await.expect("the condition is met in time");
+        tokio::time::timeout(WAIT_MAX, wait).await.expect("the condition is met in time");
     }
 }

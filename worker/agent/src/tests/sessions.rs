@@ -1,21 +1,22 @@
 //! Connecting to managers, losing them, and restarts.
+//!
+//! Tasks are given by number, and managers by addresses such as `m1`. Dropping a session closes it.
+//! `session()` waits for the next one, and fails if the agent opens none. `take_requests` returns
+//! and clears the agent's requests to its machine, such as "wait 1" while task 1 runs. In a
+//! recovery, one manager replaces all others.
 
 use std::time::Duration;
 
 use proto::dispatcher::{self as wire, agent_message, assignments::Kind, manager_message};
 use types::{NodeId, TaskId, TaskState, Timestamp};
 
-use super::manager::{Manager, Network, Node};
+use super::manager::{Manager, Network, Node, Role, start_in_session};
 use super::task;
 use crate::Announcement;
 
 #[tokio::test]
 async fn restarted_agent_resumes_containers() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let (mut manager, mut node, mut session) = start_in_session().await;
     session.assign_all(&[task(1)]).await;
     let running = session.wait_for_state(1, TaskState::Running).await;
     node.machine.take_requests();
@@ -26,7 +27,8 @@ async fn restarted_agent_resumes_containers() {
     // Without managers the task still runs.
     node.start(&[]);
     node.until(|node| node.machine.take_requests() == ["wait 1"]).await;
-    node.machine.exit(1, 5);
+    let exit_code = 5;
+    node.machine.exit(1, exit_code);
     node.stop_after_record(1, TaskState::Failed).await;
 
     node.start(&["m1"]);
@@ -44,11 +46,7 @@ async fn restarted_agent_resumes_containers() {
 
 #[tokio::test]
 async fn killed_agent_resumes_containers() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let (mut manager, mut node, mut session) = start_in_session().await;
     session.assign_all(&[task(1), task(2)]).await;
     session.wait_for_state(2, TaskState::Running).await;
     node.kill().await;
@@ -58,8 +56,9 @@ async fn killed_agent_resumes_containers() {
     let mut session = manager.session().await;
     session.assign_all(&[task(1), task(2), task(3)]).await;
     session.wait_for_state(3, TaskState::Running).await;
-    let calls = node.machine.take_requests();
-    assert!(!calls.iter().any(|call| call.starts_with("shutdown") || call.starts_with("remove")));
+    let requests = node.machine.take_requests();
+    let stops = |request: &String| request.starts_with("shutdown") || request.starts_with("remove");
+    assert!(!requests.iter().any(stops));
     assert!(node.machine.has_container(1) && node.machine.has_container(2));
 }
 
@@ -84,20 +83,16 @@ async fn agent_follows_the_managers_of_the_last_recovery() {
     // The agent refuses the replaced manager and keeps retrying, although no other one responds.
     drop(session);
     drop(new);
-    old.session().await;
-    let retry = old.session().await;
-    drop(retry);
+    for _attempt in 0..2 {
+        old.session().await;
+    }
     assert_eq!(node.announcements.borrow().recovered_at, Timestamp(5));
 }
 
 /// Managers that were restored from an old copy do not know the latest tasks.
 #[tokio::test]
 async fn assignments_from_an_old_state_remove_no_task() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let (mut manager, mut node, mut session) = start_in_session().await;
     let assigned_at = |number, index| {
         let mut task = task(number);
         task.meta.version.index = index;
@@ -118,6 +113,7 @@ async fn assignments_from_an_old_state_remove_no_task() {
         let mut session = manager.session().await;
         node.machine.take_requests();
         session.version = version;
+        // A new task, numbered after the version, shows when the agent has applied the set.
         let next = assigned_at(u128::from(version), version);
         session.assign_all(&[old.clone(), next]).await;
         session.wait_for_state(version.into(), TaskState::Running).await;
@@ -132,10 +128,7 @@ async fn assignments_from_an_old_state_remove_no_task() {
 /// The remaining manager may not know tasks that the lost ones have assigned.
 #[tokio::test]
 async fn assignments_after_a_recovery_replace_earlier_ones() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
+    let (mut manager, node, mut session) = start_in_session().await;
     let assigned_at = |number, index| {
         let mut task = task(number);
         task.meta.version.index = index;
@@ -144,12 +137,12 @@ async fn assignments_after_a_recovery_replace_earlier_ones() {
     };
     let known = assigned_at(1, 10);
     let lost = assigned_at(2, 30);
-    let mut session = manager.session().await;
     session.version = 30;
     session.assign_all(&[known.clone(), lost]).await;
     session.wait_for_state(2, TaskState::Running).await;
     drop(session);
 
+    // The state is older than task 2, but the recovery is later, so the task is removed.
     manager.recovered_at = 40;
     let mut session = manager.session().await;
     session.version = 20;
@@ -160,11 +153,7 @@ async fn assignments_after_a_recovery_replace_earlier_ones() {
 
 #[tokio::test]
 async fn unacknowledged_statuses_are_reported_again() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let (mut manager, node, mut session) = start_in_session().await;
     session.assign_all(&[task(1)]).await;
     let (_, first) = session.batch().await;
     assert_eq!(first[0].0, TaskId::from_number(1));
@@ -172,7 +161,6 @@ async fn unacknowledged_statuses_are_reported_again() {
     drop(session);
 
     let mut session = manager.session().await;
-    let mut stored = task(1);
     let (sequence, resent) = session.batch().await;
     let (_, resent_status) = &resent[0];
     assert_eq!(
@@ -182,8 +170,9 @@ async fn unacknowledged_statuses_are_reported_again() {
     );
     session.acknowledge(sequence).await;
     // The manager stored the status with its own timestamp: nothing is left to report.
+    let mut stored = task(1);
     stored.status = resent_status.clone();
-    stored.status.applied_at = types::Timestamp(9);
+    stored.status.applied_at = Timestamp(9);
     session.assign_all(&[stored, task(2)]).await;
     let (_, reports) = session.batch().await;
     assert!(reports.iter().all(|(id, _)| *id == TaskId::from_number(2)), "{reports:?}");
@@ -194,7 +183,7 @@ async fn agents_are_redirected_to_the_leader() {
     let network = Network::default();
     let first = Manager::start(&network, "m1");
     let mut second = Manager::start(&network, "m2");
-    first.leader.send_replace(Some("m2".to_owned()));
+    first.role.send_replace(Role::FollowerOf("m2"));
     let mut node = Node::new(&network);
     node.start(&["m1"]);
     second.session().await;
@@ -205,7 +194,7 @@ async fn agents_connect_to_new_leader_immediately() {
     let network = Network::default();
     let mut managers = ["m1", "m2", "m3"].map(|addr| Manager::start(&network, addr));
     for follower in &managers[1..] {
-        follower.leader.send_replace(Some("m1".to_owned()));
+        follower.role.send_replace(Role::FollowerOf("m1"));
     }
     let mut node = Node::new(&network);
     node.start(&["m1", "m2", "m3"]);
@@ -214,11 +203,11 @@ async fn agents_connect_to_new_leader_immediately() {
     // everything waits, so the measured time is the agent's own.
     tokio::time::pause();
     for manager in &managers {
-        manager.leader.send_replace(Some(String::new()));
+        manager.role.send_replace(Role::WithoutLeader);
     }
     drop(session);
     tokio::time::sleep(Duration::from_millis(700)).await;
-    managers[2].leader.send_replace(None);
+    managers[2].role.send_replace(Role::Leader);
     let elected = tokio::time::Instant::now();
     managers[2].session().await;
     let took = elected.elapsed();
@@ -230,7 +219,7 @@ async fn unresponsive_manager_is_replaced() {
     let network = Network::default();
     let mut first = Manager::start(&network, "m1");
     let mut second = Manager::start(&network, "m2");
-    second.leader.send_replace(Some("m1".to_owned()));
+    second.role.send_replace(Role::FollowerOf("m1"));
     let mut node = Node::new(&network);
     node.start(&["m1", "m2"]);
     let mut session = first.session().await;
@@ -240,25 +229,22 @@ async fn unresponsive_manager_is_replaced() {
         () = tokio::time::sleep(Duration::from_secs(30)) => {}
     }
     session.ignore_heartbeats();
-    first.leader.send_replace(Some("m2".to_owned()));
-    second.leader.send_replace(None);
-    let silent = tokio::time::Instant::now();
+    first.role.send_replace(Role::FollowerOf("m2"));
+    second.role.send_replace(Role::Leader);
+    let silent_since = tokio::time::Instant::now();
     tokio::select! {
         _ = second.session() => {}
         message = session.receive() => assert!(message.is_none(), "{message:?}"),
     }
-    assert!(silent.elapsed() < Duration::from_secs(4), "{:?}", silent.elapsed());
+    // The agent gives up after two heartbeat periods of one second.
+    assert!(silent_since.elapsed() < Duration::from_secs(4), "{:?}", silent_since.elapsed());
 }
 
 /// A jump of the clock simulates the suspension. If it ended the session, overloaded nodes would
 /// reconnect all the time, which increases the load.
 #[tokio::test(start_paused = true)]
 async fn suspended_agent_keeps_its_session() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let (_manager, _node, mut session) = start_in_session().await;
     for _ in 0..3 {
         tokio::time::advance(Duration::from_secs(30)).await;
         tokio::select! {
@@ -270,11 +256,7 @@ async fn suspended_agent_keeps_its_session() {
 
 #[tokio::test]
 async fn non_consecutive_assignment_set_reopens_session() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let (mut manager, _node, mut session) = start_in_session().await;
     session.assign_all(&[]).await;
     let unknown_set = 77;
     session.assign(Kind::Incremental, unknown_set, vec![]).await;
@@ -317,11 +299,7 @@ async fn notices_are_published_and_name_the_next_managers() {
 
 #[tokio::test(start_paused = true)]
 async fn changed_node_description_is_reported() {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let mut session = manager.session().await;
+    let (_manager, node, mut session) = start_in_session().await;
     node.machine.description.lock().hostname = "renamed".to_owned();
     match session.receive().await {
         Some(agent_message::Message::Description(described)) => {

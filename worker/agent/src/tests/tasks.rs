@@ -1,4 +1,6 @@
-//! Lifecycle of assigned tasks.
+//! Lifecycle of assigned tasks, which are given by number. `take_requests` returns and clears the
+//! agent's requests to its machine: "wait 1" means that it waits for the exit of task 1. Each test
+//! keeps `_manager`, because dropping it stops its server.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -9,17 +11,8 @@ use proto::dispatcher::assignment_change::Change;
 use proto::dispatcher::assignments::Kind;
 use types::{TaskId, TaskState, TaskStatus};
 
-use super::manager::{Manager, Network, Node, Session};
+use super::manager::{Node, start_in_session};
 use super::{desired, task};
-
-async fn in_session() -> (Manager, Node, Session) {
-    let network = Network::default();
-    let mut manager = Manager::start(&network, "m1");
-    let mut node = Node::new(&network);
-    node.start(&["m1"]);
-    let session = manager.session().await;
-    (manager, node, session)
-}
 
 fn update(task: types::Task) -> Change {
     Change::UpdateTask(Box::new((&task).into()))
@@ -31,17 +24,18 @@ fn remove(task: u128) -> Change {
 
 #[tokio::test]
 async fn task_runs_completes_and_is_removed() {
-    let (_manager, node, mut session) = in_session().await;
+    let (_manager, node, mut session) = start_in_session().await;
     session.assign_all(&[task(1)]).await;
     let status = session.wait_for_state(1, TaskState::Running).await;
     assert_eq!((status.message.as_str(), status.err.as_str()), ("started", ""));
     assert_eq!(status.container_status.unwrap().pid, 1);
     assert!(status.timestamp.is_set() && node.has_record(1));
 
-    node.machine.exit(1, 3);
+    let exit_code = 3;
+    node.machine.exit(1, exit_code);
     let status = session.wait_for_state(1, TaskState::Failed).await;
     assert_eq!(status.err, "task: non-zero exit (3)");
-    assert_eq!(status.container_status.unwrap().exit_code, Some(3));
+    assert_eq!(status.container_status.unwrap().exit_code, Some(exit_code));
     assert_eq!(node.machine.take_requests(), ["prepare 1", "start 1", "wait 1"]);
     assert!(node.machine.has_container(1), "its logs are still available");
 
@@ -56,7 +50,7 @@ async fn task_runs_completes_and_is_removed() {
 
 #[tokio::test]
 async fn exit_is_reported_immediately() {
-    let (_manager, node, mut session) = in_session().await;
+    let (_manager, node, mut session) = start_in_session().await;
     session.assign_all(&[task(1)]).await;
     session.wait_for_state(1, TaskState::Running).await;
     node.until(|node| node.machine.take_requests().contains(&"wait 1".to_owned())).await;
@@ -69,7 +63,7 @@ async fn exit_is_reported_immediately() {
 
 #[tokio::test]
 async fn desired_state_only_increases() {
-    let (_manager, node, mut session) = in_session().await;
+    let (_manager, node, mut session) = start_in_session().await;
     session.assign_all(&[desired(1, TaskState::Ready)]).await;
     session.wait_for_state(1, TaskState::Ready).await;
     session.assign_changes(vec![update(desired(1, TaskState::Running))]).await;
@@ -77,23 +71,25 @@ async fn desired_state_only_increases() {
     session.assign_changes(vec![update(desired(1, TaskState::Ready))]).await;
     session.assign_changes(vec![update(desired(1, TaskState::Shutdown))]).await;
     session.wait_for_state(1, TaskState::Shutdown).await;
+    // Task 1 must not start again. Task 2 shows when the agent has applied this change.
     session.assign_changes(vec![update(desired(1, TaskState::Running)), update(task(2))]).await;
     session.wait_for_state(2, TaskState::Running).await;
-    let calls = node.machine.take_requests();
-    assert_eq!(calls.iter().filter(|call| call.starts_with("start 1")).count(), 1, "{calls:?}");
-    assert_eq!(calls.iter().filter(|call| call.starts_with("shutdown")).count(), 1, "{calls:?}");
+    let requests = node.machine.take_requests();
+    let count = |kind: &str| requests.iter().filter(|request| request.starts_with(kind)).count();
+    assert_eq!((count("start 1"), count("shutdown")), (1, 1), "{requests:?}");
 }
 
 #[tokio::test]
 async fn stop_signal_waits_for_the_stop_delay() {
     const DELAY: Duration = Duration::from_secs(20);
-    let (_manager, node, mut session) = in_session().await;
+    let (_manager, node, mut session) = start_in_session().await;
     let with_delay = |number, desired_state| {
         let mut task = desired(number, desired_state);
         let spec = std::sync::Arc::make_mut(&mut task.spec);
         spec.container.stop_delay = Some(DELAY);
         task
     };
+    // A session starts with a complete set.
     session.assign_all(&[]).await;
     for (number, exits) in [(1, true), (2, false)] {
         let waits = |node: &Node| node.machine.take_requests().contains(&format!("wait {number}"));
@@ -118,7 +114,7 @@ async fn stop_signal_waits_for_the_stop_delay() {
 
 #[tokio::test]
 async fn complete_set_removes_missing_tasks() {
-    let (_manager, node, mut session) = in_session().await;
+    let (_manager, node, mut session) = start_in_session().await;
     session.assign_all(&[task(1), task(2)]).await;
     session.wait_for_state(2, TaskState::Running).await;
     session.assign_all(&[task(2)]).await;
@@ -131,7 +127,7 @@ async fn complete_set_removes_missing_tasks() {
 
 #[tokio::test]
 async fn removed_task_cancels_its_current_step() {
-    let (_manager, node, mut session) = in_session().await;
+    let (_manager, node, mut session) = start_in_session().await;
     node.machine.hang_in_prepare();
     session.assign_all(&[task(1)]).await;
     node.until(|node| node.machine.take_requests().contains(&"prepare 1".to_owned())).await;
@@ -144,7 +140,7 @@ async fn removed_task_cancels_its_current_step() {
 #[tokio::test]
 async fn waiting_tasks_stop_no_others() {
     const WAITING: u128 = 60;
-    let (_manager, node, mut session) = in_session().await;
+    let (_manager, node, mut session) = start_in_session().await;
     node.machine.hang_in_prepare();
     let waiting: Vec<_> = (1..=WAITING).map(task).collect();
     session.assign_all(&waiting).await;
@@ -160,7 +156,7 @@ async fn waiting_tasks_stop_no_others() {
 
 #[tokio::test]
 async fn problem_of_running_task_is_visible_until_it_is_solved() {
-    let (_manager, mut node, mut session) = in_session().await;
+    let (_manager, mut node, mut session) = start_in_session().await;
     session.assign_all(&[task(1)]).await;
     assert_eq!(session.wait_for_state(1, TaskState::Running).await.err, "");
     let problem = "health check failed: exit code 1";
@@ -174,7 +170,8 @@ async fn problem_of_running_task_is_visible_until_it_is_solved() {
 /// A panic must neither leave a task without a runner nor affect the others.
 #[tokio::test(start_paused = true)]
 async fn panicked_runner_is_replaced() {
-    let (_manager, node, mut session) = in_session().await;
+    let (_manager, node, mut session) = start_in_session().await;
+    // The next two requests to the machine panic.
     *node.machine.panics.lock() = 2;
     session.assign_all(&[task(1)]).await;
     session.wait_for_state(1, TaskState::Running).await;
@@ -184,7 +181,7 @@ async fn panicked_runner_is_replaced() {
 
 #[tokio::test]
 async fn orphaned_task_is_stopped() {
-    let (_manager, node, mut session) = in_session().await;
+    let (_manager, node, mut session) = start_in_session().await;
     session.assign_all(&[task(1)]).await;
     session.wait_for_state(1, TaskState::Running).await;
     let mut orphan = task(1);
@@ -196,7 +193,7 @@ async fn orphaned_task_is_stopped() {
 
 #[tokio::test]
 async fn errors_reject_task_or_are_retried() {
-    let (_manager, node, mut session) = in_session().await;
+    let (_manager, node, mut session) = start_in_session().await;
     node.machine.fail_next("prepare", Error::Fatal("No such image: x".to_owned()));
     session.assign_all(&[task(1)]).await;
     let status = session.wait_for_state(1, TaskState::Rejected).await;
@@ -215,12 +212,12 @@ async fn errors_reject_task_or_are_retried() {
     assert_eq!(with_error.err, "busy");
     let status = session.wait_for_state(2, TaskState::Running).await;
     assert_eq!(status.err, "", "the error is cleared after success");
-    assert!(before.elapsed() >= Duration::from_secs(1), "not before one second");
+    assert!(before.elapsed() >= Duration::from_secs(1), "the retry waits for one second");
 }
 
 #[tokio::test]
 async fn task_of_newer_release_is_rejected() {
-    let (_manager, _node, mut session) = in_session().await;
+    let (_manager, _node, mut session) = start_in_session().await;
     let mut unknown_state = proto::objects::Task::from(&task(1));
     unknown_state.desired_state = 999;
     session.assign(Kind::Complete, 0, vec![Change::UpdateTask(Box::new(unknown_state))]).await;

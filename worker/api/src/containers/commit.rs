@@ -11,7 +11,7 @@ use types::{ContainerSpec, Timestamp};
 use super::Containers;
 use crate::{Error, ErrorKind};
 
-/// A new image from a container.
+/// A request to create an image from a container.
 #[derive(Clone, Debug)]
 pub struct Commit {
     /// Name of the image; empty for an image without a name.
@@ -33,20 +33,19 @@ impl Containers {
         let found = self.any_container(key).await?;
         let container = self.layers_of(&found).await?;
         let images = self.executor()?.images().clone();
-        let name: Option<Reference> = (!request.image.is_empty())
-            .then(|| request.image.parse())
-            .transpose()
-            .map_err(|problem| {
-                ErrorKind::Invalid
-                    .error(format!("invalid image name {:?}: {problem}", request.image))
-            })?;
+        let name: Option<Reference> = match request.image.as_str() {
+            "" => None,
+            text => Some(text.parse().map_err(|problem| {
+                ErrorKind::Invalid.error(format!("invalid image name {text:?}: {problem}"))
+            })?),
+        };
         let spec = &found.task.spec.container;
-        let local = self.local().ok().filter(|_| found.task.is_local());
-        let parent = match local {
+        let local = if found.task.is_local() { self.local().ok() } else { None };
+        let parent_key = match local {
             Some(local) => local.get(found.id())?.image.to_string(),
             None => spec.image.to_string(),
         };
-        let parent = images.inspect(&parent)?;
+        let parent = images.inspect(&parent_key)?;
         let mut config = merged_config(parent.config, spec);
         let with_size = false;
         add_inspected_settings(&mut config, self.describe(found.id(), with_size).await?);
@@ -63,20 +62,18 @@ impl Containers {
             author: request.author,
             message: request.message,
         };
-        let local = local.filter(|_| request.pause && found.is_running()).cloned();
+        let to_pause = if request.pause && found.is_running() { local.cloned() } else { None };
         // A client that disconnects must not leave the container paused.
         let committed = self
             .commits
             .spawn(async move {
                 // Pausing fails if the container has ended, or if a user has paused it.
-                let paused = match &local {
-                    Some(local) => {
-                        local.set_paused(found.id(), true).await.is_ok().then_some(local)
-                    }
-                    None => None,
+                let is_paused = match &to_pause {
+                    Some(local) => local.set_paused(found.id(), true).await.is_ok(),
+                    None => false,
                 };
-                let committed = commit(&container, images, name, changes).await;
-                if let Some(local) = paused {
+                let committed = create_image(&container, images, name, changes).await;
+                if is_paused && let Some(local) = &to_pause {
                     // The container may have ended in the meantime.
                     drop(local.set_paused(found.id(), false).await);
                 }
@@ -96,7 +93,7 @@ impl Containers {
 
 /// Creates an image from the files that a container has changed. The caller pauses the container,
 /// so that the files are consistent.
-async fn commit(
+async fn create_image(
     container: &Container,
     images: ImageStore,
     name: Option<Reference>,
@@ -179,9 +176,9 @@ mod tests {
         let config = merged_config(image.clone(), &spec);
         assert_eq!(config.entrypoint, ["/start"]);
         assert_eq!(config.cmd, ["sh"]);
-        assert_eq!(config.env, ["B=4", "C", "A=1"]);
+        assert_eq!(config.env, ["B=4", "C", "A=1"], "a name without a value replaces one too");
         assert_eq!((&*config.user, &*config.working_dir), ("web", "/srv"));
         let command = ContainerSpec { command: texts(&["/other"]), ..ContainerSpec::default() };
-        assert_eq!(merged_config(image, &command).cmd, [""; 0]);
+        assert!(merged_config(image, &command).cmd.is_empty(), "a new entrypoint clears `cmd`");
     }
 }

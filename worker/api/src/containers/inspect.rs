@@ -29,16 +29,16 @@ impl Containers {
         described
     }
 
-    /// Describes the containers with the selected IDs, by ID. Those that no longer exist are
-    /// missing.
+    /// Describes the containers with the selected IDs, by ID. Omits those that no longer exist.
     pub(super) async fn describe_each(
         &self,
         is_selected: impl Fn(&str) -> bool,
     ) -> BTreeMap<String, ContainerDocument> {
+        let with_size = false;
         let mut documents = BTreeMap::new();
         for found in self.containers().await {
             if is_selected(&found.docker_id())
-                && let Ok(document) = self.document(found, false).await
+                && let Ok(document) = self.document(found, with_size).await
             {
                 documents.insert(document.id.clone(), document);
             }
@@ -51,9 +51,12 @@ impl Containers {
         found: NodeContainer,
         with_size: bool,
     ) -> Result<ContainerDocument, Error> {
-        let local = self.local().ok().filter(|_| found.task.is_local());
-        let local = local.map(|local| local.get(found.id())).transpose()?;
+        let local = match self.local() {
+            Ok(containers) if found.task.is_local() => Some(containers.get(found.id())?),
+            _ => None,
+        };
         let container = self.open(&found).await?;
+        // A container is held (paused) during the export of one of its volumes.
         let is_paused_for_export = container.is_held();
         let id = found.docker_id();
         let name = format!("/{}", found.docker_name());
@@ -96,9 +99,12 @@ impl Containers {
         let NetworkMode::Container(key) = &container.spec.network_mode else {
             return None;
         };
-        let owner = self.local().ok()?.get(key).ok();
-        owner.filter(|_| container.status.started_at > 0)
+        if has_ever_started(container) { self.local().ok()?.get(key).ok() } else { None }
     }
+}
+
+fn has_ever_started(container: &LocalContainer) -> bool {
+    container.status.started_at > 0
 }
 
 /// Adds the fields that only local containers have. `added_networks` are the names of networks that
@@ -123,7 +129,7 @@ fn describe_local(
     for (name, endpoint) in &mut document.network_settings.networks {
         let id = predefined::id(name).or_else(|| networks.find_network(name).ok());
         if endpoint.network_id.is_empty()
-            && container.status.started_at > 0
+            && has_ever_started(container)
             && !added_networks.contains(name)
         {
             endpoint.network_id = id.map_or_else(String::new, |id| id.to_string());
@@ -137,7 +143,7 @@ fn describe_local(
         }
     }
     // The first start writes these files.
-    if container.status.started_at == 0 {
+    if !has_ever_started(container) {
         document.hostname_path.clear();
         document.hosts_path.clear();
         document.resolv_conf_path.clear();

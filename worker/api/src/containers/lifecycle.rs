@@ -1,4 +1,5 @@
-//! Creates, changes and removes local containers. Keys never select the container of a task here.
+//! Creates, changes and removes local containers, which belong to no service. A `key` is a name, an
+//! ID or an ID prefix. It never selects the container of a task here.
 
 use local::{Created, RemoveOptions, StopOptions};
 use types::container_spec::Signal;
@@ -13,6 +14,7 @@ use crate::{Error, ErrorKind};
 impl Containers {
     /// Creates a container. An empty name selects a random one.
     pub async fn create(&self, name: &str, mut spec: LocalSpec) -> Result<Created, Error> {
+        // `inspect` must still show the initial network mode after networks are connected.
         containers::inspect::keep_network_mode(&mut spec);
         let created = self.local()?.create(name, spec).await;
         created.map_err(|error| match error {
@@ -71,11 +73,12 @@ impl Containers {
         Ok(self.local()?.note_requested(key, fields).await?)
     }
 
-    /// Removes a link between two containers.
+    /// Removes a `--link`, given as `CONTAINER/ALIAS`. Both containers remain.
     pub async fn unlink(&self, link: &str) -> Result<(), Error> {
         Ok(self.local()?.unlink(link).await?)
     }
 
+    /// Removes a container. `force` kills a running one; `with_volumes` removes anonymous volumes.
     pub async fn remove(&self, key: &str, force: bool, with_volumes: bool) -> Result<(), Error> {
         Ok(self.local()?.remove(key, RemoveOptions { force, with_volumes }).await?)
     }

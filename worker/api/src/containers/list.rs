@@ -21,7 +21,7 @@ use crate::Error;
 /// Maximum number of exposed ports in the list of a container.
 const EXPOSED_MAX: usize = 100;
 
-/// Selects the containers of a list, and its expensive fields.
+/// Selects which containers a list has, and which of the fields that are expensive to compute.
 #[derive(Clone, Copy, Debug)]
 pub struct ListOptions {
     /// Also lists the containers that do not run.
@@ -83,11 +83,11 @@ impl Containers {
             containers.iter().map(|container| container.id.as_str()).collect();
         let mut documents = self.describe_each(|id| ids.contains(id)).await;
         let described = containers.into_iter().filter_map(|container| {
-            // A task without a description is omitted: its record has outlived its container.
-            let document = documents
-                .remove(&container.id)
-                .or_else(|| (!container.is_task).then(Default::default))?;
-            Some((container, document))
+            // A task without a description is omitted, because its container no longer exists.
+            match documents.remove(&container.id) {
+                None if container.is_task => None,
+                document => Some((container, document.unwrap_or_default())),
+            }
         });
         Ok(described.collect())
     }
@@ -101,7 +101,7 @@ fn add_details(container: &mut Container, document: &ContainerDocument) {
     container.mount_targets = targets.collect();
 }
 
-/// Configurations of images, which many containers share.
+/// Looks up the images of containers, and caches their configurations, which many of them share.
 struct ImageCache {
     executor: ContainerExecutor,
     /// The configuration of each image, and its size in bytes.
@@ -114,8 +114,7 @@ impl ImageCache {
         self.known.entry(id).or_insert_with(|| {
             let details = store.inspect(&id.to_string());
             // The image is unknown after a forced removal.
-            details
-                .map_or_else(|_| Default::default(), |details| (details.config, details.size_bytes))
+            details.map(|details| (details.config, details.size_bytes)).unwrap_or_default()
         })
     }
 
@@ -200,6 +199,7 @@ fn task_entry(task: &Task, images: &mut ImageCache) -> Container {
     let container = status.container_status.clone().unwrap_or_default();
     let has_started = status.state >= TaskState::Starting;
     let has_ended = status.state.is_terminal();
+    let is_running = has_started && !has_ended;
     Container {
         id: container_id(task.id),
         name: task.container_name(),
@@ -211,20 +211,17 @@ fn task_entry(task: &Task, images: &mut ImageCache) -> Container {
         finished: if has_ended { status.timestamp } else { Timestamp::default() },
         state: match status.state {
             _ if has_ended => listed::State::Exited,
+            // A container is held (paused) during the export of one of its volumes.
             _ if images.executor.runtime().is_held(task.id.as_str()) => listed::State::Paused,
             _ if has_started => listed::State::Running,
             _ => listed::State::Created,
         },
         exit_code: container.exit_code.unwrap_or_default(),
         health: match image {
-            Some(image) if has_started && !has_ended => images.health(task.id, spec, image),
+            Some(image) if is_running => images.health(task.id, spec, image),
             _ => String::new(),
         },
-        ports: if has_started && !has_ended {
-            ports(&container.ports, &config.exposed_ports)
-        } else {
-            vec![]
-        },
+        ports: if is_running { ports(&container.ports, &config.exposed_ports) } else { vec![] },
         labels: config.labels_with(containers::container_labels(task)),
         networks: networks_of_task(task, &images.executor),
         mounts: mounts(spec),
@@ -236,7 +233,8 @@ fn task_entry(task: &Task, images: &mut ImageCache) -> Container {
 
 /// The names of the networks of a task that the node knows.
 fn networks_of_task(task: &Task, executor: &ContainerExecutor) -> Vec<String> {
-    let modes = task
+    // The networks `host` and `none` exclude all others, and have no attachment.
+    let exclusive = task
         .spec
         .networks
         .iter()
@@ -245,7 +243,7 @@ fn networks_of_task(task: &Task, executor: &ContainerExecutor) -> Vec<String> {
     let attached = attachments(task)
         .into_iter()
         .filter_map(|attachment| executor.networks().name(attachment.network));
-    let mut names: Vec<String> = modes.map(ToString::to_string).chain(attached).collect();
+    let mut names: Vec<String> = exclusive.map(ToString::to_string).chain(attached).collect();
     names.sort_unstable();
     names
 }

@@ -1,4 +1,4 @@
-//! Logs of containers, for users of this node.
+//! Logs of the containers on this node. A `key` is the name, ID or ID prefix of a container.
 
 use containers::LineFormat;
 use failure::chain;

@@ -1,4 +1,6 @@
-//! The containers of this node, and their selection by name or ID.
+//! The containers of this node, and their selection by a key: a name, an ID or an ID prefix.
+//!
+//! Each container has two IDs: its task ID, and the Docker ID (`container_id`) derived from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +32,7 @@ pub(super) struct NodeContainer {
 }
 
 impl NodeContainer {
-    /// Its name for the runtime.
+    /// Its task ID, under which the runtime knows it.
     pub(super) fn id(&self) -> &str {
         self.task.id.as_str()
     }
@@ -91,12 +93,10 @@ impl Containers {
 
     /// The additional names that `--link` gives to local containers, as `OWNER/ALIAS`.
     pub fn link_names(&self) -> BTreeMap<String, Arc<LocalContainer>> {
-        let names = self.local().map(LocalContainers::link_names);
-        names.unwrap_or_default()
+        self.local().map(LocalContainers::link_names).unwrap_or_default()
     }
 
-    /// Finds a local container by a name or the start of its container ID, but not by its ID as a
-    /// task.
+    /// Finds a local container by a name, a link name or a Docker ID prefix, but not by task ID.
     pub fn find_local(&self, key: &str) -> Result<Option<Arc<LocalContainer>>, Error> {
         let name = key.trim_start_matches('/');
         if name.contains('/') {
@@ -105,14 +105,15 @@ impl Containers {
         let matches_key = |found: &Arc<LocalContainer>| {
             found.name == name || found.container_id().starts_with(key)
         };
-        match self.local().map(|local| local.get(key)) {
-            Ok(Ok(found)) => Ok(Some(found).filter(matches_key)),
-            Err(_) | Ok(Err(local::Error::Unknown(_))) => Ok(None),
-            Ok(Err(error)) => Err(error.into()),
+        let Ok(containers) = self.local() else { return Ok(None) };
+        match containers.get(key) {
+            Ok(found) if matches_key(&found) => Ok(Some(found)),
+            Ok(_) | Err(local::Error::Unknown(_)) => Ok(None),
+            Err(error) => Err(error.into()),
         }
     }
 
-    /// Finds a task of this node by the start of its container ID.
+    /// Finds a task of this node by the start of its Docker ID.
     pub async fn find_task(&self, prefix: &str) -> Result<Option<TaskId>, Error> {
         let mut tasks = self.tasks().await;
         tasks.retain(|task| container_id(task.id).starts_with(prefix));
@@ -133,8 +134,8 @@ impl Containers {
         }
     }
 
-    /// Finds a container by its complete ID, without reading all containers: usually a key is the
-    /// ID that a router has found, and the node can have a thousand tasks.
+    /// Finds a container by its complete ID, without reading the records of all tasks. Most
+    /// keys are such IDs, because the daemon resolves a key before it routes a request to a node.
     async fn by_id(&self, key: &str) -> Option<NodeContainer> {
         let local = || {
             let found = self.local().ok()?.get(key).ok()?;
@@ -189,14 +190,14 @@ impl Containers {
     }
 }
 
-/// Selects a container by its names and IDs in Docker, or as a task. Also returns whether the key
-/// is exact.
+/// Selects a container by its complete Docker ID or name, else by a name or ID of its task, else by
+/// a prefix of its Docker ID. Also returns [`FoundContainer::is_exact`].
 fn select<'a>(
     containers: &'a [NodeContainer],
     key: &str,
 ) -> Result<Option<(&'a NodeContainer, bool)>, Error> {
     let failed = |problem: String| ErrorKind::Conflict.error(problem);
-    // Descriptions of containers have a slash before the name.
+    // `docker inspect` shows a slash before the name, so a key may have one too.
     let name = key.strip_prefix('/').unwrap_or(key);
     let is_exact = |container: &&NodeContainer| {
         container.docker_id() == key || container.docker_name() == name
@@ -213,8 +214,7 @@ fn select<'a>(
             // whether a later task on another node has taken over the slot.
             return Ok(None);
         }
-        let mut all = containers.iter();
-        let found = all.find(|container| container.task.id == selected.task.id);
+        let found = containers.iter().find(|container| container.task.id == task.id);
         return Ok(found.map(|found| (found, selected.is_exact)));
     }
     let has_prefix =
@@ -272,6 +272,7 @@ mod tests {
             ("/percy", Ok(Some((2, true)))),
             ("web", Err("matches 2 tasks")),
             ("web.3", Ok(None)),
+            // The task has ended, so its slot may now be on another node.
             ("web.4", Ok(None)),
             (all[3].id(), Ok(Some((3, true)))),
             (&all[3].docker_name(), Ok(Some((3, true)))),

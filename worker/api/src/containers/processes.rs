@@ -62,9 +62,9 @@ impl Containers {
         let columns =
             columns::parse(ps_args).map_err(|problem| ErrorKind::Invalid.error(problem))?;
         let container = self.running(key).await?;
-        let reader = Arc::clone(&self.process_reader.0);
+        let permits = Arc::clone(&self.process_reader.0);
         let read = async {
-            let permit = reader.acquire_owned().await;
+            let permit = permits.acquire_owned().await;
             blocking(move || {
                 let _permit = permit;
                 let pids = container.processes()?;
@@ -72,10 +72,9 @@ impl Containers {
             })
             .await
         };
-        let read = timeout(READ_TIMEOUT, read).await;
         let timed_out =
             |_| ErrorKind::TimedOut.error("the processes of the container do not respond");
-        read.map_err(timed_out)?
+        timeout(READ_TIMEOUT, read).await.map_err(timed_out)?
     }
 }
 
@@ -101,11 +100,11 @@ impl Machine {
     fn read() -> Self {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         let memory = rustix::system::sysinfo();
-        let boot = read("/proc/stat");
-        let boot = boot.lines().find_map(|line| line.strip_prefix("btime "));
+        let stat = read("/proc/stat");
+        let boot_secs = stat.lines().find_map(|line| line.strip_prefix("btime "));
         Self {
             now: Timestamp::now(),
-            booted: Timestamp::from_secs(boot.and_then(|text| text.parse().ok()).unwrap_or(0)),
+            booted: Timestamp::from_secs(boot_secs.and_then(|text| text.parse().ok()).unwrap_or(0)),
             ticks_per_sec: rustix::param::clock_ticks_per_second(),
             page_bytes: rustix::param::page_size() as u64,
             memory_bytes: memory.totalram * u64::from(memory.mem_unit),
@@ -114,7 +113,7 @@ impl Machine {
     }
 }
 
-/// The user names in a passwd file.
+/// The user names by UID in a passwd file, whose lines start with `NAME:PASSWORD:UID`.
 fn users(passwd: &str) -> BTreeMap<u32, String> {
     let user = |line: &str| {
         let mut fields = line.split(':');

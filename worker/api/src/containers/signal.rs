@@ -8,8 +8,7 @@ use super::Containers;
 use crate::Error;
 
 impl Containers {
-    /// Sends a signal to a running container, also to that of a task. Waits for its end after
-    /// SIGKILL.
+    /// Sends a signal to a running container, local or of a task. After SIGKILL, waits for its end.
     #[boxed::future]
     pub async fn kill_any(&self, key: &str, signal: Signal) -> Result<(), Error> {
         let found = self.any_container(key).await?;
@@ -28,7 +27,7 @@ impl Containers {
         Ok(())
     }
 
-    /// Stops a container, also that of a task. Returns false if it does not run.
+    /// Stops a container, local or of a task. Returns false if it does not run.
     #[boxed::future]
     pub async fn stop_any(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
         let found = self.any_container(key).await?;

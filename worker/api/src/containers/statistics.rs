@@ -15,7 +15,7 @@ use super::Containers;
 use super::lookup::NodeContainer;
 use crate::{Error, ErrorKind};
 
-/// Minimum time between two responses.
+/// Minimum time between two measurements of a client.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The latest measurement. All clients share it, so that many of them cost no more than one.
@@ -41,9 +41,9 @@ struct RunningContainer {
     docker_id: String,
     docker_name: String,
     /// The name of its task, such as `web.1`.
-    name: String,
+    task_name: String,
     service: String,
-    /// Whether it belongs to no task.
+    /// Whether it belongs to no service.
     is_local: bool,
 }
 
@@ -59,7 +59,7 @@ pub struct StatisticsQuery {
 }
 
 impl StatisticsQuery {
-    /// The interval, unless it is too short.
+    /// The time between two measurements that applies: `interval`, but at least 100 ms.
     pub fn period(&self) -> Duration {
         self.interval.max(INTERVAL_MIN)
     }
@@ -92,7 +92,7 @@ pub struct Usage {
     pub throttled_nanos: u64,
     /// Number of CPUs of its machine.
     pub machine_cpus: u64,
-    /// Numbers of packets.
+    /// This field and the following ones count packets.
     pub received_packets: u64,
     pub received_errors: u64,
     pub received_dropped: u64,
@@ -109,7 +109,8 @@ impl Containers {
         query: &StatisticsQuery,
     ) -> BTreeMap<ServiceId, (u64, u64)> {
         let mut sums = BTreeMap::<_, (u64, u64)>::new();
-        if let Some(parts) = self.parts.as_ref().filter(|_| query.keys.is_empty())
+        if query.keys.is_empty()
+            && let Some(parts) = &self.parts
             && let Some(proxy) = parts.networks.proxy_statistics().await
         {
             for route in proxy.routes {
@@ -126,15 +127,15 @@ impl Containers {
     pub async fn measure_first(&self, query: &StatisticsQuery) -> Result<Vec<Usage>, Error> {
         let keys = &query.keys;
         let tasks_only = query.tasks_only;
-        let missing = |measurement: &Measurement| {
+        let unmatched_key = |measurement: &Measurement| {
             keys.iter().find(|key| select(&measurement.containers, key).is_empty())
         };
         let mut first = self.recent_measurement(query.period()).await?.visible(tasks_only);
-        if missing(&first).is_some() {
+        if unmatched_key(&first).is_some() {
             // The container can have started since the measurement of another client.
             first = self.recent_measurement(Duration::ZERO).await?.visible(tasks_only);
         }
-        let Some(key) = missing(&first) else {
+        let Some(key) = unmatched_key(&first) else {
             return Ok(first.selected(keys));
         };
         if !tasks_only && matches!(self.find(key).await, Ok(Some(_))) {
@@ -156,7 +157,7 @@ impl Containers {
             id: container.id().to_owned(),
             docker_id: container.docker_id(),
             docker_name: container.docker_name(),
-            name: container.task.name(),
+            task_name: container.task.name(),
             is_local: container.task.is_local(),
             service: container.task.service_name,
         };
@@ -178,7 +179,7 @@ impl Containers {
         let new = Measurement {
             started,
             time,
-            machine: machine(),
+            machine: machine_limits(),
             containers: Arc::new(self.all_running().await),
             statistics: Arc::new(statistics),
         };
@@ -188,12 +189,13 @@ impl Containers {
 }
 
 /// Selects the container with this ID or name, those of this service, or those with this ID prefix.
+/// The first rule that matches any container applies.
 fn select<'a>(containers: &'a [RunningContainer], key: &str) -> Vec<&'a RunningContainer> {
-    let matches: [&dyn Fn(&RunningContainer) -> bool; 4] = [
+    let rules: [&dyn Fn(&RunningContainer) -> bool; 4] = [
         &|container| {
             container.id == key || container.docker_id == key || container.docker_name == key
         },
-        &|container| container.name.eq_ignore_ascii_case(key),
+        &|container| container.task_name.eq_ignore_ascii_case(key),
         &|container| container.service.eq_ignore_ascii_case(key),
         &|container| {
             !key.is_empty()
@@ -203,11 +205,10 @@ fn select<'a>(containers: &'a [RunningContainer], key: &str) -> Vec<&'a RunningC
     let matching = |is_match: &&dyn Fn(&RunningContainer) -> bool| -> Vec<&'a RunningContainer> {
         containers.iter().filter(|container| is_match(container)).collect()
     };
-    matches.iter().map(matching).find(|found| !found.is_empty()).unwrap_or_default()
+    rules.iter().map(matching).find(|found| !found.is_empty()).unwrap_or_default()
 }
 
-/// CPUs and memory of this machine.
-fn machine() -> Limits {
+fn machine_limits() -> Limits {
     let memory = rustix::system::sysinfo();
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     Limits {
@@ -286,7 +287,7 @@ mod tests {
             id: id.to_owned(),
             docker_id: format!("{id}{id}{id}"),
             docker_name: format!("{service}.{id}"),
-            name: format!("{service}.{id}"),
+            task_name: format!("{service}.{id}"),
             service: service.to_owned(),
             is_local: service == "db",
         };
@@ -300,7 +301,7 @@ mod tests {
             started: Instant::now(),
             time: Timestamp::from_secs(1),
             machine: Limits { nano_cpus: Some(2), memory_bytes: Some(10) },
-            // The last one has just exited.
+            // The last one has just exited, so it has no statistics.
             containers: Arc::new(vec![
                 container("1", "web"),
                 container("2", "web"),
@@ -314,6 +315,7 @@ mod tests {
             (&[][..], &[("web.1", 10), ("web.2", 5), ("db.3", 10)][..]),
             (&["web", "web.1"], &[("web.1", 10), ("web.2", 5)]),
             (&["3"], &[("db.3", 10)]),
+            // A prefix of the Docker ID "222".
             (&["22"], &[("web.2", 5)]),
             (&["db.4"], &[]),
         ] {
@@ -326,7 +328,8 @@ mod tests {
             assert_eq!(found, expected, "{keys:?}");
             assert!(response.iter().all(|usage| usage.nano_cpus == 2));
         }
-        let visible = measurement.visible(true).selected(&[]);
+        let tasks_only = true;
+        let visible = measurement.visible(tasks_only).selected(&[]);
         let names = visible.iter().map(|usage| usage.name.as_str());
         assert_eq!(names.collect::<Vec<_>>(), ["web.1", "web.2"]);
     }

@@ -1,4 +1,5 @@
-//! Decides which container a stream reaches. The front end then connects its client to the runtime.
+//! Selects and checks the container for `exec`, `attach` and file transfers, by its name, ID or ID
+//! prefix (`key`). The front end (gRPC or Docker's API) then connects its client to the container.
 
 use containers::ContainerFiles;
 use futures::stream::{self, BoxStream, StreamExt as _};
@@ -29,6 +30,7 @@ impl Containers {
                 let problem = format!("container {} is paused: unpause it first", local.name);
                 Err(ErrorKind::Conflict.error(problem))
             }
+            // A container is held (paused) during the export of one of its volumes.
             _ if container.is_held() => {
                 let name = self.any_container(key).await?.docker_name();
                 Err(ErrorKind::Conflict.error(format!(
@@ -59,6 +61,7 @@ impl Containers {
         }
     }
 
+    /// Returns the current run of a container, or the next one of a stopped local container.
     pub async fn for_attach(&self, key: &str) -> Result<Attachment, Error> {
         let found = self.any_container(key).await?;
         if found.task.is_local() && !found.is_running() {
@@ -95,6 +98,7 @@ impl Containers {
     pub(super) async fn layers_of(&self, found: &NodeContainer) -> Result<Container, Error> {
         let container = self.open(found).await?;
         if found.task.is_local() {
+            // A container that has never run lacks its working directory, which Docker would show.
             self.local()?.make_working_dir(&container).await?;
         }
         Ok(container)

@@ -18,7 +18,7 @@ const REMOVAL_MAX: Duration = Duration::from_secs(30);
 pub struct Exit {
     /// Exit code, or 128 + signal number.
     pub code: i32,
-    /// The reason if the program was not executed.
+    /// The reason if the program was not executed; otherwise empty.
     pub error: String,
 }
 
@@ -42,7 +42,7 @@ impl Containers {
         self.any_container(id.as_str()).await.is_err()
     }
 
-    /// Waits for any container of this node.
+    /// Waits until a container of this node, local or of a task, meets the condition.
     #[boxed::future]
     pub async fn wait(&self, key: &str, condition: WaitCondition) -> Result<Exit, Error> {
         let found = self.any_container(key).await?;
@@ -59,6 +59,7 @@ impl Containers {
             WaitCondition::Removed => true,
         };
         let runtime = self.runtime()?;
+        // `attach` only opens the container, and returns `None` once it was removed.
         while is_removal_awaited && runtime.attach(found.id()).await?.is_some() {
             tokio::time::sleep(REMOVAL_INTERVAL).await;
         }

@@ -9,12 +9,12 @@ use super::Images;
 use crate::Error;
 
 impl Images {
-    /// Writes an archive with the results of a build, and all their names. Blocks.
+    /// Like [`Self::save`], but blocks, and includes all names of an image that is given by ID.
     pub fn write_archive(&self, keys: &[String], archive: impl Write) -> Result<(), Error> {
         Ok(self.store.save_with_names(keys, archive)?)
     }
 
-    /// Starts to write an archive of images.
+    /// Starts to write an archive of the images with these names, IDs or ID prefixes.
     pub fn save<W: Write + Send + 'static>(
         &self,
         keys: Vec<String>,
@@ -24,7 +24,7 @@ impl Images {
         on_thread(move || Ok(store.save(&keys, archive)?))
     }
 
-    /// Starts to write an archive that keeps the digests and signatures of pinned images.
+    /// Starts to write an archive that keeps the digests and signatures of images `NAME@DIGEST`.
     pub fn save_exact<W: Write + Send + 'static>(
         &self,
         pinned: Vec<Reference>,

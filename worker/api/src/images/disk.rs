@@ -11,8 +11,8 @@ impl Images {
         let images = self.store.layer_sizes();
         let mut layers = BTreeMap::new();
         for (layer, bytes) in images.values().flatten() {
-            layers.entry(*layer).or_insert(Layer { bytes: *bytes, image_count: 0 }).image_count +=
-                1;
+            let entry = layers.entry(*layer).or_insert(Layer { bytes: *bytes, image_count: 0 });
+            entry.image_count += 1;
         }
         LayerSizes { images, layers }
     }
@@ -31,7 +31,7 @@ struct Layer {
 }
 
 impl LayerSizes {
-    /// Bytes of all layers.
+    /// Bytes of all layers, each counted once.
     pub fn total(&self) -> u64 {
         self.layers.values().map(|layer| layer.bytes).sum()
     }

@@ -18,7 +18,7 @@ const INDEX_MEDIA_TYPE: &str = "application/vnd.oci.image.index.v1+json";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PulledImage {
     pub id: ImageId,
-    /// The digest under which registries know it; can be empty.
+    /// The digest under which registries know it; empty if the store has none for it.
     pub digest: String,
 }
 
@@ -82,6 +82,7 @@ impl Images {
         credentials: Option<&Credentials>,
         layers: mpsc::Sender<PushedLayer>,
     ) -> Result<PushedImage, Error> {
+        // `ImageStore::upload` only collects the manifest and the files to send.
         let prepared = self.with_store(move |store| {
             let id = store.resolve(&key)?;
             Ok((id, store.upload(&id.to_string())?))
@@ -101,6 +102,7 @@ impl Images {
             // The push has succeeded, so a failure to record it, as on a full disk, is no error.
             tracing::warn!(image = %name, %error, "failed to record the digest of a pushed image");
         }
+        // The event of a push has the name of the image as its object ID too.
         self.store.report("push", name, name);
         Ok(PushedImage { digest, size_bytes: upload.manifest.len() })
     }
@@ -148,8 +150,8 @@ impl Images {
         let [image] = images else {
             return self.push_index(name, images, credentials).await;
         };
-        let (layers, _) = mpsc::channel(1);
-        let pushed = self.push_as(image.to_string(), name, credentials, layers).await?;
+        let (no_progress, _) = mpsc::channel(1);
+        let pushed = self.push_as(image.to_string(), name, credentials, no_progress).await?;
         Ok(pushed.digest)
     }
 
@@ -179,17 +181,17 @@ impl Images {
                 .clone()
                 .with_digest(&digest)
                 .map_err(|error| ErrorKind::Invalid.error(error.to_string()))?;
-            let (layers, _) = mpsc::channel(1);
-            self.push(&pinned, credentials, layers).await?;
-            let mut fields = json!({"os": platform.os, "architecture": platform.architecture});
+            let (no_progress, _) = mpsc::channel(1);
+            self.push(&pinned, credentials, no_progress).await?;
+            let mut target = json!({"os": platform.os, "architecture": platform.architecture});
             if !platform.variant.is_empty() {
-                fields["variant"] = platform.variant.into();
+                target["variant"] = platform.variant.into();
             }
             manifests.push(json!({
                 "mediaType": upload.media_type,
                 "digest": digest,
                 "size": upload.manifest.len(),
-                "platform": fields,
+                "platform": target,
             }));
         }
         let index =

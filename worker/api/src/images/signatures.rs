@@ -36,9 +36,11 @@ impl Images {
             ErrorKind::Invalid.error(format!("the signature is not valid for {name}"))
         })?;
         if push {
-            let registry = in_registry(self, &name, credentials);
-            let added = registry.add(&verified).await;
-            added.map_err(|error| failed("upload the signature", &error))?;
+            let registry = registry_signatures(self, &name, credentials);
+            registry
+                .add(&verified)
+                .await
+                .map_err(|error| failed("upload the signature", &error))?;
         }
         let stored = self.with_store(move |store| {
             let id = match store.resolve(&name.canonical()) {
@@ -66,26 +68,28 @@ impl Images {
         credentials: Option<&Credentials>,
     ) -> Result<Verified, Error> {
         let name = name.with_default_tag();
-        let registry = in_registry(self, &name, credentials);
-        let refuse = |reason: Unverified, problem: String| {
-            ErrorKind::Conflict.error(format!("image {name} {reason}{problem}"))
+        let registry = registry_signatures(self, &name, credentials);
+        let refuse = |reason: Unverified, suffix: String| {
+            ErrorKind::Conflict.error(format!("image {name} {reason}{suffix}"))
         };
-        let Some(id) = self.store.find(&name).filter(|_| !is_remote) else {
+        let local_image = if is_remote { None } else { self.store.find(&name) };
+        let Some(id) = local_image else {
             let image = registry
                 .client
                 .resolve(&name, credentials)
                 .await
                 .map_err(|error| ErrorKind::External.error(chain(&error)))?;
-            let found = find(&registry, &[image.digest], keys).await?;
+            let found = find_in_registry(&registry, &[image.digest], keys).await?;
             return found.map_err(|reason| refuse(reason, String::new()));
         };
         let signed = self.store.signed(&id);
         match verify(&signed.digests, &signed.signatures, keys) {
             Ok(verified) => Ok(verified),
-            Err(local_reason) => find(&registry, &signed.digests, keys)
+            Err(local_reason) => find_in_registry(&registry, &signed.digests, keys)
                 .await
                 .map_err(|error| refuse(local_reason, format!(" on this node; {error}")))?
                 .map_err(|registry_reason| {
+                    // The greater of two reasons is the more specific one.
                     refuse(local_reason.max(registry_reason), String::new())
                 }),
         }
@@ -93,7 +97,7 @@ impl Images {
 }
 
 /// Searches the registry. The outer error is a failed request, the inner one a missing signature.
-async fn find(
+async fn find_in_registry(
     registry: &RegistrySignatures<'_>,
     digests: &[Digest],
     keys: &[PublicKey],
@@ -102,7 +106,7 @@ async fn find(
     found.map_err(|error| failed("look for signatures in the registry", &error))
 }
 
-fn in_registry<'a>(
+fn registry_signatures<'a>(
     images: &'a Images,
     repository: &'a Reference,
     credentials: Option<&'a Credentials>,

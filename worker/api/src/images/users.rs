@@ -14,8 +14,7 @@ use crate::Parts;
 /// image store is locked, because it resolves names in the store.
 pub(super) type InUse = Arc<dyn Fn() -> BTreeMap<ImageId, Vec<String>> + Send + Sync>;
 
-/// Returns the images of local containers and of all tasks that have not ended, from the agent's
-/// records.
+/// Creates an [`InUse`] that considers all local containers, and the tasks that have not ended.
 pub(super) fn images_in_use(parts: &Parts) -> InUse {
     let records = parts.records.clone();
     let images = parts.images.clone();
@@ -23,18 +22,18 @@ pub(super) fn images_in_use(parts: &Parts) -> InUse {
     Arc::new(move || {
         let mut tasks = recorded_tasks(&records);
         tasks.extend(containers.iter().flat_map(|parts| parts.local.tasks()));
-        let claimed = containers.as_ref().map(|parts| parts.executor.container_images());
+        let created_with = containers.as_ref().map(|parts| parts.executor.container_images());
         let resolve = |name: &str| images.resolve(name).ok();
-        users(&tasks, claimed.unwrap_or_default(), resolve)
+        users(&tasks, created_with.unwrap_or_default(), resolve)
     })
 }
 
-/// The names of the containers that use each image. `claimed` has the image IDs with which
-/// containers were created. It takes precedence over the names in a spec, which may since have been
-/// removed or moved to other images.
+/// The names of the containers that use each image. `created_with` has the image IDs with which
+/// each container was created. It takes precedence over the names in a spec, which may since have
+/// been removed or moved to other images.
 fn users(
     tasks: &[Task],
-    mut claimed: BTreeMap<TaskId, Vec<ImageId>>,
+    mut created_with: BTreeMap<TaskId, Vec<ImageId>>,
     resolve: impl Fn(&str) -> Option<ImageId>,
 ) -> BTreeMap<ImageId, Vec<String>> {
     let mut users: BTreeMap<ImageId, Vec<String>> = BTreeMap::new();
@@ -44,14 +43,14 @@ fn users(
         }
     };
     for task in tasks {
-        let images = claimed.remove(&task.id);
+        let images = created_with.remove(&task.id);
         if task.is_local() || !task.status.state.is_terminal() {
-            let needed = || image_names(task).filter_map(&resolve).collect();
-            add(task.name(), images.unwrap_or_else(needed));
+            let from_spec = || image_names(task).filter_map(&resolve).collect();
+            add(task.name(), images.unwrap_or_else(from_spec));
         }
     }
     // The remaining containers have no task, because they are being created or removed.
-    for (id, images) in claimed {
+    for (id, images) in created_with {
         add(containers::container_id(id), images);
     }
     users
@@ -80,7 +79,7 @@ mod tests {
     #[test]
     fn containers_use_the_images_with_which_they_were_created() {
         use TaskState::{Complete, Failed, Preparing, Running};
-        for (state, is_local, claimed, used) in [
+        for (state, is_local, created_with, used) in [
             (Preparing, false, &[][..], &["web:1"][..]),
             (Running, false, &["older"], &["older"]),
             (Failed, false, &["older"], &[]),
@@ -90,15 +89,16 @@ mod tests {
             spec.container.image = "web:1".into();
             let task = Task {
                 spec: Arc::new(spec),
+                // The lowest service ID marks a local container.
                 service_id: if is_local { ServiceId::MIN } else { ServiceId::from_number(1) },
                 status: TaskStatus { state, ..TaskStatus::default() },
                 ..types::testing::task(1)
             };
-            let images: Vec<ImageId> = claimed.iter().copied().map(id).collect();
-            let claimed = (!images.is_empty()).then_some((task.id, images));
+            let images: Vec<ImageId> = created_with.iter().copied().map(id).collect();
+            let created_with = (!images.is_empty()).then_some((task.id, images));
             let expected: BTreeMap<_, _> =
                 used.iter().map(|name| (id(name), vec![task.name()])).collect();
-            let found = users(&[task], claimed.into_iter().collect(), |name| Some(id(name)));
+            let found = users(&[task], created_with.into_iter().collect(), |name| Some(id(name)));
             assert_eq!(found, expected, "{state:?}");
         }
     }

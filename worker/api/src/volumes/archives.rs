@@ -19,16 +19,15 @@ impl Volumes {
     ) -> Result<(), Error> {
         self.note_idle_users().await?;
         let export = self.store.begin_export(name)?;
-        let parts = self.parts.clone().filter(|_| pause);
+        let parts_to_pause = if pause { self.parts.clone() } else { None };
         // A client that disconnects must not leave the containers paused.
         let exported = self.exports.spawn(async move {
-            match parts {
+            match parts_to_pause {
                 Some(parts) => pause::export(export, &parts, archive).await,
                 None => Ok(on_thread(move || export.write(None, archive)).await?),
             }
         });
-        let exported = exported.await;
-        exported.map_err(|error| ErrorKind::Internal.error(error.to_string()))?
+        exported.await.map_err(|error| ErrorKind::Internal.error(error.to_string()))?
     }
 
     /// Creates a volume atomically from an archive, which may be compressed. If the volume exists
@@ -53,7 +52,8 @@ impl Volumes {
         .await
     }
 
-    /// Records in the volume store which containers from before this daemon's start do not run.
+    /// Records in the volume store which containers from before this daemon's start do not run, so
+    /// that it knows which users of a volume can still write to it.
     async fn note_idle_users(&self) -> Result<(), Error> {
         match &self.parts {
             Some(parts) => parts.executor.note_idle_volume_users().await.map_err(conflict),

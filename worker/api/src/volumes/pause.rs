@@ -3,6 +3,7 @@
 //! The volume is first copied to a [`Shadow`] while its containers run. They are only paused for a
 //! last pass that copies the latest changes, and the client then reads the copy. If the disk has no
 //! room for a copy, they stay paused while the client reads the volume, unless the client stalls.
+//! Such a pause is a *hold*: the shim, the parent process of a container, ends it unless renewed.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::{ContainerParts, Error, ErrorKind};
 const PASS_MAX: Duration = Duration::from_secs(60);
 /// Longest time for which the client may read nothing while the containers are paused.
 const STALL_MAX: Duration = Duration::from_secs(20);
-/// Interval for renewing the pause with the shims, which otherwise end it on their own.
+/// Interval for renewing the holds.
 const EXTEND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A writer that sets `has_advanced` with each write.
@@ -42,13 +43,15 @@ pub(super) async fn export<W: Write + Send + 'static>(
         return export_without_copy(export, parts, archive).await;
     };
     let last_pass = move || shadow.finish().map(|()| shadow);
-    let shadow =
-        while_paused(&export, parts, PASS_MAX, || false, last_pass).await?.ok_or_else(|| {
-            inconsistent(&format!(
-                "the files that changed could not be copied within a pause of {} s",
-                PASS_MAX.as_secs()
-            ))
-        })?;
+    // The last pass reports no progress, so its time limit is never extended.
+    let has_advanced = || false;
+    let finished = while_paused(&export, parts, PASS_MAX, has_advanced, last_pass).await?;
+    let shadow = finished.ok_or_else(|| {
+        inconsistent(&format!(
+            "the files that changed could not be copied within a pause of {} s",
+            PASS_MAX.as_secs()
+        ))
+    })?;
     let write = move || {
         let written = export.write(Some(&shadow), archive);
         // The copy must be removed before `export` is dropped, whose reservation protects its
@@ -62,13 +65,15 @@ pub(super) async fn export<W: Write + Send + 'static>(
 /// A copy that only lacks the latest changes. `None` if the volume is not in use, or cannot be
 /// copied. Blocks.
 fn copy_while_running(export: &Export) -> Option<Shadow> {
-    let copy = || -> Result<_, volume::Error> {
-        let mut shadow = if export.is_in_use() { export.shadow()? } else { None };
-        shadow.iter_mut().try_for_each(Shadow::catch_up)?;
-        Ok(shadow)
+    if !export.is_in_use() {
+        return None;
+    }
+    let warn = |error: &volume::Error| {
+        tracing::warn!(%error, "failed to copy a volume, exporting it directly");
     };
-    let warn = |error: &volume::Error| tracing::warn!(%error, "failed to copy a volume, exporting it directly");
-    copy().inspect_err(warn).ok()?
+    let Ok(Some(mut shadow)) = export.shadow().inspect_err(warn) else { return None };
+    shadow.catch_up().inspect_err(warn).ok()?;
+    Some(shadow)
 }
 
 async fn export_without_copy<W: Write + Send + 'static>(
@@ -110,10 +115,10 @@ async fn while_paused<T: Send + 'static>(
     if let Err(error) = hold(parts, export, &mut held).await {
         return release(export, &held).await.and(Err(error));
     }
-    let is_held = || held.iter().all(Container::extend_hold);
+    let renew_holds = || held.iter().all(Container::extend_hold);
     let expiry = async {
         let mut since = Instant::now();
-        while since.elapsed() < limit && is_held() {
+        while since.elapsed() < limit && renew_holds() {
             sleep(EXTEND_INTERVAL).await;
             if has_advanced() {
                 since = Instant::now();
@@ -125,12 +130,15 @@ async fn while_paused<T: Send + 'static>(
         result = &mut work => Some(result),
         () = expiry => None,
     };
-    let has_stayed_paused = is_held();
+    let has_stayed_paused = renew_holds();
     let released = release(export, &held).await;
     let result = match timely_result {
         Some(result) => has_stayed_paused.then_some(result?),
         // After the pause has expired, the result only counts if no container ran at all.
-        None => Some(work.await?).filter(|_| held.is_empty() && !export.has_new_users()),
+        None => {
+            let late_result = work.await?;
+            (held.is_empty() && !export.has_new_users()).then_some(late_result)
+        }
     };
     released.map(|()| result)
 }

@@ -61,13 +61,15 @@ static COLUMNS: [Column; 31] = [
     column(&["stime"], "STIME", start_text),
     column(&["start_time"], "START", start_text),
     column(&["time", "cputime"], "TIME", |process, machine| {
-        clock(process.cpu / machine.ticks_per_sec, 3)
+        clock(process.cpu_ticks / machine.ticks_per_sec, ZeroHours::Shown)
     }),
     column(&["bsdtime"], "TIME", |process, machine| {
-        let secs = process.cpu / machine.ticks_per_sec;
+        let secs = process.cpu_ticks / machine.ticks_per_sec;
         format!("{}:{:02}", secs / 60, secs % 60)
     }),
-    column(&["etime"], "ELAPSED", |process, machine| clock(age(process, machine).as_secs(), 2)),
+    column(&["etime"], "ELAPSED", |process, machine| {
+        clock(age(process, machine).as_secs(), ZeroHours::Omitted)
+    }),
     column(&["etimes"], "ELAPSED", |process, machine| age(process, machine).as_secs().to_string()),
     column(&["ni", "nice"], "NI", |process, _| process.nice.to_string()),
     // procps inverts the priority of the kernel, so that a higher number means a higher priority.
@@ -78,7 +80,7 @@ static COLUMNS: [Column; 31] = [
     column(&["UID"], "UID", user),
 ];
 
-/// Columns of `-e`, `-ef`, `ax` and `aux`.
+/// Columns of `-e`, `-ef`, `ax` and `aux`, in this order.
 const SHORT: &str = "pid,tname,time,ucmd";
 const FULL: &str = "UID,pid,ppid,c,stime,tname,time,cmd";
 const BSD: &str = "pid,tname,stat,bsdtime,command";
@@ -86,7 +88,7 @@ const BSD_USER: &str = "user,pid,%cpu,%mem,vsz,rss,tname,stat,start_time,bsdtime
 
 /// Returns the columns for arguments of `ps`. Options that select processes have no effect.
 pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String> {
-    let mut format = "";
+    let mut format = None;
     let mut column_names = vec![];
     let mut words = arguments.iter().flat_map(|argument| argument.split_ascii_whitespace());
     while let Some(word) = words.next() {
@@ -96,8 +98,8 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String
         // BSD options have no dash, but procps also accepts `-aux` for `aux`.
         let is_bsd = !word.starts_with('-') || word.starts_with("-aux");
         let options = word.trim_start_matches('-');
-        if is_bsd && format.is_empty() {
-            format = BSD;
+        if is_bsd && format.is_none() {
+            format = Some(BSD);
         }
         for (index, option) in options.char_indices() {
             match (option, is_bsd) {
@@ -107,9 +109,9 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String
                     column_names.extend(list.unwrap_or_default().split(','));
                     break;
                 }
-                ('f', false) => format = FULL,
-                ('u', true) => format = BSD_USER,
-                ('e' | 'A', false) if format.is_empty() => format = SHORT,
+                ('f', false) => format = Some(FULL),
+                ('u', true) => format = Some(BSD_USER),
+                ('e' | 'A', false) if format.is_none() => format = Some(SHORT),
                 ('e' | 'A', false) | ('a' | 'x' | 'w', _) => {}
                 _ => return Err(unsupported(word)),
             }
@@ -119,7 +121,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String
         return Err(format!("ps shows at most {COLUMNS_MAX} columns"));
     }
     if column_names.is_empty() {
-        column_names.extend(if format.is_empty() { FULL } else { format }.split(','));
+        column_names.extend(format.unwrap_or(FULL).split(','));
     }
     let find = |name: &str| COLUMNS.iter().find(|column| column.names.contains(&name));
     let columns = column_names.into_iter().map(|name| find(name).ok_or_else(|| unsupported(name)));
@@ -189,7 +191,7 @@ fn terminal(device: u32) -> String {
 }
 
 fn started_at(process: &Process, machine: &Machine) -> Timestamp {
-    let after_boot = 1000 * process.started / machine.ticks_per_sec;
+    let after_boot = 1000 * process.start_ticks / machine.ticks_per_sec;
     machine.booted.plus(Duration::from_millis(after_boot))
 }
 
@@ -199,7 +201,7 @@ fn age(process: &Process, machine: &Machine) -> Duration {
 
 /// Share of a processor since the start, in thousandths.
 fn cpu_permille(process: &Process, machine: &Machine) -> u64 {
-    let used = 1000 * process.cpu / machine.ticks_per_sec;
+    let used = 1000 * process.cpu_ticks / machine.ticks_per_sec;
     used.checked_div(age(process, machine).as_secs()).unwrap_or(0)
 }
 
@@ -222,14 +224,19 @@ fn start_text(process: &Process, machine: &Machine) -> String {
     format!("{}{}", MONTHS[month - 1], &start[8..10])
 }
 
-/// Formats a duration as `[[DAYS-]HH:]MM:SS`. With `parts_min` of 3, zero hours are shown too.
-fn clock(secs: u64, parts_min: usize) -> String {
+enum ZeroHours {
+    Shown,
+    Omitted,
+}
+
+/// Formats a duration as `[[DAYS-]HH:]MM:SS`.
+fn clock(secs: u64, zero_hours: ZeroHours) -> String {
     let days = secs / 86_400;
     let hours = secs / 3600 % 24;
     let rest = format!("{:02}:{:02}", secs / 60 % 60, secs % 60);
-    match (days, hours) {
-        (0, 0) if parts_min < 3 => rest,
-        (0, _) => format!("{hours:02}:{rest}"),
+    match (days, hours, zero_hours) {
+        (0, 0, ZeroHours::Omitted) => rest,
+        (0, _, _) => format!("{hours:02}:{rest}"),
         _ => format!("{days}-{hours:02}:{rest}"),
     }
 }
@@ -299,8 +306,8 @@ mod tests {
             terminal: 34817,
             foreground: 7,
             // 100 s of CPU time, and a start 1,000 s ago.
-            cpu: 10_000,
-            started: 100 * (now.since(machine.booted).as_secs() - 1000),
+            cpu_ticks: 10_000,
+            start_ticks: 100 * (now.since(machine.booted).as_secs() - 1000),
             threads: 2,
             virtual_bytes: 2048,
             resident_pages: 25_600,
@@ -322,12 +329,12 @@ mod tests {
             state: 'Z',
             uid: 100_000,
             terminal: 0,
-            started: 100 * 86_400 * 2,
+            start_ticks: 100 * 86_400 * 2,
             ..process
         };
         let expected = "100000|[web] <defunct>|web <defunct>|?|Jan02|59-12:00:00";
         assert_eq!(show(&zombie, "user,args,comm,tty,stime,etime"), expected);
-        let old = Process { started: 0, ..zombie };
+        let old = Process { start_ticks: 0, ..zombie };
         assert_eq!(show(&old, "stime"), "2025");
     }
 }

@@ -6,7 +6,7 @@ use std::io::Read as _;
 /// Maximum size of the arguments of a process, in bytes.
 const ARGUMENTS_BYTES_MAX: usize = 16 << 10;
 
-/// A process. Times are in clock ticks.
+/// A process. `parent`, `group` and `session` are the IDs of its parent, process group and session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) pid: i32,
@@ -23,12 +23,12 @@ pub(super) struct Process {
     /// Process group in the foreground of its terminal.
     pub(super) foreground: i32,
     /// CPU time in user mode and kernel mode.
-    pub(super) cpu: u64,
+    pub(super) cpu_ticks: u64,
     pub(super) priority: i64,
     pub(super) nice: i64,
     pub(super) threads: u64,
     /// Time of the start, since the boot.
-    pub(super) started: u64,
+    pub(super) start_ticks: u64,
     pub(super) virtual_bytes: u64,
     pub(super) resident_pages: u64,
     pub(super) locked_kib: u64,
@@ -44,8 +44,9 @@ impl Process {
         let status = std::fs::read(file("status")).ok()?;
         let mut arguments = vec![];
         let limit = arguments_bytes.min(ARGUMENTS_BYTES_MAX) as u64;
-        let read = File::open(file("cmdline"));
-        let _ = read.and_then(|file| file.take(limit).read_to_end(&mut arguments));
+        // A process whose arguments cannot be read is listed without them.
+        let _ = File::open(file("cmdline"))
+            .and_then(|file| file.take(limit).read_to_end(&mut arguments));
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let mut process = Self::parse(&text(&stat), &text(&status))?;
         let arguments = text(&arguments).replace('\0', " ");
@@ -60,15 +61,8 @@ impl Process {
         let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
         // Fields are numbered as in proc(5), so `fields` starts with number 3, the state.
         let field = |number: usize| fields.get(number - 3).copied().unwrap_or_default();
-        let id = |number| field(number).parse().unwrap_or_default();
-        let count = |number| field(number).parse().unwrap_or_default();
-        let signed = |number| field(number).parse().unwrap_or_default();
-        let status_value = |name: &str, column: usize| {
-            let mut lines = status.lines();
-            let values = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-            let value = values.and_then(|values| values.split_ascii_whitespace().nth(column));
-            value.and_then(|value| value.parse::<u32>().ok()).unwrap_or_default()
-        };
+        let id = |number| field(number).parse::<i32>().unwrap_or_default();
+        let count = |number| field(number).parse::<u64>().unwrap_or_default();
         Some(Self {
             pid: pid.parse().ok()?,
             name: name.to_owned(),
@@ -79,19 +73,26 @@ impl Process {
             session: id(6),
             terminal: id(7).cast_unsigned(),
             foreground: id(8),
-            cpu: count(14) + count(15),
-            priority: signed(18),
-            nice: signed(19),
+            cpu_ticks: count(14) + count(15),
+            priority: field(18).parse().unwrap_or_default(),
+            nice: field(19).parse().unwrap_or_default(),
             threads: count(20),
-            started: count(22),
+            start_ticks: count(22),
             virtual_bytes: count(23),
             resident_pages: count(24),
-            locked_kib: status_value("VmLck", 0).into(),
+            locked_kib: status_value(status, "VmLck", 0).into(),
             // Column 0 has the real ID, and column 1 the effective ID.
-            uid: status_value("Uid", 1),
-            gid: status_value("Gid", 1),
+            uid: status_value(status, "Uid", 1),
+            gid: status_value(status, "Gid", 1),
         })
     }
+}
+
+/// A number in the line `NAME: COLUMN0 COLUMN1 ...` of `/proc/PID/status`; 0 if it is missing.
+fn status_value(status: &str, name: &str, column: usize) -> u32 {
+    let values = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    let value = values.and_then(|values| values.split_ascii_whitespace().nth(column));
+    value.and_then(|value| value.parse().ok()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -113,11 +114,11 @@ mod tests {
             session: 16,
             terminal: 34817,
             foreground: 17,
-            cpu: 56,
+            cpu_ticks: 50 + 6,
             priority: 20,
             nice: -5,
             threads: 3,
-            started: 4242,
+            start_ticks: 4242,
             virtual_bytes: 8192,
             resident_pages: 2,
             locked_kib: 4,

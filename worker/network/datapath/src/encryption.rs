@@ -23,7 +23,7 @@ struct Running {
 }
 
 impl Encryption {
-    /// Applies the desired tunnels.
+    /// Applies the configuration. The tunnel starts with the first network and stops with the last.
     ///
     /// # Errors
     /// If the port is in use, or if a device cannot be created. The failure of one device does not
@@ -32,7 +32,7 @@ impl Encryption {
         let mut running = self.running.borrow_mut();
         if desired.networks.is_empty() {
             *running = None;
-            self.adopted.take();
+            self.adopted.borrow_mut().clear();
             return Ok(());
         }
         let running = match &mut *running {
@@ -56,7 +56,6 @@ impl Encryption {
         Ok(())
     }
 
-    /// Whether a tunnel is running.
     pub fn is_running(&self) -> bool {
         self.running.borrow().is_some()
     }
@@ -66,22 +65,23 @@ impl Encryption {
         self.adopted.borrow_mut().push((name, device));
     }
 
-    /// Stops the tunnel and returns its configuration and devices, whose queued frames another
-    /// process can adopt. Sessions with other nodes cannot be handed over and start again.
+    /// Stops the tunnel and returns its configuration and devices, so that another process can
+    /// adopt them with their queued frames. WireGuard's sessions cannot move, and start again.
     pub fn take(&self) -> Option<(DesiredTunnels, Vec<(String, OwnedFd)>)> {
         let Running { tunnel, desired } = self.running.take()?;
         // If the devices cannot be extracted, the successor creates new ones and loses the frames.
         Some((desired, tunnel.into_devices().unwrap_or_default()))
     }
 
-    /// State of the tunnels.
+    /// State of the tunnel; `None` if it does not run.
     pub fn status(&self) -> Option<TunnelStatus> {
         let running = self.running.borrow();
         let Running { tunnel, desired } = running.as_ref()?;
         let mut ready = Vec::new();
         let mut unready = Vec::new();
         for (peer, is_ready) in tunnel.peers() {
-            if is_ready { &mut ready } else { &mut unready }.push(peer);
+            let list = if is_ready { &mut ready } else { &mut unready };
+            list.push(peer);
         }
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counters = tunnel.counters();

@@ -39,11 +39,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Options {
     socket: PathBuf,
-    /// Digest of the program.
+    /// Digest of the executable, by which a daemon recognizes a process of another release.
     release: String,
     /// Whether to take over from a running process.
     takes_over: bool,
-    /// Whether the process has already detached.
+    /// Whether this is the detached child that serves, not the process that the daemon has started.
     is_detached: bool,
 }
 
@@ -91,7 +91,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> Result<()> {
     local.block_on(&runtime, run(options, daemon_connection))
 }
 
-/// Writes panics to a file for diagnosis.
+/// Installs a hook that writes panics to a file next to the socket.
 fn write_panics(socket: &Path) {
     let path = socket.with_extension("panic");
     std::panic::set_hook(Box::new(move |panic| {
@@ -131,6 +131,7 @@ struct Process {
     state: Rc<ProcessState>,
     listener: UnixListener,
     socket: PathBuf,
+    /// Locked for as long as this process owns the socket.
     lock: File,
 }
 
@@ -168,6 +169,7 @@ impl Process {
     /// Serves until it is stopped, replaced or no longer needed.
     async fn serve(self, daemon_connection: Channel) -> Result<()> {
         let connections = TaskTracker::new();
+        // The set only exists to abort its task when this function returns.
         let mut peer_watcher = tokio::task::JoinSet::new();
         let state = Rc::clone(&self.state);
         peer_watcher.spawn_local(async move { state.watch_peers().await });

@@ -1,4 +1,5 @@
-//! Handle to the datapath process for the other parts of the daemon.
+//! The daemon's handle to the datapath process, which runs gossip (failure detection), encrypted
+//! networks, and DNS in sandboxes (the network namespaces of containers).
 
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -27,7 +28,7 @@ pub struct Options {
 
 /// Configures the datapath process. Clones share all state.
 ///
-/// Settings stay in effect until they change, even if either of the two processes is replaced. Each
+/// Settings stay in effect until they change, even if the daemon or the process is replaced. Each
 /// method returns after the process has applied the change; dropping the future does not undo it.
 #[derive(Debug, Clone)]
 pub struct Datapath {
@@ -52,7 +53,7 @@ impl Datapath {
     }
 
     /// Answers DNS queries in a sandbox at [`crate::DNS_ADDRESS`]. For a known sandbox this
-    /// replaces the view, and the sockets if the namespace has changed.
+    /// replaces its settings (`view`), and the sockets if the namespace has changed.
     pub async fn set_sandbox(
         &self,
         id: SandboxId,
@@ -78,7 +79,8 @@ impl Datapath {
         self.request(|reply| Command::SetNetwork { records, reply }).await
     }
 
-    /// Adds or replaces `sets` in a known network, and deletes the sets of the `removed` owners.
+    /// Adds or replaces the DNS records in `sets`, and deletes those of the services and containers
+    /// whose IDs are in `removed`. The network must be known.
     ///
     /// # Errors
     /// If the process cannot be reached. The change is sent later.

@@ -19,7 +19,7 @@ pub(crate) struct Desired {
     sandboxes: BTreeMap<SandboxId, (Arc<OwnedFd>, SandboxView)>,
     networks: BTreeMap<NetworkId, DesiredNetwork>,
     gossip: Option<GossipView>,
-    /// Whether gossip was cleared explicitly.
+    /// Whether gossip must stop. Otherwise that of a previous daemon continues until it is set.
     is_gossip_cleared: bool,
     /// `None` until set: the tunnels of a previous daemon continue until then.
     tunnel: Option<Arc<tunnel::DesiredTunnels>>,
@@ -30,10 +30,11 @@ pub(crate) struct Desired {
 #[derive(Debug, Default)]
 struct DesiredNetwork {
     name: String,
+    /// The DNS records of each *owner*: a service, or a container without one.
     sets: HashMap<String, RecordSet>,
 }
 
-/// A request with its subject.
+/// A request that is not sent yet, with the file descriptor that accompanies it.
 #[derive(Debug)]
 pub(crate) struct PendingRequest {
     pub(crate) subject: Subject,
@@ -270,14 +271,13 @@ mod tests {
         NetworkRecords { network: NetworkId::from_number(1), name: String::from("front"), sets }
     }
 
+    /// The messages of requests that must all be `SetNetwork`.
     fn networks(requests: &[PendingRequest]) -> Vec<&Network> {
-        let network = |request: &PendingRequest| matches!(request.kind, RequestKind::SetNetwork(_));
-        assert!(requests.iter().all(network));
         requests
             .iter()
-            .filter_map(|request| match &request.kind {
-                RequestKind::SetNetwork(network) => Some(network),
-                _ => None,
+            .map(|request| match &request.kind {
+                RequestKind::SetNetwork(network) => network,
+                other => panic!("{other:?}"),
             })
             .collect()
     }
@@ -329,6 +329,7 @@ mod tests {
         assert!(continues(desired.complete().pop().unwrap()));
         assert!(!continues(desired.clear_gossip().unwrap()));
         assert!(!continues(desired.all_requests().pop().unwrap()));
+        // Before `complete`, clearing yields no request.
         assert!(Desired::default().clear_gossip().is_none());
     }
 
@@ -343,9 +344,10 @@ mod tests {
         // Until the configuration is complete, older records may still be valid.
         assert_eq!(retained(&desired.set_network(records("a"))), None);
         let mut requests = desired.complete();
+        // The last request is `Retain`, which concerns no single network.
         requests.pop();
         assert_eq!(retained(&requests), Some(vec!["a".to_owned()]));
-        // The new daemon receives another network later.
+        // A network that is new after `complete` removes older records with its first request only.
         desired.remove_network(NetworkId::from_number(1));
         let requests = desired.set_network(records("b"));
         assert_eq!(retained(&requests), Some(vec!["b".to_owned()]));

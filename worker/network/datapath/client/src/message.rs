@@ -1,7 +1,8 @@
 //! Protobuf messages between the daemon and the datapath process.
 //!
 //! [`fd_socket`] frames each [`Request`] and [`Response`]. The protocol can grow: unknown
-//! fields are ignored, and a process rejects request kinds it does not know.
+//! fields are ignored, and a process rejects request kinds it does not know. A *sandbox* is the
+//! network namespace of a container, and an *owner* is a service or a container without one.
 
 mod convert;
 mod field;
@@ -125,13 +126,13 @@ pub struct Sandbox {
     /// IDs of its networks, in search order.
     #[prost(string, repeated, tag = "2")]
     pub networks: Vec<String>,
-    /// Servers as `address:port`.
+    /// Upstream DNS servers as `address:port`.
     #[prost(string, repeated, tag = "3")]
     pub servers: Vec<String>,
     /// Whether queries are forwarded from the sandbox's namespace.
     #[prost(bool, tag = "4")]
     pub queries_from_sandbox: bool,
-    /// Whether names with a single label are not forwarded.
+    /// Whether unknown names without a dot fail instead of being forwarded.
     #[prost(bool, tag = "5")]
     pub keeps_single_labels: bool,
     /// DNS port; 0 for any.
@@ -178,7 +179,7 @@ pub struct Owners {
 pub struct Set {
     #[prost(string, tag = "1")]
     pub owner: String,
-    /// Store index of the last change.
+    /// Grows with each change, so that an older set cannot replace a newer one.
     #[prost(uint64, tag = "2")]
     pub version: u64,
     #[prost(string, repeated, tag = "3")]
@@ -188,7 +189,7 @@ pub struct Set {
     pub virtual_ips: Vec<Vec<u8>>,
     #[prost(message, repeated, tag = "5")]
     pub tasks: Vec<Task>,
-    /// Fingerprint of the set; only in a status.
+    /// Hash of the other fields; only in a [`Status`].
     #[prost(uint64, tag = "6")]
     pub fingerprint: u64,
 }
@@ -271,9 +272,10 @@ impl std::fmt::Debug for Tunnel {
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TunnelPeer {
+    /// The peer's own [`Tunnel::index`].
     #[prost(uint32, tag = "1")]
     pub index: u32,
-    /// Its underlay address, 4 or 16 bytes.
+    /// Its address on the physical network, 4 or 16 bytes.
     #[prost(bytes = "vec", tag = "2")]
     pub address: Vec<u8>,
     #[prost(uint32, tag = "3")]
@@ -285,14 +287,13 @@ pub struct TunnelPeer {
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TunnelNetwork {
+    /// VXLAN network identifier.
     #[prost(uint32, tag = "1")]
     pub vni: u32,
     #[prost(string, tag = "2")]
     pub device: String,
-    /// MTU in bytes.
     #[prost(uint32, tag = "3")]
     pub mtu: u32,
-    /// Neighbor entries of the segment.
     #[prost(message, repeated, tag = "4")]
     pub neighbors: Vec<NeighborEntry>,
 }
@@ -367,7 +368,6 @@ pub struct Status {
     pub answered: u64,
     #[prost(uint64, tag = "5")]
     pub forwarded: u64,
-    /// Queries that failed.
     #[prost(uint64, tag = "6")]
     pub failed: u64,
     /// State of the tunnels, if there are any.

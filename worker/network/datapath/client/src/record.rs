@@ -8,7 +8,7 @@ use types::{NetworkId, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkRecords {
     pub network: NetworkId,
-    /// The network's name, which can follow each name in it: `web.front`.
+    /// The network's name. It is an optional suffix: `web` in network `front` is also `web.front`.
     pub name: String,
     /// The names of its services and containers. Each owner occurs once.
     pub sets: Vec<RecordSet>,
@@ -21,7 +21,7 @@ pub struct NetworkRecords {
 pub struct RecordSet {
     /// ID of the service or container. Unique in the network.
     pub owner: String,
-    /// Store index of the last change. An older set never replaces a newer one.
+    /// Position of the last change in the cluster's log. An older set never replaces a newer one.
     pub version: u64,
     /// The service name and its aliases. Reverse lookups return the first one. Empty if only the
     /// tasks have names. Case-insensitive.

@@ -1,4 +1,5 @@
-//! Parsing and generating `/etc/resolv.conf`.
+//! Parsing and generating `/etc/resolv.conf` for a sandbox, the network namespace of a container.
+//! In all functions, `host` is the file of the node, and `user` has the container's DNS options.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -87,10 +88,10 @@ impl ResolvConf {
     /// would let data leave an internal network.
     #[must_use]
     pub fn forwarding(host: &Self, user: &Self, is_outward: bool) -> Forwarding {
-        let (servers, origin) = match (user.servers.is_empty(), is_outward) {
-            (false, _) => (&user.servers[..], QueryNamespace::Sandbox),
-            (true, true) => (&host.servers[..], QueryNamespace::Node),
-            (true, false) => (&[][..], QueryNamespace::Sandbox),
+        let (servers, origin) = if user.servers.is_empty() && is_outward {
+            (&host.servers, QueryNamespace::Node)
+        } else {
+            (&user.servers, QueryNamespace::Sandbox)
         };
         // The embedded server must not query itself.
         let upstream = servers.iter().filter(|server| **server != DNS_ADDRESS);
@@ -105,6 +106,7 @@ impl ResolvConf {
         }
     }
 
+    /// The option `ndots`: names with fewer dots are first tried with the search domains.
     fn ndots(&self) -> Option<u32> {
         let ndots = |option: &String| option.strip_prefix("ndots:")?.parse().ok();
         self.options.iter().rev().find_map(ndots)

@@ -66,7 +66,7 @@ pub struct Forwarding {
     /// Namespace from which queries are sent.
     pub origin: QueryNamespace,
     /// Whether unknown names with a single label fail instead of being forwarded. It is set if
-    /// `ndots` is above 0, so that the client continues with its search list.
+    /// `ndots` in `resolv.conf` is above 0, so that the client continues with its search list.
     pub keeps_single_labels: bool,
 }
 

@@ -42,7 +42,7 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 
 type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
-/// A command from a handle.
+/// A call of the [`crate::Datapath`] method with the same name.
 #[derive(Debug)]
 pub(crate) enum Command {
     SetSandbox {
@@ -92,12 +92,13 @@ enum Waiter {
     Status(Reply<Option<Status>>),
 }
 
-/// The service behind the handles.
+/// The task that executes the commands of all [`crate::Datapath`] handles.
 #[derive(Debug)]
 pub struct Service {
     options: Options,
     commands: mpsc::Receiver<Command>,
     peers: watch::Sender<PeerStates>,
+    /// Number of connections made so far.
     connections: watch::Sender<u64>,
     /// The executable in memory, loaded at the first attempt to connect.
     program: Option<Arc<DetachedProgram>>,
@@ -178,8 +179,8 @@ impl Service {
                 let requests = self.desired.update_network(network, sets, removed);
                 (requests, Waiter::Done(reply))
             }
-            Command::RemoveNetwork { network: id, reply } => {
-                (vec![self.desired.remove_network(id)], Waiter::Done(reply))
+            Command::RemoveNetwork { network, reply } => {
+                (vec![self.desired.remove_network(network)], Waiter::Done(reply))
             }
             Command::SetGossip { view, reply } => {
                 (vec![self.desired.set_gossip(view)], Waiter::Done(reply))
@@ -187,6 +188,7 @@ impl Service {
             Command::ClearGossip(reply) => {
                 let requests = self.desired.clear_gossip().into_iter().collect::<Vec<_>>();
                 let waiter = Waiter::Done(reply);
+                // Until the configuration is complete, there is nothing to send.
                 if requests.is_empty() {
                     return waiter.respond(&ResponseKind::Done(Empty {}));
                 }
@@ -328,7 +330,7 @@ impl Service {
     /// Reports a temporary failure to all waiting callers.
     fn fail_pending(&mut self, reason: &str) {
         self.channel = None;
-        // Without a process, the last states of the peers would be mistaken for current ones.
+        // Clear the states of the peers, which would otherwise be mistaken for current ones.
         self.peers.send_if_modified(|known| !std::mem::take(known).is_empty());
         self.retry_at = Instant::now() + self.retry.next_delay(failure::random());
         for (_, (_, waiters)) in self.pending.drain() {
@@ -348,13 +350,11 @@ impl Service {
         for (_, (subject, waiters)) in self.pending.drain() {
             waiting.entry(subject).or_default().extend(waiters);
         }
-        let mut requests = self.desired.all_requests();
-        requests.reverse();
         // The callers that wait for a subject must get the response to its last request. So they
         // are assigned to the requests in reverse order, and the requests are sent in the original
         // one.
         let mut assigned = Vec::new();
-        for request in requests {
+        for request in self.desired.all_requests().into_iter().rev() {
             let waiters = waiting.remove(&request.subject).unwrap_or_default();
             assigned.push((request, waiters));
         }
@@ -363,7 +363,7 @@ impl Service {
         }
         for waiter in waiting.into_values().flatten() {
             // No request was sent for these callers. A status request is repeated; any other caller
-            // waits for a setting that is no longer desired, which the `Retain` request removes.
+            // waits for a setting that is no longer desired, and so has nothing left to wait for.
             match waiter {
                 Waiter::Status(_) => {
                     self.send_request(global_request(RequestKind::Status(Empty {})), vec![waiter])
@@ -431,15 +431,7 @@ impl Waiter {
     fn respond(self, kind: &ResponseKind) {
         let refused = |reason: &str| Error::Refused(reason.to_owned());
         match (self, kind) {
-            (Self::Done(reply), ResponseKind::Refused(reason)) => {
-                drop(reply.send(Err(refused(reason))))
-            }
-            (Self::Bound(reply), ResponseKind::Refused(reason)) => {
-                drop(reply.send(Err(refused(reason))))
-            }
-            (Self::Status(reply), ResponseKind::Refused(reason)) => {
-                drop(reply.send(Err(refused(reason))))
-            }
+            (waiter, ResponseKind::Refused(reason)) => waiter.fail(refused(reason)),
             (Self::Done(reply), _) => drop(reply.send(Ok(()))),
             (Self::Bound(reply), ResponseKind::Bound(bound)) => {
                 let port = |port: u32| u16::try_from(port).unwrap_or_default();
@@ -480,7 +472,7 @@ async fn receive(channel: &mut Option<Channel>) -> io::Result<Response> {
     }
 }
 
-/// Sends `Hello` and waits for the response. Also returns the release of the process.
+/// Sends `Hello` and waits for the response. Also returns the release (digest) of the process.
 async fn handshake(
     stream: std::os::unix::net::UnixStream,
     program: &DetachedProgram,

@@ -9,9 +9,9 @@ use crate::{PeerStates, SandboxId, TunnelStatus};
 /// State of the datapath process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// The sandboxes in which DNS is served, sorted by ID.
+    /// The sandboxes (network namespaces of containers) in which DNS is served, sorted by ID.
     pub sandboxes: Vec<SandboxId>,
-    /// The DNS records of each network: their owners, with [`crate::RecordSet::fingerprint`].
+    /// For each network, the IDs of its services and containers, with a hash of their DNS records.
     pub networks: BTreeMap<NetworkId, BTreeMap<String, u64>>,
     pub peers: PeerStates,
     /// Queries answered from local records since the start.

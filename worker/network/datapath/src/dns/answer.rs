@@ -1,4 +1,4 @@
-//! Responses to DNS queries.
+//! Responses to the DNS queries of a sandbox, which is the network namespace of a container.
 
 use std::net::IpAddr;
 
@@ -21,7 +21,7 @@ pub const VIRTUAL_TTL: u32 = 5;
 /// Maximum UDP response for clients that do not announce a size (RFC 1035).
 const UDP_BYTES_DEFAULT: usize = 512;
 
-/// Maximum UDP response. Nothing is fragmented within a sandbox.
+/// Maximum UDP response. It travels over the loopback interface, so it is not fragmented.
 pub const UDP_BYTES_MAX: usize = 4096;
 
 /// Length of the header in bytes.
@@ -45,7 +45,7 @@ pub enum Outcome {
     Ignore,
 }
 
-/// Answers the first question of a packet for a sandbox.
+/// Answers a query for the sandbox whose networks and DNS settings are in `view`.
 ///
 /// Addresses are in random order, which spreads clients that use the first one.
 pub fn answer(
@@ -103,19 +103,19 @@ fn records(
         return None;
     }
     let queried = question.name();
-    let key = name::key(queried)?;
-    if let Some(address) = name::reversed(&key) {
+    let normalized = name::normalize(queried)?;
+    if let Some(address) = name::parse_reverse(&normalized) {
         let names = zone.find_address(&view.networks, address)?;
         if question.query_type() != RecordType::PTR {
             return Some(Vec::new());
         }
         let record = |text: String| {
-            let data = RData::PTR(PTR(name::name(&text)?));
+            let data = RData::PTR(PTR(name::parse(&text)?));
             Some(Record::from_rdata(queried.clone(), TASK_DNS_TTL_SECS, data))
         };
         return Some(names.into_iter().filter_map(record).collect());
     }
-    let found = zone.find(&view.networks, &key)?;
+    let found = zone.find(&view.networks, &normalized)?;
     Some(address_records(queried, question.query_type(), found, random))
 }
 
@@ -144,7 +144,8 @@ fn address_records(
     addresses.into_iter().map(record).collect()
 }
 
-/// Whether an unknown name gets NXDOMAIN at once, so that the client tries its search list.
+/// Whether an unknown name gets NXDOMAIN instead of being forwarded. A sandbox can request this for
+/// names without a dot (`keeps_single_labels`), so that its clients try their search list.
 fn is_local_only(question: &Query, view: &SandboxView) -> bool {
     view.forwarding.keeps_single_labels
         && question.name().num_labels() == 1
@@ -214,7 +215,7 @@ fn encode(mut reply: Message, limit: usize) -> Outcome {
                 reply.answers.truncate(kept_count);
                 reply.metadata.truncation = true;
             }
-            // Only a question that cannot be encoded remains.
+            // The response cannot be encoded, or is too long even without records.
             Ok(_) | Err(_) => return Outcome::Ignore,
         }
     }

@@ -1,10 +1,11 @@
-//! Forwards queries to upstream servers.
+//! Forwards the DNS queries of sandboxes (network namespaces of containers) to upstream servers.
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use datapath_client::{Forwarding, QueryNamespace, SERVERS_MAX};
@@ -24,8 +25,13 @@ pub const SERVER_TIMEOUT: Duration = Duration::from_secs(4);
 const QUERIES_MAX: usize = 1024;
 const SANDBOX_QUERIES_MAX: usize = 256;
 
-/// How long a server that has timed out is tried after all other servers.
+/// How long a server is demoted after a timeout: queries then try all other servers first.
 const DEMOTION: Duration = Duration::from_secs(5);
+
+/// Length of a DNS header. Its first two bytes are the ID of the query.
+const HEADER_BYTES: usize = 12;
+/// The truncation flag, in byte 2 of the header.
+const TRUNCATED: u8 = 0x02;
 
 /// Response codes after which the next server is tried. They are the low half of byte 3 of the
 /// header.
@@ -35,12 +41,12 @@ const REFUSED: u8 = 5;
 /// Limits concurrent queries of all sandboxes.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    all: std::sync::Arc<Semaphore>,
+    all: Arc<Semaphore>,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { all: std::sync::Arc::new(Semaphore::new(QUERIES_MAX)) }
+        Self { all: Arc::new(Semaphore::new(QUERIES_MAX)) }
     }
 }
 
@@ -52,7 +58,7 @@ pub struct Forwarder {
     /// The namespace from which queries are sent, if not the node's.
     namespace: Option<Rc<OwnedFd>>,
     limits: Limits,
-    sandbox_permits: std::sync::Arc<Semaphore>,
+    sandbox_permits: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
@@ -62,7 +68,7 @@ struct Server {
     demoted_until: Cell<Option<Instant>>,
 }
 
-/// Permission for one concurrent query.
+/// Permission for one concurrent query. It counts against both limits until it is dropped.
 #[derive(Debug)]
 pub struct Permit {
     _all: OwnedSemaphorePermit,
@@ -83,7 +89,7 @@ impl Forwarder {
                 QueryNamespace::Sandbox => Some(Rc::clone(namespace)),
             },
             limits: limits.clone(),
-            sandbox_permits: std::sync::Arc::new(Semaphore::new(SANDBOX_QUERIES_MAX)),
+            sandbox_permits: Arc::new(Semaphore::new(SANDBOX_QUERIES_MAX)),
         }
     }
 
@@ -93,8 +99,8 @@ impl Forwarder {
             return None;
         }
         Some(Permit {
-            _sandbox: std::sync::Arc::clone(&self.sandbox_permits).try_acquire_owned().ok()?,
-            _all: std::sync::Arc::clone(&self.limits.all).try_acquire_owned().ok()?,
+            _sandbox: Arc::clone(&self.sandbox_permits).try_acquire_owned().ok()?,
+            _all: Arc::clone(&self.limits.all).try_acquire_owned().ok()?,
         })
     }
 
@@ -176,6 +182,7 @@ impl Forwarder {
         let socket = UdpSocket::from_std(socket)?;
         socket.connect(server).await?;
         socket.send(packet).await?;
+        // The additional byte reveals a response that exceeds the limit.
         let mut reply = vec![0; UDP_BYTES_MAX + 1];
         loop {
             let count = socket.recv(&mut reply).await?;
@@ -183,7 +190,7 @@ impl Forwarder {
                 continue;
             }
             if count > UDP_BYTES_MAX {
-                // Larger than our buffer: let the client repeat the query over TCP.
+                // Keep only header and question, and let the client repeat the query over TCP.
                 reply.truncate(HEADER_BYTES + question.len());
                 reply[2] |= TRUNCATED;
                 // The counts of answer, authority and additional records.
@@ -232,10 +239,6 @@ impl Server {
         self.demoted_until.set(Some(now + DEMOTION));
     }
 }
-
-const HEADER_BYTES: usize = 12;
-/// The truncation flag, in byte 2 of the header.
-const TRUNCATED: u8 = 0x02;
 
 fn wildcard_address(server: SocketAddr) -> IpAddr {
     match server {

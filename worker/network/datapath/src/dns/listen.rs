@@ -1,4 +1,4 @@
-//! DNS sockets of a sandbox.
+//! DNS sockets of a sandbox, which is the network namespace of a container.
 
 use std::io;
 use std::net::SocketAddr;

@@ -10,7 +10,7 @@ pub const BYTES_MAX: usize = 253;
 
 /// Converts a DNS name to lower-case text; `None` for the root and for labels that contain a dot.
 #[must_use]
-pub fn key(name: &Name) -> Option<String> {
+pub fn normalize(name: &Name) -> Option<String> {
     let mut text = Vec::with_capacity(name.len());
     for label in name.iter() {
         if label.contains(&b'.') {
@@ -26,14 +26,14 @@ pub fn key(name: &Name) -> Option<String> {
 
 /// Converts text to a DNS name; `None` if a label is empty or too long.
 #[must_use]
-pub fn name(text: &str) -> Option<Name> {
+pub fn parse(text: &str) -> Option<Name> {
     Name::from_labels(text.split('.').map(str::as_bytes)).ok()
 }
 
-/// Parses a reverse lookup name, such as `2.0.0.10.in-addr.arpa`. The inverse of [`reverse`].
+/// Parses a reverse lookup name, such as `2.0.0.10.in-addr.arpa`. The inverse of [`reverse_name`].
 #[must_use]
-pub fn reversed(key: &str) -> Option<IpAddr> {
-    if let Some(digits) = key.strip_suffix(".in-addr.arpa") {
+pub fn parse_reverse(name: &str) -> Option<IpAddr> {
+    if let Some(digits) = name.strip_suffix(".in-addr.arpa") {
         let mut octets = [0; 4];
         let mut labels = digits.split('.');
         for octet in octets.iter_mut().rev() {
@@ -41,7 +41,7 @@ pub fn reversed(key: &str) -> Option<IpAddr> {
         }
         return labels.next().is_none().then(|| Ipv4Addr::from(octets).into());
     }
-    let digits = key.strip_suffix(".ip6.arpa")?;
+    let digits = name.strip_suffix(".ip6.arpa")?;
     let mut value = 0_u128;
     let mut labels = digits.rsplit('.');
     // Each of the 32 hex digits of the address is a label of its own.
@@ -57,7 +57,7 @@ pub fn reversed(key: &str) -> Option<IpAddr> {
 
 /// Returns the reverse lookup name of an address.
 #[must_use]
-pub fn reverse(address: IpAddr) -> String {
+pub fn reverse_name(address: IpAddr) -> String {
     let mut text = String::new();
     match address {
         IpAddr::V4(address) => {
@@ -84,7 +84,7 @@ mod tests {
     fn reverse_names_roundtrip() {
         for address in ["10.0.0.2", "255.1.0.9", "fd00::1:2", "2001:db8::ffff"] {
             let address: IpAddr = address.parse().unwrap();
-            assert_eq!(reversed(&reverse(address)), Some(address));
+            assert_eq!(parse_reverse(&reverse_name(address)), Some(address));
         }
         for invalid in [
             "in-addr.arpa",
@@ -94,14 +94,14 @@ mod tests {
             "x.ip6.arpa",
             "web",
         ] {
-            assert_eq!(reversed(invalid), None, "{invalid}");
+            assert_eq!(parse_reverse(invalid), None, "{invalid}");
         }
     }
 
     #[test]
     fn names_ignore_case() {
-        assert_eq!(key(&name("Web_1.FRONT").unwrap()).unwrap(), "web_1.front");
-        assert_eq!(key(&Name::root()), None);
-        assert!(name("a..b").is_none());
+        assert_eq!(normalize(&parse("Web_1.FRONT").unwrap()).unwrap(), "web_1.front");
+        assert_eq!(normalize(&Name::root()), None);
+        assert!(parse("a..b").is_none());
     }
 }

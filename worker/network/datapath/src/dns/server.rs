@@ -1,4 +1,4 @@
-//! DNS server for all sandboxes of the node.
+//! DNS server for all sandboxes (network namespaces of containers) of the node.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub struct Server {
 pub(super) struct Shared {
     pub(super) zone: RefCell<Zone>,
     random: RefCell<StdRng>,
-    buffer: RefCell<Vec<u8>>,
+    receive_buffer: RefCell<Vec<u8>>,
     sandboxes: RefCell<BTreeMap<SandboxId, Rc<Sandbox>>>,
     limits: Limits,
     tasks: TaskTracker,
@@ -51,14 +51,15 @@ pub(super) struct Counts {
 
 /// A sandbox in which the server listens.
 pub(super) struct Sandbox {
+    /// Its networks and DNS settings.
     view: RefCell<SandboxView>,
     forwarder: RefCell<Rc<Forwarder>>,
     namespace: Rc<OwnedFd>,
-    identity: Identity,
+    namespace_identity: Identity,
     ports: BoundPorts,
     udp: UdpSocket,
     pub(super) tcp: TcpListener,
-    pub(super) connections: Cell<usize>,
+    pub(super) tcp_connection_count: Cell<usize>,
     /// Stops listening. Received queries are still answered.
     pub(super) end: CancellationToken,
 }
@@ -71,7 +72,7 @@ pub struct SandboxHandover {
     pub descriptors: [OwnedFd; 3],
 }
 
-pub(super) fn count(counter: &Cell<u64>) {
+fn increment(counter: &Cell<u64>) {
     counter.set(counter.get().wrapping_add(1));
 }
 
@@ -83,7 +84,7 @@ impl Server {
             shared: Rc::new(Shared {
                 zone: RefCell::default(),
                 random: RefCell::new(StdRng::from_seed(seed)),
-                buffer: RefCell::new(vec![0; QUERY_BYTES_MAX]),
+                receive_buffer: RefCell::new(vec![0; QUERY_BYTES_MAX]),
                 sandboxes: RefCell::default(),
                 limits: Limits::default(),
                 tasks: TaskTracker::new(),
@@ -97,7 +98,7 @@ impl Server {
     }
 
     /// Serves a sandbox. A known sandbox keeps its sockets unless its namespace or port has
-    /// changed.
+    /// changed. A `dns_port` of 0 means that any port will do.
     pub fn set(
         &self,
         id: SandboxId,
@@ -107,7 +108,7 @@ impl Server {
         let identity = Identity::of(&namespace)?;
         let known = self.shared.sandboxes.borrow().get(&id).cloned();
         if let Some(known) = known
-            && known.identity == identity
+            && known.namespace_identity == identity
             && (view.dns_port == 0 || known.has_port(view.dns_port))
         {
             known.set_view(view, &self.shared.limits);
@@ -119,7 +120,7 @@ impl Server {
         self.add(id, view, namespace, sockets)
     }
 
-    /// Serves a sandbox with existing sockets.
+    /// Serves a sandbox with sockets that are already bound, such as those of a previous process.
     pub fn add(
         &self,
         id: SandboxId,
@@ -130,14 +131,14 @@ impl Server {
         let namespace = Rc::new(namespace);
         let forwarder = Forwarder::new(&view.forwarding, &namespace, &self.shared.limits);
         let sandbox = Rc::new(Sandbox {
-            identity: Identity::of(&namespace)?,
+            namespace_identity: Identity::of(&namespace)?,
             forwarder: RefCell::new(Rc::new(forwarder)),
             view: RefCell::new(view),
             namespace,
             ports: sockets.ports()?,
             udp: UdpSocket::from_std(sockets.udp)?,
             tcp: TcpListener::from_std(sockets.tcp)?,
-            connections: Cell::new(0),
+            tcp_connection_count: Cell::new(0),
             end: CancellationToken::new(),
         });
         let ports = sandbox.ports;
@@ -214,6 +215,10 @@ impl Server {
 }
 
 impl Sandbox {
+    pub(super) fn forwarder(&self) -> Rc<Forwarder> {
+        Rc::clone(&self.forwarder.borrow())
+    }
+
     fn has_port(&self, port: u16) -> bool {
         self.ports.udp == port && self.ports.tcp == port
     }
@@ -238,8 +243,8 @@ impl Shared {
             &mut *self.random.borrow_mut(),
         );
         match &outcome {
-            Outcome::Reply(_) => count(&self.counts.answered),
-            Outcome::Ignore => count(&self.counts.failed),
+            Outcome::Reply(_) => increment(&self.counts.answered),
+            Outcome::Ignore => increment(&self.counts.failed),
             Outcome::Forward => {}
         }
         outcome
@@ -257,16 +262,12 @@ impl Shared {
             let mut random = StdRng::from_rng(&mut *self.random.borrow_mut());
             let response = forwarder.forward(packet, transport, &mut random, &permit);
             if let Some(reply) = response.await {
-                count(&self.counts.forwarded);
+                increment(&self.counts.forwarded);
                 return Outcome::Reply(reply);
             }
         }
-        count(&self.counts.failed);
+        increment(&self.counts.failed);
         answer::failure(packet)
-    }
-
-    pub(super) fn forwarder(sandbox: &Sandbox) -> Rc<Forwarder> {
-        Rc::clone(&sandbox.forwarder.borrow())
     }
 
     pub(super) fn tasks(&self) -> &TaskTracker {
@@ -286,7 +287,7 @@ impl Shared {
 
     /// Handles one UDP packet. Returns whether more packets may be waiting.
     fn handle_packet(self: &Rc<Self>, sandbox: &Rc<Sandbox>) -> bool {
-        let mut buffer = self.buffer.borrow_mut();
+        let mut buffer = self.receive_buffer.borrow_mut();
         let (length, from) = match sandbox.udp.try_recv_from(&mut buffer) {
             Ok(received) => received,
             // `ConnectionRefused` only concerns an earlier response, so reading can continue.
@@ -300,7 +301,7 @@ impl Shared {
                 let packet = buffer[..length].to_vec();
                 let shared = Rc::clone(self);
                 let sandbox = Rc::clone(sandbox);
-                let forwarder = Self::forwarder(&sandbox);
+                let forwarder = sandbox.forwarder();
                 self.tasks.spawn_local(async move {
                     let outcome = shared.forward(&forwarder, &packet, Transport::Udp).await;
                     if let Outcome::Reply(reply) = outcome {

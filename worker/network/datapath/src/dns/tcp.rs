@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::answer::{Outcome, Transport};
 use super::server::{Sandbox, Shared};
 
-/// Maximum number of connections per sandbox; further ones are closed.
+/// Maximum number of connections from one container's network namespace; further ones are closed.
 const CONNECTIONS_MAX: usize = 64;
 
 /// Idle timeout of a connection (RFC 7766 recommends a few seconds).
@@ -27,16 +27,17 @@ pub(super) async fn serve(shared: &Rc<Shared>, sandbox: &Rc<Sandbox>) {
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        if sandbox.connections.get() >= CONNECTIONS_MAX {
+        if sandbox.tcp_connection_count.get() >= CONNECTIONS_MAX {
+            drop(stream);
             continue;
         }
-        sandbox.connections.set(sandbox.connections.get() + 1);
+        sandbox.tcp_connection_count.set(sandbox.tcp_connection_count.get() + 1);
         let shared = Rc::clone(shared);
         let sandbox = Rc::clone(sandbox);
         shared.tasks().clone().spawn_local(async move {
             // After a timeout or an I/O error, closing the connection is all that remains to do.
             let _ = serve_connection(&shared, &sandbox, stream).await;
-            sandbox.connections.set(sandbox.connections.get() - 1);
+            sandbox.tcp_connection_count.set(sandbox.tcp_connection_count.get() - 1);
         });
     }
 }
@@ -54,7 +55,7 @@ async fn serve_connection(
         };
         let outcome = match shared.answer(sandbox, &query, Transport::Tcp) {
             Outcome::Forward => {
-                let forwarder = Shared::forwarder(sandbox);
+                let forwarder = sandbox.forwarder();
                 shared.forward(&forwarder, &query, Transport::Tcp).await
             }
             outcome @ (Outcome::Reply(_) | Outcome::Ignore) => outcome,

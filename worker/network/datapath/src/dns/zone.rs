@@ -1,4 +1,5 @@
-//! DNS records of all networks.
+//! DNS records of all networks. They come in *sets*: all records of one *owner*, which is a service
+//! or a container without a service. A *sandbox* is the network namespace of a container.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
@@ -14,7 +15,7 @@ const TASKS_PREFIX: &str = "tasks.";
 #[derive(Debug, Default)]
 pub struct Zone {
     networks: HashMap<NetworkId, NetworkZone>,
-    /// Nodes that gossip considers dead.
+    /// Nodes that the failure detection considers down.
     down: HashSet<NodeId>,
 }
 
@@ -23,7 +24,7 @@ pub struct Zone {
 struct NetworkZone {
     /// Name of the network, in lower case.
     name: String,
-    /// By owner, which is the ID of a service or of a container without a service.
+    /// By the ID of their owner.
     sets: HashMap<Rc<str>, Rc<RecordSet>>,
     by_name: HashMap<Box<str>, Vec<RecordRef>>,
     by_address: HashMap<IpAddr, Vec<RecordRef>>,
@@ -94,7 +95,7 @@ impl Zone {
         self.networks.retain(|network, _| keep(*network));
     }
 
-    /// Sets the dead nodes.
+    /// Sets the nodes that are down, whose tasks the names of services then omit.
     pub fn set_down(&mut self, down: HashSet<NodeId>) {
         self.down = down;
     }
@@ -112,14 +113,13 @@ impl Zone {
         })
     }
 
-    /// Returns the name of an address for a sandbox on `networks`; `None` if it has none.
+    /// The names of an address in the first of `networks` that knows it; `None` if none does.
     pub fn find_address(&self, networks: &[NetworkId], address: IpAddr) -> Option<Vec<String>> {
-        let known = networks.iter().filter_map(|id| self.networks.get(id));
-        let mut names = known.filter_map(|network| network.find_address(address));
-        names.next()
+        let mut known = networks.iter().filter_map(|id| self.networks.get(id));
+        known.find_map(|network| network.find_address(address))
     }
 
-    /// Owners and fingerprints of all record sets.
+    /// For each network, the owners of its sets, each with a hash of the set's content.
     pub fn status(&self) -> BTreeMap<NetworkId, BTreeMap<String, u64>> {
         let set = |(owner, set): (&Rc<str>, &Rc<RecordSet>)| (owner.to_string(), set.fingerprint());
         let networks = self.networks.iter();
@@ -143,7 +143,7 @@ impl NetworkZone {
         if known.is_some_and(|known| known.version > set.version || **known == set) {
             return;
         }
-        self.remove(&set.owner.clone());
+        self.remove(&set.owner);
         let owner: Rc<str> = set.owner.as_str().into();
         for (name, record_ref) in names(&owner, &set) {
             let refs = self.by_name.entry(name.into()).or_default();
@@ -231,8 +231,8 @@ impl NetworkZone {
     }
 }
 
-/// Addresses of the tasks behind a service name. Tasks on dead nodes are left out, unless all nodes
-/// are dead: then this node is more likely the partitioned one.
+/// Addresses of the tasks behind a service name. Tasks on nodes that are down are left out, unless
+/// that leaves none: then this node is more likely the partitioned one.
 fn serving_addresses(set: &RecordSet, down: &HashSet<NodeId>) -> Vec<IpAddr> {
     let is_up = |task: &&TaskRecord| task.node.is_none_or(|node| !down.contains(&node));
     let serving = || set.tasks.iter().filter(|task| task.is_serving);
@@ -244,6 +244,7 @@ fn serving_addresses(set: &RecordSet, down: &HashSet<NodeId>) -> Vec<IpAddr> {
     addresses
 }
 
+/// All names in a set, in lower case, each with its position.
 fn names<'s>(
     owner: &'s Rc<str>,
     set: &'s RecordSet,
@@ -251,12 +252,12 @@ fn names<'s>(
     let record_ref = |task| RecordRef { owner: Rc::clone(owner), task };
     let service = set.names.iter().map(move |name| (name, record_ref(None)));
     let tasks = set.tasks.iter().enumerate().flat_map(move |(index, task)| {
-        let record_ref = move |name| (name, record_ref(Some(index)));
-        task.names.iter().map(record_ref)
+        task.names.iter().map(move |name| (name, record_ref(Some(index))))
     });
     service.chain(tasks).map(|(name, record_ref)| (name.to_lowercase(), record_ref))
 }
 
+/// All addresses in a set, each with its position.
 fn addresses<'s>(
     owner: &'s Rc<str>,
     set: &'s RecordSet,
@@ -264,8 +265,7 @@ fn addresses<'s>(
     let record_ref = |task| RecordRef { owner: Rc::clone(owner), task };
     let service = set.virtual_ips.iter().map(move |address| (*address, record_ref(None)));
     let tasks = set.tasks.iter().enumerate().flat_map(move |(index, task)| {
-        let record_ref = move |address: &IpAddr| (*address, record_ref(Some(index)));
-        task.addresses.iter().map(record_ref)
+        task.addresses.iter().map(move |address| (*address, record_ref(Some(index))))
     });
     service.chain(tasks)
 }

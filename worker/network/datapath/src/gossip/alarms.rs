@@ -17,6 +17,7 @@ use tokio::io::unix::AsyncFd;
 
 use super::swim::TimerEvent;
 
+/// A queue of alarms: timer events, each with the time at which it is due.
 pub(super) struct Alarms {
     /// By due time, and by a serial number that keeps alarms with equal times in order.
     pending: BTreeMap<(Instant, u64), TimerEvent>,
@@ -42,8 +43,9 @@ impl Alarms {
 
     /// Removes the earliest alarm, if it is due.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<TimerEvent> {
-        let first = self.pending.first_entry();
-        Some(first.filter(|entry| matches!(entry.key(), (due_at, _) if *due_at <= now))?.remove())
+        let first = self.pending.first_entry()?;
+        let (due_at, _) = *first.key();
+        if due_at <= now { Some(first.remove()) } else { None }
     }
 
     /// Waits until an alarm is due, but may return earlier. Alarms for which `can_wait` is true
@@ -79,12 +81,12 @@ mod tests {
         let start = Instant::now();
         for round in 1..=3 {
             let later = start + Duration::from_millis(10) * round;
-            alarms.add(later, TimerEvent::PeerChanges);
-            alarms.add(start, TimerEvent::Call);
-            alarms.wait(|alarm| *alarm == TimerEvent::Call).await.unwrap();
+            alarms.add(later, TimerEvent::SpreadNews);
+            alarms.add(start, TimerEvent::ContactSilent);
+            alarms.wait(|alarm| *alarm == TimerEvent::ContactSilent).await.unwrap();
             let now = Instant::now();
             let due: Vec<_> = std::iter::from_fn(|| alarms.take_due(now)).collect();
-            assert_eq!(due, [TimerEvent::Call, TimerEvent::PeerChanges]);
+            assert_eq!(due, [TimerEvent::ContactSilent, TimerEvent::SpreadNews]);
         }
     }
 }

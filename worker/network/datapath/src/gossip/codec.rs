@@ -1,4 +1,4 @@
-//! Encoding of packets before encryption.
+//! Encoding of the packets of foca, the crate for SWIM failure detection, before encryption.
 //!
 //! Numbers are big-endian. An identity consists of the node ID (25 characters), its generation (8
 //! bytes) and its address (family 4 or 6, address, port). A message consists of a tag byte for its
@@ -15,19 +15,17 @@ use super::identity::Identity;
 /// Longest identity in bytes: node ID, generation, family, IPv6 address and port.
 pub const IDENTITY_BYTES_MAX: usize = ID_LEN + 8 + 1 + 16 + 2;
 
-/// Longest member in bytes: identity, incarnation and state.
+/// Longest member in bytes: identity, incarnation (foca's counter of refutations) and state.
 const MEMBER_BYTES_MAX: usize = IDENTITY_BYTES_MAX + 2 + 1;
 
 /// Encoding and decoding errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The packet is truncated.
     #[error("the packet ends too early")]
-    Short,
-    /// A field has an invalid value.
+    Truncated,
+    /// The named field has an invalid value.
     #[error("invalid {0}")]
-    Meaningless(&'static str),
-    /// The buffer is full.
+    Invalid(&'static str),
     #[error("the packet is full")]
     Full,
 }
@@ -72,7 +70,7 @@ impl foca::Codec<Identity> for Codec {
 
     fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<Identity>, Error> {
         let src = take_identity(&mut buf)?;
-        let src_incarnation = buf.try_get_u16().map_err(|_| Error::Short)?;
+        let src_incarnation = buf.try_get_u16().map_err(|_| Error::Truncated)?;
         let dst = take_identity(&mut buf)?;
         let tag = byte(&mut buf)?;
         let message = match tag {
@@ -93,7 +91,7 @@ impl foca::Codec<Identity> for Codec {
             9 => Message::Gossip,
             10 => Message::Broadcast,
             11 => Message::TurnUndead,
-            _ => return Err(Error::Meaningless("message")),
+            _ => return Err(Error::Invalid("message")),
         };
         Ok(Header { src, src_incarnation, dst, message })
     }
@@ -112,12 +110,12 @@ impl foca::Codec<Identity> for Codec {
 
     fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Identity>, Error> {
         let identity = take_identity(&mut buf)?;
-        let incarnation = buf.try_get_u16().map_err(|_| Error::Short)?;
+        let incarnation = buf.try_get_u16().map_err(|_| Error::Truncated)?;
         let state = match byte(&mut buf)? {
             1 => State::Alive,
             2 => State::Suspect,
             3 => State::Down,
-            _ => return Err(Error::Meaningless("state")),
+            _ => return Err(Error::Invalid("state")),
         };
         Ok(Member::new(identity, incarnation, state))
     }
@@ -150,29 +148,29 @@ fn put_identity(identity: &Identity, bytes: &mut Vec<u8>) {
 
 fn take_identity(buf: &mut impl Buf) -> Result<Identity, Error> {
     let mut id = [0; ID_LEN];
-    buf.try_copy_to_slice(&mut id).map_err(|_| Error::Short)?;
+    buf.try_copy_to_slice(&mut id).map_err(|_| Error::Truncated)?;
     let node = std::str::from_utf8(&id)
         .ok()
         .and_then(|id| id.parse().ok())
-        .ok_or(Error::Meaningless("node id"))?;
-    let generation = buf.try_get_u64().map_err(|_| Error::Short)?;
+        .ok_or(Error::Invalid("node id"))?;
+    let generation = buf.try_get_u64().map_err(|_| Error::Truncated)?;
     let address: IpAddr = match byte(buf)? {
         4 => octets::<4>(buf)?.into(),
         6 => octets::<16>(buf)?.into(),
-        _ => return Err(Error::Meaningless("address family")),
+        _ => return Err(Error::Invalid("address family")),
     };
-    let port = buf.try_get_u16().map_err(|_| Error::Short)?;
+    let port = buf.try_get_u16().map_err(|_| Error::Truncated)?;
     Ok(Identity::new(node, generation, SocketAddr::new(address, port)))
 }
 
 fn octets<const N: usize>(buf: &mut impl Buf) -> Result<[u8; N], Error> {
     let mut octets = [0; N];
-    buf.try_copy_to_slice(&mut octets).map_err(|_| Error::Short)?;
+    buf.try_copy_to_slice(&mut octets).map_err(|_| Error::Truncated)?;
     Ok(octets)
 }
 
 fn byte(buf: &mut impl Buf) -> Result<u8, Error> {
-    buf.try_get_u8().map_err(|_| Error::Short)
+    buf.try_get_u8().map_err(|_| Error::Truncated)
 }
 
 #[cfg(test)]
@@ -216,6 +214,7 @@ mod tests {
             let header = Header { src, src_incarnation: incarnation, dst, message };
             let mut bytes = Vec::new();
             Codec.encode_header(&header, &mut bytes).unwrap();
+            // A missing byte is an error, and an additional one is left unread.
             prop_assert!(Codec.decode_header(&bytes[..bytes.len() - 1]).is_err());
             bytes.push(tail);
             let mut rest = &bytes[..];

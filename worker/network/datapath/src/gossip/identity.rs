@@ -17,14 +17,14 @@ const STEP_RESET_AFTER: Duration = Duration::from_secs(10);
 /// exhaust the range: it lasts for two million renewals in a row.
 const STEP_DIVISOR: u64 = 1 << 16;
 
-/// An incarnation of a node.
+/// A node in one of its generations.
 ///
-/// An incarnation that was declared dead stays dead. A node that returns, or was declared dead by
-/// mistake, uses a later generation.
+/// An identity that was declared dead stays dead. A node that returns, or was declared dead by
+/// mistake, uses a later generation. A *renewal* increases the generation by a *step*.
 #[derive(Clone, Copy, Debug)]
 pub struct Identity {
     pub node: NodeId,
-    /// Generation: later incarnations have a greater one. The initial value is the Unix time in
+    /// Later identities of the node have a greater one. The initial value is the Unix time in
     /// milliseconds, so a restarted process is ahead of its predecessor.
     pub generation: u64,
     pub address: SocketAddr,
@@ -33,13 +33,12 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Creates the identity of an incarnation.
     #[must_use]
     pub fn new(node: NodeId, generation: u64, address: SocketAddr) -> Self {
         Self { node, generation, address, last_renewal: None }
     }
 
-    /// The next incarnation. The step doubles while renewals follow each other closely, because
+    /// The next identity. The step doubles while renewals follow each other closely, because
     /// other nodes may remember a generation far in the future after a clock was set back.
     fn renew_at(&self, now: Instant) -> Option<Self> {
         let step = match self.last_renewal {
@@ -86,13 +85,13 @@ mod tests {
         let address = "10.0.0.1:7946".parse().unwrap();
         let remembered = Identity::new(NodeId::from_number(1), 1_800_000_000_000, address);
         let mut set_back = Identity::new(NodeId::from_number(1), 1_000_000, address);
-        let mut refusals = 0;
+        let mut renewals = 0;
         while !set_back.win_addr_conflict(&remembered) {
             set_back = set_back.renew().unwrap();
-            refusals += 1;
+            renewals += 1;
         }
         // Doubling steps close a gap of 57 years after about 31 renewals.
-        assert!(refusals < 40, "{refusals}");
+        assert!(renewals < 40, "{renewals}");
     }
 
     #[test]

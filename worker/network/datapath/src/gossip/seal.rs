@@ -42,7 +42,7 @@ pub struct ShortKeyError(usize);
 impl Keyring {
     /// Creates a keyring. The first key encrypts.
     pub fn new(keys: &[GossipKey]) -> Result<Self, ShortKeyError> {
-        let key = |key: &GossipKey| {
+        let derive_key = |key: &GossipKey| {
             if key.0.len() < KEY_BYTES_MIN {
                 return Err(ShortKeyError(key.0.len()));
             }
@@ -57,7 +57,7 @@ impl Keyring {
             let cipher = XChaCha20Poly1305::new((&*derived(b"swarm gossip 1: key ")).into());
             Ok(Key { hint, cipher })
         };
-        let keys = keys.iter().map(key).collect::<Result<_, _>>()?;
+        let keys = keys.iter().map(derive_key).collect::<Result<_, _>>()?;
         Ok(Self { keys })
     }
 
@@ -97,6 +97,7 @@ mod tests {
     use rand::SeedableRng;
     use rand::rngs::StdRng;
 
+    /// A keyring with one key for each number.
     fn ring(keys: &[u8]) -> Keyring {
         let key = |byte: &u8| GossipKey(Zeroizing::new(vec![*byte; 16]));
         Keyring::new(&keys.iter().map(key).collect::<Vec<_>>()).unwrap()
@@ -110,7 +111,7 @@ mod tests {
         for pair in steps.windows(2) {
             for (from, to) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
                 let packet = from.seal(b"hello", &mut random).unwrap();
-                assert_eq!(packet.len(), 5 + OVERHEAD_BYTES);
+                assert_eq!(packet.len(), b"hello".len() + OVERHEAD_BYTES);
                 assert_eq!(to.open(&packet).unwrap(), b"hello");
             }
         }
@@ -128,6 +129,6 @@ mod tests {
             assert_eq!(ring(&[1]).open(&changed), None, "{at}");
             assert_eq!(ring(&[1]).open(&packet[..at]), None, "{at}");
         }
-        assert!(Keyring::new(&[GossipKey(Zeroizing::new(vec![1; 15]))]).is_err());
+        assert!(Keyring::new(&[GossipKey(Zeroizing::new(vec![1; KEY_BYTES_MIN - 1]))]).is_err());
     }
 }

@@ -12,7 +12,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
-use types::{NodeId, Timestamp};
+use types::Timestamp;
 
 use super::alarms::Alarms;
 use super::identity::Identity;
@@ -48,16 +48,16 @@ pub enum Error {
 
 /// Runs gossip until dropped.
 pub struct Gossip {
-    node: NodeId,
-    listen: SocketAddr,
-    advertise: SocketAddr,
+    /// Sends new peers and keys to the [`Service`].
     changes: mpsc::Sender<(Vec<Peer>, Keyring)>,
+    /// The current configuration.
     view: GossipView,
     /// A duplicate of the service's socket, for the handover to a successor process.
     socket: OwnedFd,
     _end: DropGuard,
 }
 
+/// The task that connects the state machine [`Swim`] to the socket and the timers.
 struct Service {
     swim: Swim,
     keys: Keyring,
@@ -86,8 +86,8 @@ impl Gossip {
         socket.set_nonblocking(true).map_err(listen_error)?;
         let socket_copy = socket.as_fd().try_clone_to_owned().map_err(listen_error)?;
         let socket = UdpSocket::from_std(socket).map_err(listen_error)?;
-        // Milliseconds since 1970, so that the generation exceeds that of every earlier process on
-        // this node.
+        // Peers only accept a restarted node with a greater generation number than its earlier
+        // processes had, so the number is the time in milliseconds since 1970.
         let unix_time = Timestamp::now().since(Timestamp::default());
         let generation = u64::try_from(unix_time.as_millis()).unwrap_or_default();
         let identity = Identity::new(view.node, generation, view.advertise);
@@ -105,20 +105,14 @@ impl Gossip {
                 () = service.run(queue) => {}
             }
         });
-        Ok(Self {
-            node: view.node,
-            listen: view.listen,
-            advertise: view.advertise,
-            changes,
-            view,
-            socket: socket_copy,
-            _end: end.drop_guard(),
-        })
+        Ok(Self { changes, view, socket: socket_copy, _end: end.drop_guard() })
     }
 
-    /// Whether the configuration differs only in peers and keys, so that gossip can continue.
-    pub fn fits(&self, view: &GossipView) -> bool {
-        (self.node, self.listen, self.advertise) == (view.node, view.listen, view.advertise)
+    /// Whether `view` differs from the current one only in peers and keys, so no restart is needed.
+    pub fn can_change_to(&self, view: &GossipView) -> bool {
+        let current = &self.view;
+        (current.node, current.listen, current.advertise)
+            == (view.node, view.listen, view.advertise)
     }
 
     /// Changes peers and keys.
@@ -203,7 +197,7 @@ impl Service {
                         let _ = self.socket.try_send_to(&packet, to);
                     }
                 }
-                Effect::CallBack(after, alarm) => self.alarms.add(now + after, alarm),
+                Effect::Schedule(after, alarm) => self.alarms.add(now + after, alarm),
             }
         }
         if let Some(states) = self.swim.take_changes() {

@@ -1,13 +1,13 @@
 //! SWIM failure detection as a state machine: packets and timer events in, packets and timers out.
 //!
 //! The crate foca implements the protocol. [`Swim`] adds the peers that the managers have named,
-//! and contacts those that are dead or have not answered yet. The caller owns the socket and the
-//! timers:
+//! and contacts the *silent* ones: those that are dead or have not answered yet. *News* are changes
+//! of a node's state that others must learn. The caller owns the socket and the timers:
 //!
 //! ```text
-//! set_peers([B])        B is silent
-//! on_timer(Call)        take_effects: Send(B, announcement), CallBack(500 ms, Call)
-//! receive(B's reply)    take_changes: B is up
+//! set_peers([B])            B is silent
+//! on_timer(ContactSilent)   take_effects: Send(B, announcement), Schedule(500 ms, ContactSilent)
+//! receive(B's reply)        take_changes: B is up
 //! ```
 
 use std::collections::{BTreeMap, HashMap};
@@ -35,28 +35,26 @@ const PROBE_RTT: Duration = Duration::from_millis(70);
 pub const SUSPICION: Duration = Duration::from_millis(400);
 
 /// Interval for spreading news, while there is any.
-const CHANGES_PERIOD: Duration = Duration::from_millis(50);
+const SPREAD_PERIOD: Duration = Duration::from_millis(50);
 
-/// Interval for contacting dead nodes, in case they are back.
-pub const CALL_PERIOD: Duration = Duration::from_millis(500);
+/// Interval for contacting silent peers, in case they are back.
+pub const CONTACT_PERIOD: Duration = Duration::from_millis(500);
 
-/// Maximum number of dead nodes contacted at once.
-const CALLS_MAX: usize = 4;
+/// Maximum number of silent peers contacted at once.
+const CONTACTS_MAX: usize = 4;
 
 /// Longest packet in bytes, below the MTU of all common networks.
 const PACKET_BYTES_MAX: usize = 1200;
 
-/// How long a dead incarnation is remembered.
+/// How long foca remembers an identity that was declared dead.
 const DEAD_MEMBER_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimerEvent {
     /// A timer of the protocol.
     Protocol(Timer<Identity>),
-    /// Spread remaining news.
-    PeerChanges,
-    /// Contact silent peers.
-    Call,
+    SpreadNews,
+    ContactSilent,
 }
 
 /// Effects that the caller must apply.
@@ -65,7 +63,7 @@ pub enum Effect {
     /// Send a message to an address.
     Send(SocketAddr, Vec<u8>),
     /// Deliver the timer event after this time.
-    CallBack(Duration, TimerEvent),
+    Schedule(Duration, TimerEvent),
 }
 
 /// A node's view of the cluster.
@@ -75,12 +73,12 @@ pub struct Swim {
     node: NodeId,
     peers: BTreeMap<NodeId, SocketAddr>,
     effects: Vec<Effect>,
-    /// Whether a [`TimerEvent::PeerChanges`] is scheduled.
+    /// Whether a [`TimerEvent::SpreadNews`] is scheduled.
     is_spread_scheduled: bool,
     /// Whether a node came or went since the last [`Self::take_changes`].
     has_changed: bool,
     /// Position in `silent` of the peer that is contacted next.
-    next_call: usize,
+    next_contact: usize,
     /// Peers that are dead or have not answered yet.
     silent: Vec<Identity>,
     /// The target and the number of the last probe, until the target has answered.
@@ -100,11 +98,11 @@ impl Swim {
             effects: Vec::new(),
             is_spread_scheduled: false,
             has_changed: true,
-            next_call: 0,
+            next_contact: 0,
             silent: Vec::new(),
             pending_probe: None,
         };
-        swim.effects.push(Effect::CallBack(Duration::ZERO, TimerEvent::Call));
+        swim.effects.push(Effect::Schedule(Duration::ZERO, TimerEvent::ContactSilent));
         swim
     }
 
@@ -129,14 +127,16 @@ impl Swim {
         let Ok(header) = Codec.decode_header(content) else {
             return;
         };
-        if let Message::Ack(number) = header.message {
-            self.pending_probe.take_if(|probe| *probe == (header.src.node, number));
+        if let Message::Ack(number) = header.message
+            && self.pending_probe == Some((header.src.node, number))
+        {
+            self.pending_probe = None;
         }
         let is_valid = self.foca.handle_data(content, &mut self.runtime).is_ok();
-        // After this node has renewed its generation, foca ignores packets addressed to the old
-        // one, and sends no probes until it applies an update. Nodes that renew at the same time
-        // would thus never find each other again, or notice a failure. So record the sender as
-        // alive here.
+        // A node that was declared dead rejoins with a greater generation number in its identity.
+        // Then foca ignores packets addressed to the old identity, and sends no probes until it
+        // applies an update. Nodes that rejoin at the same time would thus never find each other,
+        // or notice a failure. So record the sender as alive here.
         let sender = foca::Member::new(header.src, header.src_incarnation, foca::State::Alive);
         let updates = (is_valid && header.dst.node == self.node).then_some(sender);
         let broadcast = true;
@@ -146,30 +146,29 @@ impl Swim {
 
     /// Whether a timer event would send nothing now, so that it can be delivered with the next
     /// event.
-    pub fn can_wait(&self, alarm: &TimerEvent) -> bool {
-        match alarm {
+    pub fn can_wait(&self, event: &TimerEvent) -> bool {
+        match event {
             TimerEvent::Protocol(Timer::SendIndirectProbe { .. }) => self.pending_probe.is_none(),
-            TimerEvent::Call => self.silent.is_empty(),
-            TimerEvent::Protocol(_) | TimerEvent::PeerChanges => false,
+            TimerEvent::ContactSilent => self.silent.is_empty(),
+            TimerEvent::Protocol(_) | TimerEvent::SpreadNews => false,
         }
     }
 
     /// Handles a timer event.
-    pub fn on_timer(&mut self, alarm: TimerEvent) {
-        match alarm {
+    pub fn on_timer(&mut self, event: TimerEvent) {
+        match event {
             TimerEvent::Protocol(timer) => {
                 let _ = self.foca.handle_timer(timer, &mut self.runtime);
             }
-            TimerEvent::PeerChanges => {
+            TimerEvent::SpreadNews => {
                 self.is_spread_scheduled = false;
                 if self.foca.updates_backlog() > 0 {
                     let _ = self.foca.gossip(&mut self.runtime);
                 }
             }
-            TimerEvent::Call => {
+            TimerEvent::ContactSilent => {
                 self.contact_silent_peers();
-                let effect = Effect::CallBack(CALL_PERIOD, TimerEvent::Call);
-                self.effects.push(effect);
+                self.effects.push(Effect::Schedule(CONTACT_PERIOD, TimerEvent::ContactSilent));
             }
         }
         self.collect_effects();
@@ -220,16 +219,17 @@ impl Swim {
 
     /// Contacts the next silent peers in turn; they respond with the nodes that they know.
     fn contact_silent_peers(&mut self) {
-        let count = self.silent.len().min(CALLS_MAX);
+        let count = self.silent.len().min(CONTACTS_MAX);
         for index in 0..count {
-            let callee = self.silent[(self.next_call + index) % self.silent.len()];
-            let _ = self.foca.announce(callee, &mut self.runtime);
+            let peer = self.silent[(self.next_contact + index) % self.silent.len()];
+            let _ = self.foca.announce(peer, &mut self.runtime);
         }
-        self.next_call = self.next_call.wrapping_add(count);
+        self.next_contact = self.next_contact.wrapping_add(count);
     }
 
     /// Converts foca's pending notifications, packets and timers to effects.
     fn collect_effects(&mut self) {
+        // Counting drains the notifications. Their content is not needed.
         if std::iter::from_fn(|| self.runtime.to_notify()).count() > 0 {
             self.note_change();
         }
@@ -244,21 +244,20 @@ impl Swim {
             self.effects.push(Effect::Send(address, content.to_vec()));
         }
         while let Some((after, timer)) = self.runtime.to_schedule() {
-            let alarm = TimerEvent::Protocol(timer);
-            self.effects.push(Effect::CallBack(after, alarm));
+            self.effects.push(Effect::Schedule(after, TimerEvent::Protocol(timer)));
         }
         if !self.is_spread_scheduled && self.foca.updates_backlog() > 0 {
             self.is_spread_scheduled = true;
-            self.effects.push(Effect::CallBack(CHANGES_PERIOD, TimerEvent::PeerChanges));
+            self.effects.push(Effect::Schedule(SPREAD_PERIOD, TimerEvent::SpreadNews));
         }
     }
 }
 
 /// Settings for a cluster of this size.
-fn config(nodes: usize) -> Config {
+fn config(node_count: usize) -> Config {
     // News spreads exponentially, so the number of transmissions that reaches all nodes grows with
     // the logarithm.
-    let transmissions = 6 + 2 * (nodes.max(2).ilog2());
+    let transmissions = 6 + 2 * node_count.max(2).ilog2();
     let transmissions = u8::try_from(transmissions).unwrap_or(u8::MAX);
     let packet_bytes = PACKET_BYTES_MAX - OVERHEAD_BYTES;
     Config {

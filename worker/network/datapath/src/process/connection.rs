@@ -1,4 +1,4 @@
-//! A connection to a daemon that sends requests, or to a successor that takes over.
+//! A connection to a daemon that sends requests, or to a newer process that takes over this one.
 
 use std::io;
 use std::rc::Rc;
@@ -36,14 +36,14 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
     send_response(channel, request.id, ResponseKind::Welcome(welcome)).await?;
     let connection_number = state.register_daemon();
     let mut peers = state.peers();
-    // A new daemon receives the current states at once, without waiting for a change.
+    // A new daemon learns at once which other nodes are up, without waiting for a change.
     peers.mark_changed();
     loop {
         tokio::select! {
             frame = channel.receive() => {
                 let Some(frame) = frame? else { return Ok(()) };
-                let answer = handle_request(state, connection_number, frame).await?;
-                channel.send(&answer, &[]).await?;
+                let response = handle_request(state, connection_number, frame).await?;
+                channel.send(&response, &[]).await?;
             }
             changed = peers.changed() => {
                 if changed.is_err() {

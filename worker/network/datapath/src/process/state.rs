@@ -1,4 +1,5 @@
-//! State of the process, and the requests that change it.
+//! State of the process, and the requests that change it. A *sandbox* is the network namespace of a
+//! container, and a *set* has the DNS records of one *owner*: a service or a single container.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
@@ -24,7 +25,8 @@ pub(super) struct ProcessState {
     dns: Server,
     gossip: RefCell<Option<Gossip>>,
     encryption: Encryption,
-    tasks: TaskTracker,
+    gossip_tasks: TaskTracker,
+    /// Digest of the executable.
     release: String,
     peers: watch::Sender<PeerStates>,
     /// Number of the latest connection of a daemon, the only one that may change the state.
@@ -39,7 +41,7 @@ impl ProcessState {
             dns,
             gossip: RefCell::default(),
             encryption: Encryption::default(),
-            tasks: TaskTracker::new(),
+            gossip_tasks: TaskTracker::new(),
             release,
             peers: watch::Sender::new(PeerStates::new()),
             latest_daemon: Cell::new(0),
@@ -71,7 +73,7 @@ impl ProcessState {
         !self.dns.sandboxes().is_empty() || self.encryption.is_running()
     }
 
-    /// Stops the process, for a successor or permanently.
+    /// Requests the exit of the process, which completes [`Self::ended`].
     pub(super) fn end(&self) {
         self.end.cancel();
     }
@@ -118,7 +120,6 @@ impl ProcessState {
         kind: RequestKind,
         descriptors: Vec<OwnedFd>,
     ) -> Result<ResponseKind> {
-        let done = Ok(ResponseKind::Done(Empty {}));
         match kind {
             RequestKind::SetSandbox(sandbox) => return self.set_sandbox(sandbox, descriptors),
             RequestKind::RemoveSandbox(id) => self.dns.remove(&id.parse()?),
@@ -143,7 +144,7 @@ impl ProcessState {
                 bail!("this message is only valid at the start of a connection")
             }
         }
-        done
+        Ok(ResponseKind::Done(Empty {}))
     }
 
     /// Serves a sandbox. `descriptors` has its namespace, and in a handover also its DNS sockets.
@@ -180,7 +181,7 @@ impl ProcessState {
     fn set_gossip(&self, view: GossipView, socket: Option<OwnedFd>) -> Result<()> {
         let mut gossip = self.gossip.borrow_mut();
         if let Some(running) = &mut *gossip
-            && running.fits(&view)
+            && running.can_change_to(&view)
         {
             return Ok(running.change(view)?);
         }
@@ -192,11 +193,13 @@ impl ProcessState {
         let mut seed = [0; 32];
         getrandom::fill(&mut seed)?;
         let states = self.peers.clone();
-        let started = Gossip::start(view, socket.or(current_socket), seed, states, &self.tasks)?;
+        let started =
+            Gossip::start(view, socket.or(current_socket), seed, states, &self.gossip_tasks)?;
         *gossip = Some(started);
         Ok(())
     }
 
+    /// Removes the sandboxes and networks that are not listed, and stops gossip if requested.
     fn retain(&self, retain: &Retain) -> Result<()> {
         let sandboxes: HashSet<SandboxId> = parse_all(&retain.sandboxes)?;
         let networks: HashSet<NetworkId> = parse_all(&retain.networks)?;
@@ -237,6 +240,7 @@ impl ProcessState {
 
     /// Stops serving, and returns the requests and descriptors that recreate this state elsewhere.
     pub(super) fn hand_over(&self) -> Result<Vec<(Request, Vec<OwnedFd>)>> {
+        // The ID is unused, because the successor does not respond to these requests.
         let request = |kind| Request { id: 0, kind: Some(kind) };
         let mut items = Vec::new();
         for records in self.dns.zone().borrow().records() {

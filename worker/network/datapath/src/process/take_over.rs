@@ -13,10 +13,10 @@
 //! ```
 //!
 //! If `TakenOver` does not arrive within [`TIMEOUT`], the predecessor applies the items itself and
-//! continues.
+//! continues. Messages are not matched by ID here, so their IDs have no meaning.
 
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -90,8 +90,7 @@ pub(super) async fn hand_over(state: &Rc<ProcessState>, channel: &mut Channel) -
     }
     for (request, descriptors) in items {
         if let Some(kind) = request.kind {
-            // This process served the item a moment ago, so applying it again is not expected to
-            // fail.
+            // Resume serving. The item was in effect a moment ago, so no error is expected.
             let _ = state.handle_request(kind, descriptors);
         }
     }
@@ -99,17 +98,14 @@ pub(super) async fn hand_over(state: &Rc<ProcessState>, channel: &mut Channel) -
 }
 
 /// Sends all items and `HandedOver`, and waits for `TakenOver` from the successor.
-async fn send_items(
-    items: &[(Request, Vec<std::os::fd::OwnedFd>)],
-    channel: &mut Channel,
-) -> io::Result<()> {
-    let answer = |kind| Response { id: 0, kind: Some(kind) };
+async fn send_items(items: &[(Request, Vec<OwnedFd>)], channel: &mut Channel) -> io::Result<()> {
+    let response = |kind| Response { id: 0, kind: Some(kind) };
     for (request, descriptors) in items {
         let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
-        let item = answer(ResponseKind::Item(request.clone()));
+        let item = response(ResponseKind::Item(request.clone()));
         channel.send(&item, &descriptors).await?;
     }
-    channel.send(&answer(ResponseKind::HandedOver(Empty {})), &[]).await?;
+    channel.send(&response(ResponseKind::HandedOver(Empty {})), &[]).await?;
     let frame = channel.receive().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
     match frame.decode::<Request>()?.kind {
         Some(RequestKind::TakenOver(_)) => Ok(()),

@@ -1,4 +1,4 @@
-//! Encrypted networks survive the replacement of either process and end on request.
+//! Encrypted networks survive a replacement of the daemon or its datapath process, and can end.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -15,32 +15,32 @@ use crate::machine::{Daemon, Machine, PROGRAM};
 
 const DEVICE: &str = "sw-t4097";
 
-/// Two connected nodes: node 1 (`here`) runs the process under test, and node 2 (`there`) its peer.
-struct Cable {
-    here: Namespace,
-    there: Namespace,
+/// Two connected nodes: node 1 runs the datapath process under test, and node 2 is its peer.
+struct NodePair {
+    tested: Namespace,
+    peer: Namespace,
     _network: Network,
 }
 
-impl Cable {
+impl NodePair {
     fn new() -> Self {
         let network = Network::new().unwrap();
         Self {
-            here: network.machine(1).unwrap(),
-            there: network.machine(2).unwrap(),
+            tested: network.machine(1).unwrap(),
+            peer: network.machine(2).unwrap(),
             _network: network,
         }
     }
 
     fn has_device(&self) -> bool {
-        !self.device().is_empty()
+        self.device().is_some()
     }
 
-    /// Interface index and name of the device; empty if it is missing. Recreating changes the
-    /// index.
-    fn device(&self) -> String {
-        let link = self.here.ip(&format!("-o link show dev {DEVICE}")).unwrap_or_default();
-        link.split('<').next().unwrap_or_default().to_owned()
+    /// Interface index and name of the tunnel's device, if it exists. Recreating changes the index.
+    fn device(&self) -> Option<String> {
+        let link = self.here.ip(&format!("-o link show dev {DEVICE}")).ok()?;
+        let (index_and_name, _flags) = link.split_once('<')?;
+        Some(index_and_name.to_owned())
     }
 }
 
@@ -86,7 +86,7 @@ async fn status(daemon: &Daemon) -> Option<TunnelStatus> {
     daemon.handle.status().await.ok()??.tunnel
 }
 
-/// Whether the other node has responded.
+/// Whether a session with node 2 exists.
 async fn is_ready(daemon: &Daemon) -> bool {
     status(daemon).await.is_some_and(|status| status.ready == [2])
 }
@@ -96,35 +96,37 @@ fn encrypted_networks_survive_process_replacement() {
     if !has_namespaces() {
         return;
     }
-    let cable = Cable::new();
-    run_in(&cable.here, async || replace_each_process(&cable).await);
+    let nodes = NodePair::new();
+    run_in(&nodes.tested, async || replace_each_process(&nodes).await);
 }
 
 /// Starts the tunnel of the other node.
-fn start_peer(cable: &Cable, keys: &[PrivateKey; 2]) -> Tunnel {
+fn start_peer(nodes: &NodePair, keys: &[PrivateKey; 2]) -> Tunnel {
     let start = || {
         let tunnel = Tunnel::start(tunnel::PORT)?;
-        assert!(tunnel.update(&desired(2, keys)).is_empty());
+        let errors = tunnel.update(&desired(2, keys));
+        assert!(errors.is_empty());
         Ok(tunnel)
     };
-    cable.there.inside(start).unwrap()
+    nodes.peer.inside(start).unwrap()
 }
 
-async fn replace_each_process(cable: &Cable) {
+async fn replace_each_process(nodes: &NodePair) {
     let keys = [PrivateKey::generate(), PrivateKey::generate()];
-    let other = start_peer(cable, &keys);
+    let peer_tunnel = start_peer(nodes, &keys);
     let machine = Machine::new();
     let daemon = machine.daemon();
     daemon.handle.set_tunnel(Arc::new(desired(1, &keys))).await.unwrap();
     until("a session", async || is_ready(&daemon).await).await;
-    assert!(cable.has_device());
+    assert!(nodes.has_device());
     assert_eq!(status(&daemon).await.unwrap().vnis, [4097]);
     let pid = machine.process().unwrap();
     daemon.stop().await;
-    // A new daemon learns the desired tunnels late, so they must outlast its `complete`.
+    // `complete` removes the settings that a new daemon has not repeated. The tunnels must stay,
+    // because a daemon learns them only later.
     let daemon = machine.daemon();
     daemon.handle.complete().await.unwrap();
-    assert!(is_ready(&daemon).await && cable.has_device());
+    assert!(is_ready(&daemon).await && nodes.has_device());
     daemon.handle.set_tunnel(Arc::new(desired(1, &keys))).await.unwrap();
     assert!(is_ready(&daemon).await);
     assert_eq!(machine.process(), Some(pid));
@@ -135,12 +137,12 @@ async fn replace_each_process(cable: &Cable) {
         machine.process().is_some_and(|now| now != pid) && is_ready(&daemon).await
     })
     .await;
-    assert!(cable.has_device());
+    assert!(nodes.has_device());
     daemon.stop().await;
 
     // A changed program counts as a new release, whose process takes over the device.
     let old_pid = machine.process().unwrap();
-    let device = cable.device();
+    let device = nodes.device();
     let program = machine.path("next");
     std::fs::copy(PROGRAM, &program).unwrap();
     let mut file = std::fs::File::options().append(true).open(&program).unwrap();
@@ -152,13 +154,13 @@ async fn replace_each_process(cable: &Cable) {
     })
     .await;
     until("the previous process to exit", async || test_kill_process(old_pid).is_err()).await;
-    assert_eq!(cable.device(), device, "the same device in its namespace");
+    assert_eq!(nodes.device(), device, "the same device in its namespace");
 
     // Without networks, the tunnel stops and removes its device.
     daemon.handle.set_tunnel(Arc::new(DesiredTunnels::default())).await.unwrap();
     assert_eq!(status(&daemon).await, None);
-    assert!(!cable.has_device());
-    drop(other);
+    assert!(!nodes.has_device());
+    drop(peer_tunnel);
 }
 
 #[test]
@@ -166,8 +168,8 @@ fn failed_encrypted_network_does_not_affect_others() {
     if !has_namespaces() {
         return;
     }
-    let cable = Cable::new();
-    run_in(&cable.here, async || {
+    let nodes = NodePair::new();
+    run_in(&nodes.tested, async || {
         let keys = [PrivateKey::generate(), PrivateKey::generate()];
         let machine = Machine::new();
         let daemon = machine.daemon();
@@ -179,12 +181,12 @@ fn failed_encrypted_network_does_not_affect_others() {
         let set = |desired| daemon.handle.set_tunnel(Arc::new(desired));
         let error = set(two_networks).await.unwrap_err();
         assert!(error.to_string().contains("name-with-more-than-15-bytes"), "{error}");
-        assert!(cable.has_device());
-        // Another process uses the port.
+        assert!(nodes.has_device());
+        // Stop the tunnel, and occupy its port.
         set(DesiredTunnels::default()).await.unwrap();
         let _taken = std::net::UdpSocket::bind(("0.0.0.0", tunnel::PORT)).unwrap();
         let error = set(desired(1, &keys)).await.unwrap_err();
         assert!(error.to_string().contains("UDP port 51820"), "{error}");
-        assert!(!cable.has_device());
+        assert!(!nodes.has_device());
     });
 }

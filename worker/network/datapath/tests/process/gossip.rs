@@ -19,6 +19,7 @@ struct Node {
     machine: Machine,
     handle: Datapath,
     peers: watch::Receiver<PeerStates>,
+    /// Dropping it ends the thread.
     end: Option<oneshot::Sender<()>>,
     thread: Option<std::thread::JoinHandle<anyhow::Result<()>>>,
 }
@@ -29,6 +30,7 @@ struct Cluster {
     nodes: Vec<Node>,
 }
 
+/// Nodes are counted from 0 in this file, but their IDs, addresses and machines from 1.
 fn id(node: usize) -> NodeId {
     NodeId::from_number(node as u128 + 1)
 }
@@ -89,6 +91,7 @@ impl Cluster {
         Self { network, nodes }
     }
 
+    /// The gossip configuration of a node, with all other nodes as its peers.
     fn view(&self, node: usize, keys: &[u8]) -> GossipView {
         let peers = (0..self.nodes.len()).filter(|peer| *peer != node);
         GossipView {
@@ -137,7 +140,7 @@ async fn nodes_detect_failure_and_recovery() {
         cluster.set_keys(node, &[1]).await;
     }
     cluster.wait_all_up().await;
-    // Disconnect node 3. It is machine 4 of the network, whose port on the bridge is `v4`.
+    // Disconnect node 3. It is machine 4 of the network, whose link to the bridge is `v4`.
     cluster.network.hub().ip("link set v4 down").unwrap();
     let took = cluster.wait(3, &[0, 1, 2], Liveness::Down).await;
     println!("a disconnected node was detected after {took:?}");
@@ -165,9 +168,9 @@ async fn key_rotation_keeps_all_nodes_alive() {
         cluster.set_keys(node, &[1]).await;
     }
     cluster.wait_all_up().await;
-    let watches: Vec<_> = cluster.nodes.iter().map(|node| node.peers.clone()).collect();
+    // Each of these tasks ends when its node considers a peer dead.
     let mut watching = tokio::task::JoinSet::new();
-    for mut watch in watches {
+    for mut watch in cluster.nodes.iter().map(|node| node.peers.clone()) {
         watching.spawn(async move {
             let is_down =
                 |states: &PeerStates| states.values().any(|state| *state == Liveness::Down);
@@ -182,7 +185,7 @@ async fn key_rotation_keeps_all_nodes_alive() {
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
     }
-    assert!(watching.try_join_next().is_none(), "a node was considered dead");
+    assert!(watching.try_join_next().is_none(), "no node is considered dead");
     // The last keys are in use: a node with only the first ones is ignored.
     cluster.set_keys(0, &[1]).await;
     cluster.wait(0, &[1, 2], Liveness::Down).await;
@@ -202,5 +205,6 @@ async fn address_of_another_host_is_rejected() {
     view.keys = vec![GossipKey(vec![1; 3].into())];
     let error = cluster.nodes[0].handle.set_gossip(view).await.unwrap_err();
     assert!(error.to_string().contains("3 bytes"), "{error}");
+    // A valid configuration is still accepted.
     cluster.set_keys(0, &[1]).await;
 }

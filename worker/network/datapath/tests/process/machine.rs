@@ -1,4 +1,4 @@
-//! A node with sandboxes, and clients that send queries in them.
+//! A node with sandboxes (network namespaces of containers), and DNS clients in them.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -23,6 +23,19 @@ use types::NetworkId;
 
 /// The program under test.
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_swarm-datapath");
+
+/// The number and the name of a network.
+#[derive(Clone, Copy)]
+pub(crate) struct TestNetwork(u8, &'static str);
+
+pub(crate) const FRONT: TestNetwork = TestNetwork(1, "front");
+pub(crate) const BACK: TestNetwork = TestNetwork(2, "back");
+
+impl TestNetwork {
+    pub(crate) fn id(self) -> NetworkId {
+        NetworkId::from_number(self.0.into())
+    }
+}
 
 /// Creates a network namespace for a sandbox.
 pub(crate) fn new_namespace() -> Arc<OwnedFd> {
@@ -95,12 +108,17 @@ impl Daemon {
     }
 
     /// Sets the records of one service, see [`records`].
-    pub(crate) async fn publish(&self, network: u128, name: &str, service: &str, task_count: u8) {
-        let records = records(network, name, service, task_count);
+    pub(crate) async fn publish(&self, network: TestNetwork, service: &str, task_count: u8) {
+        let records = records(network, service, task_count);
         self.handle.set_network(records).await.unwrap();
     }
 
-    pub(crate) async fn add_sandbox(&self, id: &str, networks: &[u128], namespace: &Arc<OwnedFd>) {
+    pub(crate) async fn add_sandbox(
+        &self,
+        id: &str,
+        networks: &[TestNetwork],
+        namespace: &Arc<OwnedFd>,
+    ) {
         self.add_sandbox_with(id, view(networks), namespace).await;
     }
 
@@ -117,9 +135,10 @@ impl Daemon {
     }
 }
 
-pub(crate) fn view(networks: &[u128]) -> SandboxView {
+/// The DNS settings of a sandbox on these networks, without upstream servers.
+pub(crate) fn view(networks: &[TestNetwork]) -> SandboxView {
     SandboxView {
-        networks: networks.iter().map(|n| NetworkId::from_number(*n)).collect(),
+        networks: networks.iter().map(|network| network.id()).collect(),
         dns_port: 53,
         ..SandboxView::default()
     }
@@ -127,8 +146,8 @@ pub(crate) fn view(networks: &[u128]) -> SandboxView {
 
 /// Records of one service in network number N: its virtual IP is 10.N.0.1, and its task I has the
 /// name `SERVICE.I` and the addresses 10.N.1.I and fd00::1:I.
-pub(crate) fn records(network: u128, name: &str, service: &str, task_count: u8) -> NetworkRecords {
-    let n = u8::try_from(network).unwrap();
+pub(crate) fn records(network: TestNetwork, service: &str, task_count: u8) -> NetworkRecords {
+    let TestNetwork(n, name) = network;
     let task = |i: u8| TaskRecord {
         names: vec![format!("{service}.{i}")],
         addresses: vec![[10, n, 1, i].into(), IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 1, i.into()])],
@@ -136,7 +155,7 @@ pub(crate) fn records(network: u128, name: &str, service: &str, task_count: u8) 
         is_serving: true,
     };
     NetworkRecords {
-        network: NetworkId::from_number(network),
+        network: network.id(),
         name: name.to_owned(),
         sets: vec![RecordSet {
             owner: format!("owner-of-{service}"),
@@ -186,13 +205,13 @@ pub(crate) fn resolve_tcp(namespace: &OwnedFd, query: &Message) -> Message {
 
 /// The addresses of a name, sorted.
 pub(crate) fn addresses(namespace: &OwnedFd, name: &str) -> Vec<String> {
-    data(&resolve(namespace, &query(name, RecordType::A)))
+    record_texts(&resolve(namespace, &query(name, RecordType::A)))
 }
 
-pub(crate) fn data(reply: &Message) -> Vec<String> {
-    let mut data: Vec<_> = reply.answers.iter().map(|record| record.data.to_string()).collect();
-    data.sort();
-    data
+pub(crate) fn record_texts(reply: &Message) -> Vec<String> {
+    let mut texts: Vec<_> = reply.answers.iter().map(|record| record.data.to_string()).collect();
+    texts.sort();
+    texts
 }
 
 /// A path to a descriptor of this process.

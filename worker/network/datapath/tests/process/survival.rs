@@ -1,5 +1,5 @@
-//! Restarts of the daemon and of the process. `publish(1, "front", "web", 2)` gives network 1,
-//! named `front`, a service `web` at 10.1.0.1 with two tasks.
+//! Restarts of the daemon and of its datapath process. `publish(FRONT, "web", 2)` adds a service at
+//! 10.1.0.1 with two tasks. `complete` removes what only an earlier daemon has configured.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -11,11 +11,14 @@ use rustix::process::{Signal, getsid, kill_process, test_kill_process};
 use test_machine::{has_namespaces, until};
 
 use crate::machine::{
-    Machine, PROGRAM, addresses, data, descriptor_path, new_namespace, query, records, resolve,
+    FRONT, Machine, PROGRAM, addresses, descriptor_path, new_namespace, query, record_texts,
+    records, resolve,
 };
 
 /// Set only for a test process that acts as the daemon: the path of the sandbox's namespace.
 const NAMESPACE_VAR: &str = "DATAPATH_TEST_NAMESPACE";
+/// For the same process: the path of the datapath process's socket.
+const SOCKET_VAR: &str = "DATAPATH_TEST_SOCKET";
 
 #[tokio::test]
 async fn dns_continues_after_daemon_stops() {
@@ -25,8 +28,8 @@ async fn dns_continues_after_daemon_stops() {
     let machine = Machine::new();
     let namespace = new_namespace();
     let daemon = machine.daemon();
-    daemon.publish(1, "front", "web", 1).await;
-    daemon.add_sandbox("a", &[1], &namespace).await;
+    daemon.publish(FRONT, "web", 1).await;
+    daemon.add_sandbox("a", &[FRONT], &namespace).await;
     let pid = machine.process().unwrap();
     // The process has its own session, so signals to the daemon's session do not reach it.
     assert_eq!(getsid(Some(pid)).unwrap(), pid);
@@ -34,15 +37,15 @@ async fn dns_continues_after_daemon_stops() {
     assert_eq!(addresses(&namespace, "web"), ["10.1.0.1"]);
     // The next daemon sends a different configuration. The old one is served until `complete`.
     let daemon = machine.daemon();
-    daemon.publish(1, "front", "api", 1).await;
-    daemon.add_sandbox("b", &[1], &new_namespace()).await;
+    daemon.publish(FRONT, "api", 1).await;
+    daemon.add_sandbox("b", &[FRONT], &new_namespace()).await;
     assert_eq!(addresses(&namespace, "web"), ["10.1.0.1"]);
     assert_eq!(addresses(&namespace, "api"), ["10.1.0.1"]);
     daemon.handle.complete().await.unwrap();
     let status = daemon.handle.status().await.unwrap().unwrap();
     assert_eq!(status.sandboxes, ["b".parse().unwrap()]);
     // The records of the previous daemon are gone.
-    let records = &status.networks[&types::NetworkId::from_number(1)];
+    let records = &status.networks[&FRONT.id()];
     assert!(records.keys().eq(["owner-of-api"]), "{records:?}");
     assert_eq!(machine.process(), Some(pid));
     daemon.handle.end().await.unwrap();
@@ -50,13 +53,13 @@ async fn dns_continues_after_daemon_stops() {
     assert!(!machine.socket().exists());
 }
 
-/// Not a test of its own: [`dns_continues_after_daemon_is_killed`] kills it.
+/// Not a test of its own: [`dns_continues_after_daemon_is_killed`] starts and kills it.
 #[tokio::test]
 async fn child_daemon_that_is_killed() {
     let Some(namespace) = std::env::var_os(NAMESPACE_VAR) else {
         return;
     };
-    let socket = std::env::var_os("DATAPATH_TEST_SOCKET").unwrap();
+    let socket = std::env::var_os(SOCKET_VAR).unwrap();
     let (handle, service) = datapath_client::Datapath::new(datapath_client::Options {
         program: datapath_client::ProgramSource::Path(PROGRAM.into()),
         socket: socket.into(),
@@ -64,8 +67,8 @@ async fn child_daemon_that_is_killed() {
     let serve = service.run(tokio_util::sync::CancellationToken::new());
     let configure = async {
         let namespace = Arc::new(std::fs::File::open(namespace).unwrap().into());
-        handle.set_network(records(1, "front", "web", 1)).await.unwrap();
-        let view = crate::machine::view(&[1]);
+        handle.set_network(records(FRONT, "web", 1)).await.unwrap();
+        let view = crate::machine::view(&[FRONT]);
         handle.set_sandbox("a".parse().unwrap(), namespace, view).await.unwrap();
         std::future::pending::<()>().await;
     };
@@ -82,17 +85,14 @@ async fn dns_continues_after_daemon_is_killed() {
     let mut child_daemon = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "survival::child_daemon_that_is_killed"])
         .env(NAMESPACE_VAR, descriptor_path(&namespace))
-        .env("DATAPATH_TEST_SOCKET", machine.socket())
+        .env(SOCKET_VAR, machine.socket())
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
     until("the sandbox", async || {
-        let is_listening = machine.process().is_some();
-        is_listening
-            && datapath::namespace::within(&namespace, || {
-                std::net::TcpStream::connect("127.0.0.11:53")
-            })
-            .is_ok()
+        let connect_to_dns = || std::net::TcpStream::connect("127.0.0.11:53");
+        machine.process().is_some()
+            && datapath::namespace::within(&namespace, connect_to_dns).is_ok()
     })
     .await;
     let pid = machine.process().unwrap();
@@ -100,8 +100,8 @@ async fn dns_continues_after_daemon_is_killed() {
     child_daemon.wait().unwrap();
     assert_eq!(addresses(&namespace, "web"), ["10.1.0.1"]);
     let daemon = machine.daemon();
-    daemon.publish(1, "front", "web", 2).await;
-    daemon.add_sandbox("a", &[1], &namespace).await;
+    daemon.publish(FRONT, "web", 2).await;
+    daemon.add_sandbox("a", &[FRONT], &namespace).await;
     daemon.handle.complete().await.unwrap();
     assert_eq!(machine.process(), Some(pid));
     assert_eq!(addresses(&namespace, "tasks.web").len(), 2);
@@ -115,8 +115,8 @@ async fn new_process_receives_complete_configuration() {
     let machine = Machine::new();
     let namespace = new_namespace();
     let daemon = machine.daemon();
-    daemon.publish(1, "front", "web", 1).await;
-    daemon.add_sandbox("a", &[1], &namespace).await;
+    daemon.publish(FRONT, "web", 1).await;
+    daemon.add_sandbox("a", &[FRONT], &namespace).await;
     daemon.handle.complete().await.unwrap();
     for signal in [Signal::KILL, Signal::TERM] {
         let pid = machine.process().unwrap();
@@ -139,8 +139,8 @@ async fn upgrade_loses_no_query() {
     let machine = Machine::new();
     let namespace = new_namespace();
     let daemon = machine.daemon();
-    daemon.publish(1, "front", "web", 1).await;
-    daemon.add_sandbox("a", &[1], &namespace).await;
+    daemon.publish(FRONT, "web", 1).await;
+    daemon.add_sandbox("a", &[FRONT], &namespace).await;
     daemon.stop().await;
     let stop = Arc::new(AtomicBool::new(false));
     let client = {
@@ -151,7 +151,7 @@ async fn upgrade_loses_no_query() {
             let mut count = 0_u32;
             while !stop.load(Ordering::Relaxed) {
                 let reply = resolve(&namespace, &query("web", RecordType::A));
-                assert_eq!(data(&reply), ["10.1.0.1"]);
+                assert_eq!(record_texts(&reply), ["10.1.0.1"]);
                 count += 1;
             }
             count

@@ -198,6 +198,7 @@ mod tests {
     #[test]
     fn invalid_lengths_are_rejected_without_showing_keys() {
         let good = Tunnel::from(&desired());
+        // The key consists of bytes with the value 77, which must not appear in any text.
         let mut short = good.clone();
         short.keys[1] = vec![77; 31];
         let error = short.clone().parse().unwrap_err().to_string();

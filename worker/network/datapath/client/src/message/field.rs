@@ -56,14 +56,14 @@ pub(super) use messages;
 
 /// Implements [`Field`] for each line `domain type = wire type: encoder, decoder;`.
 macro_rules! fields {
-    ($($domain:ty = $wire:ty: |$value:ident| $encode:expr, |$sent:ident| $decode:expr;)+) => {$(
+    ($($domain:ty = $wire:ty: |$value:ident| $encode:expr, |$encoded:ident| $decode:expr;)+) => {$(
         impl Field<$wire> for $domain {
             fn encode(&self) -> $wire {
                 let $value = self;
                 $encode
             }
 
-            fn decode($sent: $wire) -> Result<Self, Malformed> {
+            fn decode($encoded: $wire) -> Result<Self, Malformed> {
                 $decode
             }
         }
@@ -80,7 +80,7 @@ fields! {
     Option<u32> = u32: |index| index.unwrap_or(0), |wire| Ok((wire != 0).then_some(wire));
     Option<NodeId> = String:
         |node| node.as_ref().map(Field::encode).unwrap_or_default(),
-        |wire| (!wire.is_empty()).then(|| parse(&wire)).transpose();
+        |wire| if wire.is_empty() { Ok(None) } else { parse(&wire).map(Some) };
     NodeId = String: |id| id.to_string(), |wire| parse(&wire);
     NetworkId = String: |id| id.to_string(), |wire| parse(&wire);
     SandboxId = String: |id| id.to_string(), |wire| parse(&wire);

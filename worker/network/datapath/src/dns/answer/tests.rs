@@ -26,19 +26,18 @@ fn zone_with(count: u16) -> Zone {
         virtual_ips,
         tasks,
     };
-    let many = |count: u16| {
+    let tasks = |count: u16| {
         let address = |i: u16| IpAddr::from([10, 1, (i >> 8) as u8, i as u8]);
-        let task = |i| task(&format!("many.{i}"), vec![address(i)]);
-        (0..count).map(task).collect()
+        (0..count).map(|i| task(&format!("many.{i}"), vec![address(i)])).collect()
     };
     let mut zone = Zone::default();
     zone.set(NetworkRecords {
         network: NetworkId::from_number(1),
         name: String::from("front"),
         sets: vec![
-            set("1", "web", vec![[10, 0, 0, 1].into()], many(2)),
+            set("1", "web", vec![[10, 0, 0, 1].into()], tasks(2)),
             set("2", "dual", vec![[10, 0, 0, 2].into(), "fd00::2".parse().unwrap()], vec![]),
-            set("3", "many", vec![], many(count)),
+            set("3", "many", vec![], tasks(count)),
             set("4", "none", vec![], vec![]),
         ],
     });
@@ -52,11 +51,11 @@ fn view() -> SandboxView {
 fn query(name: &str, record_type: RecordType) -> Message {
     let mut message = Message::new(4711, MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
-    message.add_query(Query::query(name::name(name).unwrap(), record_type));
+    message.add_query(Query::query(name::parse(name).unwrap(), record_type));
     message
 }
 
-fn query_in(view: &SandboxView, query: &Message, transport: Transport) -> Outcome {
+fn outcome_for(view: &SandboxView, query: &Message, transport: Transport) -> Outcome {
     let mut random = StdRng::seed_from_u64(1);
     let packet = query.to_vec().unwrap();
     answer(&packet, transport, view, &zone(), &mut random)
@@ -69,30 +68,30 @@ fn reply(outcome: Outcome) -> Message {
     }
 }
 
-fn query_name(name: &str, record_type: RecordType) -> Message {
-    reply(query_in(&view(), &query(name, record_type), Transport::Udp))
+fn reply_for(name: &str, record_type: RecordType) -> Message {
+    reply(outcome_for(&view(), &query(name, record_type), Transport::Udp))
 }
 
-fn data(message: &Message) -> Vec<String> {
+fn record_texts(message: &Message) -> Vec<String> {
     message.answers.iter().map(|record| record.data.to_string()).collect()
 }
 
 #[test]
 fn known_names_are_answered() {
-    let reply = query_name("WEB", RecordType::A);
+    let reply = reply_for("WEB", RecordType::A);
     assert_eq!(reply.metadata.id, 4711);
     assert_eq!(reply.metadata.response_code, ResponseCode::NoError);
     assert!(reply.metadata.recursion_available && reply.metadata.recursion_desired);
     assert!(reply.metadata.authoritative && !reply.metadata.truncation);
-    assert_eq!(data(&reply), ["10.0.0.1"]);
+    assert_eq!(record_texts(&reply), ["10.0.0.1"]);
     assert_eq!(reply.answers[0].ttl, VIRTUAL_TTL);
     // Some clients check that the case is unchanged.
     assert_eq!(reply.answers[0].name.to_string(), "WEB.");
-    assert_eq!(query_name("tasks.web", RecordType::A).answers[0].ttl, TASK_DNS_TTL_SECS);
-    assert_eq!(data(&query_name("dual", RecordType::AAAA)), ["fd00::2"]);
-    assert_eq!(query_name("dual.front", RecordType::ANY).answers.len(), 2);
-    let pointer = query_name("1.0.0.10.in-addr.arpa", RecordType::PTR);
-    assert_eq!(data(&pointer), ["web.front."]);
+    assert_eq!(reply_for("tasks.web", RecordType::A).answers[0].ttl, TASK_DNS_TTL_SECS);
+    assert_eq!(record_texts(&reply_for("dual", RecordType::AAAA)), ["fd00::2"]);
+    assert_eq!(reply_for("dual.front", RecordType::ANY).answers.len(), 2);
+    let pointer = reply_for("1.0.0.10.in-addr.arpa", RecordType::PTR);
+    assert_eq!(record_texts(&pointer), ["web.front."]);
 }
 
 #[test]
@@ -103,9 +102,9 @@ fn missing_record_type_is_not_nxdomain() {
         ("none", RecordType::A),
         ("1.0.0.10.in-addr.arpa", RecordType::A),
     ] {
-        let reply = query_name(name, record_type);
+        let reply = reply_for(name, record_type);
         assert_eq!(reply.metadata.response_code, ResponseCode::NoError, "{name}");
-        assert_eq!(data(&reply), [""; 0], "{name}");
+        assert_eq!(record_texts(&reply), [""; 0], "{name}");
     }
 }
 
@@ -113,11 +112,11 @@ fn missing_record_type_is_not_nxdomain() {
 fn other_names_are_forwarded() {
     for name in ["example.org", "webx", "web.back", "9.9.9.10.in-addr.arpa"] {
         let query = query(name, RecordType::A);
-        assert_eq!(query_in(&view(), &query, Transport::Udp), Outcome::Forward, "{name}");
+        assert_eq!(outcome_for(&view(), &query, Transport::Udp), Outcome::Forward, "{name}");
     }
     let without_networks = SandboxView::default();
     let web = query("web", RecordType::A);
-    assert_eq!(query_in(&without_networks, &web, Transport::Udp), Outcome::Forward);
+    assert_eq!(outcome_for(&without_networks, &web, Transport::Udp), Outcome::Forward);
 }
 
 #[test]
@@ -126,17 +125,17 @@ fn single_labels_are_forwarded_only_if_enabled() {
         forwarding: Forwarding { keeps_single_labels: true, ..Forwarding::default() },
         ..view()
     };
-    let resolve = |name| query_in(&searching, &query(name, RecordType::A), Transport::Udp);
+    let resolve = |name| outcome_for(&searching, &query(name, RecordType::A), Transport::Udp);
     assert_eq!(reply(resolve("other")).metadata.response_code, ResponseCode::NXDomain);
     assert_eq!(resolve("other.example"), Outcome::Forward);
-    assert_eq!(data(&reply(resolve("web"))), ["10.0.0.1"]);
+    assert_eq!(record_texts(&reply(resolve("web"))), ["10.0.0.1"]);
 }
 
 #[test]
 fn long_responses_are_truncated_to_client_limit() {
     let mut query = query("many", RecordType::A);
     let zone = zone_with(1000);
-    let bytes = |query: &Message, transport| {
+    let length_and_reply = |query: &Message, transport| {
         let packet = query.to_vec().unwrap();
         let mut random = StdRng::seed_from_u64(1);
         match answer(&packet, transport, &view(), &zone, &mut random) {
@@ -144,17 +143,16 @@ fn long_responses_are_truncated_to_client_limit() {
             other => panic!("{other:?}"),
         }
     };
-    let (length, reply) = bytes(&query, Transport::Udp);
+    let (length, reply) = length_and_reply(&query, Transport::Udp);
+    // An address record takes 16 bytes, so more than 25 of them show that the space is used.
     assert!(length <= 512 && reply.metadata.truncation && reply.answers.len() > 25);
-    query.set_edns({
-        let mut edns = Edns::new();
-        edns.set_max_payload(1232);
-        edns
-    });
-    let (length, reply) = bytes(&query, Transport::Udp);
+    let mut edns = Edns::new();
+    edns.set_max_payload(1232);
+    query.set_edns(edns);
+    let (length, reply) = length_and_reply(&query, Transport::Udp);
     assert!((1000..=1232).contains(&length), "{length}");
     assert!(reply.metadata.truncation && reply.edns.is_some());
-    let (_, reply) = bytes(&query, Transport::Tcp);
+    let (_, reply) = length_and_reply(&query, Transport::Tcp);
     assert!(!reply.metadata.truncation);
     assert_eq!(reply.answers.len(), 1000);
 }
@@ -166,8 +164,9 @@ fn addresses_are_rotated() {
     let mut times_first = std::collections::HashMap::new();
     for _ in 0..1000 {
         let outcome = answer(&packet, Transport::Udp, &view(), &zone(), &mut random);
-        *times_first.entry(data(&reply(outcome))[0].clone()).or_insert(0) += 1;
+        *times_first.entry(record_texts(&reply(outcome))[0].clone()).or_insert(0) += 1;
     }
+    // Each of the two addresses comes first about half of the time.
     assert!(times_first.len() == 2 && times_first.values().all(|count| (400..600).contains(count)));
 }
 
@@ -176,28 +175,29 @@ fn invalid_queries_are_rejected_or_ignored() {
     let answer_changed = |change: &dyn Fn(&mut Message)| {
         let mut query = query("web", RecordType::A);
         change(&mut query);
-        query_in(&view(), &query, Transport::Udp)
+        outcome_for(&view(), &query, Transport::Udp)
     };
     let response = answer_changed(&|query| query.metadata.message_type = MessageType::Response);
     assert_eq!(response, Outcome::Ignore);
     let update = answer_changed(&|query| query.metadata.op_code = OpCode::Update);
     assert_eq!(reply(update).metadata.response_code, ResponseCode::NotImp);
-    let two = answer_changed(&|query| {
+    let two_questions = answer_changed(&|query| {
         let again = query.queries[0].clone();
         query.add_query(again);
     });
-    assert_eq!(reply(two).metadata.response_code, ResponseCode::FormErr);
-    let none = answer_changed(&|query| query.queries.clear());
-    assert_eq!(reply(none).metadata.response_code, ResponseCode::FormErr);
-    let version = answer_changed(&|query| {
+    assert_eq!(reply(two_questions).metadata.response_code, ResponseCode::FormErr);
+    let no_question = answer_changed(&|query| query.queries.clear());
+    assert_eq!(reply(no_question).metadata.response_code, ResponseCode::FormErr);
+    let future_edns = answer_changed(&|query| {
         let mut edns = Edns::new();
         edns.set_version(1);
         query.set_edns(edns);
     });
-    let code = u16::from(reply(version).metadata.response_code);
+    let code = u16::from(reply(future_edns).metadata.response_code);
     assert_eq!(code, u16::from(ResponseCode::BADVERS));
     let packet = query("web", RecordType::A).to_vec().unwrap();
     let mut random = StdRng::seed_from_u64(1);
+    // The header has 12 bytes: 20 bytes end within the question, and 5 within the header.
     let truncated = answer(&packet[..20], Transport::Udp, &view(), &zone(), &mut random);
     let Outcome::Reply(truncated) = truncated else { panic!() };
     // The reply repeats the ID of the query, and has the response code 1 (FORMERR).

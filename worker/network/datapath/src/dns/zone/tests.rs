@@ -34,6 +34,8 @@ fn back() -> NetworkId {
     NetworkId::from_number(2)
 }
 
+/// `web` (alias `www`) has a virtual IP on both networks, `db` has none, and `lone` is a container
+/// without a service. The owners `s1`, `s2` and `c9` stand for their IDs.
 fn zone() -> Zone {
     let mut zone = Zone::default();
     let web = vec![task(&["web.1.abc", "c1"], 11, 1), task(&["web.2.def"], 12, 2)];
@@ -58,7 +60,7 @@ fn zone() -> Zone {
 fn resolve(zone: &Zone, networks: &[NetworkId], name: &str) -> Option<Vec<u8>> {
     let last_octet = |address: &IpAddr| match address {
         IpAddr::V4(address) => address.octets()[3],
-        IpAddr::V6(_) => 0,
+        IpAddr::V6(_) => panic!("the zone has only IPv4 addresses"),
     };
     let found = zone.find(networks, name)?;
     Some(found.addresses.iter().map(last_octet).collect())

@@ -10,16 +10,16 @@ use super::*;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// An event at a point in time.
 struct Event {
     at_us: u64,
+    /// Keeps events with equal times in the order of their creation.
     order: u64,
     kind: EventKind,
 }
 
 enum EventKind {
     Arrival { to: usize, content: Vec<u8> },
-    Alarm { node: usize, incarnation: u32, alarm: TimerEvent },
+    Alarm { node: usize, epoch: u32, alarm: TimerEvent },
 }
 
 impl PartialEq for Event {
@@ -46,21 +46,21 @@ impl Ord for Event {
 /// A cluster and its network.
 struct Cluster {
     now_us: u64,
-    order: u64,
+    last_order: u64,
     events: BinaryHeap<Event>,
     /// `None` for a node that was killed.
     nodes: Vec<Option<Swim>>,
     /// Counts the starts and kills of each node, so that timers of an earlier process are ignored.
-    incarnations: Vec<u32>,
+    epochs: Vec<u32>,
     /// The state of the peers on each node.
     states: Vec<PeerStates>,
     random: StdRng,
-    loss: f64,
+    loss_probability: f64,
     delay_max_us: u64,
     /// Whether packets from one node reach another.
     reaches: Box<dyn Fn(usize, usize) -> bool>,
     packets: u64,
-    /// Timer events that could not wait.
+    /// Number of timer events that would wake a real process, because they cannot be delayed.
     wake_ups: u64,
 }
 
@@ -76,13 +76,13 @@ impl Cluster {
     fn new(size: usize, seed: u64) -> Self {
         let mut cluster = Self {
             now_us: 0,
-            order: 0,
+            last_order: 0,
             events: BinaryHeap::new(),
             nodes: (0..size).map(|_| None).collect(),
-            incarnations: vec![0; size],
+            epochs: vec![0; size],
             states: vec![PeerStates::new(); size],
             random: StdRng::seed_from_u64(seed),
-            loss: 0.0,
+            loss_probability: 0.0,
             delay_max_us: 3000,
             reaches: Box::new(|_, _| true),
             packets: 0,
@@ -95,6 +95,7 @@ impl Cluster {
     }
 
     fn start(&mut self, node: usize) {
+        // Like the real generation, this is a Unix time in milliseconds, so it grows with restarts.
         let generation = 1_000_000_000_000 + self.now_us / 1000;
         let identity = Identity::new(id(node), generation, address(node));
         let mut swim = Swim::new(identity, self.random.random());
@@ -102,20 +103,20 @@ impl Cluster {
             .map(|peer| Peer { node: id(peer), address: address(peer) })
             .collect();
         swim.set_peers(&peers);
-        self.incarnations[node] += 1;
+        self.epochs[node] += 1;
         self.states[node] = swim.states();
         self.nodes[node] = Some(swim);
         self.execute_effects(node);
     }
 
     fn kill(&mut self, node: usize) {
-        self.incarnations[node] += 1;
+        self.epochs[node] += 1;
         self.nodes[node] = None;
     }
 
     fn push(&mut self, at_us: u64, kind: EventKind) {
-        self.order += 1;
-        self.events.push(Event { at_us, order: self.order, kind });
+        self.last_order += 1;
+        self.events.push(Event { at_us, order: self.last_order, kind });
     }
 
     fn execute_effects(&mut self, node: usize) {
@@ -130,26 +131,30 @@ impl Cluster {
                         .find(|peer| address(*peer) == to)
                         .expect("packets go to nodes");
                     let delay_us = self.random.random_range(100..self.delay_max_us);
-                    if (self.reaches)(node, to) && !self.random.random_bool(self.loss) {
+                    if (self.reaches)(node, to) && !self.random.random_bool(self.loss_probability) {
                         self.push(self.now_us + delay_us, EventKind::Arrival { to, content });
                     }
                 }
-                Effect::CallBack(after, alarm) => {
+                Effect::Schedule(after, alarm) => {
                     // Schedulers add a small delay.
                     let late_us = self.random.random_range(0..2000);
                     let after_us = u64::try_from(after.as_micros()).unwrap() + late_us;
-                    let incarnation = self.incarnations[node];
-                    let kind = EventKind::Alarm { node, incarnation, alarm };
+                    let epoch = self.epochs[node];
+                    let kind = EventKind::Alarm { node, epoch, alarm };
                     self.push(self.now_us + after_us, kind);
                 }
             }
         }
     }
 
-    /// Advances the time until `until` returns true or the time is over. Returns whether it did.
-    fn run(&mut self, for_us: u64, mut until: impl FnMut(&Self) -> bool) -> bool {
-        let end_us = self.now_us + for_us;
-        if until(self) {
+    fn run_for(&mut self, duration_us: u64) {
+        self.run_until(duration_us, |_| false);
+    }
+
+    /// Advances the time until `is_met` is true, by at most `limit_us`. Returns whether it is met.
+    fn run_until(&mut self, limit_us: u64, mut is_met: impl FnMut(&Self) -> bool) -> bool {
+        let end_us = self.now_us + limit_us;
+        if is_met(self) {
             return true;
         }
         while let Some(event) = self.events.pop() {
@@ -165,9 +170,9 @@ impl Cluster {
                     }
                     to
                 }
-                EventKind::Alarm { node, incarnation, alarm } => {
+                EventKind::Alarm { node, epoch, alarm } => {
                     if let Some(swim) = &mut self.nodes[node]
-                        && self.incarnations[node] == incarnation
+                        && self.epochs[node] == epoch
                     {
                         let can_wait = swim.can_wait(&alarm);
                         self.wake_ups += u64::from(!can_wait);
@@ -183,7 +188,7 @@ impl Cluster {
             let changes = self.nodes[node].as_mut().and_then(Swim::take_changes);
             if let Some(states) = changes {
                 self.states[node] = states;
-                if until(self) {
+                if is_met(self) {
                     return true;
                 }
             }
@@ -196,7 +201,7 @@ impl Cluster {
         self.states[observer].get(&id(subject)).copied().unwrap_or_default()
     }
 
-    /// Whether all running nodes agree on the state of the cluster.
+    /// Whether each running node considers exactly the other running nodes up.
     fn agrees(&self) -> bool {
         let size = self.nodes.len();
         (0..size).all(|observer| {
@@ -210,7 +215,7 @@ impl Cluster {
 
     /// Waits until all nodes have found each other.
     fn settle(&mut self, within_us: u64) {
-        assert!(self.run(within_us, Self::agrees), "no agreement in time");
+        assert!(self.run_until(within_us, Self::agrees), "no agreement in time");
     }
 }
 
@@ -218,9 +223,7 @@ impl Cluster {
 fn nodes_discover_each_other() {
     for size in [1, 2, 5, 30] {
         let mut cluster = Cluster::new(size, 7);
-        if size > 1 {
-            cluster.settle(3 * SECOND_US);
-        }
+        cluster.settle(3 * SECOND_US);
     }
 }
 
@@ -230,16 +233,17 @@ fn crash_is_detected_within_a_second() {
     for seed in 0..100 {
         let mut cluster = Cluster::new(5, seed);
         cluster.settle(3 * SECOND_US);
-        cluster.run(SECOND_US + seed * 13_000, |_| false);
+        // The moment of the crash varies relative to the probes.
+        cluster.run_for(SECOND_US + seed * 13_000);
         let killed_at_us = cluster.now_us;
         cluster.kill(4);
         let sees_down =
             |cluster: &Cluster, node: usize| cluster.liveness(4, node) == Liveness::Down;
         let one_has_noticed = |cluster: &Cluster| (0..4).any(|node| sees_down(cluster, node));
-        assert!(cluster.run(3 * SECOND_US, one_has_noticed));
+        assert!(cluster.run_until(3 * SECOND_US, one_has_noticed));
         times_ms.push((cluster.now_us - killed_at_us) / 1000);
         let all_have_noticed = |cluster: &Cluster| (0..4).all(|node| sees_down(cluster, node));
-        assert!(cluster.run(SECOND_US, all_have_noticed));
+        assert!(cluster.run_until(SECOND_US, all_have_noticed));
         cluster.start(4);
         cluster.settle(3 * SECOND_US);
     }
@@ -249,7 +253,7 @@ fn crash_is_detected_within_a_second() {
     assert!(times_ms[90] <= 1000 && times_ms[99] <= 1500, "{times_ms:?}");
 }
 
-/// Overloaded nodes declare each other dead, and several take a new generation at the same time.
+/// Overloaded nodes declare each other dead, and several rejoin with a new identity at once.
 #[test]
 fn crash_is_detected_after_an_overload() {
     for seed in 0..short_or_long(50, 2000) {
@@ -257,11 +261,11 @@ fn crash_is_detected_after_an_overload() {
             let mut cluster = Cluster::new(size, seed);
             cluster.settle(3 * SECOND_US);
             let usual_delay_us = std::mem::replace(&mut cluster.delay_max_us, SECOND_US);
-            cluster.run(5 * SECOND_US, |_| false);
+            cluster.run_for(5 * SECOND_US);
             cluster.delay_max_us = usual_delay_us;
-            cluster.run(seed % 4 * SECOND_US, |_| false);
+            cluster.run_for(seed % 4 * SECOND_US);
             cluster.kill(0);
-            cluster.run(5 * SECOND_US, |_| false);
+            cluster.run_for(5 * SECOND_US);
             assert!(cluster.agrees(), "seed {seed}: {:?}", cluster.states);
         }
     }
@@ -272,10 +276,10 @@ fn packet_loss_causes_no_false_detection() {
     for (size, seconds) in short_or_long([(5, 180), (30, 20)], [(5, 1800), (30, 120)]) {
         let mut cluster = Cluster::new(size, 11);
         cluster.settle(3 * SECOND_US);
-        cluster.loss = 0.1;
+        cluster.loss_probability = 0.1;
         let mut disagreements = 0;
         for _ in 0..seconds {
-            if cluster.run(SECOND_US, |cluster| !cluster.agrees()) {
+            if cluster.run_until(SECOND_US, |cluster| !cluster.agrees()) {
                 disagreements += 1;
             }
         }
@@ -288,24 +292,25 @@ fn packet_loss_causes_no_false_detection() {
 fn idle_cluster_sends_few_packets() {
     let mut cluster = Cluster::new(5, 3);
     cluster.settle(3 * SECOND_US);
-    cluster.run(10 * SECOND_US, |_| false);
+    cluster.run_for(10 * SECOND_US);
     let packets_before = cluster.packets;
-    let wake_ups = cluster.wake_ups;
-    cluster.run(10 * SECOND_US, |_| false);
+    let wake_ups_before = cluster.wake_ups;
+    cluster.run_for(10 * SECOND_US);
+    // Per second and node: five probes, five responses and no further packets.
     let each_second = (cluster.packets - packets_before) / 10 / 5;
-    // One probe and one response per period, and no news.
     assert!(each_second <= 11, "{each_second} packets a second and node");
-    let each_second = (cluster.wake_ups - wake_ups) / 10 / 5;
+    let each_second = (cluster.wake_ups - wake_ups_before) / 10 / 5;
     assert!(each_second <= 5, "{each_second} timers a second and node");
 }
 
 /// All partitions of five nodes into groups, each as the group number of every node.
 fn partitions() -> Vec<[u8; 5]> {
     let mut all = Vec::new();
+    // Each digit of `code` in base 5 is the group of one node.
     for code in 0..5_u32.pow(5) {
         let group = |index: u32| u8::try_from(code / 5_u32.pow(index) % 5).unwrap();
         let groups: [u8; 5] = std::array::from_fn(|index| group(u32::try_from(index).unwrap()));
-        // Groups are numbered in the order of their first members.
+        // To skip duplicates, groups must be numbered in the order of their first members.
         let mut next = 0;
         let is_canonical = groups.iter().all(|group| {
             let fits = *group <= next;
@@ -328,8 +333,8 @@ fn every_partition_heals() {
             let mut cluster = Cluster::new(5, index as u64);
             cluster.settle(3 * SECOND_US);
             cluster.reaches = Box::new(move |from, to| groups[from] == groups[to]);
-            cluster.loss = loss;
-            cluster.run(5 * SECOND_US, |_| false);
+            cluster.loss_probability = loss;
+            cluster.run_for(5 * SECOND_US);
             for (peer, node) in (0..5).flat_map(|peer| (0..5).map(move |node| (peer, node))) {
                 if groups[peer] != groups[node] {
                     let liveness = cluster.liveness(peer, node);
@@ -337,11 +342,11 @@ fn every_partition_heals() {
                 }
             }
             cluster.reaches = Box::new(|_, _| true);
-            assert!(cluster.run(10 * SECOND_US, Cluster::agrees), "{groups:?}");
+            assert!(cluster.run_until(10 * SECOND_US, Cluster::agrees), "{groups:?}");
             let disagrees = |cluster: &Cluster| !cluster.agrees();
-            cluster.loss = 0.0;
-            cluster.run(3 * SECOND_US, |_| false);
-            assert!(!cluster.run(5 * SECOND_US, disagrees), "{groups:?} again");
+            cluster.loss_probability = 0.0;
+            cluster.run_for(3 * SECOND_US);
+            assert!(!cluster.run_until(5 * SECOND_US, disagrees), "{groups:?} again");
         }
     }
 }
@@ -353,20 +358,20 @@ fn cluster_recovers_from_asymmetric_partitions_and_restarts() {
             let mut cluster = Cluster::new(5, 17 + (from * 5 + to) as u64);
             cluster.settle(3 * SECOND_US);
             // Only `from` cannot send to `to`. Indirect probes succeed, so no node counts as dead.
-            cluster.reaches = Box::new(move |a, b| (a, b) != (from, to));
-            cluster.run(3 * SECOND_US, |_| false);
+            cluster.reaches = Box::new(move |sender, receiver| (sender, receiver) != (from, to));
+            cluster.run_for(3 * SECOND_US);
             assert!(cluster.agrees(), "{from} to {to}");
             // Now all packets of `from` are lost, and `to` restarts in the meantime.
-            cluster.reaches = Box::new(move |a, _| a != from);
-            cluster.run(3 * SECOND_US, |_| false);
+            cluster.reaches = Box::new(move |sender, _| sender != from);
+            cluster.run_for(3 * SECOND_US);
             cluster.kill(to);
-            cluster.run(SECOND_US, |_| false);
+            cluster.run_for(SECOND_US);
             cluster.start(to);
             cluster.reaches = Box::new(|_, _| true);
             cluster.settle(10 * SECOND_US);
             // News from the time of the partition may still be on its way.
-            cluster.run(SECOND_US / 5, |_| false);
-            assert!(!cluster.run(5 * SECOND_US, |cluster| !cluster.agrees()));
+            cluster.run_for(SECOND_US / 5);
+            assert!(!cluster.run_until(5 * SECOND_US, |cluster| !cluster.agrees()));
         }
     }
 }
@@ -393,7 +398,7 @@ fn removed_peer_stays_alive_for_other_nodes() {
     let has_changes = |cluster: &Cluster| {
         cluster.liveness(2, 1) != Liveness::Up || cluster.liveness(0, 2) != Liveness::Up
     };
-    assert!(!cluster.run(5 * SECOND_US, has_changes));
+    assert!(!cluster.run_until(5 * SECOND_US, has_changes));
     // When node 0 gets node 2 back as a peer, all nodes agree without rediscovery.
     let all = [1, 2].map(|peer| Peer { node: id(peer), address: address(peer) });
     cluster.nodes[0].as_mut().unwrap().set_peers(&all);

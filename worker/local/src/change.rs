@@ -1,4 +1,4 @@
-//! Changes of existing containers: stop, kill, pause and rename.
+//! Changes of containers: stop, kill, pause and rename. A `key` is a name, ID or ID prefix.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use crate::step::crash_point;
 use crate::{Error, LocalContainers, names};
 
 /// Time limit for the end of a container to be recorded after its program has exited.
-const ENDING_MAX: Duration = Duration::from_secs(10);
+const END_RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Settings of a stop that override those of the container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,20 +45,22 @@ impl LocalContainers {
         let restarted = async move {
             entry.has_manual_restart.store(true, Ordering::Relaxed);
             let was_running = this.stop_entry(&entry, options).await?;
+            // If nothing was stopped, the start is an ordinary one.
             entry.has_manual_restart.store(was_running, Ordering::Relaxed);
             this.start_entry(&entry).await?;
-            this.report(&entry.get(), "restart");
+            this.emit_event(&entry.get(), "restart");
             Ok(())
         };
         self.run_to_completion(restarted).await
     }
 
+    /// Like [`Self::stop`], but it succeeds even if the stop cannot be written to disk.
     pub(crate) async fn stop_entry(
         &self,
         entry: &Arc<Entry>,
         options: StopOptions,
     ) -> Result<bool, Error> {
-        entry.resumed().await;
+        entry.wait_until_resumed().await;
         let mut was_restarting = false;
         let request_stop = |container: &mut LocalContainer| {
             if matches!(container.status.goal, Goal::Removed { .. }) {
@@ -68,8 +70,9 @@ impl LocalContainers {
                 container.status.goal = Goal::Stopped;
             }
             was_restarting = container.state() == State::Restarting;
+            // The count keeps including a restart that was pending.
             container.status.restart_count = container.restart_count();
-            container.status.finish(Activity::Restarting);
+            container.status.end_activity(Activity::Restarting);
             Ok(())
         };
         entry.save_best_effort(request_stop).await?;
@@ -79,7 +82,7 @@ impl LocalContainers {
         let container = entry.get();
         let Some(running) = self.running_container(&container).await? else {
             if was_restarting {
-                self.report(&container, "stop");
+                self.emit_event(&container, "stop");
             }
             return Ok(was_restarting);
         };
@@ -89,11 +92,11 @@ impl LocalContainers {
             unpause(entry, &running).await?;
         }
         let signal_number = signal.number();
-        self.report_with(&container, "kill", |event| event.with("signal", signal_number));
+        self.emit_event_with(&container, "kill", |event| event.with("signal", signal_number));
         running.stop(signal_number, grace).await?;
         crash_point();
-        entry.ended(&container).await;
-        self.report(&container, "stop");
+        entry.wait_for_end(&container).await;
+        self.emit_event(&container, "stop");
         Ok(true)
     }
 
@@ -125,7 +128,7 @@ impl LocalContainers {
                 entry.is_killed.store(true, Ordering::Relaxed);
             }
             let signal_number = signal.number();
-            this.report_with(&container, "kill", |event| event.with("signal", signal_number));
+            this.emit_event_with(&container, "kill", |event| event.with("signal", signal_number));
             match running.signal(signal_number).await {
                 Err(runtime::Error::Ended(_)) if prevents_restart => return stop().await,
                 Err(runtime::Error::Ended(_)) => return Err(container.conflict("is not running")),
@@ -135,7 +138,7 @@ impl LocalContainers {
                 unpause(&entry, &running).await?;
             }
             if signal == Signal::KILL {
-                entry.ended(&container).await;
+                entry.wait_for_end(&container).await;
                 entry.flush().await?;
             }
             if has_restarted() { stop().await } else { Ok(()) }
@@ -148,7 +151,7 @@ impl LocalContainers {
         let this = self.clone();
         let entry = self.entry(key)?;
         let paused = async move {
-            let _busy = entry.busy.lock().await;
+            let _guard = entry.operation_lock.lock().await;
             let container = entry.get();
             let running = this.running_container(&container).await?;
             // The export of a volume has paused the container. Unpausing would let it write to the
@@ -165,20 +168,19 @@ impl LocalContainers {
             if let Some(running) = running {
                 running.set_paused(is_paused).await?;
             }
-            entry.note(|container| container.status.is_paused = is_paused).await;
-            this.report(&container, if is_paused { "pause" } else { "unpause" });
+            entry.record(|container| container.status.is_paused = is_paused).await;
+            this.emit_event(&container, if is_paused { "pause" } else { "unpause" });
             entry.flush().await
         };
         self.run_to_completion(paused).await
     }
 
-    /// Changes the name of a container.
     pub async fn rename(&self, key: &str, name: &str) -> Result<(), Error> {
         let this = self.clone();
         let entry = self.entry(key)?;
         let name = names::parse(name)?;
         let renamed = async move {
-            let _busy = entry.busy.lock().await;
+            let _guard = entry.operation_lock.lock().await;
             let old_name = entry.get().name.clone();
             if name == old_name {
                 let problem = format!("container {name} already has this name: choose another one");
@@ -193,24 +195,24 @@ impl LocalContainers {
                 Ok(())
             };
             let saved = entry.save(rename).await;
-            let unused = match saved {
+            let unused_name = match saved {
                 Ok(()) => &old_name,
                 Err(_) => &name,
             };
-            this.index().names.remove(unused);
+            this.index().names.remove(unused_name);
             saved?;
-            let renamed = entry.get();
+            let container = entry.get();
             let old = format!("/{old_name}");
-            this.report_with(&renamed, "rename", |event| event.with("oldName", old));
-            register(&this.shared.executor, &renamed)?;
+            this.emit_event_with(&container, "rename", |event| event.with("oldName", old));
+            register(&this.shared.executor, &container)?;
             this.rename_links(&old_name, &name).await?;
             // Networks of the swarm also know the container by its name.
-            let applied = this.apply_networks(&renamed).await;
+            let applied = this.apply_networks(&container).await;
             // An exiting container loses its networks a moment before its end is recorded. If the
             // end follows soon, that explains the error, and the rename has succeeded.
             if applied.is_err()
-                && renamed.is_running()
-                && timeout(ENDING_MAX, entry.ended(&renamed)).await.is_ok()
+                && container.is_running()
+                && timeout(END_RECORD_TIMEOUT, entry.wait_for_end(&container)).await.is_ok()
             {
                 return Ok(());
             }
@@ -230,7 +232,7 @@ impl LocalContainers {
         let suffix = format!(":{alias}");
         let alias = alias.to_owned();
         let unlinked = async move {
-            let _busy = entry.busy.lock().await;
+            let _guard = entry.operation_lock.lock().await;
             let remove = |container: &mut LocalContainer| {
                 let links = &mut container.spec.links;
                 let count_before = links.len();
@@ -239,7 +241,7 @@ impl LocalContainers {
             };
             entry.save(remove).await?;
             let container = entry.get();
-            this.set_host(&container, &alias, None).await;
+            this.set_hosts_line(&container, &alias, None).await;
             register(&this.shared.executor, &container)
         };
         self.run_to_completion(unlinked).await
@@ -266,6 +268,6 @@ async fn unpause(entry: &Entry, container: &Container) -> Result<(), Error> {
         Ok(()) | Err(runtime::Error::Ended(_)) => {}
         Err(error) => return Err(error.into()),
     }
-    entry.note(|container| container.status.is_paused = false).await;
+    entry.record(|container| container.status.is_paused = false).await;
     Ok(())
 }

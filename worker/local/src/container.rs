@@ -1,4 +1,5 @@
-//! A local container as it is stored: its settings, and what has happened to it.
+//! A local container as it is stored: its settings, and what has happened to it. A *run* is one
+//! execution of its program, and an *earlier daemon* is the one before a restart of swarmd.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -25,7 +26,6 @@ const VERSION: u32 = 1;
 /// Number of spaces appended to a container's file, so that its status can grow on a full disk.
 const PADDING_BYTES: usize = 512;
 
-/// A local container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalContainer {
     version: FormatVersion<VERSION>,
@@ -69,10 +69,9 @@ pub struct Status {
     pub(crate) activity: Activity,
     /// Number of runs since the daemon started. Waiters use it to tell one run from the next.
     #[serde(skip)]
-    pub(crate) runs: u64,
-    /// Delay before the next restart.
+    pub(crate) run_count: u64,
     #[serde(skip)]
-    pub(crate) delay: Duration,
+    pub(crate) restart_delay: Duration,
 }
 
 /// The end of a run.
@@ -82,11 +81,11 @@ pub struct Exit {
     /// Exit code, or 128 + signal number.
     pub code: i32,
     pub is_oom_killed: bool,
-    /// The reason if the program was not executed.
+    /// The reason if the program was not executed; otherwise empty.
     pub error: String,
 }
 
-/// State that the last request of a user has asked for.
+/// The state that a user has requested last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Goal {
@@ -244,13 +243,14 @@ impl LocalContainer {
         Error::Conflict { name: self.name.clone(), problem }
     }
 
-    /// The signal that stops it.
     pub(crate) fn stop_signal(&self) -> Signal {
-        let signal = self.spec.task.container.stop_signal.optional();
-        signal.ok().flatten().copied().unwrap_or(Signal::TERM)
+        match self.spec.task.container.stop_signal.optional() {
+            Ok(Some(signal)) => *signal,
+            Ok(None) | Err(_) => Signal::TERM,
+        }
     }
 
-    /// The container as a task without a service.
+    /// The container as a task without a service, which `ServiceId::MIN` stands for.
     pub fn task(&self) -> Task {
         let mut spec = self.spec.task.clone();
         for (index, mount) in self.spec.task.container.mounts.iter().enumerate() {
@@ -295,17 +295,17 @@ impl LocalContainer {
 }
 
 impl Status {
-    /// Notes the end of an activity, unless another one has begun.
-    pub(crate) fn finish(&mut self, activity: Activity) {
+    /// Resets `activity` to `None`, unless another one has begun.
+    pub(crate) fn end_activity(&mut self, activity: Activity) {
         if self.activity == activity {
             self.activity = Activity::None;
         }
     }
 
     /// Decides after a run of this duration whether there is another one.
-    pub(crate) fn restart_if_due(&mut self, policy: RestartPolicy, run: Duration) {
+    pub(crate) fn restart_if_due(&mut self, policy: RestartPolicy, run_time: Duration) {
         if restart::is_due(policy, self) {
-            self.delay = restart::next_delay(self.delay, run);
+            self.restart_delay = restart::next_delay(self.restart_delay, run_time);
             self.activity = Activity::Restarting;
         }
     }

@@ -32,9 +32,9 @@ pub(crate) struct Shared {
     pub(crate) dir: PathBuf,
     pub(crate) executor: ContainerExecutor,
     /// Notified when a change could not be written to the file of a container, to start retries.
-    pub(crate) unwritten: Arc<Notify>,
+    pub(crate) write_failed: Arc<Notify>,
     index: Mutex<Index>,
-    tasks: Arc<TaskGroup>,
+    background: Arc<TaskGroup>,
 }
 
 #[derive(Default)]
@@ -58,10 +58,9 @@ impl LocalContainers {
     ) -> Result<Self, Error> {
         files::create_private_dir(dir).map_err(failed_to("create", dir))?;
         let mut index = Index::default();
-        let unwritten = Arc::default();
-        let entries = std::fs::read_dir(dir).map_err(failed_to("read", dir))?;
-        for entry in entries {
-            let path = entry.map_err(failed_to("read", dir))?.path();
+        let write_failed = Arc::default();
+        for file in std::fs::read_dir(dir).map_err(failed_to("read", dir))? {
+            let path = file.map_err(failed_to("read", dir))?.path();
             let name = path.file_name().and_then(|name| name.to_str());
             let Some(name) = name.and_then(|name| name.strip_suffix(SUFFIX)) else {
                 // This is the temporary file of a write that a crash has interrupted.
@@ -82,7 +81,7 @@ impl LocalContainers {
                     if !matches!(container.status.goal, Goal::Removed { .. }) {
                         index.names.insert(container.name.clone(), id);
                     }
-                    let entry = Entry::new(path, container, Arc::clone(&unwritten));
+                    let entry = Entry::new(path, container, Arc::clone(&write_failed));
                     index.entries.insert(id, Arc::new(entry));
                 }
                 Err(error) => {
@@ -96,9 +95,9 @@ impl LocalContainers {
             shared: Arc::new(Shared {
                 dir: dir.to_owned(),
                 executor,
-                unwritten,
+                write_failed,
                 index: Mutex::new(index),
-                tasks: Arc::clone(tasks),
+                background: Arc::clone(tasks),
             }),
         })
     }
@@ -116,7 +115,8 @@ impl LocalContainers {
         self.index().entries.values().cloned().collect()
     }
 
-    /// Finds a container by its full ID, its name, or an ID prefix, in this order.
+    /// Finds a container by a full ID, its name, or an ID prefix, in this order. It has two IDs:
+    /// its task ID, and Docker's ID, which is derived from it.
     pub(crate) fn entry(&self, key: &str) -> Result<Arc<Entry>, Error> {
         let index = self.index();
         if let Some(entry) = key.parse::<TaskId>().ok().and_then(|id| index.entries.get(&id)) {
@@ -141,18 +141,18 @@ impl LocalContainers {
         }
         // Users also see the containers of service tasks, so a match there makes the key ambiguous.
         let all_ids = self.shared.executor.container_images().into_keys();
-        let tasks: Vec<String> = all_ids
+        let service_matches: Vec<String> = all_ids
             .filter(|id| !index.entries.contains_key(id))
             .map(container_id)
             .filter(has_prefix)
             .collect();
         match found[..] {
-            [entry] if tasks.is_empty() => Ok(Arc::clone(entry)),
+            [entry] if service_matches.is_empty() => Ok(Arc::clone(entry)),
             _ => {
                 let names: Vec<String> = found
                     .iter()
                     .map(|entry| entry.get().name.clone())
-                    .chain(tasks)
+                    .chain(service_matches)
                     .take(CANDIDATES_MAX)
                     .collect();
                 Err(Error::Ambiguous { key: key.to_owned(), candidates: names.join(", ") })
@@ -161,12 +161,12 @@ impl LocalContainers {
     }
 
     /// Emits an event, such as `start` or `rename`, for a container.
-    pub(crate) fn report(&self, container: &LocalContainer, action: &str) {
-        self.report_with(container, action, |event| event);
+    pub(crate) fn emit_event(&self, container: &LocalContainer, action: &str) {
+        self.emit_event_with(container, action, |event| event);
     }
 
-    /// Like [`Self::report`], with further attributes.
-    pub(crate) fn report_with(
+    /// Like [`Self::emit_event`], with further attributes.
+    pub(crate) fn emit_event_with(
         &self,
         container: &LocalContainer,
         action: &str,
@@ -177,14 +177,14 @@ impl LocalContainers {
         executor.report(add_attributes(event));
     }
 
-    /// Runs a task until it ends or the daemon stops.
+    /// Runs a future in the background until it ends or the daemon stops.
     pub(crate) fn spawn(
         &self,
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        let stopping = self.shared.tasks.stopping();
-        self.shared.tasks.spawn(name, async move {
+        let stopping = self.shared.background.stopping();
+        self.shared.background.spawn(name, async move {
             stopping.run_until_cancelled_owned(task).await;
             Ok(())
         });

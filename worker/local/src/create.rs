@@ -23,7 +23,6 @@ use crate::sharing::own_options;
 use crate::step::crash_point;
 use crate::{Error, LocalContainers, names};
 
-/// Result of creating a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Created {
     /// Docker's ID.
@@ -56,14 +55,14 @@ impl LocalContainers {
         let id = TaskId::generate(&mut OsRandom);
         let images = self.shared.executor.images().clone();
         let image_name = spec.task.container.image.clone();
-        let found = blocking(move || {
+        let lookup = blocking(move || {
             let image =
                 images.resolve(&image_name).map_err(|_| Error::NoImage(with_tag(&image_name)))?;
             let config =
                 images.config(&image).map_err(|error| Error::Invalid(failure::chain(&error)))?;
             Ok::<_, Error>((image, config))
         });
-        let (image, config) = found.await?;
+        let (image, config) = lookup.await?;
         let verified = self.shared.executor.verify_local(&spec.task.container, image).await;
         verified.map_err(|error| Error::Invalid(error.to_string()))?;
         let inherited = self.mounts_of(&spec.volumes_from).map_err(as_invalid_setting)?;
@@ -71,6 +70,7 @@ impl LocalContainers {
         self.resolve_sharing(&mut spec).map_err(as_invalid_setting)?;
         self.resolve_links(&mut spec)?;
         self.shared.executor.networks().check_addresses(&spec)?;
+        // The name is set below, after all checks have passed.
         let mut container = LocalContainer::new(id, String::new(), image, spec);
         container.mounted_images = self.mounted_images(&container.spec).await;
         let mut warnings = warnings(&container.spec);
@@ -119,10 +119,10 @@ impl LocalContainers {
         let networks = container.networks()?;
         let options = own_options(&container);
         let image = container.image;
-        let entry = Entry::new(path, container, Arc::clone(&self.shared.unwritten));
-        // If this daemon ends before the container is complete, the next daemon removes it.
+        let entry = Entry::new(path, container, Arc::clone(&self.shared.write_failed));
+        // With this goal, the next daemon removes the container if this one ends too early.
         let incomplete = Goal::Removed { with_volumes: true };
-        entry.note_without_sync(|container| container.status.goal = incomplete).await;
+        entry.record_without_sync(|container| container.status.goal = incomplete).await;
         crash_point();
         let executor = &self.shared.executor;
         executor.networks().set_container(id, networks);
@@ -151,7 +151,7 @@ impl LocalContainers {
             return stored;
         }
         crash_point();
-        self.report(&entry.get(), "create");
+        self.emit_event(&entry.get(), "create");
         self.index().entries.insert(id, Arc::new(entry));
         Ok(())
     }
@@ -170,13 +170,8 @@ impl LocalContainers {
                 None => (text.as_str(), false),
             };
             let other = self.entry(key)?.get();
-            let inheritable = other
-                .spec
-                .task
-                .container
-                .mounts
-                .iter()
-                .filter(|mount| mount.kind != MountKind::Tmpfs);
+            let other_mounts = &other.spec.task.container.mounts;
+            let inheritable = other_mounts.iter().filter(|mount| mount.kind != MountKind::Tmpfs);
             for mut mount in inheritable.cloned() {
                 mount.read_only |= is_read_only;
                 // `nocopy` keeps the new container's image from populating an inherited volume.
@@ -222,15 +217,15 @@ fn check_spec(spec: &LocalSpec) -> Result<(), Error> {
             "invalid restart policy: maximum retry count can only be used with 'on-failure'",
         );
     }
-    let shares_network = matches!(spec.network_mode, NetworkMode::Container(_));
+    let joins_network = matches!(spec.network_mode, NetworkMode::Container(_));
     let publishes = !(spec.ports.is_empty() && spec.port_ranges.is_empty());
     let container = &spec.task.container;
     let problem = match () {
-        () if shares_network && !container.hostname.is_empty() => "hostname",
-        () if shares_network && !spec.links.is_empty() => "links",
-        () if shares_network && !container.hosts.is_empty() => "custom host-to-IP mapping",
-        () if shares_network && (publishes || spec.publish_all) => "port publishing",
-        () if shares_network && !container.dns.nameservers.is_empty() => "dns",
+        () if joins_network && !container.hostname.is_empty() => "hostname",
+        () if joins_network && !spec.links.is_empty() => "links",
+        () if joins_network && !container.hosts.is_empty() => "custom host-to-IP mapping",
+        () if joins_network && (publishes || spec.publish_all) => "port publishing",
+        () if joins_network && !container.dns.nameservers.is_empty() => "dns",
         () if spec.network_mode == NetworkMode::Host && !spec.links.is_empty() => {
             return invalid("conflicting options: host type networking can't be used with links");
         }
@@ -307,6 +302,7 @@ fn complete_spec(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherite
             container.mounts.push(mount);
         }
     }
+    // Each anonymous volume gets a unique name.
     for mount in &mut container.mounts {
         if mount.kind == MountKind::Volume && mount.source.is_empty() {
             mount.source = Digest::of(format!("{id}{}", &*mount.target).as_bytes()).hex();
@@ -323,12 +319,10 @@ fn complete_spec(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherite
 
 /// Docker's warnings about settings without an effect.
 fn warnings(spec: &LocalSpec) -> Vec<String> {
-    let mut warnings = vec![];
     if spec.network_mode == NetworkMode::Host && !spec.ports.is_empty() {
-        let text = "Published ports are discarded when using host network mode";
-        warnings.push(text.to_owned());
+        return vec!["Published ports are discarded when using host network mode".to_owned()];
     }
-    warnings
+    vec![]
 }
 
 fn new_volume(mount: &Mount) -> NewVolume {

@@ -37,35 +37,35 @@ pub(crate) struct Entry {
     /// that the file ends up with the latest state.
     is_unwritten: tokio::sync::Mutex<bool>,
     /// Notified when a write has failed, so that a background task retries it.
-    unwritten: Arc<Notify>,
+    write_failed: Arc<Notify>,
     /// Serializes starts, removals and changes of settings. Stops and kills do not take this lock.
-    pub(crate) busy: tokio::sync::Mutex<()>,
+    pub(crate) operation_lock: tokio::sync::Mutex<()>,
     /// Clients that connect to the program of the next run before it starts.
-    attaching: Mutex<Vec<oneshot::Sender<PreparedRun>>>,
+    waiting_clients: Mutex<Vec<oneshot::Sender<PreparedRun>>>,
     /// Whether a user has killed the present run.
     pub(crate) is_killed: AtomicBool,
     /// Whether a user is restarting the container, so that the stop must not trigger `auto_remove`.
     pub(crate) has_manual_restart: AtomicBool,
-    /// Whether a file copy has already created the directories that the first start would create.
+    /// Whether a `cp` command has created the directories that the first start would create.
     pub(crate) is_prepared: AtomicBool,
 }
 
 impl Entry {
-    pub(crate) fn new(path: PathBuf, container: LocalContainer, unwritten: Arc<Notify>) -> Self {
+    pub(crate) fn new(path: PathBuf, container: LocalContainer, write_failed: Arc<Notify>) -> Self {
         Self {
             path,
             state: watch::Sender::new(Arc::new(container)),
             is_unwritten: tokio::sync::Mutex::default(),
-            unwritten,
-            busy: tokio::sync::Mutex::default(),
-            attaching: Mutex::default(),
+            write_failed,
+            operation_lock: tokio::sync::Mutex::default(),
+            waiting_clients: Mutex::default(),
             is_killed: AtomicBool::new(false),
             has_manual_restart: AtomicBool::new(false),
             is_prepared: AtomicBool::new(false),
         }
     }
 
-    /// The present state of the container.
+    /// A snapshot of the present state.
     pub(crate) fn get(&self) -> Arc<LocalContainer> {
         Arc::clone(&self.state.borrow())
     }
@@ -81,13 +81,13 @@ impl Entry {
     }
 
     /// Waits for the end of the run that the snapshot `run` shows, even if a later run has begun.
-    pub(crate) async fn ended(&self, run: &LocalContainer) {
-        let runs = run.status.runs;
-        self.until(|now| !now.status.is_running || now.status.runs != runs).await;
+    pub(crate) async fn wait_for_end(&self, run: &LocalContainer) {
+        let run_count = run.status.run_count;
+        self.until(|now| !now.status.is_running || now.status.run_count != run_count).await;
     }
 
     /// Waits until it is known whether the container still runs after a restart of the daemon.
-    pub(crate) async fn resumed(&self) {
+    pub(crate) async fn wait_until_resumed(&self) {
         self.until(|container| container.status.activity != Activity::Resuming).await;
     }
 
@@ -110,15 +110,15 @@ impl Entry {
         self.change(change, WriteMode::BestEffort, || {}).await
     }
 
-    /// Notes what has happened to the container, also if the disk is full.
-    pub(crate) async fn note(&self, change: impl FnOnce(&mut LocalContainer)) {
-        self.note_and_report(change, || {}).await;
+    /// Like [`Self::save_best_effort`], for a change that cannot be rejected.
+    pub(crate) async fn record(&self, change: impl FnOnce(&mut LocalContainer)) {
+        self.record_and_report(change, || {}).await;
     }
 
-    /// Like [`Self::note`], and calls `report` at the moment when the new state becomes visible. A
+    /// Like [`Self::record`], and calls `report` just as the new state becomes visible. A
     /// reader of the reported event thus sees the new state, and a reader of that state cannot
     /// report an event before this one. `report` must not read this entry.
-    pub(crate) async fn note_and_report(
+    pub(crate) async fn record_and_report(
         &self,
         change: impl FnOnce(&mut LocalContainer),
         report: impl FnOnce(),
@@ -126,8 +126,8 @@ impl Entry {
         self.apply(change, WriteMode::BestEffort, report).await;
     }
 
-    /// Like [`Self::note`], but without waiting for the disk: a power loss can lose the change.
-    pub(crate) async fn note_without_sync(&self, change: impl FnOnce(&mut LocalContainer)) {
+    /// Like [`Self::record`], but without waiting for the disk: a power loss can lose the change.
+    pub(crate) async fn record_without_sync(&self, change: impl FnOnce(&mut LocalContainer)) {
         self.apply(change, WriteMode::Volatile, || {}).await;
     }
 
@@ -166,7 +166,7 @@ impl Entry {
                 Err(error) => {
                     tracing::warn!(container = container.name, %error, "failed to record a container");
                     *is_unwritten = true;
-                    self.unwritten.notify_one();
+                    self.write_failed.notify_one();
                 }
                 Ok(()) => *is_unwritten = false,
             }
@@ -216,15 +216,15 @@ impl Entry {
         let path = self.path.clone();
         let is_durable = !self.get().spec.auto_remove;
         let removed = blocking(move || {
-            let dir = path.parent().filter(|_| is_durable);
-            let removed = files::remove(&path).and_then(|()| dir.map_or(Ok(()), files::sync_dir));
+            let dir_to_sync = if is_durable { path.parent() } else { None };
+            let removed =
+                files::remove(&path).and_then(|()| dir_to_sync.map_or(Ok(()), files::sync_dir));
             removed.map_err(failed_to("remove", &path))
         });
         Ok(removed.await?)
     }
 
-    /// Clients that wait for the next run.
-    pub(crate) fn attaching(&self) -> MutexGuard<'_, Vec<oneshot::Sender<PreparedRun>>> {
-        self.attaching.lock()
+    pub(crate) fn waiting_clients(&self) -> MutexGuard<'_, Vec<oneshot::Sender<PreparedRun>>> {
+        self.waiting_clients.lock()
     }
 }

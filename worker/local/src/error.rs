@@ -30,7 +30,7 @@ pub enum Error {
     #[error("container {name} {problem}")]
     Conflict {
         name: String,
-        /// The state, and the remedy.
+        /// Completes the message with the state and the remedy, such as `is paused: unpause it`.
         problem: &'static str,
     },
     /// Another request removes the container.
@@ -49,7 +49,6 @@ pub enum Error {
     /// A network does not exist, or does not permit the request.
     #[error(transparent)]
     Network(#[from] network_services::LocalNetworkError),
-    /// An operation of the container runtime failed.
     #[error(transparent)]
     Runtime(#[from] runtime::Error),
     /// The executor cannot create or remove the container.
@@ -57,10 +56,9 @@ pub enum Error {
     Executor(#[from] executor::Error),
     #[error(transparent)]
     Volume(#[from] volume::Error),
-    /// A file operation failed.
     #[error(transparent)]
     File(#[from] files::FileError),
-    /// A request has taken effect, but the next daemon would not know it.
+    /// A request has taken effect, but could not be written to the file of the container.
     #[error(
         "container {name} has changed, but a restart of swarmd would undo it until the disk has space"
     )]

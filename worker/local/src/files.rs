@@ -16,24 +16,25 @@ impl LocalContainers {
     pub async fn files(&self, container: Container) -> Result<ContainerFiles, Error> {
         let this = self.clone();
         let entry = self.entry(container.id())?;
-        entry.resumed().await;
+        entry.wait_until_resumed().await;
         if entry.get().is_running() {
             return Ok(container.into());
         }
         let opened = async move {
-            let _busy = entry.busy.lock().await;
-            let stopped = entry.get();
-            if stopped.is_running() {
+            let _guard = entry.operation_lock.lock().await;
+            let stored = entry.get();
+            // It may have started during the wait for the lock.
+            if stored.is_running() {
                 return Ok(container.into());
             }
-            // The directories of a container that has never run are created only for the first
-            // copy, because creating them waits for all other copies to the container.
+            // A container that has never run (`started_at` is 0) lacks some directories. Only the
+            // first copy creates them, because that waits for all other copies to the container.
             let is_prepared = entry.is_prepared.load(Ordering::Relaxed);
-            let needs_preparation = stopped.status.started_at == 0 && !is_prepared;
+            let needs_preparation = stored.status.started_at == 0 && !is_prepared;
             let executor = &this.shared.executor;
-            let task = Arc::new(stopped.task());
+            let task = Arc::new(stored.task());
             let files =
-                retry_temporary(|| executor.local_files(&task, stopped.image, needs_preparation))
+                retry_temporary(|| executor.local_files(&task, stored.image, needs_preparation))
                     .await?;
             entry.is_prepared.store(true, Ordering::Relaxed);
             Ok(files)
@@ -53,7 +54,7 @@ impl LocalContainers {
         }
         let without_mounts = container.clone().with_mounts(FileMounts::default());
         let made = async move {
-            let _busy = entry.busy.lock().await;
+            let _guard = entry.operation_lock.lock().await;
             if entry.get().status.started_at == 0 {
                 let mut transfer = without_mounts.transfer_files(&FileRequest::Prepare { cwd })?;
                 // If the directory cannot be created, the start of the container reports the error.

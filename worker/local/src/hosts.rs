@@ -10,7 +10,7 @@ use runtime::spec::HostEntry;
 use crate::LocalContainers;
 use crate::container::LocalContainer;
 
-/// Size above which `/etc/hosts` is not changed. The programs of the container can write to it.
+/// A larger `/etc/hosts` is not read or changed: the container's programs control its size.
 const HOSTS_BYTES_MAX: u64 = 1 << 20;
 
 impl LocalContainers {

@@ -23,7 +23,7 @@ impl LocalContainers {
         let this = self.clone();
         let entry = self.entry(key)?;
         let updated = async move {
-            let _busy = entry.busy.lock().await;
+            let _guard = entry.operation_lock.lock().await;
             let old = entry.get();
             let mut container = LocalContainer::clone(&old);
             if let Some(restart) = restart {
@@ -39,7 +39,7 @@ impl LocalContainers {
                 this.check_update(&old, &mut container).await?;
             }
             this.apply_update(&entry, container).await?;
-            this.report(&entry.get(), "update");
+            this.emit_event(&entry.get(), "update");
             Ok(())
         };
         self.run_to_completion(updated).await
@@ -49,9 +49,9 @@ impl LocalContainers {
     pub async fn note_requested(&self, key: &str, fields: Requested) -> Result<(), Error> {
         let entry = self.entry(key)?;
         let noted = async move {
-            let _busy = entry.busy.lock().await;
+            let _guard = entry.operation_lock.lock().await;
             let add = |container: &mut LocalContainer| container.spec.requested.extend(fields);
-            entry.note(add).await;
+            entry.record(add).await;
             Ok(())
         };
         self.run_to_completion(noted).await
@@ -65,8 +65,8 @@ impl LocalContainers {
     ) -> Result<(), Error> {
         check_limits(&new.spec)?;
         for limit in self.discard_unsupported(new).await? {
-            // Refuse a limit only if the container did not have it yet: an earlier version of the
-            // daemon may have accepted an unsupported limit.
+            // Refuse a limit only if the container did not have it yet: an older daemon may
+            // have accepted it. If discarding it leaves the old resources equal, the limit is new.
             let mut old_without_limit = old.spec.task.resources.clone();
             discard(limit, &mut old_without_limit);
             if old_without_limit == old.spec.task.resources {

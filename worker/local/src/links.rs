@@ -1,4 +1,4 @@
-//! Links between containers.
+//! Links between containers (`--link NAME:ALIAS`). The *owner* of a link uses the alias.
 //!
 //! On all networks, DNS resolves the alias of a link. As in Docker, a link on the default bridge
 //! also follows its container when that is renamed, and appears in `/etc/hosts` and in variables.
@@ -30,6 +30,7 @@ impl LocalContainers {
     /// Checks that linked containers can be reached, and replaces their IDs by their names. On
     /// user-defined networks, the linked containers may be created later.
     pub(crate) fn resolve_links(&self, spec: &mut LocalSpec) -> Result<(), Error> {
+        // Only the kinds of its networks matter here, so names and image ports are left empty.
         let own_networks = ContainerNetworks::new(vec![], spec, &[])?;
         for link in &mut spec.links {
             let (key, alias) = split_link(link);
@@ -52,7 +53,7 @@ impl LocalContainers {
                     return Err(Error::Invalid(problem));
                 }
             };
-            let target_networks = self.network_owner(&other).networks()?;
+            let target_networks = self.namespace_holder(&other).networks()?;
             if !own_networks.has_user_defined_network() && !target_networks.is_on_default_bridge() {
                 return Err(Error::Invalid(format!(
                     "Cannot link to /{}, as it does not belong to the default network",
@@ -88,16 +89,16 @@ impl LocalContainers {
 
     /// The container whose network namespace `container` uses through `--network container:NAME`,
     /// or else `container` itself.
-    fn network_owner(&self, container: &Arc<LocalContainer>) -> Arc<LocalContainer> {
-        let mut owner = Arc::clone(container);
+    fn namespace_holder(&self, container: &Arc<LocalContainer>) -> Arc<LocalContainer> {
+        let mut holder = Arc::clone(container);
         // Each step leads to an older container, so that no cycle is followed.
-        while let NetworkMode::Container(key) = &owner.spec.network_mode
+        while let NetworkMode::Container(key) = &holder.spec.network_mode
             && let Ok(next) = self.get(key)
-            && next.created_at < owner.created_at
+            && next.created_at < holder.created_at
         {
-            owner = next;
+            holder = next;
         }
-        owner
+        holder
     }
 
     /// The container with exactly this name. Unlike `get`, it matches no ID prefix, which would let
@@ -109,16 +110,17 @@ impl LocalContainers {
     /// The line of `/etc/hosts` for a link; `None` unless its container runs on the default bridge.
     fn host_entry(&self, alias: &str, other: &Arc<LocalContainer>) -> Option<HostEntry> {
         let networks = self.shared.executor.networks();
-        let address = networks.default_bridge_address(self.network_owner(other).id)?;
+        let address = networks.default_bridge_address(self.namespace_holder(other).id)?;
         let mut names = vec![alias.to_owned(), self.hostname(other)];
-        names.extend((other.name != alias).then(|| other.name.clone()));
+        if other.name != alias {
+            names.push(other.name.clone());
+        }
         Some(HostEntry { address, names })
     }
 
     /// The `/etc/hosts` entries and environment variables for links to running containers.
     pub(crate) async fn link_settings(&self, container: &LocalContainer) -> LinkSettings {
         let mut settings = LinkSettings::default();
-
         // A link for a user-defined network must not reveal the variables of the other container.
         let has_variables =
             container.networks().is_ok_and(|own_networks| !own_networks.has_user_defined_network());
@@ -144,16 +146,16 @@ impl LocalContainers {
         for entry in self.entries() {
             let container = entry.get();
             for (alias, other) in self.bridge_links(&container) {
-                if other.id == started.id || self.network_owner(&other).id == started.id {
+                if other.id == started.id || self.namespace_holder(&other).id == started.id {
                     let line = self.host_entry(alias, &other);
-                    self.set_host(&container, alias, line).await;
+                    self.set_hosts_line(&container, alias, line).await;
                 }
             }
         }
     }
 
     /// Replaces or removes the line of a link in `/etc/hosts`, if the container runs.
-    pub(crate) async fn set_host(
+    pub(crate) async fn set_hosts_line(
         &self,
         container: &LocalContainer,
         alias: &str,
@@ -173,8 +175,8 @@ impl LocalContainers {
             {
                 continue;
             }
-            // `busy` is not locked: two containers with links to each other can be renamed at the
-            // same time, and would wait for each other.
+            // `operation_lock` is not locked: two containers with links to each other can be
+            // renamed at the same time, and would wait for each other.
             let rename = |container: &mut LocalContainer| {
                 for link in &mut container.spec.links {
                     if is_old(link) {

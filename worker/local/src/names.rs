@@ -38,15 +38,12 @@ const SURNAMES: [&str; 84] = [
 pub(crate) fn generate(random: &mut impl RandomSource, is_taken: impl Fn(&str) -> bool) -> String {
     let mut attempts = 0;
     loop {
-        let [a, b, c, ..] = random.bytes();
-        let pick = |names: &[&'static str], high: u8, low: u8| {
-            names[usize::from(u16::from_be_bytes([high, low])) % names.len()]
-        };
-        let name = format!("{}_{}", pick(&ADJECTIVES, 0, a), pick(&SURNAMES, b, c));
-        let name = match attempts {
-            ..ATTEMPTS_MAX => name,
-            _ => format!("{name}{attempts}"),
-        };
+        let [adjective_byte, surname_high, surname_low, ..] = random.bytes();
+        let adjective = ADJECTIVES[usize::from(adjective_byte) % ADJECTIVES.len()];
+        let surname_number = u16::from_be_bytes([surname_high, surname_low]);
+        let surname = SURNAMES[usize::from(surname_number) % SURNAMES.len()];
+        let suffix = if attempts < ATTEMPTS_MAX { String::new() } else { attempts.to_string() };
+        let name = format!("{adjective}_{surname}{suffix}");
         if !is_taken(&name) {
             return name;
         }

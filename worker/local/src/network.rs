@@ -21,7 +21,7 @@ impl LocalContainer {
         self.is_running() && !lacks_network
     }
 
-    /// The value of `Status::added_networks` after a change to this spec.
+    /// The networks of `spec` that were connected since the last run; none while it runs.
     fn added_networks(&self, spec: &LocalSpec) -> Result<Vec<String>, Error> {
         if self.is_running() {
             return Ok(vec![]);
@@ -80,7 +80,8 @@ impl LocalContainers {
     pub async fn disconnect(&self, key: &str, network: &str) -> Result<(), Error> {
         let network = network.to_owned();
         let change = move |networks: &Networks, container: &LocalContainer| {
-            // The spec stays, but saving it sets `is_disconnected`, which permits other networks.
+            // Leaving network `none` keeps the spec. `change_networks` then sets `is_disconnected`,
+            // which permits other networks.
             if NetworkMode::new(&network) == NetworkMode::None && container.has_mode_none() {
                 return Ok(container.spec.clone());
             }
@@ -99,23 +100,23 @@ impl LocalContainers {
         let this = self.clone();
         let entry = self.entry(key)?;
         let changed = async move {
-            let _busy = entry.busy.lock().await;
+            let _guard = entry.operation_lock.lock().await;
             let old_container = entry.get();
             let spec = change(this.shared.executor.networks(), &old_container)?;
             let added = old_container.added_networks(&spec)?;
             let mut new_container = LocalContainer::clone(&old_container);
             new_container.spec = spec.clone();
-            let mut changed = this.apply_networks(&new_container).await;
-            if changed.is_ok() {
+            let mut result = this.apply_networks(&new_container).await;
+            if result.is_ok() {
                 let save = |container: &mut LocalContainer| {
                     container.status.is_disconnected = spec.network_mode == NetworkMode::None;
                     container.status.added_networks = added;
                     container.spec = spec;
                     Ok(())
                 };
-                changed = entry.save(save).await;
+                result = entry.save(save).await;
             }
-            if changed.is_err()
+            if result.is_err()
                 && let Err(error) = this.apply_networks(&old_container).await
             {
                 let name = &old_container.name;
@@ -126,7 +127,7 @@ impl LocalContainers {
                     "failed to restore the networks of a container"
                 );
             }
-            changed
+            result
         };
         self.run_to_completion(changed).await
     }
@@ -136,8 +137,8 @@ impl LocalContainers {
         let networks = self.shared.executor.networks();
         let containers = self.entries().into_iter().map(|entry| entry.get());
         let connected = containers.filter(|container| {
-            let reduced_spec = networks.without_swarm(&container.spec);
-            matches!(reduced_spec, Ok(Some(_)))
+            // `None` means that the container has no such network.
+            matches!(networks.without_swarm(&container.spec), Ok(Some(_)))
         });
         connected.map(|container| container.name.clone()).collect()
     }
@@ -164,13 +165,13 @@ impl LocalContainers {
     pub(crate) async fn apply_networks(&self, container: &LocalContainer) -> Result<(), Error> {
         let executor = &self.shared.executor;
         let task = container.task();
-        let old = executor.own_hosts(&task);
+        let old_hosts = executor.own_hosts(&task);
         executor.networks().set_container(container.id, container.networks()?);
         if let Some(running) = self.running_container(container).await? {
             executor.adjust_local(&task, &running).await?;
-            let new = executor.own_hosts(&task);
-            if new != old {
-                let change = move |text: &str| hosts::replaced(text, &old, &new);
+            let new_hosts = executor.own_hosts(&task);
+            if new_hosts != old_hosts {
+                let change = move |text: &str| hosts::replaced(text, &old_hosts, &new_hosts);
                 self.change_hosts(container, change).await;
             }
         }

@@ -118,7 +118,7 @@ impl LocalContainers {
         let image = container.image;
         let config = blocking(move || images.config(&image)).await;
         if config.is_err() && selection.filters().values("label!").next().is_some() {
-            // The unreadable image may have a label that protects the container.
+            // The unreadable image may have a label that a `label!` filter excludes from pruning.
             return false;
         }
         let own_labels = container.spec.task.container.labels.clone();

@@ -15,7 +15,6 @@ use crate::{Error, LocalContainers};
 /// Time limit for a killed container to end, after which the removal proceeds anyway.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Settings of a removal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RemoveOptions {
     /// Kills a running container, instead of refusing to remove it.
@@ -61,7 +60,7 @@ impl LocalContainers {
         options: RemoveOptions,
     ) -> Result<(), Error> {
         let RemoveOptions { force, with_volumes } = options;
-        entry.resumed().await;
+        entry.wait_until_resumed().await;
         let mark_removing = |container: &mut LocalContainer| {
             if container.status.activity == Activity::Removing {
                 return Err(Error::Removing(container.name.clone()));
@@ -94,8 +93,8 @@ impl LocalContainers {
 
     /// Kills and deletes a container whose goal is already `Goal::Removed`.
     async fn remove_marked(&self, entry: &Arc<Entry>, with_volumes: bool) -> Result<(), Error> {
-        // The new goal cancels a start that has begun, which then unlocks `busy`.
-        let _busy = entry.busy.lock().await;
+        // A start in progress sees `Goal::Removed`, gives up, and releases this lock.
+        let _guard = entry.operation_lock.lock().await;
         let container = entry.get();
         let executor = &self.shared.executor;
         if container.status.is_running
@@ -119,11 +118,12 @@ impl LocalContainers {
         crash_point();
         entry.remove_file().await?;
         crash_point();
-        self.report(&container, "destroy");
+        self.emit_event(&container, "destroy");
         // This disconnects the clients that wait for the next run.
-        entry.attaching().clear();
+        entry.waiting_clients().clear();
         let mut index = self.index();
         index.entries.remove(&container.id);
+        // After a restart of the daemon, another container may already have the name.
         let name = &entry.get().name;
         if index.names.get(name) == Some(&container.id) {
             index.names.remove(name);

@@ -49,7 +49,7 @@ mod tests {
     fn policies_decide_after_each_end() {
         use Goal::{Created, Running, Stopped};
         use RestartCondition::{Always, No, OnFailure, UnlessStopped};
-        // The pair is: restarts after its exit, starts with the daemon.
+        // Columns: policy, last request, exit code, (restarts, starts with the daemon).
         for (condition, goal, code, expected) in [
             (No, Running, 1, (false, false)),
             (OnFailure, Running, 1, (true, true)),
@@ -63,6 +63,7 @@ mod tests {
             (UnlessStopped, Created, 0, (false, false)),
         ] {
             let policy = RestartPolicy { condition, max_retries: 0 };
+            // Without `max_retries`, the number of earlier restarts does not matter.
             let status = status(goal, code, 7);
             let found = (is_due(policy, &status), is_due_with_daemon(policy, &status));
             assert_eq!(found, expected, "{condition:?} {goal:?} {code}");

@@ -21,14 +21,14 @@ use crate::{Error, LocalContainers};
 const RETRY_TIMEOUT: Duration = Duration::from_mins(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum time for which clients delay a program while they connect to it.
-const ATTACH_MAX: Duration = Duration::from_secs(5);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A created container whose program waits for clients to attach. It starts when each client has
 /// dropped its `PreparedRun`, or after a time limit.
 #[derive(Debug)]
 pub struct PreparedRun {
     pub container: Container,
-    _delay: mpsc::Sender<()>,
+    _blocker: mpsc::Sender<()>,
 }
 
 impl LocalContainers {
@@ -44,16 +44,16 @@ impl LocalContainers {
     pub fn next_run(&self, key: &str) -> Result<oneshot::Receiver<PreparedRun>, Error> {
         let entry = self.entry(key)?;
         let (sender, receiver) = oneshot::channel();
-        let mut attaching = entry.attaching();
+        let mut waiting_clients = entry.waiting_clients();
         // Forgets the clients that have disconnected.
-        attaching.retain(|client| !client.is_closed());
-        attaching.push(sender);
+        waiting_clients.retain(|client| !client.is_closed());
+        waiting_clients.push(sender);
         Ok(receiver)
     }
 
     pub(crate) async fn start_entry(&self, entry: &Arc<Entry>) -> Result<bool, Error> {
-        entry.resumed().await;
-        let _busy = entry.busy.lock().await;
+        entry.wait_until_resumed().await;
+        let _guard = entry.operation_lock.lock().await;
         let container = entry.get();
         match container.state() {
             State::Running | State::Restarting => return Ok(false),
@@ -69,20 +69,21 @@ impl LocalContainers {
     }
 
     /// Begins a run. `restart_count` is 0 for a start by a user, and positive for a start by the
-    /// restart policy. The caller has locked `busy`.
+    /// restart policy. The caller has locked `operation_lock`.
     pub(crate) async fn begin_run(
         &self,
         entry: &Arc<Entry>,
         restart_count: u32,
     ) -> Result<(), Error> {
         let previous = entry.get().status.clone();
+        // A restart, by the policy or by a user, keeps the published ports of the last run.
         let keeps_ports =
             previous.goal == Goal::Running || entry.has_manual_restart.load(Ordering::Relaxed);
         let start = |container: &mut LocalContainer| {
             if matches!(container.status.goal, Goal::Removed { .. }) {
                 return Err(container.conflict("is being removed"));
             }
-            // A stop that was still being written was invisible when the caller decided to restart.
+            // A user may have stopped the container since the caller has decided to restart it.
             if restart_count > 0 && container.status.goal != Goal::Running {
                 return Err(container.conflict("was stopped"));
             }
@@ -94,8 +95,8 @@ impl LocalContainers {
                 restart_count,
                 activity: Activity::Starting,
                 is_disconnected: previous.is_disconnected,
-                runs: previous.runs + 1,
-                delay: previous.delay,
+                run_count: previous.run_count + 1,
+                restart_delay: previous.restart_delay,
                 // Until the program runs, the container shows how it ended before.
                 exit: previous.exit.clone(),
                 ..Status::default()
@@ -134,9 +135,9 @@ impl LocalContainers {
                 if status.goal == Goal::Running {
                     status.goal = previous.goal;
                 }
-                status.finish(Activity::Starting);
+                status.end_activity(Activity::Starting);
             };
-            entry.note(failed).await;
+            entry.record(failed).await;
         }
         launched
     }
@@ -158,10 +159,10 @@ impl LocalContainers {
         let Err(reason) = started else {
             let running = |container: &mut LocalContainer| {
                 container.status.exit = Exit::default();
-                container.status.finish(Activity::Starting);
+                container.status.end_activity(Activity::Starting);
             };
             entry.set_in_memory(running).await;
-            self.report(&entry.get(), "start");
+            self.emit_event(&entry.get(), "start");
             self.supervise(entry, controller);
             self.announce_address(&entry.get()).await;
             return Ok(());
@@ -176,7 +177,7 @@ impl LocalContainers {
         })
     }
 
-    /// The controller for a run of a container.
+    /// The controller for a run: the executor's object that prepares, starts and awaits it.
     pub(crate) fn controller(
         &self,
         container: &LocalContainer,
@@ -199,24 +200,24 @@ impl LocalContainers {
         retry_temporary(|| controller.prepare()).await?;
         crash_point();
         // The next daemon must know the published ports as soon as the program runs.
-        let ports = controller.status().map(|status| status.ports);
-        if let Some(ports) = ports.filter(|ports| !ports.is_empty()) {
-            entry.note(|container| container.status.ports = ports).await;
+        let ports = controller.status().map(|status| status.ports).unwrap_or_default();
+        if !ports.is_empty() {
+            entry.record(|container| container.status.ports = ports).await;
         }
-        let waiting = std::mem::take(&mut *entry.attaching());
+        let waiting = std::mem::take(&mut *entry.waiting_clients());
         let runtime = self.shared.executor.runtime();
         if !waiting.is_empty()
             && let Ok(Some(container)) = runtime.attach(entry.get().id.as_str()).await
         {
             // Nothing is ever sent: the channel closes when all clients have dropped their senders.
-            let (delay, mut all_attached) = mpsc::channel(1);
+            let (blocker, mut all_attached) = mpsc::channel(1);
             for client in waiting {
-                let run = PreparedRun { container: container.clone(), _delay: delay.clone() };
+                let run = PreparedRun { container: container.clone(), _blocker: blocker.clone() };
                 // The client may have disconnected.
                 drop(client.send(run));
             }
-            drop(delay);
-            let _ = tokio::time::timeout(ATTACH_MAX, all_attached.recv()).await;
+            drop(blocker);
+            let _ = tokio::time::timeout(ATTACH_TIMEOUT, all_attached.recv()).await;
         }
         retry_temporary(|| controller.start()).await?;
         crash_point();

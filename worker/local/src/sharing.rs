@@ -48,8 +48,8 @@ impl LocalContainers {
         let mut network = None;
         if let NetworkMode::Container(key) = &spec.network_mode {
             let other = self.require_running(key).await?;
-            network =
-                Some(SharedNetwork { namespace: namespace(&other, "net"), etc: other.etc_dir() });
+            let namespace = namespace_path(&other, "net");
+            network = Some(SharedNetwork { namespace, etc: other.etc_dir() });
         }
         Ok(LocalOptions {
             network,
@@ -57,21 +57,21 @@ impl LocalContainers {
             pid: match &spec.pid_mode {
                 PidMode::Own => Namespace::Own,
                 PidMode::Host => Namespace::Host,
-                PidMode::Container(key) => self.join(key, "pid").await?,
+                PidMode::Container(key) => self.namespace_of(key, "pid").await?,
             },
             ipc: match &spec.ipc_mode {
                 IpcMode::Unset | IpcMode::Private | IpcMode::None | IpcMode::Shareable => {
                     Namespace::Own
                 }
                 IpcMode::Host => Namespace::Host,
-                IpcMode::Container(key) => self.join(key, "ipc").await?,
+                IpcMode::Container(key) => self.namespace_of(key, "ipc").await?,
             },
             ..own_options(container)
         })
     }
 
-    async fn join(&self, key: &str, kind: &str) -> Result<Namespace, Error> {
-        Ok(Namespace::Join(namespace(&self.require_running(key).await?, kind)))
+    async fn namespace_of(&self, key: &str, kind: &str) -> Result<Namespace, Error> {
+        Ok(Namespace::Join(namespace_path(&self.require_running(key).await?, kind)))
     }
 
     /// The hostname to set in a container. It is empty if the container uses that of the node.
@@ -154,7 +154,6 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
     }
 }
 
-/// A namespace of a running container.
-fn namespace(container: &runtime::Container, kind: &str) -> std::path::PathBuf {
+fn namespace_path(container: &runtime::Container, kind: &str) -> std::path::PathBuf {
     format!("/proc/{}/ns/{kind}", container.pid()).into()
 }

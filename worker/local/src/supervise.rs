@@ -15,7 +15,7 @@
 //! ```
 //!
 //! The goal is stored before the daemon acts on it, so the next daemon completes an interrupted
-//! stop or removal.
+//! stop or removal. A new daemon *adopts* a container that still runs: it supervises it again.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -59,12 +59,12 @@ impl LocalContainers {
     /// Retries failed writes of container files until they succeed, as when a full disk has space.
     async fn retry_failed_writes(self) {
         loop {
-            self.shared.unwritten.notified().await;
+            self.shared.write_failed.notified().await;
             tokio::time::sleep(WRITE_PAUSE).await;
             for entry in self.entries() {
                 // The error is not logged, because `Entry` has logged the original failure.
                 if entry.flush().await.is_err() {
-                    self.shared.unwritten.notify_one();
+                    self.shared.write_failed.notify_one();
                 }
             }
         }
@@ -79,18 +79,19 @@ impl LocalContainers {
         }
         if status.is_running {
             let adopted = self.adopt(entry).await;
+            // A container that cannot be adopted counts as ended, with an unknown exit code.
             if !matches!(adopted, Ok(true)) {
                 self.end_run(entry, None).await;
             }
-            entry.set_in_memory(|container| container.status.finish(Activity::Resuming)).await;
+            entry.set_in_memory(|stored| stored.status.end_activity(Activity::Resuming)).await;
             return adopted.map(drop);
         }
         if restart::is_due_with_daemon(policy, status) {
-            let restart = |container: &mut LocalContainer| {
+            let plan_restart = |container: &mut LocalContainer| {
                 container.status.goal = Goal::Running;
                 container.status.activity = Activity::Restarting;
             };
-            entry.set_in_memory(restart).await;
+            entry.set_in_memory(plan_restart).await;
             self.restart_later(entry).await;
         } else if container.spec.auto_remove && status.goal != Goal::Created {
             self.auto_remove(entry);
@@ -100,7 +101,7 @@ impl LocalContainers {
 
     /// Supervises a container that still runs. Returns false if it has ended.
     async fn adopt(&self, entry: &Arc<Entry>) -> Result<bool, Error> {
-        let _busy = entry.busy.lock().await;
+        let _guard = entry.operation_lock.lock().await;
         let container = entry.get();
         let runtime = self.shared.executor.runtime();
         let Some(found) = runtime.attach(container.id.as_str()).await? else {
@@ -161,26 +162,26 @@ impl LocalContainers {
         let Ok(Some(found)) = runtime.attach(id.as_str()).await else {
             return std::future::pending().await;
         };
-        let killed = |container: &mut LocalContainer| container.status.exit.is_oom_killed = true;
+        let mark_oom = |container: &mut LocalContainer| container.status.exit.is_oom_killed = true;
         let mut kills = found.oom_kills().await;
         // The earlier daemon has reported the past OOM kills, so they only set the flag.
         if is_adopted && kills.take_new() {
-            entry.set_in_memory(killed).await;
+            entry.set_in_memory(mark_oom).await;
         }
         loop {
             kills.next().await;
-            entry.set_in_memory(killed).await;
-            self.report(&entry.get(), "oom");
+            entry.set_in_memory(mark_oom).await;
+            self.emit_event(&entry.get(), "oom");
         }
     }
 
     /// Records the end of a run, and then restarts or removes the container if its settings say so.
-    /// `code` is the exit code that the shim has sent.
+    /// `code` is the exit code from the container's parent process (the shim), if it has sent one.
     async fn end_run(&self, entry: &Arc<Entry>, code: Option<i32>) {
         let exit = self.exit_status(entry, code).await;
         let container = entry.get();
         if exit.oom_killed && !container.status.exit.is_oom_killed {
-            self.report(&container, "oom");
+            self.emit_event(&container, "oom");
         }
         let run_time = exit.finished_at_ns.saturating_sub(container.status.started_at);
         let run_time = Duration::from_nanos(run_time);
@@ -214,7 +215,7 @@ impl LocalContainers {
             let time = Timestamp::now();
             executor.report(Event { time, ..die_event });
         };
-        entry.note_and_report(ended, report).await;
+        entry.record_and_report(ended, report).await;
         let container = entry.get();
         if container.state() == State::Restarting {
             self.restart_later(entry).await;
@@ -241,15 +242,15 @@ impl LocalContainers {
     /// Starts a container again after its delay, unless a user has changed it until then.
     async fn restart_later(&self, entry: &Arc<Entry>) {
         loop {
-            let runs = entry.get().status.runs;
+            let run_count = entry.get().status.run_count;
             let is_waiting = |container: &LocalContainer| {
-                container.state() == State::Restarting && container.status.runs == runs
+                container.state() == State::Restarting && container.status.run_count == run_count
             };
             tokio::select! {
-                () = tokio::time::sleep(entry.get().status.delay) => {}
+                () = tokio::time::sleep(entry.get().status.restart_delay) => {}
                 () = entry.until(|container| !is_waiting(container)) => return,
             }
-            let _busy = entry.busy.lock().await;
+            let _guard = entry.operation_lock.lock().await;
             let container = entry.get();
             if !is_waiting(&container) {
                 return;

@@ -33,6 +33,7 @@ struct Node {
 }
 
 impl Node {
+    /// `None` if this machine cannot run containers; the test is then skipped.
     fn new() -> Option<Self> {
         let mut node = Self { machine: Machine::new()?, daemon: None };
         node.open();
@@ -58,6 +59,7 @@ impl Node {
         drop(tasks);
         self.machine.reopen();
         self.open();
+        // As at the start of swarmd, remove leftovers of tasks. Local containers must survive this.
         self.machine.executor().retain(&BTreeSet::new()).await.unwrap();
         self.local().resume();
     }
@@ -71,8 +73,7 @@ impl Node {
     async fn handle(&self, name: &str) -> runtime::Container {
         let container = self.local().get(name).unwrap();
         let runtime = self.machine.executor().runtime();
-        let found = runtime.attach(container.id.as_str()).await;
-        found.unwrap().unwrap()
+        runtime.attach(container.id.as_str()).await.unwrap().unwrap()
     }
 
     /// Starts a container, and returns its output after its end.
@@ -81,14 +82,12 @@ impl Node {
         let (_, started) =
             tokio::join!(with_timeout(ended), async { self.local().start(name).await.unwrap() });
         assert!(started);
-        lines(&self.handle(name).await.log_dir())
+        log_lines(&self.handle(name).await.log_dir())
     }
 
-    /// Removes all containers.
-    async fn clear(&self) {
+    async fn remove_all(&self) {
         for container in self.local().list() {
-            let removed = self.local().remove(&container.name, FORCE_WITH_VOLUMES).await;
-            removed.unwrap();
+            self.local().remove(&container.name, FORCE_WITH_VOLUMES).await.unwrap();
         }
     }
 
@@ -131,10 +130,8 @@ async fn containers_keep_their_files_and_logs() {
         let (started, exit) = tokio::join!(local.start("job"), with_timeout(ended));
         assert!(started.unwrap());
         assert_eq!(exit.unwrap().code, 7);
-        let runtime = node.machine.executor().runtime();
-        let container = runtime.attach(local.get("job").unwrap().id.as_str()).await;
-        let dir = container.unwrap().unwrap().log_dir();
-        assert_eq!(lines(&dir), (1..=run).map(|run| run.to_string()).collect::<Vec<_>>());
+        let dir = node.handle("job").await.log_dir();
+        assert_eq!(log_lines(&dir), (1..=run).map(|run| run.to_string()).collect::<Vec<_>>());
         assert!(local.size(local.get("job").unwrap().id) > 0);
         node.restart().await;
         assert_eq!(node.local().get("job").unwrap().state(), State::Exited);
@@ -143,7 +140,7 @@ async fn containers_keep_their_files_and_logs() {
     node.check_clean("removed");
 }
 
-fn lines(dir: &Path) -> Vec<String> {
+fn log_lines(dir: &Path) -> Vec<String> {
     use runtime::log::{Reader, Start};
     let mut reader = Reader::open(dir, Start::Oldest, 0).unwrap();
     let mut lines = vec![];
@@ -199,7 +196,7 @@ async fn restart_policies_survive_the_daemon() {
     assert_eq!(local.get("steady").unwrap().status.started_at, started_at, "it was not touched");
     assert_eq!(node.pid("steady").await, pid);
     let (removed, _) = local.prune(&[], types::Timestamp::now()).await.unwrap();
-    assert_eq!(removed.len(), 3);
+    assert_eq!(removed.len(), 3, "failing, stopped and new are pruned");
     for name in ["steady", "always"] {
         let refused = local.remove(name, RemoveOptions::default()).await.unwrap_err();
         assert!(refused.to_string().contains("stop the container before"), "{refused}");
@@ -214,6 +211,7 @@ async fn prefix_that_also_matches_a_task_removes_nothing() {
     let Some(node) = Node::new() else { return };
     let created = node.local().create("db", spec("true")).await.unwrap();
     let prefix = &created.id[..1];
+    // Find a task of a service whose container ID starts with the same digit.
     let mut tasks = (1..).map(|number| sh(number, "true"));
     let task = tasks.find(|task| containers::container_id(task.id).starts_with(prefix));
     let controller = node.machine.controller(&task.unwrap());
@@ -229,6 +227,7 @@ async fn prefix_that_also_matches_a_task_removes_nothing() {
 async fn names_and_prefixes_select_one_container() {
     let Some(node) = Node::new() else { return };
     let local = node.local();
+    // Of several concurrent creations with one name, only one succeeds.
     let creations = (0..8).map(|_| local.create("same", spec("true")));
     let created = futures::future::join_all(creations).await;
     let mut ids: Vec<_> = created.iter().flatten().map(|container| container.id.clone()).collect();
@@ -248,8 +247,8 @@ async fn names_and_prefixes_select_one_container() {
     let removed = local.remove(&task_id.as_str()[..20], FORCE_WITH_VOLUMES).await;
     assert!(matches!(removed, Err(Error::Unknown(_))), "{removed:?}");
     // Of eighteen IDs, at least two start with the same hex digit.
-    let digits = (0..16).map(|digit| local.get(&format!("{digit:x}")));
-    assert!(digits.into_iter().any(|found| matches!(found, Err(Error::Ambiguous { .. }))));
+    let mut lookups = (0..16).map(|digit| local.get(&format!("{digit:x}")));
+    assert!(lookups.any(|found| matches!(found, Err(Error::Ambiguous { .. }))));
     let removals = ids.iter().map(|id| local.remove(id, RemoveOptions::default()));
     let removals = futures::future::join_all(removals).await;
     assert!(removals.iter().all(Result::is_ok), "{removals:?}");
@@ -260,6 +259,7 @@ async fn names_and_prefixes_select_one_container() {
 async fn stop_that_cannot_be_recorded_fails_and_is_recorded_later() {
     let Some(node) = Node::new() else { return };
     let local = node.local();
+    // This starts the task that retries failed writes.
     local.resume();
     local.create("db", spec("exec sleep 1000")).await.unwrap();
     local.start("db").await.unwrap();
@@ -276,7 +276,7 @@ async fn stop_that_cannot_be_recorded_fails_and_is_recorded_later() {
     let mut stored = LocalContainer::read(&path).unwrap();
     assert_eq!(stored.status.goal, Goal::Stopped);
 
-    // Overwriting in place works if the status outgrows the padding, and if it shrinks again.
+    // Overwriting in place works if the status outgrows the file, and if it shrinks again.
     for length in [2000, 0] {
         stored.status.exit.error = "x".repeat(length);
         stored.overwrite(&path).unwrap();

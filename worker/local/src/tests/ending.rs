@@ -27,7 +27,7 @@ async fn ending_container_can_be_renamed() {
         number += 1;
         local.rename(&id, &format!("n{number}")).await.unwrap();
     }
-    node.clear().await;
+    node.remove_all().await;
 }
 
 #[tokio::test]
@@ -37,10 +37,11 @@ async fn start_leaves_a_restarting_container_alone() {
     local.create("job", crashing()).await.unwrap();
     local.start("job").await.unwrap();
     let status = || local.get("job").unwrap().status.clone();
-    until("a longer pause", async || status().delay >= Duration::from_millis(400)).await;
+    until("a longer pause", async || status().restart_delay >= Duration::from_millis(400)).await;
+    // The delay has doubled twice from 100 ms. A start does nothing, and keeps the restart count.
     assert!(!local.start("job").await.unwrap());
     assert!(status().restart_count >= 2);
-    node.clear().await;
+    node.remove_all().await;
 }
 
 #[tokio::test]
@@ -54,14 +55,15 @@ async fn restart_does_not_undo_a_stop_that_waits_for_the_disk() {
     // Polled only once, the stop stays in the middle of its write while the restart begins.
     let mut stop = pin!(local.stop_entry(&entry, StopOptions::default()));
     if futures::poll!(&mut stop).is_pending() {
-        let has_begun =
-            async || entry.busy.try_lock().is_err() || entry.get().state() == State::Exited;
+        let is_locked = || entry.operation_lock.try_lock().is_err();
+        let has_begun = async || is_locked() || entry.get().state() == State::Exited;
         until("the restart", has_begun).await;
         assert!(with_timeout(stop).await.unwrap());
     }
-    drop(with_timeout(entry.busy.lock()).await);
+    // The lock is free once the restart has given up.
+    drop(with_timeout(entry.operation_lock.lock()).await);
     assert_eq!(entry.get().state(), State::Exited);
-    node.clear().await;
+    node.remove_all().await;
 }
 
 #[tokio::test]
@@ -79,9 +81,10 @@ async fn kill_ends_a_crashing_container_in_each_phase() {
         }
         local.kill("job", Signal::KILL).await.unwrap();
         assert_eq!(entry.get().state(), State::Exited, "{changes}");
-        entry.set_in_memory(|job| job.status.delay = Duration::ZERO).await;
+        // Otherwise the delay would double from round to round.
+        entry.set_in_memory(|job| job.status.restart_delay = Duration::ZERO).await;
     }
-    node.clear().await;
+    node.remove_all().await;
 }
 
 #[tokio::test]
@@ -121,7 +124,7 @@ async fn killed_child_is_noticed_while_the_container_runs() {
     let is_noticed = async || local.get("job").unwrap().status.exit.is_oom_killed;
     until("the kill", is_noticed).await;
     assert_eq!(local.get("job").unwrap().state(), State::Running);
-    node.clear().await;
+    node.remove_all().await;
 }
 
 #[tokio::test]
@@ -139,7 +142,8 @@ async fn privileged_container_has_all_capabilities() {
         node.local().create(name, privileged).await.unwrap();
         capability_sets.push(node.output(name).await);
     }
+    // Dropping a capability has no effect on a privileged container.
     assert_eq!(capability_sets[0].len(), 1);
     assert_eq!(capability_sets[0], capability_sets[1]);
-    node.clear().await;
+    node.remove_all().await;
 }

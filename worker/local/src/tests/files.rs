@@ -11,6 +11,7 @@ use types::local::LocalSpec;
 
 use super::{Node, spec, with_task};
 
+/// A mount of the volume `source`, which is anonymous if the name is empty.
 fn volume(source: &str, target: &str) -> Mount {
     Mount {
         kind: MountKind::Volume,
@@ -26,8 +27,7 @@ fn mounting(script: &str, mounts: &[Mount]) -> LocalSpec {
 
 impl Node {
     fn volume_dir(&self, name: &str) -> PathBuf {
-        let found = self.machine.volumes().get(name);
-        found.unwrap().mountpoint.unwrap()
+        self.machine.volumes().get(name).unwrap().mountpoint.unwrap()
     }
 
     /// Copies the file `copy`, which contains the name of its directory, to a container.
@@ -42,8 +42,7 @@ impl Node {
         header.set_mode(0o644);
         header.set_uid(0);
         header.set_gid(0);
-        let appended = archive.append_data(&mut header, "copy", text.as_bytes());
-        appended.unwrap();
+        archive.append_data(&mut header, "copy", text.as_bytes()).unwrap();
         let mut transfer = files.container().transfer_files(&FileRequest::Write {
             path: dir.to_owned(),
             keep_owners: false,
@@ -94,6 +93,7 @@ async fn copies_reach_the_mounts_of_new_containers() {
         }
         if !has_user_namespaces {
             assert_eq!(node.output("job").await, dirs);
+            // A copy also reaches the plugin's volume after the container has ended.
             std::fs::remove_file(remote.join("copy")).unwrap();
             node.copy("job", "/remote").await.unwrap();
             assert!(remote.join("copy").exists());
@@ -103,7 +103,7 @@ async fn copies_reach_the_mounts_of_new_containers() {
             requests.iter().filter(|path| path.ends_with(method)).count()
         };
         until("the last unmount", async || count(".Mount") == count(".Unmount")).await;
-        node.clear().await;
+        node.remove_all().await;
         node.machine.volumes().remove("data").await.unwrap();
     }
 }
@@ -121,7 +121,7 @@ async fn read_only_container_accepts_copies_only_in_volumes() {
     assert!(refused.contains("rootfs is marked read-only"), "{refused}");
     node.copy("job", "/data").await.unwrap();
     assert_eq!(node.output("job").await, ["/data/copy"]);
-    node.clear().await;
+    node.remove_all().await;
     node.check_clean("removed");
 }
 
@@ -136,6 +136,7 @@ async fn empty_volumes_receive_the_files_of_their_own_image() {
     let first = mounting("echo rows > /data/db", &mounts);
     local.create("first", first).await.unwrap();
     assert!(node.volume_dir("filled").join("passwd").exists());
+    // This run writes `/data/db`.
     node.output("first").await;
 
     // A container that inherits the volumes sees their files, and does not populate them again.
@@ -165,5 +166,5 @@ async fn empty_volumes_receive_the_files_of_their_own_image() {
     let with_subpath = mounting("ls /etc/passwd", &[with_subpath]);
     local.create("part", with_subpath).await.unwrap();
     assert_eq!(node.output("part").await, ["/etc/passwd"]);
-    node.clear().await;
+    node.remove_all().await;
 }

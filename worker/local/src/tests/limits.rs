@@ -10,7 +10,7 @@ use super::{Node, spec, with_task};
 type Change = fn(&mut ResourceRequirements);
 
 /// An update with a valid PID limit and an invalid I/O limit, of which neither may take effect.
-fn throttle_dev_null(new: &mut ResourceRequirements, _: &mut Option<u64>) {
+fn throttle_dev_null(new: &mut ResourceRequirements, _cpu_period_us: &mut Option<u64>) {
     new.limits.pids = 30;
     new.block_io.limits = vec![BlockIoLimit {
         path: "/dev/null".to_owned(),
@@ -25,7 +25,7 @@ async fn limits_are_applied_or_refused() {
     let local = node.local();
     let limited = with_task(spec("exec sleep 1000"), |task| {
         task.resources.limits.pids = 20;
-        task.resources.reservations.memory_bytes = 20 << 20;
+        task.resources.reservations.memory_bytes = 20_971_520;
         task.resources.block_io.weight = 500;
     });
     let warnings = local.create("db", limited).await.unwrap().warnings;
@@ -45,6 +45,7 @@ async fn limits_are_applied_or_refused() {
     assert!(initial_limits.starts_with("20\n"), "{initial_limits}");
     assert_eq!(initial_limits.ends_with("\n20971520\n"), is_reserved, "{initial_limits}");
 
+    // Creations and updates refuse these alike. The `None` in an update keeps the restart policy.
     let refusals: [(Change, &str); 2] = [
         (|new| new.cpu.cpuset_cpus = "9999".to_owned(), "is not available"),
         (
@@ -69,7 +70,7 @@ async fn limits_are_applied_or_refused() {
     let updated_limits = limits().await;
     assert!(!updated_limits.starts_with("20\n"), "{updated_limits}");
     assert_eq!(updated_limits.lines().last(), initial_limits.lines().last());
-    node.clear().await;
+    node.remove_all().await;
     node.check_clean("removed");
 }
 
@@ -85,7 +86,7 @@ async fn only_shareable_ipc_namespaces_are_shared() {
         let created = node.local().create("", joining).await;
         assert_eq!(created.is_ok(), is_shareable, "{mode}: {created:?}");
     }
-    node.clear().await;
+    node.remove_all().await;
 }
 
 #[tokio::test]
@@ -101,7 +102,7 @@ async fn cgroup_namespace_can_be_that_of_the_node() {
         let seen = node.output(name).await;
         assert_eq!(seen[0] == own.to_str().unwrap(), is_shared, "{seen:?}");
     }
-    node.clear().await;
+    node.remove_all().await;
 }
 
 #[tokio::test]
@@ -116,5 +117,5 @@ async fn cgroups_are_writable_on_request() {
         let seen = node.output(name).await;
         assert!(seen[0].contains(&format!(" {expected},")), "{seen:?}");
     }
-    node.clear().await;
+    node.remove_all().await;
 }

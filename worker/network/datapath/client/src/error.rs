@@ -5,7 +5,6 @@ use std::path::PathBuf;
 /// Errors of the datapath client.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The program could not be loaded.
     #[error("failed to load the datapath program from {}", path.display())]
     Load {
         path: PathBuf,
@@ -14,11 +13,7 @@ pub enum Error {
     },
     /// The process could not be started or reached.
     #[error("failed to reach the datapath process at {}: {reason}", socket.display())]
-    Unreachable {
-        socket: PathBuf,
-        /// Cause of the failure.
-        reason: String,
-    },
+    Unreachable { socket: PathBuf, reason: String },
     /// The process rejected the request.
     #[error("datapath: {0}")]
     Refused(String),

@@ -16,13 +16,11 @@ const ID_BYTES_MAX: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SandboxId(String);
 
-/// An invalid sandbox ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("sandbox id {0:?} is not 1-{ID_BYTES_MAX} bytes of text")]
 pub struct ParseSandboxIdError(String);
 
 impl SandboxId {
-    /// The ID as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -30,7 +30,6 @@ impl Sockets {
         })
     }
 
-    /// Returns the bound ports.
     pub fn ports(&self) -> io::Result<BoundPorts> {
         Ok(BoundPorts { udp: self.udp.local_addr()?.port(), tcp: self.tcp.local_addr()?.port() })
     }

@@ -31,7 +31,6 @@ const CHANGES_MAX: usize = 8;
 /// Errors when starting or changing gossip.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A key is invalid.
     #[error(transparent)]
     Key(#[from] ShortKeyError),
     /// The socket cannot be bound.
@@ -41,7 +40,6 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    /// Too many queued changes.
     #[error("gossip is busy with earlier changes")]
     Busy,
 }

@@ -154,7 +154,6 @@ impl Swim {
         }
     }
 
-    /// Handles a timer event.
     pub fn on_timer(&mut self, event: TimerEvent) {
         match event {
             TimerEvent::Protocol(timer) => {

@@ -38,7 +38,7 @@ impl NodePair {
 
     /// Interface index and name of the tunnel's device, if it exists. Recreating changes the index.
     fn device(&self) -> Option<String> {
-        let link = self.here.ip(&format!("-o link show dev {DEVICE}")).ok()?;
+        let link = self.tested.ip(&format!("-o link show dev {DEVICE}")).ok()?;
         let (index_and_name, _flags) = link.split_once('<')?;
         Some(index_and_name.to_owned())
     }

@@ -26,15 +26,15 @@ fn world_with_nodes(nodes: usize) -> World {
     world
 }
 
-/// Runs `act` on the world, and prints one line of results.
+/// Runs `act` on the simulated cluster, and prints one line of results.
 fn measure(name: &str, world: &mut World, act: impl FnOnce(&mut World)) {
     world.planning = Duration::ZERO;
-    let transactions = world.transactions;
+    let transactions_before = world.transactions;
     let start = Instant::now();
     act(world);
     let elapsed = start.elapsed().as_secs_f64() * 1e3;
     let planning = world.planning.as_secs_f64() * 1e3;
-    let transactions = world.transactions - transactions;
+    let transactions = world.transactions - transactions_before;
     println!("{name}: {planning:.2} ms (of {elapsed:.1} ms, {transactions} transactions)");
 }
 
@@ -51,14 +51,15 @@ fn main() {
     }
 }
 
+/// Measures each step until the cluster has settled, which means that nothing changes any longer.
 fn measure_service_lifecycle(count: u64) {
-    let mut world = world_with_nodes(100);
-    let world = &mut world;
+    let world = &mut world_with_nodes(100);
     let id = world.create_service(service("web".into(), count)).expect("the name is free");
     measure(&format!("{count} tasks on 100 nodes, created to running"), world, World::settle);
     let (node, task) = world.workers().running()[0];
     measure(&format!("one of {count} tasks fails"), world, |world| {
-        world.end_task(task, types::TaskState::Failed, "");
+        let error = "";
+        world.end_task(task, types::TaskState::Failed, error);
         world.settle();
     });
     measure(&format!("one of 100 nodes with {count} tasks goes down"), world, |world| {
@@ -67,7 +68,7 @@ fn measure_service_lifecycle(count: u64) {
     });
     measure(&format!("{count} tasks updated all at once"), world, |world| {
         world.update_service(id, |spec| {
-            spec.update_config.parallelism = 0;
+            spec.update_config.parallelism = 0; // No limit.
             Arc::make_mut(&mut spec.task).container.image = "v2".into();
         });
         world.settle();

@@ -29,25 +29,23 @@ fn collect(command: &clap::Command, path: &str, elements: &mut Vec<String>) {
             .into_iter()
             .map(|name| format!("-{name}"));
         for flag in long.chain(short) {
-            elements.push(if takes_value {
-                format!("{path} {flag} VALUE")
+            if takes_value {
+                elements.push(format!("{path} {flag} VALUE"));
+                for value in argument.get_possible_values() {
+                    let names = value.get_name_and_aliases();
+                    elements.extend(names.map(|name| format!("{path} {flag}={name}")));
+                }
             } else {
-                format!("{path} {flag}")
-            });
-            let values =
-                argument.get_possible_values().into_iter().filter(|_| takes_value).flat_map(
-                    |value| {
-                        let names = value.get_name_and_aliases().map(str::to_owned);
-                        names.collect::<Vec<_>>()
-                    },
-                );
-            elements.extend(values.map(|value| format!("{path} {flag}={value}")));
+                elements.push(format!("{path} {flag}"));
+            }
         }
         if let Some(position) = argument.get_index() {
             let values_max = argument.get_num_args().map_or(1, |range| range.max_values());
             // An argument that can be repeated still accepts a single value.
             elements.push(format!("{path} argument {position}"));
-            elements.extend((values_max > 1).then(|| format!("{path} argument {position}...")));
+            if values_max > 1 {
+                elements.push(format!("{path} argument {position}..."));
+            }
         }
     }
     for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help")

@@ -2,7 +2,7 @@
 //! and simulated tasks.
 
 use std::fmt::Debug;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -42,9 +42,9 @@ pub struct Builder {
     timing: RaftTiming,
 }
 
-/// A running cluster. Managers come first, then workers.
+/// A running cluster. It is created with `Cluster::new().managers(3).start()`.
 pub struct Cluster {
-    /// All nodes, including those that have left.
+    /// The initial managers, then the workers, then later machines. Those that have left remain.
     pub machines: Vec<Machine>,
     dir: TempDir,
     timing: RaftTiming,
@@ -54,7 +54,6 @@ pub struct Cluster {
 pub struct Machine {
     pub name: String,
     pub executor: SimExecutor,
-    /// The daemon, if it is running.
     pub daemon: Option<Daemon>,
     dir: PathBuf,
     timing: RaftTiming,
@@ -116,7 +115,6 @@ impl Cluster {
         .await
     }
 
-    /// The join token for a role.
     pub async fn token(&self, role: NodeRole) -> Result<String> {
         let control = self.a_manager().await?.control().await?;
         let cluster =
@@ -131,14 +129,14 @@ impl Cluster {
     pub async fn ready(&self, count: usize) -> Result<()> {
         eventually("nodes to be ready", async || {
             let nodes = self.a_manager().await?.nodes().await?;
-            let ready = nodes.iter().filter(|node| state(node) == NodeState::Ready).count();
+            let ready = nodes.iter().filter(|node| node_state(node) == NodeState::Ready).count();
             if ready == count { Ok(()) } else { bail!("{ready} of {count} are ready") }
         })
         .await
     }
 
     /// Waits until exactly `count` tasks of a service run.
-    pub async fn running(&self, service: &str, count: usize) -> Result<Vec<Task>> {
+    pub async fn wait_for_tasks(&self, service: &str, count: usize) -> Result<Vec<Task>> {
         eventually("tasks to run", async || {
             let tasks = self.a_manager().await?.tasks(service).await?;
             let live: Vec<Task> = tasks.into_iter().filter(Task::is_runnable).collect();
@@ -202,11 +200,18 @@ impl Builder {
 }
 
 impl Machine {
-    /// The identity in a subdirectory of the state directory, or with `""` the current one. Reads a
-    /// copy, because opening the files of a running daemon would undo a change in progress.
-    pub fn identity(&self, directory: &str) -> Result<Identity> {
+    pub fn identity(&self) -> Result<Identity> {
+        Self::read_identity(&self.options().state_dir)
+    }
+
+    /// The identity that the node has set aside after its removal from the cluster.
+    pub fn removed_identity(&self) -> Result<Identity> {
+        Self::read_identity(&self.options().state_dir.join("removed"))
+    }
+
+    /// Reads a copy, because opening the files of a running daemon would undo a change in progress.
+    fn read_identity(state_dir: &Path) -> Result<Identity> {
         let copy = tempfile::tempdir()?;
-        let state_dir = self.options().state_dir.join(directory);
         for entry in std::fs::read_dir(state_dir.join("certificates"))? {
             let entry = entry?;
             std::fs::copy(entry.path(), copy.path().join(entry.file_name()))?;
@@ -293,12 +298,11 @@ impl Machine {
         Ok(Endpoint::from_static("http://swarmd").connect_with_connector(connect).await?)
     }
 
-    /// Connects to the control API through the daemon's socket.
     pub async fn control(&self) -> Result<ControlClient> {
         Ok(ControlClient::new(self.channel().await?))
     }
 
-    /// The node's view of itself.
+    /// This node as the control API shows it. Fails unless the node is a running manager.
     pub async fn self_view(&self) -> Result<NodeView> {
         let request = GetNodeRequest { key: "self".to_owned() };
         self.control().await?.get_node(request).await?.node.context("a node")
@@ -388,9 +392,8 @@ impl Machine {
     }
 }
 
-/// The state of a node.
 #[must_use]
-pub fn state(view: &NodeView) -> NodeState {
+pub fn node_state(view: &NodeView) -> NodeState {
     let status = view.node.as_ref().and_then(|node| node.status.as_ref());
     status.map_or(NodeState::Unknown, |status| status.state().into())
 }
@@ -407,4 +410,9 @@ pub async fn eventually<T: Debug>(what: &str, check: impl AsyncFn() -> Result<T>
             Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+/// Like [`eventually`], but panics after the timeout.
+pub async fn assert_eventually<T: Debug>(what: &str, check: impl AsyncFn() -> Result<T>) {
+    eventually(what, check).await.expect("the condition is met in time");
 }

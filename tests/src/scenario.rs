@@ -3,12 +3,12 @@
 //! ```text
 //! node add 3 [--label k=v] [--cpus 4] [--memory 8G]      node down|up|drain|pause|activate|rm n2
 //! node disconnect n2                                     (its daemon fails, its containers run)
-//! node abandon n2 db                                     (a volume of a removed node)
+//! node abandon n2 db                                     (gives up a volume of a removed node)
 //! node label n2 k=v      node unlabel n2 k      node resources n2 --cpus 1
 //! service create web [flags]      service update web [flags]      service scale web 5
 //! service rollback web      service rm web      service promote web [--all]
 //! service rebalance web      service load web 1.5        (CPUs that its tasks share)
-//! task fail web.1      task exit web.1      history 5      leader change
+//! task fail web.1      task exit web.1      history 5 (tasks kept per slot)      leader change
 //! settle      advance 5s      tasks [web]      nodes      services
 //! ```
 //!
@@ -42,6 +42,7 @@ pub use world::{Machine, World};
 
 /// Ends a command after which the leader loops do not run yet.
 const NO_SETTLE_SUFFIX: &str = "…";
+const EXIT_ERROR: &str = "task: non-zero exit (1)";
 
 /// Runs a script and returns its output.
 pub fn run(script: &str) -> anyhow::Result<String> {
@@ -81,8 +82,8 @@ fn execute(world: &mut World, words: &[&str]) -> anyhow::Result<String> {
         ["leader", "change"] => world.change_leader(),
         ["node", words @ ..] => run_node_command(world, words)?,
         ["service", words @ ..] => run_service_command(world, words)?,
-        ["task", "fail", name] => end(world, name, TaskState::Failed, "task: non-zero exit (1)")?,
-        ["task", "exit", name] => end(world, name, TaskState::Complete, "")?,
+        ["task", "fail", name] => end_task(world, name, TaskState::Failed, EXIT_ERROR)?,
+        ["task", "exit", name] => end_task(world, name, TaskState::Complete, "")?,
         _ => bail!("unknown command"),
     }
     if settles {
@@ -99,22 +100,12 @@ fn run_node_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
                 world.add_node(&machine);
             }
         }
-        ["down", name] => {
-            let id = node_named(world, name)?;
-            world.set_node_state(id, NodeState::Down);
-        }
+        ["down", name] => world.set_node_state(node_named(world, name)?, NodeState::Down),
         ["disconnect", name] => {
-            let id = node_named(world, name)?;
-            world.set_node_state(id, NodeState::Disconnected);
+            world.set_node_state(node_named(world, name)?, NodeState::Disconnected)
         }
-        ["up", name] => {
-            let id = node_named(world, name)?;
-            world.set_node_state(id, NodeState::Ready);
-        }
-        ["rm", name] => {
-            let id = node_named(world, name)?;
-            world.remove_node(id);
-        }
+        ["up", name] => world.set_node_state(node_named(world, name)?, NodeState::Ready),
+        ["rm", name] => world.remove_node(node_named(world, name)?),
         ["abandon", name, volume] => world.edit_cluster(|cluster| {
             cluster.lost_volumes.retain(|lost| lost.hostname != *name || lost.name != *volume);
         }),
@@ -180,19 +171,8 @@ fn run_service_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> 
             service_flags::apply(&mut spec, flags)?;
             world.create_service(spec)?;
         }
-        ["update", name, flags @ ..] => {
-            let id = service_named(world, name)?;
-            let mut result = Ok(());
-            world.update_service(id, |spec| result = service_flags::apply(spec, flags));
-            result?;
-        }
-        ["scale", name, replicas] => {
-            let id = service_named(world, name)?;
-            let mut result = Ok(());
-            let flags = ["--replicas", replicas];
-            world.update_service(id, |spec| result = service_flags::apply(spec, &flags));
-            result?;
-        }
+        ["update", name, flags @ ..] => update_service(world, name, flags)?,
+        ["scale", name, replicas] => update_service(world, name, &["--replicas", replicas])?,
         ["rollback", name] => {
             let id = service_named(world, name)?;
             ensure!(world.roll_back_service(id), "{name} has no previous spec");
@@ -205,13 +185,17 @@ fn run_service_command(world: &mut World, words: &[&str]) -> anyhow::Result<()> 
         ["load", name, cpus] => {
             world.set_load(service_named(world, name)?, values::nano_cpus(cpus)?)
         }
-        ["rm", name] => {
-            let id = service_named(world, name)?;
-            world.remove_service(id);
-        }
+        ["rm", name] => world.remove_service(service_named(world, name)?),
         _ => bail!("unknown command on services"),
     }
     Ok(())
+}
+
+fn update_service(world: &mut World, name: &str, flags: &[&str]) -> anyhow::Result<()> {
+    let id = service_named(world, name)?;
+    let mut result = Ok(());
+    world.update_service(id, |spec| result = service_flags::apply(spec, flags));
+    result
 }
 
 fn service_named(world: &World, name: &str) -> anyhow::Result<ServiceId> {
@@ -219,8 +203,8 @@ fn service_named(world: &World, name: &str) -> anyhow::Result<ServiceId> {
     Ok(service.with_context(|| format!("no service {name}"))?.id)
 }
 
-/// Ends the container of a running task with this state and error.
-fn end(world: &mut World, name: &str, state: TaskState, err: &str) -> anyhow::Result<()> {
+/// Ends the container of a running task with this state and error, which is empty for a success.
+fn end_task(world: &mut World, name: &str, state: TaskState, err: &str) -> anyhow::Result<()> {
     let id = running_task(world, name)?;
     ensure!(world.end_task(id, state, err), "{name} does not run");
     Ok(())

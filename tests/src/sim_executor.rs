@@ -1,4 +1,4 @@
-//! The executor of the nodes in simulated clusters.
+//! The executor of the nodes in simulated clusters: it only pretends to run containers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl SimExecutor {
         }
     }
 
-    /// Running containers, each with a number that is unique on this node.
+    /// Running containers, each with a number that is unique on this node and so reveals a restart.
     pub fn running(&self) -> BTreeMap<TaskId, u32> {
         self.containers.running()
     }

@@ -35,7 +35,6 @@ use crate::scenario::{CountedIds, EPOCH};
 
 /// Simulated time after which a condition counts as not met.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Polling interval in simulated time.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Simulation {
@@ -45,8 +44,9 @@ pub struct Simulation {
     pub workers: Vec<WorkerMachine>,
     pub network: Network,
     cluster_id: ClusterId,
+    /// The simulated clock, and the source of IDs, which counts up.
     system: System,
-    /// Stops the background tasks of managers that have crashed or left the Raft group.
+    /// The tasks that stop managers which have crashed or left the Raft group.
     stopping: TaskTracker,
 }
 
@@ -59,6 +59,7 @@ pub struct Machine {
     pub disk: MemoryDisk,
     /// Whether it has crashed and was not restarted.
     pub is_off: bool,
+    /// The manager and its access to the network, while it runs.
     running: Option<(Arc<Manager>, Port)>,
 }
 
@@ -72,7 +73,6 @@ pub enum Loss {
 }
 
 impl Machine {
-    /// The manager, if it runs.
     pub fn manager(&self) -> Option<&Manager> {
         self.running.as_ref().map(|(manager, _)| &**manager)
     }
@@ -111,7 +111,7 @@ impl Simulation {
 
     /// Adds a manager and waits until it is a member of the Raft group.
     pub async fn add_manager(&mut self) {
-        let node_id = self.join(NodeRole::Manager).await;
+        let node_id = self.register_node(NodeRole::Manager).await;
         let bootstrap = Bootstrap::Join(self.addrs());
         let index = self.add_machine(node_id, bootstrap).await;
         self.until("the manager has joined", |cluster| {
@@ -122,7 +122,7 @@ impl Simulation {
     }
 
     pub async fn add_worker(&mut self) {
-        let node_id = self.join(NodeRole::Worker).await;
+        let node_id = self.register_node(NodeRole::Worker).await;
         let port = self.network.port(self.identity(node_id, NodeRole::Worker));
         let worker = WorkerMachine::start(port, self.addrs(), self.system.clone());
         self.workers.push(worker);
@@ -148,7 +148,7 @@ impl Simulation {
     pub async fn restart(&mut self, index: usize) {
         self.managers[index].is_off = false;
         let bootstrap = Bootstrap::Join(self.addrs());
-        self.run(index, bootstrap).await;
+        self.run_manager(index, bootstrap).await;
     }
 
     async fn add_machine(&mut self, node_id: NodeId, bootstrap: Bootstrap) -> usize {
@@ -160,28 +160,28 @@ impl Simulation {
             is_off: false,
             running: None,
         });
-        self.run(index, bootstrap).await;
+        self.run_manager(index, bootstrap).await;
         index
     }
 
     /// Runs a manager as the daemon does, with simulated connections.
-    async fn run(&mut self, index: usize, bootstrap: Bootstrap) {
+    async fn run_manager(&mut self, index: usize, bootstrap: Bootstrap) {
         let identity = self.identity(self.managers[index].node_id, NodeRole::Manager);
         let machine = &mut self.managers[index];
         let (port, incoming) = self.network.listen(identity, &machine.addr);
         let member_id = u128::from_be_bytes(self.system.random().bytes());
         let member_id = u64::try_from(member_id).expect("ids are counted");
-        let key = DataKey::new([7; 32]);
+        let log_key = DataKey::new([7; 32]);
         let parts = Parts {
             internet: Arc::new(manager::acme::Offline),
             node_id: machine.node_id,
             advertise_addr: machine.addr.clone(),
-            raft: raft::Options::in_memory(machine.disk.clone(), member_id, key),
+            raft: raft::Options::in_memory(machine.disk.clone(), member_id, log_key),
             dialer: Arc::new(port.clone()),
             nodes: Arc::new(port.clone()),
             answers: Arc::new({
                 let port = port.clone();
-                move |node| port.answers(node)
+                move |node| port.answers_gossip(node)
             }),
             tls: transport::Tls::new(None).expect("there is no identity to reject"),
             cert_expiry_min: identity::NODE_VALIDITY_MIN,
@@ -198,7 +198,7 @@ impl Simulation {
     }
 
     /// Requests a certificate like a new node, and returns its ID.
-    async fn join(&mut self, role: NodeRole) -> NodeId {
+    async fn register_node(&mut self, role: NodeRole) -> NodeId {
         let leader = self.wait_for_leader().await;
         let leader = &self.managers[leader];
         let state = leader.manager().expect("leaders run").store().state();
@@ -207,7 +207,7 @@ impl Simulation {
             NodeRole::Worker => root.worker_token.clone(),
             NodeRole::Manager => root.manager_token.clone(),
         };
-        let anonymous = self.network.stranger();
+        let anonymous = self.network.anonymous_port();
         let channel = raft::Dialer::dial(&anonymous, &leader.addr)
             .await
             .expect("the leader accepts connections");
@@ -246,7 +246,8 @@ impl Simulation {
             manager.is_some_and(|manager| manager.status().raft.is_leader)
         };
         let mut leaders = (0..self.managers.len()).filter(|index| leads(&self.managers[*index]));
-        leaders.next().filter(|_| leaders.next().is_none())
+        let first = leaders.next()?;
+        if leaders.next().is_some() { None } else { Some(first) }
     }
 
     /// Waits for a leader and returns its index.
@@ -255,7 +256,6 @@ impl Simulation {
         self.leader().expect("nothing happened since")
     }
 
-    /// Creates a replicated service.
     pub async fn create_service(&self, name: &str, replicas: u64) {
         self.create_service_with(name, replicas, vec![]).await;
     }
@@ -272,8 +272,7 @@ impl Simulation {
         container.mounts = mounts;
         let leader = &self.managers[self.wait_for_leader().await];
         let api = leader.manager().expect("leaders run").api();
-        let created = api.create_service(spec).await;
-        created.expect("the spec is valid");
+        api.create_service(spec).await.expect("the spec is valid");
     }
 
     /// Running tasks of a service, according to the leader.

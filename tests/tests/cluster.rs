@@ -1,4 +1,5 @@
 //! A cluster in one process: joining, services, failures, role changes and recovery.
+//! `Cluster::machines` has the managers first, then the workers.
 
 mod certificates;
 mod events;
@@ -10,10 +11,12 @@ mod restarts;
 mod roles;
 mod stale_managers;
 
+use std::collections::BTreeSet;
+
 use anyhow::ensure;
 use control::{RemoveNodeRequest, RotateJoinTokenRequest, ServiceLogsRequest};
 use proto::{control, logs, objects};
-use swarm_tests::cluster::{Cluster, Machine, eventually, state};
+use swarm_tests::cluster::{Cluster, Machine, assert_eventually, node_state};
 use swarmd::{Daemon, Error, Init, LocalNodeState};
 use types::node::{Availability, NodeState};
 use types::{NodeId, NodeRole};
@@ -23,27 +26,25 @@ async fn every_manager_accepts_service_commands() {
     let cluster = Cluster::new().managers(3).workers(2).start().await.unwrap();
     let machines = &cluster.machines;
     machines[1].create_service("web", 5).await.unwrap();
-    let tasks = cluster.running("web", 5).await.unwrap();
-    let mut nodes: Vec<_> = tasks.iter().filter_map(|task| task.node_id).collect();
-    nodes.sort_unstable();
-    nodes.dedup();
+    let tasks = cluster.wait_for_tasks("web", 5).await.unwrap();
+    let nodes: BTreeSet<_> = tasks.iter().filter_map(|task| task.node_id).collect();
     assert_eq!(nodes.len(), 5, "spread evenly");
     machines[2].scale("web", 10).await.unwrap();
-    cluster.running("web", 10).await.unwrap();
+    cluster.wait_for_tasks("web", 10).await.unwrap();
     for machine in machines {
         assert_eq!(machine.executor.running().len(), 2, "{}", machine.name);
     }
 
     // A task that ends is replaced.
     let victim = *machines[4].executor.running().keys().next().unwrap();
-    machines[4].executor.end(victim, 1);
-    eventually("the replacement", async || {
-        let tasks = cluster.running("web", 10).await?;
-        ensure!(tasks.iter().all(|task| task.id != victim), "it is still reachable");
+    let exit_code = 1;
+    machines[4].executor.end(victim, exit_code);
+    assert_eventually("the replacement", async || {
+        let tasks = cluster.wait_for_tasks("web", 10).await?;
+        ensure!(tasks.iter().all(|task| task.id != victim), "the ended task is listed");
         Ok(())
     })
-    .await
-    .unwrap();
+    .await;
 
     // Logs are available on any manager.
     for machine in &machines[..3] {
@@ -72,16 +73,15 @@ async fn drained_node_loses_tasks_and_paused_node_keeps_them() {
     let cluster = Cluster::new().managers(1).workers(2).start().await.unwrap();
     let [manager, paused, drained] = &cluster.machines[..] else { panic!("three machines") };
     manager.create_service("web", 6).await.unwrap();
-    cluster.running("web", 6).await.unwrap();
+    cluster.wait_for_tasks("web", 6).await.unwrap();
     manager.set_availability(paused.node_id().unwrap(), Availability::Pause).await.unwrap();
     manager.set_availability(drained.node_id().unwrap(), Availability::Drain).await.unwrap();
-    eventually("the drained node to have no tasks", async || {
+    assert_eventually("the drained node to have no tasks", async || {
         ensure!(drained.executor.running().is_empty(), "{} run", drained.executor.running().len());
         Ok(())
     })
-    .await
-    .unwrap();
-    cluster.running("web", 6).await.unwrap();
+    .await;
+    cluster.wait_for_tasks("web", 6).await.unwrap();
     assert_eq!(
         paused.executor.running().len(),
         2,

@@ -4,7 +4,7 @@
 //! A failing test prints its seed; `SEED=n cargo test -p swarm-tests convergence::` runs it
 //! alone. `SEEDS=n` runs the first n.
 
-mod random;
+pub(crate) mod random;
 mod sequences;
 
 use std::collections::BTreeMap;
@@ -22,19 +22,22 @@ use types::{NodeId, Schedule, ServiceId, ServiceSpec, TaskState};
 
 use self::random::Random;
 
+/// Number of random events for each seed.
 const EVENTS: usize = 80;
 
-/// A random image. Its suffix sets the behavior of its containers: see `swarm_tests::scenario`.
+/// A random image. A suffix such as `+fail@4s` makes its containers fail after four seconds,
+/// `+start` and `+stop` make them slow, `+exit` completes them, and `+reject` refuses the task.
 fn image(random: &mut Random) -> String {
     let behaviors = ["", "", "", "+stop@3s", "+start@2s", "+fail@4s", "+exit@5s", "+reject"];
-    let behavior = random.one(behaviors);
+    let behavior = random.one_of(behaviors);
     format!("v{}{behavior}", random.roll(4))
 }
 
+/// Makes one random change. A wider range of numbers makes a change more likely.
 fn change_spec(spec: &mut ServiceSpec, random: &mut Random) {
     match random.roll(12) {
         8..=10 if !spec.mode.is_global() => {
-            let (key, value) = random.one([
+            let (key, value) = random.one_of([
                 (UPDATE_STEPS, "10%:3s,50%"),
                 (UPDATE_STEPS, "0%,100%:5s"),
                 (UPDATE_STEPS, "50%:2s"),
@@ -48,7 +51,7 @@ fn change_spec(spec: &mut ServiceSpec, random: &mut Random) {
         0 => drop(spec.labels.insert("a".into(), random.roll(9).to_string())),
         1 => {
             let task = Arc::make_mut(&mut spec.task);
-            task.restart_policy.condition = random.one([
+            task.restart_policy.condition = random.one_of([
                 RestartCondition::None,
                 RestartCondition::OnFailure,
                 RestartCondition::Any,
@@ -60,20 +63,20 @@ fn change_spec(spec: &mut ServiceSpec, random: &mut Random) {
         3 => {
             let constraints = &mut Arc::make_mut(&mut spec.task).placement.constraints;
             constraints.clear();
-            if random.chance(2) {
+            if random.one_in(2) {
                 constraints.push(format!("node.labels.zone!={}", random.roll(3)).into());
             }
         }
         4 => {
             spec.update_config.parallelism = random.roll(3);
             spec.update_config.delay = Duration::from_secs(random.roll(4));
-            spec.update_config.failure_action = random.one([
+            spec.update_config.failure_action = random.one_of([
                 FailureAction::Pause,
                 FailureAction::Continue,
                 FailureAction::Rollback,
             ]);
             spec.update_config.order =
-                random.one([UpdateOrder::StopFirst, UpdateOrder::StartFirst]);
+                random.one_of([UpdateOrder::StopFirst, UpdateOrder::StartFirst]);
             Arc::make_mut(&mut spec.task).container.image = image(random).into();
         }
         5 if !spec.mode.is_global() => {
@@ -88,7 +91,7 @@ fn new_service(world: &mut World, random: &mut Random, number: usize) {
     let task = Arc::make_mut(&mut spec.task);
     task.container.image = image(random).into();
     task.resources.reservations.nano_cpus = random.roll(3) * 250_000_000;
-    spec.mode = if random.chance(4) {
+    spec.mode = if random.one_in(4) {
         ServiceMode::Global {}
     } else {
         ServiceMode::Replicated { replicas: random.roll(7) }
@@ -114,7 +117,7 @@ fn apply_random_event(world: &mut World, random: &mut Random, number: usize) {
         16..=19 => match (service, random.roll(4)) {
             (Some(service), 0) => world.rebalance_service(service),
             (Some(service), 1) => world.set_load(service, random.roll(7) * 1_000_000_000),
-            (Some(service), _) => drop(world.promote_service(service, random.chance(4))),
+            (Some(service), _) => drop(world.promote_service(service, random.one_in(4))),
             (None, _) => {}
         },
         0 | 1 if services(world).len() < 6 => new_service(world, random, number),
@@ -128,26 +131,26 @@ fn apply_random_event(world: &mut World, random: &mut Random, number: usize) {
                 world.roll_back_service(service);
             }
         }
-        6 if random.chance(3) => {
+        6 if random.one_in(3) => {
             if let Some(service) = service {
                 world.remove_service(service);
             }
         }
         7 => {
-            let state = random.one([NodeState::Down, NodeState::Disconnected]);
+            let state = random.one_of([NodeState::Down, NodeState::Disconnected]);
             world.set_node_state(node, state);
         }
         8 => world.set_node_state(node, NodeState::Ready),
         9 => {
             let all = [Availability::Active, Availability::Pause, Availability::Drain];
-            let to = random.one(all);
+            let to = random.one_of(all);
             world.edit_node(node, |node| node.spec.availability = to);
         }
         10 => {
             let zone = random.roll(3).to_string();
             world.edit_node(node, |node| drop(node.spec.labels.insert("zone".into(), zone)));
         }
-        11 if random.chance(2) && nodes(world).len() > 2 => world.remove_node(node),
+        11 if random.one_in(2) && nodes(world).len() > 2 => world.remove_node(node),
         12 if nodes(world).len() < 6 => drop(world.add_node(&Machine::default())),
         13 => world.change_leader(),
         14 => world.split_leadership(),
@@ -158,7 +161,7 @@ fn apply_random_event(world: &mut World, random: &mut Random, number: usize) {
         }
     }
     // Sometimes the next event occurs before leader loops process the last one.
-    if random.chance(4) {
+    if random.one_in(4) {
         return;
     }
     world.advance(Duration::from_millis(random.roll(4000)));
@@ -200,6 +203,7 @@ fn divergence(world: &World) -> Vec<String> {
         if task.spec.container.image != "good" {
             problems.push(format!("{} still runs {}", task.name(), task.spec.container.image));
         }
+        // Tasks of global services have the slot 0, so their node distinguishes them.
         let position = (task.slot, (task.slot == 0).then_some(node));
         running_slots.entry(task.service_id).or_default().push(position);
     }
@@ -241,6 +245,16 @@ fn divergence(world: &World) -> Vec<String> {
     problems
 }
 
+/// Rebalances all services, and returns whether that has changed the running containers.
+fn rebalance_all(world: &mut World) -> bool {
+    let before = world.workers().running();
+    for service in services(world) {
+        world.rebalance_service(service);
+    }
+    world.advance(Duration::from_secs(400));
+    world.workers().running() != before
+}
+
 fn run(seed: u64) {
     let mut random = Random(seed);
     let mut world = World::default();
@@ -256,12 +270,7 @@ fn run(seed: u64) {
 
     // Rebalancing one service can free a better node for another, so it may take several rounds.
     world.add_node(&Machine::default());
-    let is_balanced = (0..5).any(|_| {
-        let before = world.workers().running();
-        services(&world).into_iter().for_each(|id| world.rebalance_service(id));
-        world.advance(Duration::from_secs(400));
-        world.workers().running() == before
-    });
+    let is_balanced = (0..5).any(|_| !rebalance_all(&mut world));
     assert!(is_balanced, "moves do not end");
     assert_eq!(divergence(&world), Vec::<String>::new(), "after moves");
 
@@ -298,16 +307,13 @@ fn random_histories_converge() {
         Some(seed) => vec![seed],
         None => (0..number_from_env("SEEDS").unwrap_or(short_or_long(8, 50))).collect(),
     };
-    let failed: Vec<u64> = seeds
-        .into_iter()
-        .filter(|seed| {
-            let failed = std::panic::catch_unwind(|| run(*seed)).is_err();
-            if failed {
-                eprintln!("SEED={seed} cargo test -p swarm-tests convergence::");
-            }
-            failed
-        })
-        .collect();
+    let mut failed = Vec::new();
+    for seed in seeds {
+        if std::panic::catch_unwind(|| run(seed)).is_err() {
+            eprintln!("SEED={seed} cargo test -p swarm-tests convergence::");
+            failed.push(seed);
+        }
+    }
     assert!(failed.is_empty(), "seeds {failed:?} failed");
 }
 
@@ -354,6 +360,7 @@ fn scheduled_job_runs_once_at_each_time_of_a_year() {
     let id = world.create_service(spec).unwrap();
     // The clocks change on day 48 and on day 202.
     let expected = expected_runs(short_or_long(55, 365));
+    // The creation time of each task in seconds, by the number of its run and its ID.
     let mut created = BTreeMap::new();
     while created.len() < expected.len() {
         world.advance(Duration::from_secs(random.roll(RUN_INTERVAL_SECS)));
@@ -362,7 +369,7 @@ fn scheduled_job_runs_once_at_each_time_of_a_year() {
             created.insert((run, task.id), task.meta.created_at.0 / 1_000_000_000);
         }
         // Half of the leaders fail a moment before or after a run.
-        if random.chance(2) {
+        if random.one_in(2) {
             let next = expected.get(created.len()).copied().unwrap_or_default();
             // Virtual time starts 10^9 seconds after the epoch.
             let now = 1_000_000_000 + world.elapsed().as_secs();

@@ -13,8 +13,8 @@ use raft::MemberState;
 use swarm_tests::simulation::{Loss, Simulation};
 use types::NodeId;
 
-/// Nodes of the running tasks of the service `web`.
-fn nodes(cluster: &Simulation) -> Vec<NodeId> {
+/// The node of each running task of the service `web`, so one entry per task.
+fn web_nodes(cluster: &Simulation) -> Vec<NodeId> {
     let tasks = cluster.running("web");
     tasks.iter().filter_map(|task| task.node_id).collect()
 }
@@ -31,40 +31,36 @@ fn has_containers(cluster: &Simulation) -> bool {
     machines.collect::<BTreeSet<_>>() == expected
 }
 
+/// Waits until all `replicas` of `web` run on other nodes than `lost`.
+async fn wait_for_replacements(cluster: &Simulation, lost: NodeId, replicas: usize) {
+    let is_replaced = |cluster: &Simulation| {
+        let nodes = web_nodes(cluster);
+        nodes.len() == replicas && !nodes.contains(&lost) && has_containers(cluster)
+    };
+    cluster.until("the tasks of the lost worker are replaced", is_replaced).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn tasks_are_replaced_after_loss_of_worker_and_leader() {
     let mut cluster = Simulation::start(3, 5).await;
     cluster.create_service("web", 10).await;
     cluster
-        .until("all tasks run", |cluster| nodes(cluster).len() == 10 && has_containers(cluster))
+        .until("all tasks run", |cluster| web_nodes(cluster).len() == 10 && has_containers(cluster))
         .await;
-    let used: BTreeSet<NodeId> = nodes(&cluster).into_iter().collect();
+    let used: BTreeSet<NodeId> = web_nodes(&cluster).into_iter().collect();
     assert_eq!(used.len(), 5, "tasks are spread over all workers");
 
-    let first = cluster.workers[0].node_id;
     cluster.workers[0].crash();
-    cluster
-        .until("the first worker's tasks are replaced", |cluster| {
-            nodes(cluster).len() == 10
-                && !nodes(cluster).contains(&first)
-                && has_containers(cluster)
-        })
-        .await;
+    wait_for_replacements(&cluster, cluster.workers[0].node_id, 10).await;
 
     let old_leader = cluster.wait_for_leader().await;
+    // Each container has a unique number, so an unchanged number shows that it was not restarted.
     let kept = cluster.workers[2].executor.running();
     cluster.crash(old_leader, Loss::Power);
     let new_leader = cluster.wait_for_leader().await;
     assert_ne!(new_leader, old_leader);
-    let second = cluster.workers[1].node_id;
     cluster.workers[1].crash();
-    cluster
-        .until("the second worker's tasks are replaced", |cluster| {
-            nodes(cluster).len() == 10
-                && !nodes(cluster).contains(&second)
-                && has_containers(cluster)
-        })
-        .await;
+    wait_for_replacements(&cluster, cluster.workers[1].node_id, 10).await;
     let running = cluster.workers[2].executor.running();
     assert!(
         kept.iter().all(|(task, number)| running.get(task) == Some(number)),
@@ -88,14 +84,15 @@ async fn restarted_worker_keeps_its_containers() {
     let mut cluster = Simulation::start(1, 2).await;
     cluster.create_service("web", 4).await;
     cluster
-        .until("all tasks run", |cluster| nodes(cluster).len() == 4 && has_containers(cluster))
+        .until("all tasks run", |cluster| web_nodes(cluster).len() == 4 && has_containers(cluster))
         .await;
     let containers_before = cluster.workers[0].executor.running();
     let managers = cluster.addrs();
     cluster.workers[0].restart(managers);
     // The new worker reports the end of a task that the previous one had started.
     let ended = *containers_before.keys().next().unwrap();
-    cluster.workers[0].executor.end(ended, 1);
+    let exit_code = 1;
+    cluster.workers[0].executor.end(ended, exit_code);
     cluster
         .until("the task is replaced", |cluster| {
             let tasks = cluster.running("web");
@@ -119,13 +116,13 @@ async fn separated_leader_is_replaced_and_follows_again() {
         })
         .await;
     cluster.create_service("web", 2).await;
-    cluster.until("the tasks run", |cluster| nodes(cluster).len() == 2).await;
-    let old_leader = cluster.managers[old_leader].manager().unwrap();
-    assert!(old_leader.store().state().service_by_name("web").is_none());
+    cluster.until("the tasks run", |cluster| web_nodes(cluster).len() == 2).await;
+    let old_manager = cluster.managers[old_leader].manager().unwrap();
+    assert!(old_manager.store().state().service_by_name("web").is_none());
     cluster.network.partition(&[]);
     cluster
         .until("the separated manager has caught up", |_| {
-            old_leader.store().state().service_by_name("web").is_some()
+            old_manager.store().state().service_by_name("web").is_some()
         })
         .await;
 }
@@ -134,7 +131,7 @@ async fn separated_leader_is_replaced_and_follows_again() {
 async fn status_contains_every_leader_loop() {
     let cluster = Simulation::start(1, 1).await;
     cluster.create_service("web", 1).await;
-    cluster.until("the task runs", |cluster| nodes(cluster).len() == 1).await;
+    cluster.until("the task runs", |cluster| web_nodes(cluster).len() == 1).await;
     let manager = cluster.managers[0].manager().unwrap();
     let names = LOOPS.iter().map(|row| row.name);
     assert!(manager.status().loops.iter().map(|status| status.name).eq(names));

@@ -44,6 +44,7 @@ pub struct EngineOptions {
     pub state_dir: PathBuf,
     /// Existing directory on a tmpfs, for data that is only needed while containers run.
     pub run_dir: PathBuf,
+    /// Program of the parent process of each container.
     pub shim: ProgramSource,
     /// Parent cgroup of the containers, relative to the root of each hierarchy. Nodes on the same
     /// machine need different ones.
@@ -53,8 +54,8 @@ pub struct EngineOptions {
     pub userns_remap: Option<IdRange>,
     /// Whether containers have SELinux labels, if the node supports them.
     pub selinux_enabled: bool,
-    /// Program of the datapath process. Without it there is no DNS, and encrypted networks do not
-    /// leave the node.
+    /// Program of the process for DNS, gossip and encryption. Without it there is no DNS, and
+    /// encrypted networks do not leave the node.
     pub datapath: Option<ProgramSource>,
     /// Rotation of the keys for encrypted networks.
     pub key_timing: KeyTiming,
@@ -88,7 +89,7 @@ impl Engine {
     ) -> Result<Self, Error> {
         // Plugins are opened first, so that containers wait for the plugins of their volumes.
         let plugins = open_plugins(&options, images, tasks)?;
-        let networks = network_services::Options {
+        let network_options = network_services::Options {
             state_dir: options.state_dir.join("network"),
             run_dir: options.run_dir.clone(),
             datapath: options.datapath,
@@ -98,7 +99,7 @@ impl Engine {
             bridge_defaults: options.bridge_defaults,
             events: options.events.clone(),
         };
-        let networks = Networks::open(networks, tasks);
+        let networks = Networks::open(network_options, tasks);
         let networks = Arc::new(networks.map_err(|error| Error::Network(Box::new(error)))?);
         let uname = rustix::system::uname();
         let local_dir = options.state_dir.join("local");
@@ -140,7 +141,7 @@ impl Engine {
         })
     }
 
-    /// Creates the API for users of this machine. It finds tasks in the agent's `records`.
+    /// Creates the API for users of this machine. `records` are the agent's files about its tasks.
     pub fn api(
         &self,
         images: &Images,
@@ -169,7 +170,8 @@ impl Engine {
         }
         let node = derive_node_id(&std::fs::read_to_string(MACHINE_ID).unwrap_or_default())
             .unwrap_or_else(|| NodeId::generate(&mut OsRandom));
-        self.networks.set_node_addresses(node, Vec::new(), MANAGER_PORT_DEFAULT);
+        let data_path = Vec::new();
+        self.networks.set_node_addresses(node, data_path, MANAGER_PORT_DEFAULT);
     }
 
     /// Configures a machine that is in no swarm, and restores DNS in its running containers.
@@ -185,7 +187,8 @@ impl Engine {
     }
 
     /// Configures the networks from the agent's saved endpoint table without waiting for the agent,
-    /// which can start much later: a locked manager waits for its unlock key.
+    /// which can start much later: a locked manager waits for its unlock key. `data_path` has this
+    /// node's addresses for container traffic, and `state` the agent's files.
     pub fn use_with_saved_networks(
         &self,
         node: NodeId,
@@ -208,6 +211,7 @@ impl Engine {
             parts.local.leave_swarm().await;
         }
         self.use_without_swarm();
+        // No image and no task needs to be kept.
         self.executor.keep_images(vec![]);
         self.executor.retain(&BTreeSet::new()).await
     }

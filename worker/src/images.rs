@@ -17,6 +17,7 @@ use crate::Error;
 pub struct Images {
     pub(crate) store: ImageStore,
     pub(crate) puller: ImagePuller,
+    /// The images that the managers have permitted other nodes to read.
     pub(crate) permissions: ImagePermissions,
     pub(crate) registry: Client,
 }
@@ -40,12 +41,12 @@ impl Images {
         let registry = Client::new(registries);
         let puller = ImagePuller::new(store.clone(), registry.clone(), Some(peers));
         let store_dir = dir.to_owned();
+        // The downloads are aborted while the disk is nearly full.
         let copying = puller.clone().keep_copies(move || host_check::disk::shortage(&store_dir));
         tasks.spawn_endless("copying images", copying);
         Ok(Self { puller, permissions: ImagePermissions::default(), store, registry })
     }
 
-    /// Client of container registries.
     pub fn registry(&self) -> &Client {
         &self.registry
     }

@@ -1,4 +1,4 @@
-//! Carries out the moves of volumes that the notices of the managers contain.
+//! Moves volumes between nodes, as the managers order in their notices to this node.
 //!
 //! The managers send the same order to the source and the target, and advance its phase. The target
 //! reads the volumes from the source in one stream, and reports its progress in the description of
@@ -10,8 +10,9 @@
 //! source     sends passes         sends the last pass  settles, Finished
 //! ```
 //!
-//! To settle is to apply the decision of the managers to the volumes of the node. An interrupted
-//! stream fails the move. Both nodes then wait for that decision, however long it takes.
+//! The first pass copies the files, and each later one their changes. The managers then decide to
+//! switch to the new copy or to cancel, and each node settles: it applies that to its volumes. An
+//! interrupted stream fails the move. Both nodes then wait for the decision, without a time limit.
 
 mod source;
 mod target;
@@ -80,7 +81,7 @@ impl VolumeMoves {
             tokio::select! {
                 Ok(()) = notices.changed() => {}
                 Some(ended) = jobs.join_next() => {
-                    joined(ended);
+                    joined(ended); // Passes on a panic of the job.
                 }
                 else => std::future::pending::<()>().await,
             }
@@ -142,7 +143,7 @@ impl VolumeMoves {
             let is_switched = phase == MovePhase::Switched;
             let names = order.volumes.clone();
             let has_old_copy = is_switched && order.from == self.node;
-            if has_old_copy && let Err(error) = self.note_idle_users().await {
+            if has_old_copy && let Err(error) = self.note_idle_containers().await {
                 tracing::debug!(%error, "failed to find the containers that have ended");
             }
             let settle = move || {
@@ -179,7 +180,7 @@ impl VolumeMoves {
 
     /// Reports to the volume store which containers from before the last restart of the daemon have
     /// ended, and so no longer use their volumes.
-    async fn note_idle_users(&self) -> Result<(), executor::Error> {
+    async fn note_idle_containers(&self) -> Result<(), executor::Error> {
         match &self.executor {
             Some(executor) => executor.note_idle_volume_users().await,
             None => Ok(()),

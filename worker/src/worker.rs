@@ -15,7 +15,6 @@ use types::{Activity, NodeId, System};
 
 use crate::Engine;
 
-/// Time limit for stopping the agent.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of a worker. None of them requires a socket or a directory.
@@ -36,7 +35,7 @@ pub struct Parts {
     pub state: Files,
     /// Records of tasks, which contain secrets. They are lost on reboot like the containers.
     pub records: Files,
-    /// Receives the latest notice from the managers.
+    /// Receives the latest notice from the managers, with this node's object and its volume moves.
     pub notices: watch::Sender<Option<NodeNotice>>,
     /// Receives the permissions for requests that managers send to containers of this node.
     pub permissions: ContainerPermissions,
@@ -48,12 +47,14 @@ pub struct Parts {
     pub activity: Activity,
     /// Trusted root CA and certificate issuer, which are reported to the managers.
     pub tls: watch::Receiver<TlsInfo>,
+    /// The clock and the source of random numbers.
     pub system: System,
 }
 
 /// A running worker. If it is dropped, it stops without notice; containers keep running.
 pub struct Worker {
     tasks: TaskGroup,
+    /// Canceled before the stop, to make the agent report that the node leaves the swarm.
     leaving: CancellationToken,
 }
 

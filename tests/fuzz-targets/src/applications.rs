@@ -1,4 +1,4 @@
-//! Fuzz targets for compose files, and for the labels that configure trials and autoscaling.
+//! Fuzz targets for compose files, and for the labels that configure canary steps and autoscaling.
 
 use std::io;
 use std::path::Path;
@@ -19,7 +19,7 @@ impl Source for Machine<'_> {
     }
 }
 
-/// A valid file produces specs in both dialects; an invalid one has errors with positions.
+/// A valid file produces specs in both dialects; an invalid one has at least one error.
 pub(crate) fn compose_file(data: &[u8]) {
     for dialect in [Dialect::Stack, Dialect::Compose] {
         let input = Input {
@@ -35,7 +35,7 @@ pub(crate) fn compose_file(data: &[u8]) {
                 assert_eq!(services.len(), project.start_order().len());
                 for service in &project.services {
                     let replica = 1;
-                    project.container(service, replica);
+                    project.container(service, replica); // Only a panic would be a defect.
                 }
             }
             Err(errors) => assert!(!errors.0.is_empty(), "a failure has a reason"),
@@ -43,7 +43,7 @@ pub(crate) fn compose_file(data: &[u8]) {
     }
 }
 
-/// Accepted steps and limits are within the ranges on which the planners rely.
+/// Accepted steps and limits are within the ranges on which the managers rely.
 pub(crate) fn service_labels(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Ok(steps) = types::trial::steps(&text) {

@@ -1,4 +1,4 @@
-//! Files that determine the user and the system calls of a container, and copies of its files.
+//! Fuzz targets for the user and seccomp profile of a container, and archives copied into it.
 
 use std::fs::File;
 
@@ -20,14 +20,15 @@ pub(crate) fn seccomp_profile(data: &[u8]) {
     }
 }
 
-/// A copy must not leave anything outside of its destination.
+/// The input is a tar archive. Extracting it must not leave anything outside of its destination.
 pub(crate) fn copy(data: &[u8]) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let destination = dir.path().join("to");
     std::fs::create_dir(&destination).expect("a new directory");
     let root = File::open(&destination).expect("the directory").into();
     let name_in_errors = "it";
-    let tree = Tree::at(root, &destination, name_in_errors, None, Replaced::Kept);
+    let owners = None;
+    let tree = Tree::at(root, &destination, name_in_errors, owners, Replaced::Kept);
     // Most inputs are not valid archives, so an error is no defect.
     drop(extract(&mut TarReader::new(data, name_in_errors), tree, name_in_errors));
     let entries = std::fs::read_dir(dir.path()).expect("the directory");

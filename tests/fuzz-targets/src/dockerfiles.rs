@@ -27,15 +27,17 @@ pub(crate) fn variables(data: &[u8]) {
         1 => Some(String::new()),
         _ => Some(name.repeat(10)),
     };
-    let mut expander = Expander::new('\\', &lookup);
+    let escape = '\\';
+    let mut expander = Expander::new(escape, &lookup);
     for expanded in [expander.word(&text), expander.document(&text)] {
         let length = expanded.map_or(0, |expanded| expanded.len());
+        // An invalid byte of the input becomes a replacement character of three bytes.
         assert!(length <= VALUE_BYTES_MAX.max(data.len() * 3) + VALUE_BYTES_MAX);
     }
 }
 
 /// The first line is a path, the others are patterns. If a directory is skipped as a whole, the
-/// patterns must also exclude the files in it.
+/// patterns must also exclude the files in it. `Ignore::line` finds the line that excludes a path.
 pub(crate) fn ignored_files(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (path, patterns) = text.split_once('\n').unwrap_or((&text, ""));

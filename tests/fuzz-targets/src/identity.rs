@@ -1,4 +1,4 @@
-//! Keys, tokens, certificates and signing requests.
+//! Fuzz targets for keys, tokens, certificates and CSRs. No input may cause a panic.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -30,6 +30,7 @@ pub(crate) fn key_file(data: &[u8]) {
     let written = file.to_text();
     let reparsed = KeyFile::parse(&written).expect("written data is valid");
     assert_eq!(*reparsed.to_text(), *written);
+    // The keys of the Raft log and the version of the unlock key are parsed on access.
     drop((file.raft_dek(), file.raft_dek_pending(), file.kek_version()));
 }
 

@@ -1,4 +1,4 @@
-//! Parsers of image names, manifests, response headers and layers.
+//! Fuzz targets for image names, manifests, headers and layers. No input may cause a panic.
 
 use image::{ImageStore, ImportChanges, Limits, Options};
 use oci::manifest::Document;
@@ -41,7 +41,8 @@ pub(crate) fn layer(data: &[u8]) {
         ..Options::default()
     };
     let store = ImageStore::open(&dir.path().join("store"), options).expect("an empty store");
-    let imported = store.import(data, None, ImportChanges::default(), &mut |_| {});
+    let name = None;
+    let imported = store.import(data, name, ImportChanges::default(), &mut |_| {});
     let count = |path: &str| {
         let entries = std::fs::read_dir(dir.path().join(path)).expect("a directory of the store");
         entries.count()

@@ -1,4 +1,4 @@
-//! Records that managers read from the Raft log, from snapshots and from each other.
+//! Fuzz targets for what managers read from the Raft log, from snapshots and from each other.
 
 use store::codec;
 
@@ -16,6 +16,7 @@ pub(crate) fn snapshot(data: &[u8]) {
     drop(codec::decode_snapshot(data));
 }
 
+/// Reads the input as an encrypted record of the Raft log.
 pub(crate) fn sealed_record(data: &[u8]) {
     raft::fuzz::read_record(data);
 }

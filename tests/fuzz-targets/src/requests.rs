@@ -1,4 +1,4 @@
-//! Requests of all RPCs: decoding and conversion to domain types.
+//! Decodes requests of all RPCs and converts them to domain types. Errors are fine, panics are not.
 
 use prost::Message;
 use proto::{control, dispatcher, logs, objects};
@@ -99,6 +99,7 @@ fn convert_agent_message(message: dispatcher::AgentMessage) {
     }
 }
 
+/// If `body` is a valid message `M` of the domain type `T`, it must be valid after rewriting too.
 fn round_trip<M, T>(body: &[u8])
 where
     M: Message + Default + for<'a> From<&'a T>,

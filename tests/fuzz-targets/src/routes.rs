@@ -12,12 +12,13 @@ pub(crate) fn proxy_request(data: &[u8]) {
     let uri = lines.next().and_then(|line| Uri::try_from(line).ok());
     let mut map: HeaderMap = lines.take(100).filter_map(parse_header).collect();
     check_route(&uri.unwrap_or_default(), &map);
+    // For the following calls, only a panic would be a defect.
     headers::upgrade(&map);
     headers::rewrite_response(&mut map.clone());
-    let drawn = 0;
+    let random_percent = 0;
     let is_tls = true;
-    trial::decide(&Trial { share: 50, ..Trial::default() }, &map, drawn);
-    trial::set_cookie(&mut map, drawn, is_tls);
+    trial::decide(&Trial { share: 50, ..Trial::default() }, &map, random_percent);
+    trial::set_cookie(&mut map, random_percent, is_tls);
     let proxy_value = HeaderValue::from_static("ours");
     let origin = Origin {
         address: &proxy_value,
@@ -46,6 +47,7 @@ fn parse_header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
 }
 
 /// A matched prefix must end at a path segment, and the rest must not lead outside of it.
+/// Returns `None` if the proxy would refuse the request, which is no defect.
 fn check_route(uri: &Uri, map: &HeaderMap) -> Option<()> {
     let routes = [("a.test", ""), ("a.test", "/api"), ("*.a.test", "/api/v1")]
         .map(|(host, path)| Route { host: host.into(), path: path.into(), ..Route::default() });

@@ -1,4 +1,5 @@
-//! Runs the targets on stable Rust, with the corpus, mutations of it, and random bytes.
+//! Runs the fuzz targets on stable Rust, with the corpus, mutations of it, and random bytes.
+//! With `SWARM_WRITE_CORPUS=1`, the initial inputs in `seeds` are written to the corpus first.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};

@@ -10,8 +10,8 @@ use http::{Method, StatusCode};
 use serde_json::json;
 
 use crate::exchange::Exchange;
-use crate::fault::matches;
-use crate::request::value;
+use crate::fault::matches_pattern;
+use crate::request::parameter;
 use crate::response::Response;
 use crate::tokens::Actions;
 use crate::{Endpoint, Settings};
@@ -74,16 +74,16 @@ impl Settings {
     }
 
     fn is_password(&self, name: &str, password: &str) -> bool {
-        let mut users = self.users.iter();
-        users.any(|(user, correct)| user == name && correct == password)
+        self.users.iter().any(|(user, correct)| user == name && correct == password)
     }
 
     /// The actions of the first matching right. Without a match, only anonymous clients have none.
     fn actions(&self, user: Option<&str>, repository: &str) -> Actions {
         let name = user.unwrap_or("anonymous");
         let mut rights = self.rights.iter();
-        let right = rights
-            .find(|right| matches(&right.user, name) && matches(&right.repository, repository));
+        let right = rights.find(|right| {
+            matches_pattern(&right.user, name) && matches_pattern(&right.repository, repository)
+        });
         match (right, user) {
             (Some(right), _) => right.actions.clone(),
             (None, Some(_user)) => split_actions("pull,push"),
@@ -114,11 +114,10 @@ impl Exchange<'_> {
         match self.settings.auth {
             Auth::None => Ok(()),
             Auth::Basic => {
-                let user = self
-                    .settings
-                    .user(value)
-                    .filter(|_| scheme == "basic")
-                    .ok_or_else(|| unauthorized("Basic realm=\"test registry\""))?;
+                let user = if scheme == "basic" { self.settings.user(value) } else { None };
+                let Some(user) = user else {
+                    return Err(unauthorized("Basic realm=\"test registry\""));
+                };
                 let actions = self.settings.actions(Some(&user), repository);
                 if split_actions(required_actions).is_subset(&actions) {
                     return Ok(());
@@ -171,9 +170,9 @@ impl Exchange<'_> {
             "access_token": access_token,
             "expires_in": self.settings.token_lifetime.as_secs(),
         });
-        let wants_refresh_token = value(&parameters, "offline_token") == "true"
-            || value(&parameters, "access_type") == "offline";
-        if let Some(user) = user.filter(|_| wants_refresh_token) {
+        let wants_refresh_token = parameter(&parameters, "offline_token") == "true"
+            || parameter(&parameters, "access_type") == "offline";
+        if wants_refresh_token && let Some(user) = user {
             fields["refresh_token"] = tokens.add_refresh_token(&user).into();
         }
         Response::json(&fields)
@@ -181,14 +180,14 @@ impl Exchange<'_> {
 
     /// The user who requests a token; `None` for anonymous clients.
     fn token_user(&self, parameters: &[(String, String)]) -> Result<Option<String>, Response> {
-        let user = match value(parameters, "grant_type") {
+        let user = match parameter(parameters, "grant_type") {
             "refresh_token" => {
-                let token = value(parameters, "refresh_token");
+                let token = parameter(parameters, "refresh_token");
                 self.data.tokens.user(token).map(str::to_owned)
             }
             "password" => {
-                let name = value(parameters, "username");
-                let is_correct = self.settings.is_password(name, value(parameters, "password"));
+                let name = parameter(parameters, "username");
+                let is_correct = self.settings.is_password(name, parameter(parameters, "password"));
                 is_correct.then(|| name.to_owned())
             }
             _ if self.request.method == Method::GET && !self.request.has_credentials() => {

@@ -31,8 +31,7 @@ impl Content {
 
     /// A blob of any repository.
     pub(crate) fn blob(&self, digest: &Digest) -> Option<&Bytes> {
-        let mut repositories = self.repositories.values();
-        repositories.find_map(|repository| repository.blobs.get(digest))
+        self.repositories.values().find_map(|repository| repository.blobs.get(digest))
     }
 
     /// Stores a manifest. `reference` is its tag or digest.
@@ -62,8 +61,7 @@ impl Repository {
 
     pub(crate) fn add_untagged(&mut self, media_type: &str, document: Bytes) -> Digest {
         let digest = Digest::of(&document);
-        let manifest = (media_type.to_owned(), document);
-        self.manifests.insert(digest, manifest);
+        self.manifests.insert(digest, (media_type.to_owned(), document));
         digest
     }
 

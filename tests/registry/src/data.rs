@@ -1,4 +1,4 @@
-//! The content of a registry, and the requests that it has received.
+//! The mutable state of a test registry: content, uploads, tokens, faults and received requests.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ pub(crate) struct Data {
     pub(crate) content: Content,
     /// The bytes received so far, by the ID of their upload.
     pub(crate) uploads: HashMap<String, Vec<u8>>,
-    /// The source of upload IDs.
+    /// Number of uploads so far, which is also the ID of the latest one.
     pub(crate) uploads_started: usize,
     pub(crate) tokens: Tokens,
     pub(crate) faults: Vec<Fault>,

@@ -46,10 +46,10 @@ impl Exchange<'_> {
         }
         for effect in self.effects {
             match effect {
-                Effect::Missing => return self.unknown(),
+                Effect::Missing => return self.not_found(),
                 Effect::Redirect(url) => {
                     let stored = format!("{}/{}?signature=1", self.storage, self.request.reference);
-                    let url = if url.is_empty() { &stored } else { url };
+                    let url = url.as_ref().unwrap_or(&stored);
                     return Response::new(StatusCode::TEMPORARY_REDIRECT, "").with(LOCATION, url);
                 }
                 _other => {}
@@ -64,7 +64,7 @@ impl Exchange<'_> {
             Endpoint::Blob | Endpoint::Storage if is_read => self.blob(),
             Endpoint::Tags if is_read => self.tags(),
             Endpoint::Referrers if is_read => self.referrers(),
-            Endpoint::Other => self.unknown(),
+            Endpoint::Other => self.not_found(),
             _other_method => {
                 let message = "the operation is unsupported";
                 Response::error(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", message)
@@ -73,7 +73,7 @@ impl Exchange<'_> {
     }
 
     /// The error for an object that does not exist.
-    pub(crate) fn unknown(&self) -> Response {
+    pub(crate) fn not_found(&self) -> Response {
         let (code, message) = match self.request.endpoint {
             Endpoint::Manifest => ("MANIFEST_UNKNOWN", "manifest unknown"),
             Endpoint::Blob | Endpoint::Storage => ("BLOB_UNKNOWN", "blob unknown to registry"),
@@ -87,7 +87,7 @@ impl Exchange<'_> {
         let repository = self.data.content.existing(&self.request.repository);
         let manifest = repository.and_then(|stored| stored.manifest(&self.request.reference));
         let Some((digest, media_type, document)) = manifest else {
-            return self.unknown();
+            return self.not_found();
         };
         let is_accepted = self.request.headers.get_all(ACCEPT).iter().any(|value| {
             let accepted = value.to_str().unwrap_or_default();
@@ -151,6 +151,7 @@ impl Exchange<'_> {
         }
         let reference = &self.request.reference;
         let digest = Digest::of(&self.body).to_string();
+        // A reference with a colon is a digest, not a tag.
         if reference.contains(':') && *reference != digest {
             return invalid("DIGEST_INVALID", "provided digest did not match uploaded content");
         }
@@ -171,7 +172,7 @@ impl Exchange<'_> {
             content.existing(&self.request.repository)?.blobs.get(&digest)
         });
         let Some(blob) = blob else {
-            return self.unknown();
+            return self.not_found();
         };
         let size = blob.len();
         let response = match self.range(size) {
@@ -208,7 +209,7 @@ impl Exchange<'_> {
     fn tags(&self) -> Response {
         let name = &self.request.repository;
         let Some(repository) = self.data.content.existing(name) else {
-            return self.unknown();
+            return self.not_found();
         };
         let last = self.request.query("last").unwrap_or_default();
         let requested = self.request.query("n").and_then(|n| n.parse().ok());

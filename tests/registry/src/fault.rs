@@ -15,7 +15,6 @@ use hyper::body::Frame;
 use crate::response::Response;
 use crate::{Endpoint, Request};
 
-/// The body of a response.
 pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// Largest part of a body that is written at once.
@@ -34,10 +33,12 @@ pub struct Fault {
     effects: Vec<Effect>,
     endpoint: Option<Endpoint>,
     method: Option<Method>,
-    repository: String,
-    reference: String,
+    repository_pattern: String,
+    reference_pattern: String,
+    /// Number of matching requests that still pass unaffected.
     skip: u64,
-    times: u64,
+    /// Number of requests that the fault still affects; `None` for no limit.
+    times: Option<u64>,
 }
 
 /// The kinds of misbehavior. The documentation shows the text form.
@@ -49,8 +50,8 @@ pub enum Effect {
     Html(StatusCode),
     /// `missing`: 404 after authorization.
     Missing,
-    /// `redirect` or `redirect=URL`: 307 to the storage or the URL.
-    Redirect(String),
+    /// `redirect` or `redirect=URL`: 307 to the registry's second host for blobs, or to the URL.
+    Redirect(Option<String>),
     /// `delay=SECONDS`: a late response.
     Delay(Duration),
     /// `hang`: no response.
@@ -79,7 +80,7 @@ pub enum Effect {
     NoField(String),
     /// `no-range`: ignores the header `Range`.
     NoRange,
-    /// `no-mount`: never mounts blobs.
+    /// `no-mount`: never copies a blob from another repository, so the client must upload it.
     NoMount,
 }
 
@@ -88,7 +89,8 @@ impl Effect {
         Some(match name {
             "status" => Self::Status(value.parse().ok()?),
             "html" => Self::Html(value.parse().ok()?),
-            "redirect" => Self::Redirect(value.to_owned()),
+            "redirect" if value.is_empty() => Self::Redirect(None),
+            "redirect" => Self::Redirect(Some(value.to_owned())),
             "delay" => Self::Delay(Duration::try_from_secs_f64(value.parse().ok()?).ok()?),
             "cut" => Self::Cut(value.parse().ok()?),
             "stall" => Self::Stall(value.parse().ok()?),
@@ -124,10 +126,10 @@ impl FromStr for Fault {
             effects: Vec::new(),
             endpoint: None,
             method: None,
-            repository: "*".to_owned(),
-            reference: "*".to_owned(),
+            repository_pattern: "*".to_owned(),
+            reference_pattern: "*".to_owned(),
             skip: 0,
-            times: u64::MAX,
+            times: None,
         };
         for word in text.split_whitespace() {
             fault.apply_word(word).ok_or_else(|| {
@@ -163,10 +165,10 @@ impl Fault {
                 });
             }
             "method" => self.method = Some(value.parse().ok()?),
-            "repo" => value.clone_into(&mut self.repository),
-            "ref" => value.clone_into(&mut self.reference),
+            "repo" => value.clone_into(&mut self.repository_pattern),
+            "ref" => value.clone_into(&mut self.reference_pattern),
             "skip" => self.skip = value.parse().ok()?,
-            "times" => self.times = value.parse().ok()?,
+            "times" => self.times = Some(value.parse().ok()?),
             _effect => self.effects.push(Effect::parse(name, value)?),
         }
         Some(())
@@ -176,27 +178,27 @@ impl Fault {
     pub(crate) fn effects(&mut self, request: &Request) -> &[Effect] {
         let is_match = self.endpoint.is_none_or(|endpoint| endpoint == request.endpoint)
             && self.method.as_ref().is_none_or(|method| *method == request.method)
-            && matches(&self.repository, &request.repository)
-            && matches(&self.reference, &request.reference);
-        if !is_match || self.times == 0 {
+            && matches_pattern(&self.repository_pattern, &request.repository)
+            && matches_pattern(&self.reference_pattern, &request.reference);
+        if !is_match || self.times == Some(0) {
             return &[];
         }
         if self.skip > 0 {
             self.skip -= 1;
             return &[];
         }
-        self.times -= 1;
+        self.times = self.times.map(|times| times - 1);
         &self.effects
     }
 }
 
 /// Whether `text` matches a pattern in which `*` means any text.
-pub(crate) fn matches(pattern: &str, text: &str) -> bool {
+pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else {
         return pattern == text;
     };
     text.strip_prefix(start).is_some_and(|text| {
-        (0..=text.len()).any(|at| text.get(at..).is_some_and(|text| matches(rest, text)))
+        (0..=text.len()).any(|at| text.get(at..).is_some_and(|text| matches_pattern(rest, text)))
     })
 }
 

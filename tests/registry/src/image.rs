@@ -10,7 +10,6 @@ use crate::content::Repository;
 /// Added to sizes in the manifest by [`TestImage::wrong_sizes`].
 const SIZE_ERROR: usize = 7;
 
-/// Compression of the layers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
     Gzip,
@@ -66,8 +65,7 @@ impl TestImage {
             }
             header.set_mode(*mode);
             header.set_size(content.len() as u64);
-            let added = archive.append_data(&mut header, path, content);
-            added.expect("the path fits into an archive");
+            archive.append_data(&mut header, path, content).expect("the path fits into an archive");
         }
         let layer = archive.into_inner().expect("a Vec takes all bytes");
         self.layers.push(layer);
@@ -212,8 +210,8 @@ pub(crate) fn store_index(
     (document(&index), media_type)
 }
 
-/// Stores an attestation for an image and returns its descriptor.
-fn store_attestation(image: &Value, repository: &mut Repository) -> Value {
+/// Stores an attestation for the image with this digest, and returns its descriptor.
+fn store_attestation(image_digest: &Value, repository: &mut Repository) -> Value {
     let statement = document(&json!({ "_type": "https://in-toto.io/Statement/v1" }));
     let config = document(&json!({ "os": "unknown", "architecture": "unknown" }));
     let manifest = document(&json!({
@@ -226,7 +224,7 @@ fn store_attestation(image: &Value, repository: &mut Repository) -> Value {
     entry["platform"] = json!({ "os": "unknown", "architecture": "unknown" });
     entry["annotations"] = json!({
         "vnd.docker.reference.type": "attestation-manifest",
-        "vnd.docker.reference.digest": image,
+        "vnd.docker.reference.digest": image_digest,
     });
     repository.add_blob(statement);
     repository.add_blob(config);
@@ -234,8 +232,8 @@ fn store_attestation(image: &Value, repository: &mut Repository) -> Value {
     entry
 }
 
-/// The text of a document. It ends with a line feed, which the effect `flip` can change without
-/// making the document invalid.
+/// The text of a document. It ends with a line feed, so that a fault can change the last byte,
+/// and with it the digest, without making the JSON invalid.
 fn document(value: &Value) -> Bytes {
     format!("{value}\n").into()
 }

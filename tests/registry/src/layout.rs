@@ -1,4 +1,4 @@
-//! Loads images from OCI layouts.
+//! Loads images from OCI layouts: directories or tar archives with `index.json` and `blobs/`.
 
 use std::collections::HashMap;
 use std::io::Read;
@@ -20,16 +20,14 @@ pub(crate) fn load(content: &mut Content, name: &str, path: &Path) -> Result<Dig
     let index =
         files.get("index.json").with_context(|| format!("{} has no index.json", path.display()))?;
     let index: Value = serde_json::from_slice(index)?;
-    let entries = index["manifests"].as_array();
     let mut first_digest = None;
-    for entry in entries.into_iter().flatten() {
+    for entry in index["manifests"].as_array().into_iter().flatten() {
         if let Some(digest) = add_manifest(content, repository, entry, &files)? {
             first_digest = first_digest.or(Some(digest));
         }
     }
     let digest = first_digest.with_context(|| format!("{} contains no image", path.display()))?;
-    let tags = &mut content.repository(repository).tags;
-    tags.insert(tag.to_owned(), digest);
+    content.repository(repository).tags.insert(tag.to_owned(), digest);
     Ok(digest)
 }
 

@@ -39,14 +39,12 @@ use server::State;
 /// Settings of a registry. By default, it uses a free port on 127.0.0.1 and is open to all.
 #[derive(Debug)]
 pub struct Settings {
-    /// Address of the registry.
     pub listen: SocketAddr,
     /// Address of the storage; by default a free port on the same IP address. Some clients ignore
     /// ports when they compare hosts, so tests of redirects should use 127.0.0.2.
     pub storage: Option<SocketAddr>,
     /// Uses HTTPS for both hosts.
     pub tls: Option<Tls>,
-    /// The authentication that clients need.
     pub auth: Auth,
     /// Names and passwords.
     pub users: Vec<(String, String)>,
@@ -168,7 +166,7 @@ impl Registry {
         self.state.lock().requests.clear();
     }
 
-    /// Adds a fault in text form: see [`Fault`].
+    /// Adds a [`Fault`] in text form, such as `status=429 on=manifest times=2`.
     ///
     /// # Panics
     /// If the text is invalid.
@@ -183,7 +181,7 @@ impl Registry {
 
     /// Makes all access tokens invalid. Refresh tokens stay valid.
     pub fn expire_tokens(&self) {
-        self.state.lock().tokens.expire();
+        self.state.lock().tokens.expire_access_tokens();
     }
 
     /// A refresh token of this user, as created by a login.

@@ -17,9 +17,16 @@ pub enum Endpoint {
     Upload,
     Tags,
     Referrers,
-    /// The second host, which must never receive credentials.
+    /// A second host to which requests for blobs are redirected. It must never get credentials.
     Storage,
     Other,
+}
+
+/// The listener that has received a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Host {
+    Registry,
+    Storage,
 }
 
 #[derive(Clone, Debug)]
@@ -40,9 +47,9 @@ pub struct Request {
 }
 
 impl Request {
-    pub(crate) fn new(parts: &Parts, client: SocketAddr, is_storage: bool) -> Self {
+    pub(crate) fn new(parts: &Parts, client: SocketAddr, host: Host) -> Self {
         let path = parts.uri.path();
-        let (endpoint, repository, reference) = if is_storage {
+        let (endpoint, repository, reference) = if host == Host::Storage {
             (Endpoint::Storage, "", path.trim_start_matches('/'))
         } else {
             parse_path(path)
@@ -61,7 +68,7 @@ impl Request {
 
     /// The value of a query parameter, unless it is missing or empty.
     pub fn query(&self, name: &str) -> Option<String> {
-        let value = value(&self.parameters(), name).to_owned();
+        let value = parameter(&self.parameters(), name).to_owned();
         (!value.is_empty()).then_some(value)
     }
 
@@ -77,14 +84,13 @@ impl Request {
         value.unwrap_or_default()
     }
 
-    /// Whether the client sent credentials.
     pub fn has_credentials(&self) -> bool {
         self.headers.contains_key(AUTHORIZATION) || self.headers.contains_key(COOKIE)
     }
 }
 
 /// The value of the first parameter with this name, or an empty text.
-pub(crate) fn value<'a>(parameters: &'a [(String, String)], name: &str) -> &'a str {
+pub(crate) fn parameter<'a>(parameters: &'a [(String, String)], name: &str) -> &'a str {
     let mut parameters = parameters.iter();
     let value = parameters.find_map(|(key, value)| (key == name).then_some(value.as_str()));
     value.unwrap_or_default()

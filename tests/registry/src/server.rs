@@ -1,4 +1,4 @@
-//! Listeners and connections.
+//! The listeners of the registry and of the storage, a second host that serves redirected blobs.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,6 +23,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::data::Data;
 use crate::exchange::Exchange;
 use crate::fault::{self, Body};
+use crate::request::Host;
 use crate::response::Response;
 use crate::{Effect, Request, Settings};
 
@@ -47,24 +48,19 @@ pub(crate) async fn start(
     let state =
         Arc::new(State { settings, storage: storage.local_addr()?, data: Mutex::new(data) });
     let mut listeners = JoinSet::new();
-    for (listener, is_storage) in [(registry, false), (storage, true)] {
-        listeners.spawn(accept(state.clone(), listener, tls.clone(), is_storage));
+    for (listener, host) in [(registry, Host::Registry), (storage, Host::Storage)] {
+        listeners.spawn(accept(state.clone(), listener, tls.clone(), host));
     }
     Ok((state, addr, listeners))
 }
 
-async fn accept(
-    state: Arc<State>,
-    listener: TcpListener,
-    tls: Option<TlsAcceptor>,
-    is_storage: bool,
-) {
+async fn accept(state: Arc<State>, listener: TcpListener, tls: Option<TlsAcceptor>, host: Host) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => {
                 if let Ok((stream, client)) = accepted {
-                    let connection = Connection { state: state.clone(), client, is_storage };
+                    let connection = Connection { state: state.clone(), client, host };
                     connections.spawn(connection.serve(stream, tls.clone()));
                 }
             }
@@ -76,7 +72,7 @@ async fn accept(
 struct Connection {
     state: Arc<State>,
     client: SocketAddr,
-    is_storage: bool,
+    host: Host,
 }
 
 impl Connection {
@@ -106,14 +102,14 @@ impl Connection {
         socket: &OwnedFd,
     ) -> Result<http::Response<Body>, BoxError> {
         let (parts, body) = request.into_parts();
-        let request = Request::new(&parts, self.client, self.is_storage);
+        let request = Request::new(&parts, self.client, self.host);
         let (index, effects) = self.state.record(&request);
         for effect in &effects {
             match effect {
                 Effect::Delay(time) => tokio::time::sleep(*time).await,
                 Effect::Hang => std::future::pending().await,
                 Effect::Reset => {
-                    // Without a linger time, the socket sends a reset when hyper closes it.
+                    // With a linger time of zero, the socket sends a reset when hyper closes it.
                     SockRef::from(socket).set_linger(Some(Duration::ZERO))?;
                     return Err("connection reset by a fault".into());
                 }

@@ -24,8 +24,7 @@ struct AccessToken {
 }
 
 impl Tokens {
-    /// Invalidates all access tokens. Refresh tokens stay valid.
-    pub(crate) fn expire(&mut self) {
+    pub(crate) fn expire_access_tokens(&mut self) {
         self.access.clear();
     }
 
@@ -61,7 +60,6 @@ impl Tokens {
         self.access.get(token).filter(|token| token.expires > Instant::now())
     }
 
-    /// Whether a token permits `action` in `repository`.
     pub(crate) fn permits(&self, token: &str, repository: &str, action: &str) -> bool {
         self.unexpired(token)
             .and_then(|token| token.actions.get(repository))

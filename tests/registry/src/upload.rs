@@ -16,13 +16,13 @@ impl Exchange<'_> {
             return self.start_upload();
         }
         let id = &self.request.reference;
-        let state = self.request.query("state");
+        let state_in_url = self.request.query("state");
         let Some(received) = self.data.uploads.get_mut(id) else {
-            return self.unknown();
+            return self.not_found();
         };
         // The `state` in each upload URL is the number of bytes received, so a client that does not
         // use the location from the latest response is detected.
-        if state != Some(received.len().to_string()) {
+        if state_in_url != Some(received.len().to_string()) {
             let message = "the location of the upload is outdated";
             return Response::error(StatusCode::NOT_FOUND, "BLOB_UPLOAD_INVALID", message);
         }
@@ -59,7 +59,7 @@ impl Exchange<'_> {
         self.upload_status(StatusCode::ACCEPTED, &id, 0)
     }
 
-    /// Adds a blob of another repository to this one, if the client may read it there.
+    /// Adds a blob of another repository to this one. With `None`, the client must upload it.
     fn mount(&mut self) -> Option<Digest> {
         let is_disabled = |effect: &Effect| matches!(effect, Effect::NoMount);
         if self.effects.iter().any(is_disabled) {
@@ -82,8 +82,7 @@ impl Exchange<'_> {
             let message = "provided digest did not match uploaded content";
             return Response::error(StatusCode::BAD_REQUEST, "DIGEST_INVALID", message);
         }
-        let repository = self.data.content.repository(&self.request.repository);
-        repository.add_blob(blob);
+        self.data.content.repository(&self.request.repository).add_blob(blob);
         self.created(&digest)
     }
 

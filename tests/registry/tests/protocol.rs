@@ -41,6 +41,7 @@ async fn send(
     let stream = TcpStream::connect(host).await.unwrap();
     let (mut client, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // The set drives the connection until this function returns.
     let mut tasks = JoinSet::new();
     tasks.spawn(connection);
     let mut request = Request::new(Full::new(body.into()));
@@ -79,9 +80,9 @@ async fn images_can_be_pulled() {
     let entries = index.json()["manifests"].as_array().unwrap().clone();
     // The first entry is an attestation, and the second one the image.
     assert_eq!(entries[0]["platform"]["os"], "unknown");
-    let image = entries[1]["digest"].as_str().unwrap();
+    let image_digest = entries[1]["digest"].as_str().unwrap();
     let accept = ("accept", manifest::OCI_MANIFEST);
-    let image = get(&format!("{base}/manifests/{image}"), &[accept]).await;
+    let image = get(&format!("{base}/manifests/{image_digest}"), &[accept]).await;
     let layer = image.json()["layers"][0].clone();
     let blob = format!("{base}/blobs/{}", layer["digest"].as_str().unwrap());
     let layer_bytes = get(&blob, &[]).await.body.unwrap();
@@ -111,6 +112,7 @@ async fn images_can_be_pushed() {
     let range = ("content-range", "0-3");
     let chunk = send(Method::PATCH, first_location, &[range], "0123").await.unwrap();
     assert_eq!(chunk.header("range"), "0-3");
+    // Each response has a new location, which replaces the previous one.
     let outdated = send(Method::PATCH, first_location, &[], "4567").await.unwrap();
     assert_eq!(outdated.status, StatusCode::NOT_FOUND);
     let final_location = format!("{}&digest={digest}", chunk.header("location"));
@@ -186,8 +188,7 @@ async fn tokens_permit_what_the_rights_allow() {
     let login = get(&format!("{host}/token?offline_token=true"), &[alice]).await;
     let refresh = login.json()["refresh_token"].as_str().unwrap().to_owned();
     let form = format!("grant_type=refresh_token&refresh_token={refresh}");
-    let endpoint = format!("{host}/token");
-    let token = send(Method::POST, &endpoint, &[], form).await.unwrap();
+    let token = send(Method::POST, &format!("{host}/token"), &[], form).await.unwrap();
     assert_eq!(token.status, StatusCode::OK);
 }
 
@@ -205,6 +206,7 @@ async fn faults_affect_the_selected_requests() {
     assert_eq!(refused.header("retry-after"), "3");
     assert_eq!(get(&url, &[]).await.body.unwrap(), content);
 
+    // Each of these faults interrupts or changes the body once.
     let broken = ["cut=70000", "short", "long", "flip", "no-header=content-length cut=7"];
     for fault in broken {
         registry.add_fault(&format!("{fault} times=1 repo=a*"));
@@ -217,6 +219,7 @@ async fn faults_affect_the_selected_requests() {
     assert_eq!(redirect.status, StatusCode::TEMPORARY_REDIRECT);
     let target = redirect.header("location");
     assert_eq!(get(target, &[]).await.body.unwrap(), content);
+    // The target of the redirect is a second host, which refuses credentials.
     assert_eq!(get(target, &[("authorization", "x")]).await.status, StatusCode::BAD_REQUEST);
     let last = registry.requests().pop().unwrap();
     assert!(last.endpoint == Endpoint::Storage && last.has_credentials());
@@ -247,9 +250,8 @@ async fn archives_can_be_served() {
     builder.finish().unwrap();
 
     let registry = Registry::start(Settings::default()).await.unwrap();
-    for (name, path) in [("b:1", directory.path()), ("c:1", archive.path())] {
-        assert_eq!(registry.add_layout(name, path).unwrap(), digest);
-        let repository = &name[..1];
+    for (repository, path) in [("b", directory.path()), ("c", archive.path())] {
+        assert_eq!(registry.add_layout(&format!("{repository}:1"), path).unwrap(), digest);
         assert_eq!(registry.manifest(repository, "1").unwrap().1, document);
         let config = fields["config"]["digest"].as_str().unwrap().parse().unwrap();
         assert!(registry.blob(repository, &config).is_some());

@@ -8,11 +8,12 @@ use types::task_state::Owner;
 use types::trial::Side;
 use types::{NodeId, Task, TaskState};
 
+/// Groups the checks. They compare task states, which are ordered by the progress of a task.
 #[derive(Debug)]
 pub struct Audit;
 
 impl Audit {
-    /// Checks that a leader loop only proposes changes that it is responsible for.
+    /// Checks that the leader loop named `planner` only proposes changes that are its job.
     ///
     /// # Panics
     /// If it does not.
@@ -92,7 +93,7 @@ impl Audit {
     pub fn overcommitted(state: &State) -> Vec<NodeId> {
         let exceeds = |node: &types::Node| {
             let description = node.description.as_ref();
-            let capacity = description.map(|known| known.resources.clone()).unwrap_or_default();
+            let capacity = description.map(|stored| stored.resources.clone()).unwrap_or_default();
             let holders = state.tasks_on_node(node.id).filter(|task| task.holds_resources());
             let (cpus, memory) =
                 holders.fold((0, 0), |(cpus, memory), task: &std::sync::Arc<Task>| {
@@ -105,9 +106,10 @@ impl Audit {
     }
 }
 
-/// Whether the orchestrator may stop a task. During an open trial, a running stable task may only
-/// stop if it is due for a forced update or a new secret, its node is gone, down or drained, its
-/// slot has another task, or the service has more slots than replicas.
+/// Whether the orchestrator may stop a task. During an undecided canary or blue-green trial, a
+/// running task of the old ("stable") version may only stop if it is due for a forced update or a
+/// new secret, its node is gone, down or drained, its slot has another task, or the service has
+/// more slots than replicas.
 fn may_stop(state: &State, task: &Task) -> bool {
     let Some(service) =
         state.service(task.service_id).filter(|service| service.open_trial().is_some())
@@ -131,16 +133,16 @@ fn may_stop(state: &State, task: &Task) -> bool {
         || Some(slots.len() as u64) > service.spec.mode.replicas()
 }
 
-/// Whether `planner` may change the observed state of a task from `stored` to `state`.
-fn may_report(planner: &str, stored: Option<TaskState>, state: TaskState) -> bool {
+/// Whether `planner` may change the observed state of a task from `stored` to `reported`.
+fn may_report(planner: &str, stored: Option<TaskState>, reported: TaskState) -> bool {
     match planner {
-        "allocator" => state.owner() == Owner::Allocator,
+        "allocator" => reported.owner() == Owner::Allocator,
         // The scheduler explains why a task is pending, and ends tasks that never got a node.
         "scheduler" => {
             stored == Some(TaskState::Pending)
-                && matches!(state, TaskState::Pending | TaskState::Shutdown)
+                && matches!(reported, TaskState::Pending | TaskState::Shutdown)
         }
-        "enforcer" => state == TaskState::Rejected,
+        "enforcer" => reported == TaskState::Rejected,
         _ => false,
     }
 }

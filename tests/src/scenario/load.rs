@@ -11,16 +11,16 @@ use types::autoscale::TaskLoad;
 use types::node::NodeState;
 use types::route::{RequestCounts, RequestReport};
 use types::trial::Side;
-use types::{ServiceId, Task, TaskState, Timestamp};
+use types::{ServiceId, ServiceSpec, Task, TaskState, Timestamp};
 
 use super::workers::{Behavior, busy_time};
 
-/// The CPU usage of a container during its `+busy` time after the start: two CPUs.
+/// The CPU usage of a container after its start, for the time in its image (`web+busy@3s`).
 const BUSY_NANO_CPUS: u64 = 2_000_000_000;
-/// Number of requests that each side of a trial receives in each report.
+/// Number of requests that the stable and the candidate version each receive per report.
 const REQUESTS: u64 = 50;
 
-/// The work of each service, in billionths of a CPU. Clones share it.
+/// The total CPU usage of each service, in billionths of a CPU. Clones share it.
 #[derive(Clone, Default)]
 pub(super) struct Demands(Arc<Mutex<BTreeMap<ServiceId, u64>>>);
 
@@ -41,8 +41,8 @@ impl Demands {
     }
 }
 
-/// Reports requests for both sides of each service before a plan, if time has passed since the last
-/// report. All requests to a version with `+hang` fail.
+/// Wraps the planner of error rates. Before a plan, it reports requests to each service, if time
+/// has passed since the last report. All requests to a version whose containers hang fail.
 #[derive(Default)]
 struct RequestReporter {
     rates: ErrorRates,
@@ -59,10 +59,12 @@ impl Planner for RequestReporter {
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let is_due = std::mem::replace(&mut self.reported_at, context.now) < context.now;
-        for service in context.state.services().filter(|_| is_due) {
-            let errors =
-                |spec: &types::ServiceSpec| REQUESTS * u64::from(Behavior::of(&spec.task).hangs);
+        let previous_report = std::mem::replace(&mut self.reported_at, context.now);
+        if previous_report >= context.now {
+            return self.rates.plan(context);
+        }
+        let errors = |spec: &ServiceSpec| if Behavior::of(&spec.task).hangs { REQUESTS } else { 0 };
+        for service in context.state.services() {
             self.rates.record(&RequestReport {
                 service: service.id,
                 counted_since: service.counted_since().unwrap_or_default(),
@@ -105,6 +107,7 @@ impl Planner for LoadReporter {
         };
         for service in state.services().filter(|service| service.scaling.is_some()) {
             let total = demands.0.lock().get(&service.id).copied().unwrap_or(0);
+            // During a canary deployment, the new version gets this percentage of the load.
             let share = u64::from(service.candidate_share().unwrap_or(0));
             for (side, percent) in [(Side::Stable, 100 - share), (Side::Candidate, share)] {
                 let tasks: Vec<_> = state

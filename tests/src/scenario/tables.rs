@@ -8,7 +8,7 @@ use types::{Node, NodeId, Service, Task, TaskState};
 
 use super::values::shorten_ids;
 
-/// Tasks by service and slot, starting with the newest. Older ones are marked with `\_`.
+/// Tasks by service and slot, starting with the newest. Older ones of a slot are marked with `\_`.
 #[must_use]
 pub(super) fn tasks(state: &State, service: Option<&str>) -> String {
     let mut tasks: Vec<&Task> = state
@@ -24,7 +24,8 @@ pub(super) fn tasks(state: &State, service: Option<&str>) -> String {
         vec![["NAME", "ID", "IMAGE", "NODE", "DESIRED", "STATE", "ERROR"].map(String::from)];
     let mut previous_position = None;
     for task in tasks {
-        let is_older = previous_position.replace(position(task)) == Some(position(task));
+        let is_older = previous_position == Some(position(task));
+        previous_position = Some(position(task));
         let name = display_name(state, task);
         rows.push([
             if is_older { format!("\\_ {name}") } else { name },
@@ -110,8 +111,8 @@ pub(super) fn services(state: &State) -> String {
     table(&rows)
 }
 
-/// The column MESSAGE: the status of the update, the share of a trial, the reason and problem of
-/// autoscaling, and the state of rebalancing.
+/// The column MESSAGE: the status of the update, the percentage of requests for a canary version,
+/// the reason and problem of autoscaling, and the state of rebalancing. Empty texts are omitted.
 fn messages(service: &Service) -> String {
     let update = service.update_status.iter().map(|status| shorten_ids(&status.message));
     let share = service.trial.map(|trial| format!("share {}", trial.share));

@@ -1,4 +1,4 @@
-//! Parses times, sizes and labels in scenario scripts.
+//! Parses the values in scenario scripts, and shortens the IDs in their output.
 
 use std::time::Duration;
 
@@ -47,10 +47,10 @@ pub(super) fn dependency(text: &str) -> anyhow::Result<Dependency> {
 /// Parses a number of CPUs, such as `1.5`, into billionths of a CPU.
 pub(super) fn nano_cpus(text: &str) -> anyhow::Result<u64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let fraction = format!("{fraction:0<9}");
+    let billionths = format!("{fraction:0<9}");
     let parse_digits =
         |text: &str| text.parse::<u64>().with_context(|| format!("{text:?} is not a valid number"));
-    Ok(parse_digits(whole)? * 1_000_000_000 + parse_digits(&fraction)?)
+    Ok(parse_digits(whole)? * 1_000_000_000 + parse_digits(&billionths)?)
 }
 
 /// Parses `key=value`.
@@ -62,9 +62,9 @@ pub(super) fn pair(text: &str) -> anyhow::Result<(String, String)> {
 /// Removes the leading zeros of each ID in `text`. IDs in scenarios are consecutive numbers.
 #[must_use]
 pub(super) fn shorten_ids(text: &str) -> String {
-    let mut words = text.split_inclusive(|c: char| !c.is_ascii_alphanumeric());
+    let words = text.split_inclusive(|c: char| !c.is_ascii_alphanumeric());
     let mut short = String::new();
-    for word in words.by_ref() {
+    for word in words {
         let token = word.trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
         if token.parse::<types::TaskId>().is_ok() {
             short.push_str(token.trim_start_matches('0'));

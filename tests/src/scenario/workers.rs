@@ -9,7 +9,8 @@ use types::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Ti
 
 use super::values;
 
-/// Behavior of a container, encoded in the image name: `web:2+fail@3s+stop@1s`.
+/// Behavior of a container, encoded in the image name (`web:2+fail@3s+stop@1s`), or in the same
+/// way in the environment variable `DOES`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Behavior {
     /// The port on which it listens.
@@ -20,10 +21,10 @@ pub struct Behavior {
     crashes: bool,
     /// Preparing the container fails.
     is_rejected: bool,
-    /// The durations of its start, of its stop, and of high CPU usage after the start.
-    start: Duration,
-    stop: Duration,
-    busy: Duration,
+    start_time: Duration,
+    stop_time: Duration,
+    /// The time of high CPU usage after the start.
+    busy_time: Duration,
     fails_after: Option<Duration>,
     exits_after: Option<Duration>,
 }
@@ -46,9 +47,9 @@ impl Behavior {
                 "crash" => behavior.crashes = true,
                 "hang" => behavior.hangs = true,
                 "reject" => behavior.is_rejected = true,
-                "start" => behavior.start = time,
-                "busy" => behavior.busy = time,
-                "stop" => behavior.stop = time,
+                "start" => behavior.start_time = time,
+                "busy" => behavior.busy_time = time,
+                "stop" => behavior.stop_time = time,
                 "fail" => behavior.fails_after = Some(time),
                 "exit" => behavior.exits_after = Some(time),
                 _ => panic!("images of scenarios know no behavior {word:?}"),
@@ -60,7 +61,7 @@ impl Behavior {
 
 /// The time for which the start of a container keeps processors busy.
 pub(super) fn busy_time(task: &Task) -> Duration {
-    Behavior::of(&task.spec).busy
+    Behavior::of(&task.spec).busy_time
 }
 
 /// The node's record of a task.
@@ -71,6 +72,7 @@ struct TaskRecord {
     has_wrong_port: bool,
     /// Its service and slot, if it has volumes. Tasks with the same value share those volumes.
     volume_slot: Option<(ServiceId, u64)>,
+    /// The time after which a task with a wrong port fails; `None` if it waits forever.
     listen_timeout: Option<Duration>,
     desired: TaskState,
     state: TaskState,
@@ -94,7 +96,7 @@ pub struct Workers {
 }
 
 impl Workers {
-    /// Adds a node with a session.
+    /// Adds a node that is connected to the managers.
     pub fn add(&mut self, node: NodeId) {
         self.nodes.insert(node, Worker { is_reachable: true, tasks: BTreeMap::new() });
     }
@@ -136,7 +138,7 @@ impl Workers {
         let mut reports = Vec::new();
         for (node, worker) in &mut self.nodes {
             if worker.is_reachable {
-                worker.take_assignments(*node, state, now);
+                worker.receive_assignments(*node, state, now);
             }
             // A task waits in READY while a stopping task of its slot still uses the volumes.
             let stopping = worker.tasks.values().filter(|record| {
@@ -182,7 +184,7 @@ impl Workers {
 }
 
 impl Worker {
-    fn take_assignments(&mut self, node: NodeId, state: &State, now: Timestamp) {
+    fn receive_assignments(&mut self, node: NodeId, state: &State, now: Timestamp) {
         for task in state.tasks_on_node(node) {
             if task.status.state < TaskState::Assigned {
                 continue;
@@ -257,7 +259,7 @@ impl TaskRecord {
         if self.desired >= TaskState::Shutdown {
             let began = *self.stopping_since.get_or_insert(now);
             let has_started = self.state >= TaskState::Starting;
-            if !has_started || now >= began.plus(self.behavior.stop) {
+            if !has_started || now >= began.plus(self.behavior.stop_time) {
                 self.enter(TaskState::Shutdown, now);
             }
             return;
@@ -280,7 +282,7 @@ impl TaskRecord {
                     self.fail(TaskState::Failed, "no program in the container listens", now);
                 }
             }
-            TaskState::Starting if now >= self.since.plus(self.behavior.start) => {
+            TaskState::Starting if now >= self.since.plus(self.behavior.start_time) => {
                 self.enter(TaskState::Running, now);
             }
             TaskState::Running => self.end_if_due(now),
@@ -305,17 +307,21 @@ impl TaskRecord {
         }
     }
 
-    /// Times of future events.
-    fn timers(&self) -> impl Iterator<Item = Timestamp> {
-        let stopping = self.stopping_since.map(|began| began.plus(self.behavior.stop));
-        let start =
-            if self.has_wrong_port { self.listen_timeout } else { Some(self.behavior.start) };
-        let starting =
-            start.filter(|_| self.state == TaskState::Starting).map(|time| self.since.plus(time));
-        let running = self.state == TaskState::Running;
-        let ends = [self.behavior.fails_after, self.behavior.exits_after]
-            .map(|after| after.filter(|_| running).map(|after| self.since.plus(after)));
-        let has_ended = self.state.is_terminal();
-        [stopping, starting].into_iter().chain(ends).flatten().filter(move |_| !has_ended)
+    /// The times at which the task can change its state on its own.
+    fn timers(&self) -> Vec<Timestamp> {
+        let mut delays: Vec<Duration> = Vec::new();
+        if self.state == TaskState::Starting && self.has_wrong_port {
+            delays.extend(self.listen_timeout);
+        } else if self.state == TaskState::Starting {
+            delays.push(self.behavior.start_time);
+        } else if self.state == TaskState::Running {
+            delays.extend(self.behavior.fails_after);
+            delays.extend(self.behavior.exits_after);
+        }
+        let mut timers: Vec<_> = delays.into_iter().map(|delay| self.since.plus(delay)).collect();
+        if !self.state.is_terminal() {
+            timers.extend(self.stopping_since.map(|began| began.plus(self.behavior.stop_time)));
+        }
+        timers
     }
 }

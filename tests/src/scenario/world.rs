@@ -43,8 +43,10 @@ pub struct World {
     state: State,
     now: Timestamp,
     ids: CountedIds,
+    /// The leader loops with their names. "Planner" is the trait of such a loop.
     planners: Vec<(&'static str, Box<dyn Planner>)>,
     workers: Workers,
+    /// The simulated CPU usage of each service.
     demands: Demands,
     nodes_added: u128,
     /// Number of proposed transactions.
@@ -113,7 +115,7 @@ impl World {
 
     fn settle_with(&mut self, observer: &mut dyn FnMut(&mut Self)) {
         for _ in 0..ROUNDS_MAX {
-            let planned = self.plan_once();
+            let has_planned = self.plan_once();
             let version = self.state.version();
             observer(self);
             let reports = self.workers.step(&self.state, self.now);
@@ -121,7 +123,7 @@ impl World {
                 self.commit(part.to_vec()).expect("reports are never refused");
             }
             observer(self);
-            if !planned && self.state.version() == version {
+            if !has_planned && self.state.version() == version {
                 return;
             }
         }
@@ -176,18 +178,18 @@ impl World {
         for index in 0..self.planners.len() {
             let plan = self.plan(index);
             let (name, _) = self.planners[index];
-            let mut refused = false;
+            let mut is_refused = false;
             // A planner that wants to run again at once has only done a part of its work.
             changed |= plan.wake_at == Some(self.now);
             for actions in plan.transactions {
                 changed = true;
                 self.transactions += 1;
                 Audit::check_plan(name, &actions, &self.state);
-                refused |= self.commit(actions).is_err();
+                is_refused |= self.commit(actions).is_err();
             }
-            // After a refusal, a planner retries its last keys, or else reads the whole state.
+            // After a refusal, a planner examines the same objects again, or else the whole state.
             let (_, planner) = &mut self.planners[index];
-            if refused && !planner.mark_last_plan() {
+            if is_refused && !planner.mark_last_plan() {
                 planner.resync(&self.state);
             }
         }
@@ -243,7 +245,7 @@ impl World {
         }
         self.plan_once();
         for actions in decisions {
-            // The store must reject decisions that are based on outdated versions.
+            // A refusal is expected here if the other leader has changed the same objects.
             drop(self.commit(actions));
         }
     }
@@ -352,7 +354,7 @@ impl World {
         })
     }
 
-    /// Ends the current step of a trial, or all steps. Returns false if no step can end.
+    /// Ends the current step of a canary deployment, or all steps. Returns false if none can end.
     pub fn promote_service(&mut self, id: ServiceId, skips_all: bool) -> bool {
         self.change_service(id, |service, now| service.promoted(skips_all, now))
     }
@@ -364,16 +366,21 @@ impl World {
         });
     }
 
+    /// Stores the result of `change`. Returns false if there is none, or no such service.
     fn change_service(
         &mut self,
         id: ServiceId,
         change: impl FnOnce(&Service, Timestamp) -> Option<Service>,
     ) -> bool {
         let changed = self.state.service(id).and_then(|service| change(service, self.now));
-        changed.map(|service| self.must_commit(vec![Action::Update(service.into())])).is_some()
+        let Some(changed) = changed else {
+            return false;
+        };
+        self.must_commit(vec![Action::Update(changed.into())]);
+        true
     }
 
-    /// Sets the total CPU usage of a service, which its tasks with connections share.
+    /// Sets the total CPU usage of a service, which is divided among its running tasks.
     pub fn set_load(&mut self, id: ServiceId, nano_cpus: u64) {
         self.demands.set(id, nano_cpus);
     }

@@ -10,7 +10,7 @@ use super::Simulation;
 impl Simulation {
     /// Adds a manager that joins the Raft group in the background.
     pub async fn start_manager(&mut self) {
-        let node_id = self.join(NodeRole::Manager).await;
+        let node_id = self.register_node(NodeRole::Manager).await;
         let bootstrap = Bootstrap::Join(self.addrs());
         self.add_machine(node_id, bootstrap).await;
     }
@@ -28,20 +28,21 @@ impl Simulation {
         let machine = &mut self.managers[index];
         let node = state.node(machine.node_id);
         let is_manager = node.is_some_and(|node| node.spec.role == NodeRole::Manager);
-        // A demoted node receives a worker certificate after the leader has removed its member.
-        let is_worker = node.is_none_or(|node| !is_manager && node.manager_status.is_none());
+        // A demoted node receives a worker certificate after it has left the Raft group.
+        let must_stop = node.is_none_or(|node| !is_manager && node.manager_status.is_none());
+        // The final state of its Raft member; `None` while the manager keeps running.
         let ended = match machine.manager() {
             Some(manager) => manager.ended().now_or_never(),
             // The node was promoted, and its manager does not run yet.
             None if is_manager && !machine.is_off => {
                 let bootstrap = Bootstrap::Join(self.addrs());
-                return self.run(index, bootstrap).await;
+                return self.run_manager(index, bootstrap).await;
             }
             None => return,
         };
         match ended {
-            // A manager keeps running until its node is a worker or its member was removed.
-            None if !is_worker => return,
+            // A manager keeps running until it is demoted, or removed as node or as Raft member.
+            None if !must_stop => return,
             None | Some(MemberState::Removed) => {}
             Some(other) => panic!("the manager of machine {index} has ended: {other:?}"),
         }

@@ -31,7 +31,6 @@ use super::quality::Quality;
 const PACKET_BYTES: usize = 16 << 10;
 /// Maximum number of packets on the way in one direction.
 const PACKETS_MAX: usize = 64;
-/// Size of the buffers of a connection.
 const BUFFER_BYTES: usize = 64 << 10;
 /// Maximum number of connections that a node has not accepted yet.
 const BACKLOG_MAX: usize = 64;
@@ -39,16 +38,19 @@ const BACKLOG_MAX: usize = 64;
 const CONNECT_TIMEOUT: Duration = transport::tls::CONNECT_TIMEOUT;
 /// Keepalive of connections, as between daemons.
 pub(super) const KEEPALIVE: Duration = Duration::from_secs(3);
+/// The source address of machines that have no socket address of their own.
+const CLIENT_ADDR: ([u8; 4], u16) = ([10, 0, 1, 1], 40_000);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The network of a simulated cluster. Clones share it.
 #[derive(Clone, Default)]
 pub struct Network {
+    /// The listeners by address.
     listeners: Arc<Mutex<BTreeMap<String, Listener>>>,
     /// The side of the partition on which each node is. All missing nodes share another side.
     sides: Arc<watch::Sender<BTreeMap<NodeId, usize>>>,
-    /// Machines with gossip, and whether they are on.
+    /// Whether each machine is on, for those that answer the probes between nodes (gossip).
     machines: Arc<Mutex<BTreeMap<NodeId, bool>>>,
     quality: Quality,
     /// The tasks that forward the data of open connections.
@@ -61,7 +63,7 @@ struct Listener {
     connections: mpsc::Sender<io::Result<Connection>>,
 }
 
-/// A node's access to the network. Clones share it.
+/// A node's access to the network, like a port of a switch (not a TCP port). Clones share it.
 #[derive(Clone)]
 pub struct Port {
     network: Network,
@@ -81,17 +83,17 @@ impl Network {
     }
 
     /// Sets the round-trip time and the percentage of lost packets of all links.
-    pub fn set_quality(&self, round_trip: Duration, loss: u64) {
-        self.quality.set(round_trip, loss);
+    pub fn set_quality(&self, round_trip: Duration, loss_percent: u64) {
+        self.quality.set(round_trip, loss_percent);
     }
 
     /// Connects a node that accepts no connections.
     pub(super) fn port(&self, identity: NodeIdentity) -> Port {
-        Port { identity: Some(identity), ..self.stranger() }
+        Port { identity: Some(identity), ..self.anonymous_port() }
     }
 
     /// Connects a machine without a certificate.
-    pub(super) fn stranger(&self) -> Port {
+    pub(super) fn anonymous_port(&self) -> Port {
         Port {
             network: self.clone(),
             identity: None,
@@ -142,7 +144,7 @@ impl Port {
     }
 
     /// Whether the machine of another node answers gossip; `None` if it takes no part in gossip.
-    pub(super) fn answers(&self, node: NodeId) -> Option<bool> {
+    pub(super) fn answers_gossip(&self, node: NodeId) -> Option<bool> {
         let machines = self.network.machines.lock();
         let is_on = *machines.get(&node)?;
         let sides = self.network.sides.borrow();
@@ -172,8 +174,8 @@ impl Port {
         if unplug_tokens.iter().any(CancellationToken::is_cancelled) {
             return Err(refused());
         }
-        let (client, near) = tokio::io::duplex(BUFFER_BYTES);
-        let (far, server) = tokio::io::duplex(BUFFER_BYTES);
+        let (client, client_side) = tokio::io::duplex(BUFFER_BYTES);
+        let (server_side, server) = tokio::io::duplex(BUFFER_BYTES);
         let connection = Connection {
             stream: server,
             origin: Origin {
@@ -181,21 +183,20 @@ impl Port {
                     Some(identity) => CallerIdentity::Node(identity),
                     None => CallerIdentity::Anonymous,
                 },
-                remote_addr: Some(self.addr.unwrap_or(([10, 0, 1, 1], 40_000).into())),
+                remote_addr: Some(self.addr.unwrap_or(CLIENT_ADDR.into())),
                 forwarded_by: None,
             },
         };
-        let accepted = connections.send(Ok(connection)).await;
-        accepted.map_err(|_| refused())?;
+        connections.send(Ok(connection)).await.map_err(|_| refused())?;
         self.network.forwarders.spawn(async move {
-            let (near_read, near_write) = tokio::io::split(near);
-            let (far_read, far_write) = tokio::io::split(far);
+            let (from_client, to_client) = tokio::io::split(client_side);
+            let (from_server, to_server) = tokio::io::split(server_side);
             let [client_unplugged, server_unplugged] = &unplug_tokens;
             tokio::select! {
                 ((), ()) = async {
                     tokio::join!(
-                        forward(near_read, far_write, link.clone()),
-                        forward(far_read, near_write, link.clone()),
+                        forward(from_client, to_server, link.clone()),
+                        forward(from_server, to_client, link.clone()),
                     )
                 } => {}
                 () = client_unplugged.cancelled() => {}

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 /// Linux waits this much longer than a round trip before it retransmits a packet.
 const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
 
-/// Longest delay of a packet. A longer one could make a ping miss its deadline, which closes the
+/// Longest delay of a packet. A longer one could make a keepalive ping time out, which closes the
 /// connection. That is a broken link, not a lossy one, and tests choose it with a partition.
 const DELAY_MAX: Duration = super::network::KEEPALIVE.checked_div(2).unwrap();
 
@@ -47,7 +47,8 @@ impl Quality {
         let mut pause = settings.round_trip + RETRANSMISSION_MIN;
         loop {
             settings.random_state = settings.random_state * 48_271 % 0x7fff_ffff;
-            if settings.random_state % 100 >= settings.loss_percent || delay + pause >= DELAY_MAX {
+            let is_lost = settings.random_state % 100 < settings.loss_percent;
+            if !is_lost || delay + pause >= DELAY_MAX {
                 return delay;
             }
             delay += pause;

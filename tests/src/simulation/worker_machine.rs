@@ -14,6 +14,7 @@ use crate::sim_executor::SimExecutor;
 pub struct WorkerMachine {
     pub node_id: NodeId,
     pub executor: SimExecutor,
+    /// Its access to the simulated network.
     port: Port,
     system: System,
     /// The worker's state and its task records, which both survive a restart of the worker.
@@ -30,7 +31,7 @@ impl ManagerDialer for Port {
 }
 
 impl WorkerMachine {
-    /// Starts a worker that knows these managers.
+    /// Starts a worker that knows the managers at these addresses.
     pub(super) fn start(port: Port, managers: Vec<String>, system: System) -> Self {
         let node_id = port.node_id().expect("workers have certificates");
         let mut machine = Self {
@@ -54,7 +55,7 @@ impl WorkerMachine {
         let worker = Worker::start(Parts {
             node_id: self.node_id,
             data_path: vec![],
-            manager_port: 2377,
+            manager_port: types::network::MANAGER_PORT_DEFAULT,
             managers,
             announcements,
             dialer: Arc::new(self.port.clone()),
@@ -69,6 +70,7 @@ impl WorkerMachine {
             tls: watch::channel(Default::default()).1,
             system: self.system.clone(),
         });
+        // A worker has no IP address, so it listens with its node ID as address.
         let incoming = self.port.listen(self.node_id, self.node_id.as_str());
         let serving = network::serve(routes, incoming);
         worker.tasks().spawn("announcements", serving);
@@ -80,7 +82,7 @@ impl WorkerMachine {
         self.running.as_ref()
     }
 
-    /// Ends the worker without warning. The containers and the gossip of the machine keep running.
+    /// Ends the worker without warning. The containers keep running, and the machine stays on.
     pub fn kill(&mut self) {
         self.running = None;
     }

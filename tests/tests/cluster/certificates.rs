@@ -1,15 +1,15 @@
 //! Certificates in a whole cluster: renewal, expiry while a node is off, and root rotation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::ensure;
 use control::{GetClusterRequest, RotateRootRequest, UpdateNodeRequest};
 use proto::control;
-use swarm_tests::cluster::{Cluster, Machine, eventually};
+use swarm_tests::cluster::{Cluster, Machine, assert_eventually};
 use swarmd::RaftTiming;
 use test_machine::{number_from_env, short_or_long};
-use types::ClusterSpec;
+use types::{ClusterSpec, Task};
 
 /// Validity of certificates in the renewal test in seconds; override with `SWARM_TEST_CERT_LIFE`. A
 /// busy machine needs a second or more for a renewal.
@@ -24,7 +24,7 @@ async fn cluster_view(machine: &Machine) -> anyhow::Result<control::ClusterView>
     Ok(response.cluster.unwrap_or_default())
 }
 
-async fn rotate(
+async fn rotate_root(
     machine: &Machine,
     request: RotateRootRequest,
 ) -> anyhow::Result<control::ClusterView> {
@@ -34,7 +34,7 @@ async fn rotate(
 
 /// Waits until `count` nodes only trust a new root.
 async fn wait_for_new_root(machine: &Machine, old_digest: &str, count: usize) {
-    eventually("one new root CA that all nodes trust exclusively", async || {
+    assert_eventually("one new root CA that all nodes trust exclusively", async || {
         let cluster = cluster_view(machine).await?;
         ensure!(cluster.root_rotation.is_none(), "the rotation is in progress");
         ensure!(cluster.trust_root_digest != old_digest, "the previous root CA is still in use");
@@ -52,32 +52,30 @@ async fn wait_for_new_root(machine: &Machine, old_digest: &str, count: usize) {
         ensure!(trusting == count, "{trusting} of {count} nodes trust the new root CA");
         Ok(())
     })
-    .await
-    .unwrap();
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_root_rotations_interrupt_no_task() {
     let mut cluster = Cluster::new().managers(3).workers(2).timing(TIMING).start().await.unwrap();
     cluster.machines[0].create_service("web", 5).await.unwrap();
-    let tasks_before = cluster.running("web", 5).await.unwrap();
+    let tasks_before = cluster.wait_for_tasks("web", 5).await.unwrap();
     let with_first_root = cluster_view(&cluster.machines[0]).await.unwrap();
-    rotate(&cluster.machines[0], RotateRootRequest::default()).await.unwrap();
+    rotate_root(&cluster.machines[0], RotateRootRequest::default()).await.unwrap();
     wait_for_new_root(&cluster.machines[0], &with_first_root.trust_root_digest, 5).await;
     let with_second_root = cluster_view(&cluster.machines[1]).await.unwrap();
     assert_ne!(with_first_root.worker_token, with_second_root.worker_token);
-    let mut tasks_after = cluster.running("web", 5).await.unwrap();
-    let mut tasks_before: Vec<_> = tasks_before.into_iter().map(|task| task.id).collect();
-    tasks_before.sort_unstable();
-    tasks_after.sort_unstable_by_key(|task| task.id);
-    assert_eq!(tasks_before, tasks_after.iter().map(|task| task.id).collect::<Vec<_>>());
+    let tasks_after = cluster.wait_for_tasks("web", 5).await.unwrap();
+    let ids = |tasks: &[Task]| tasks.iter().map(|task| task.id).collect::<BTreeSet<_>>();
+    assert_eq!(ids(&tasks_before), ids(&tasks_after));
 
     // The second rotation skips a node that is down, which then returns with the outdated root.
     cluster.machines[4].power_off().await;
     cluster.ready(4).await.unwrap();
-    rotate(&cluster.machines[0], RotateRootRequest::default()).await.unwrap();
+    rotate_root(&cluster.machines[0], RotateRootRequest::default()).await.unwrap();
+    // `only_skip` applies to the rotation in progress, and starts no new one.
     let skip = RotateRootRequest { only_skip: true, ..RotateRootRequest::default() };
-    rotate(&cluster.machines[0], skip).await.unwrap();
+    rotate_root(&cluster.machines[0], skip).await.unwrap();
     wait_for_new_root(&cluster.machines[0], &with_second_root.trust_root_digest, 4).await;
     cluster.machines[4].power_on().await.unwrap();
     let rejoined = cluster.ready(5).await;
@@ -115,10 +113,10 @@ async fn certificate_renewal_interrupts_no_write() {
         ClusterSpec { node_cert_expiry: Duration::from_secs(validity), ..ClusterSpec::default() };
     let cluster =
         Cluster::new().managers(3).workers(2).spec(spec).timing(TIMING).start().await.unwrap();
-    // For each node ID: its latest key, and the number of keys seen so far.
+    // For each of the five nodes: its latest key, and the number of keys. A renewal adds one.
     let mut renewals: BTreeMap<String, (Vec<u8>, usize)> = BTreeMap::new();
     let mut writes = 0;
-    // Every write must succeed, on the leader and on followers.
+    // The three managers take turns to write a label, until every node has had enough keys.
     while renewals.len() < 5 || renewals.values().any(|(_, count)| *count < keys_per_node) {
         let machine = &cluster.machines[writes % 3];
         let nodes = machine.nodes().await.unwrap();
@@ -148,9 +146,7 @@ async fn certificate_renewal_interrupts_no_write() {
         writes += 1;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    println!(
-        "{writes} writes, renewals: {:?}",
-        renewals.values().map(|(_, count)| count).collect::<Vec<_>>()
-    );
+    let key_counts: Vec<_> = renewals.values().map(|(_, count)| count).collect();
+    println!("{writes} writes, renewals: {key_counts:?}");
     cluster.shutdown().await;
 }

@@ -8,7 +8,7 @@ use proto::daemon::CreateVolumeRequest;
 use proto::daemon::volumes_client::VolumesClient;
 use proto::events::WatchRequest;
 use proto::events::events_client::EventsClient;
-use swarm_tests::cluster::{Cluster, Machine, eventually};
+use swarm_tests::cluster::{Cluster, Machine, assert_eventually};
 use tonic::transport::Channel;
 use types::{Event, EventIndex, EventKind};
 
@@ -45,7 +45,7 @@ async fn read_events(
 
 /// Returns a predicate that holds once all services and the volumes of both workers were created.
 fn is_last_change() -> impl FnMut(&Event) -> bool {
-    let mut missing = 3 * CHANGES;
+    let mut missing = CHANGES + 2 * CHANGES;
     move |event| {
         let is_change = matches!(event.kind, EventKind::Service | EventKind::Volume);
         missing -= usize::from(is_change && event.action == "create");
@@ -65,9 +65,9 @@ async fn managers_have_the_same_events_during_a_change_of_the_leader() {
     let mut cluster = Cluster::new().managers(3).workers(2).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let followers: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
-    let mut managers = vec![];
+    let mut channels = vec![];
     for index in &followers {
-        managers.push(cluster.machines[*index].channel().await.unwrap());
+        channels.push(cluster.machines[*index].channel().await.unwrap());
     }
     let make_changes = async {
         for number in 0..CHANGES {
@@ -76,23 +76,23 @@ async fn managers_have_the_same_events_during_a_change_of_the_leader() {
             }
             let manager = &cluster.machines[followers[number % 2]];
             let name = format!("service{number}");
-            eventually("a service", async || {
+            assert_eventually("a service", async || {
                 let created = manager.create_service(&name, 1).await;
                 // An attempt that the leader change interrupted may have created the service.
                 let exists = |error: &anyhow::Error| error.to_string().contains("conflicts");
                 ensure!(created.as_ref().err().is_none_or(exists), "{created:?}");
                 Ok(())
             })
-            .await
-            .unwrap();
+            .await;
+            // The workers follow the three managers.
             for worker in &cluster.machines[3..] {
                 create_volume(worker, number).await.unwrap();
             }
         }
     };
     let (first_events, second_events, ()) = tokio::join!(
-        read_events(&managers[0], None, is_last_change()),
-        read_events(&managers[1], None, is_last_change()),
+        read_events(&channels[0], None, is_last_change()),
+        read_events(&channels[1], None, is_last_change()),
         make_changes,
     );
     assert_eq!(first_events, second_events);
@@ -124,7 +124,7 @@ async fn managers_have_the_same_events_during_a_change_of_the_leader() {
     let last_index = first_events.last().unwrap().index;
     let middle = first_events.len() / 2;
     let after = Some(first_events[middle].index);
-    let rest = read_events(&managers[1], after, |event| event.index == last_index).await;
+    let rest = read_events(&channels[1], after, |event| event.index == last_index).await;
     assert_eq!(rest, first_events[middle + 1..]);
     let restarted = &mut cluster.machines[followers[0]];
     restarted.power_off().await;

@@ -3,14 +3,14 @@
 use anyhow::ensure;
 use futures::future::join_all;
 use proto::control::GetServiceRequest;
-use swarm_tests::cluster::{Cluster, eventually};
+use swarm_tests::cluster::{Cluster, assert_eventually};
 use test_machine::short_or_long;
 
 const WRITERS: usize = 6;
 /// Number of failed creations that each writer tolerates.
 const FAILED_WRITES_MAX: usize = 50;
 
-fn get(name: &str) -> GetServiceRequest {
+fn lookup(name: &str) -> GetServiceRequest {
     GetServiceRequest { key: name.to_owned() }
 }
 
@@ -18,25 +18,26 @@ fn get(name: &str) -> GetServiceRequest {
 async fn objects_are_found_at_once_through_other_managers() {
     let mut cluster = Cluster::new().managers(3).start().await.unwrap();
     let machines = &cluster.machines;
-    let objects = short_or_long(8, 50);
+    let per_writer = short_or_long(8, 50);
+    // Creates services without replicas on one manager, and reads each at once on the other two.
     let write = async |writer: usize| {
         let mut readers = vec![];
         for offset in [1, 2] {
             readers.push(machines[(writer + offset) % 3].control().await.unwrap());
         }
         let mut created = 0;
-        for number in 0..objects + FAILED_WRITES_MAX {
+        for number in 0..per_writer + FAILED_WRITES_MAX {
             let name = format!("s{writer}-{number}");
             // On a busy machine, a change of the leader can interrupt a write.
             if machines[writer % 3].create_service(&name, 0).await.is_err() {
                 continue;
             }
             for reader in &mut readers {
-                let found = reader.get_service(get(&name)).await;
+                let found = reader.get_service(lookup(&name)).await;
                 assert!(found.is_ok(), "{name}: {found:?}");
             }
             created += 1;
-            if created == objects {
+            if created == per_writer {
                 return;
             }
         }
@@ -46,22 +47,23 @@ async fn objects_are_found_at_once_through_other_managers() {
 
     // Without a quorum, a manager still answers reads, and adds the age of its data.
     let create = async || machines[0].create_service("last", 0).await;
-    eventually("a write", create).await.unwrap();
+    assert_eventually("a write", create).await;
     cluster.machines[1].power_off().await;
     cluster.machines[2].power_off().await;
     let control = cluster.machines[0].control().await.unwrap();
     let has_age = async || {
-        let response = control.get_service(get("last")).response().await?;
+        let response = control.get_service(lookup("last")).response().await?;
         let age = response.metadata().get(proto::AGE_KEY);
         ensure!(age.is_some_and(|age| age != "0"), "the age is {age:?}");
         Ok(())
     };
-    eventually("the age of the data", has_age).await.unwrap();
-    let missing = control.clone().get_service(get("new")).await.unwrap_err();
+    assert_eventually("the age of the data", has_age).await;
+    // The error for a service that does not exist has the age too.
+    let missing = control.clone().get_service(lookup("new")).await.unwrap_err();
     assert!(missing.metadata().contains_key(proto::AGE_KEY), "{missing}");
     // A client that accepts stale data is not sent an age.
     let stale = control.with_metadata(proto::STALE_KEY, "true".parse().unwrap());
-    let response = stale.get_service(get("last")).response().await.unwrap();
+    let response = stale.get_service(lookup("last")).response().await.unwrap();
     assert!(!response.metadata().contains_key(proto::AGE_KEY));
     cluster.shutdown().await;
 }

@@ -1,4 +1,4 @@
-//! Recovery of a swarm.
+//! Recovery of a swarm: a manager forms a new Raft group from its own copy of the state.
 
 use proto::daemon::ForceNewClusterRequest;
 use proto::daemon::daemon_client::DaemonClient;
@@ -13,14 +13,14 @@ async fn recovery_is_completed_if_the_client_disconnects() {
     let mut status = machine.daemon().unwrap().view();
     let client = DaemonClient::new(machine.channel().await.unwrap());
     let request = ForceNewClusterRequest { force: true, ..ForceNewClusterRequest::default() };
-    // Abandon the request as soon as the daemon has begun the recovery.
+    // Abandon the request as soon as the state PENDING shows that the recovery has begun.
     tokio::select! {
         recovered = client.force_new_cluster(request) => panic!("{recovered:?}"),
         _ = status.wait_for(|status| status.state == LocalNodeState::Pending) => {}
     }
     drop(client);
-    eventually("the manager", async || machine.self_view().await).await.unwrap();
+    assert_eventually("the manager", async || machine.self_view().await).await;
     machine.create_service("web", 1).await.unwrap();
-    cluster.running("web", 1).await.unwrap();
+    cluster.wait_for_tasks("web", 1).await.unwrap();
     cluster.shutdown().await;
 }

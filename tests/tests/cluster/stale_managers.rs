@@ -1,11 +1,11 @@
 //! Managers with an old copy of the cluster state: a node never gives up its identity or its tasks
-//! because of them.
+//! because of them. `Cluster::machines` has the managers first, then the workers.
 
 use std::time::Duration;
 
 use anyhow::ensure;
 use proto::control::RemoveNodeRequest;
-use swarm_tests::cluster::{Cluster, Machine, TIMEOUT, eventually};
+use swarm_tests::cluster::{Cluster, Machine, TIMEOUT, assert_eventually};
 use swarmd::{LocalNodeState, LocalNodeStatus};
 use types::{ClusterSpec, NodeRole};
 
@@ -27,8 +27,7 @@ async fn wait_for_status(
 
 /// Waits until the node reports this error, or has left the swarm.
 async fn wait_for_error(machine: &Machine, text: &str) -> LocalNodeStatus {
-    let status = wait_for_status(machine, |status| status.error.contains(text) || has_left(status));
-    status.await
+    wait_for_status(machine, |status| status.error.contains(text) || has_left(status)).await
 }
 
 fn has_left(status: &LocalNodeStatus) -> bool {
@@ -44,7 +43,7 @@ async fn node_survives_renewal_through_a_lagging_manager() {
     let worker = cluster.join("w1", NodeRole::Worker).await.unwrap();
     cluster.ready(3).await.unwrap();
     cluster.machines[0].create_service("web", 3).await.unwrap();
-    cluster.running("web", 3).await.unwrap();
+    cluster.wait_for_tasks("web", 3).await.unwrap();
     let node_id = cluster.machines[worker].node_id().unwrap();
     let containers = cluster.machines[worker].executor.running();
     assert_eq!(containers.len(), 1);
@@ -72,7 +71,7 @@ async fn removed_node_can_join_again() {
     let start = Cluster::new().managers(1).workers(1).spec(short_validity_spec()).start();
     let mut cluster = start.await.unwrap();
     cluster.machines[0].create_service("web", 2).await.unwrap();
-    cluster.running("web", 2).await.unwrap();
+    cluster.wait_for_tasks("web", 2).await.unwrap();
     let token = cluster.token(NodeRole::Worker).await.unwrap();
     let remote = cluster.machines[0].advertise_addr().unwrap();
     for is_off in [true, false] {
@@ -85,25 +84,23 @@ async fn removed_node_can_join_again() {
         control.remove_node(request).await.unwrap();
         if is_off {
             // With an expired certificate, it learns of its removal before it starts its agent.
-            eventually("the certificate to expire", async || {
+            assert_eventually("the certificate to expire", async || {
                 let now = types::Timestamp::now();
-                ensure!(cluster.machines[1].identity("")?.is_expired(now));
+                ensure!(cluster.machines[1].identity()?.is_expired(now));
                 Ok(())
             })
-            .await
-            .unwrap();
+            .await;
             cluster.machines[1].power_on().await.unwrap();
         }
         let worker = &cluster.machines[1];
         wait_for_status(worker, has_left).await;
         assert!(worker.executor.running().is_empty());
-        // The node keeps its previous identity in the directory `removed`.
-        assert_eq!(worker.identity("removed").unwrap().node_id(), node_id);
+        assert_eq!(worker.removed_identity().unwrap().node_id(), node_id);
 
         worker.join(&token, &remote).await.unwrap();
         assert_ne!(worker.node_id().unwrap(), node_id);
         cluster.ready(2).await.unwrap();
-        cluster.running("web", 2).await.unwrap();
+        cluster.wait_for_tasks("web", 2).await.unwrap();
     }
     cluster.shutdown().await;
 }
@@ -134,7 +131,7 @@ async fn nodes_survive_a_manager_that_was_restored_from_an_old_copy() {
     let second_worker = cluster.join("w2", NodeRole::Worker).await.unwrap();
     cluster.ready(3).await.unwrap();
     cluster.machines[0].create_service("web", 3).await.unwrap();
-    cluster.running("web", 3).await.unwrap();
+    cluster.wait_for_tasks("web", 3).await.unwrap();
     let known_node_tasks = cluster.machines[1].executor.running();
     let unknown_node_tasks = cluster.machines[second_worker].executor.running();
     assert_eq!((known_node_tasks.len(), unknown_node_tasks.len()), (1, 1));
@@ -147,16 +144,15 @@ async fn nodes_survive_a_manager_that_was_restored_from_an_old_copy() {
     assert_eq!(status.state, LocalNodeState::Error, "{status:?}");
     assert_eq!(cluster.machines[second_worker].executor.running(), unknown_node_tasks);
     // The restored manager knows the first worker, which keeps its tasks after it has reconnected.
-    eventually("a ready node", async || {
+    assert_eventually("the manager to list only the two nodes of its copy", async || {
         let nodes = cluster.machines[0].nodes().await?;
         ensure!(nodes.len() == 2, "{nodes:?}");
         Ok(())
     })
-    .await
-    .unwrap();
+    .await;
     cluster.ready(2).await.unwrap();
     cluster.machines[0].create_service("next", 2).await.unwrap();
-    cluster.running("next", 2).await.unwrap();
+    cluster.wait_for_tasks("next", 2).await.unwrap();
     let running = cluster.machines[1].executor.running();
     assert!(known_node_tasks.keys().all(|task| running.contains_key(task)), "{running:?}");
     cluster.shutdown().await;

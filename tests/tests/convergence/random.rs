@@ -1,6 +1,6 @@
 //! Random choices that a seed determines.
 
-/// A reproducible random number generator (splitmix64).
+/// A reproducible random number generator (splitmix64). The field is its state, at first the seed.
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
@@ -13,19 +13,19 @@ impl Random {
         (mixed ^ (mixed >> 31)) % sides
     }
 
-    /// One of the items, or `None` if there are none.
+    /// One of the items, or `None` if there are none. Both cases use up one random number.
     pub(crate) fn pick<T: Copy>(&mut self, items: &[T]) -> Option<T> {
         let index =
             usize::try_from(self.roll(items.len().max(1) as u64)).expect("it is below the length");
         items.get(index).copied()
     }
 
-    pub(crate) fn one<T: Copy, const N: usize>(&mut self, items: [T; N]) -> T {
+    pub(crate) fn one_of<T: Copy, const N: usize>(&mut self, items: [T; N]) -> T {
         self.pick(&items).expect("there is at least one")
     }
 
-    /// True with a probability of `1 / one_in`.
-    pub(crate) fn chance(&mut self, one_in: u64) -> bool {
-        self.roll(one_in) == 0
+    /// True with a probability of `1 / sides`.
+    pub(crate) fn one_in(&mut self, sides: u64) -> bool {
+        self.roll(sides) == 0
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A sequence deploys a stack with a routed service and a database, and then changes them, their
 //! secret, their volume and the nodes, mostly without waiting for the last command to settle.
-//! `rules` watches it like a user and a visitor. A sequence that breaks a rule is shortened, and
-//! printed with its seed.
+//! The module `rules` checks what a user and a client of the routes would see. A sequence that
+//! breaks a rule is shortened, and printed with its seed.
 //!
 //! `SEED=n` runs one sequence. `RUN_SECONDS=n` runs new ones for that time, beginning with
 //! `FIRST_SEED`.
@@ -36,14 +36,17 @@ fn run(commands: &[Command]) -> Result<(), Violation> {
 
 /// Removes ever smaller chunks of commands, as long as the rest still breaks the same rule.
 fn shrink(mut commands: Vec<Command>, mut violation: Violation) -> (Vec<Command>, Violation) {
+    // Single commands are tried twice, because one removal can permit another.
     for chunk_size in [8, 4, 2, 1, 1] {
         let mut end = commands.len();
         while end > 0 {
             let start = end.saturating_sub(chunk_size);
             let shorter = [&commands[..start], &commands[end..]].concat();
-            if let Some(same) = run(&shorter).err().filter(|(rule, _)| *rule == violation.0) {
+            if let Err((rule, problem)) = run(&shorter)
+                && rule == violation.0
+            {
                 commands = shorter;
-                violation = same;
+                violation = (rule, problem);
             }
             end = start;
         }
@@ -70,12 +73,14 @@ fn no_sequence_of_commands_takes_down_the_version_that_works() {
     };
     let started = Instant::now();
     let seeds = seeds.take_while(|_| time_limit.is_none_or(|limit| started.elapsed() < limit));
-    let reports: Vec<_> =
+    let reports: Vec<Option<String>> =
         seeds.map(|seed| check(seed).inspect(|report| eprintln!("{report}"))).collect();
     eprintln!("{} sequences", reports.len());
     assert_eq!(reports.iter().flatten().count(), 0, "sequences break rules");
 }
 
+/// `Wait` takes milliseconds, `Settings` a parallelism, and `UpdateBack` and `RollbackTo` how far
+/// to go back. The other numbers select a node.
 #[test]
 fn rare_sequences_of_longer_runs_keep_the_rules() {
     use command::Command::{

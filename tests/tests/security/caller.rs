@@ -19,17 +19,16 @@ use types::NodeRole;
 use types::access::ClientRole;
 
 /// Bytes that are not a valid protobuf message.
-pub(crate) const NO_MESSAGE: &[u8] = &[0xff];
+pub(crate) const INVALID_MESSAGE: &[u8] = &[0xff];
 
-/// The root certificates of the cluster.
 pub(crate) async fn roots(machine: &Machine) -> RootBundle {
-    let stranger = bootstrap_channel(&machine.advertise_addr().unwrap()).await;
+    let unverified = bootstrap_channel(&machine.advertise_addr().unwrap()).await;
     let response =
-        CaClient::new(stranger.unwrap()).get_root_certificate(GetRootCertificateRequest {}).await;
+        CaClient::new(unverified.unwrap()).get_root_certificate(GetRootCertificateRequest {}).await;
     RootBundle::from_pem(response.unwrap().bundle_pem).unwrap()
 }
 
-/// A client without a certificate.
+/// Connects without a certificate.
 pub(crate) async fn stranger(machine: &Machine) -> Channel {
     let roots = roots(machine).await;
     let addr = machine.advertise_addr().unwrap();
@@ -51,9 +50,9 @@ pub(crate) async fn try_join(machine: &Machine, token: &str) -> Result<Identity,
 }
 
 /// Joins a node with a token only, like an attacker who controls a machine.
-pub(crate) async fn join(cluster: &Cluster, role: NodeRole) -> Identity {
+pub(crate) async fn join_without_daemon(cluster: &Cluster, role: NodeRole) -> Identity {
     let token = cluster.token(role).await.unwrap();
-    token.parse::<JoinToken>().unwrap();
+    token.parse::<JoinToken>().expect("the manager returns a valid token");
     let machine = cluster.a_manager().await.unwrap();
     try_join(machine, &token).await.unwrap()
 }
@@ -66,7 +65,7 @@ pub(crate) async fn as_node(identity: &Identity, machine: &Machine) -> Channel {
     tls.connect(&addr, ExpectRole::Manager, &options).await.unwrap()
 }
 
-/// Creates a remote client.
+/// Registers a remote client, which is a user with a certificate, and returns its credential.
 pub(crate) async fn client(machine: &Machine, name: &str, role: ClientRole) -> ClientCredential {
     let key = PrivateKey::generate().unwrap();
     let request = CreateClientRequest {

@@ -5,7 +5,7 @@ use proto::control::{
     CreateJoinTokenRequest, GetClusterRequest, ListJoinTokensRequest, ListNodesRequest,
     RemoveClientRequest, RotateJoinTokenRequest, WatchServiceRequest,
 };
-use swarm_tests::cluster::{Cluster, eventually};
+use swarm_tests::cluster::{Cluster, assert_eventually};
 use tonic::Code;
 use types::access::ClientRole;
 
@@ -44,21 +44,19 @@ async fn revocation_closes_client_connections() {
     let control = ControlClient::new(as_client(&credential, machine).await);
     let watch = WatchServiceRequest { key: "web".to_owned() };
     let mut progress = control.watch_service(watch).await.unwrap();
-    progress.message().await.unwrap().unwrap();
-    let key = "ci".to_owned();
+    progress.message().await.unwrap().expect("the stream is open before the revocation");
     let local = machine.control().await.unwrap();
-    local.remove_client(RemoveClientRequest { key }).await.unwrap();
+    local.remove_client(RemoveClientRequest { key: "ci".to_owned() }).await.unwrap();
     // The stream may contain another change before it ends.
     let ended = async { while let Ok(Some(_)) = progress.message().await {} };
     tokio::time::timeout(swarm_tests::cluster::TIMEOUT, ended).await.unwrap();
-    eventually("the refusal", async || {
+    assert_eventually("the refusal", async || {
         let refused = control.clone().list_nodes(ListNodesRequest::default()).await;
         let status = refused.expect_err("it is revoked");
         anyhow::ensure!(status.code() == Code::PermissionDenied, "{status}");
         anyhow::ensure!(status.message().contains("is not registered"), "{status}");
         Ok(())
     })
-    .await
-    .unwrap();
+    .await;
     cluster.shutdown().await;
 }

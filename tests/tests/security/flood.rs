@@ -24,7 +24,7 @@ const WRITES: usize = 20;
 /// The start of a ClientHello of 512 bytes that is never completed.
 const PARTIAL_CLIENT_HELLO: &[u8] = &[22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3];
 
-/// A source address that no manager uses.
+/// One of four loopback addresses that no manager uses, with any port.
 fn attacker_addr(number: usize) -> SocketAddr {
     let offset = u8::try_from(number % 4).unwrap();
     SocketAddr::from(([127, 0, 0, 66 + offset], 0))
@@ -38,13 +38,14 @@ async fn dial(from: SocketAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn floods_do_not_interrupt_leader_or_writes() {
+    // Both ends of every connection need a file descriptor in this process.
     let limit = getrlimit(Resource::Nofile);
     let raised_limit = Rlimit { current: limit.maximum, maximum: limit.maximum };
     setrlimit(Resource::Nofile, raised_limit).unwrap();
     // Attackers and managers share the CPUs. The test checks isolation at the port, not the speed
     // of this machine.
     let timing = RaftTiming { heartbeat_ms: 100, election_min_ms: 1000, election_max_ms: 1500 };
-    let cluster = Cluster::new().managers(3).timing(timing).start().await.unwrap();
+    let mut cluster = Cluster::new().managers(3).timing(timing).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let target: SocketAddr = cluster.machines[leader].advertise_addr().unwrap().parse().unwrap();
     let roots = roots(&cluster.machines[leader]).await;
@@ -96,7 +97,6 @@ async fn floods_do_not_interrupt_leader_or_writes() {
     println!("{} anonymous handshakes during the test", handshakes.load(Ordering::Relaxed));
     flood.shutdown().await;
     // A new node can join while the attack is still being cleaned up.
-    let mut cluster = cluster;
     cluster.join("late", types::NodeRole::Worker).await.unwrap();
     cluster.shutdown().await;
 }

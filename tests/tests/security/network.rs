@@ -3,10 +3,11 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use identity::{Identity, JoinToken, PrivateKey, RootCa, Subject};
 use proto::control::{CreateJoinTokenRequest, RemoveJoinTokenRequest, RotateJoinTokenRequest};
 use proto::objects;
-use swarm_tests::cluster::{Cluster, Machine, eventually};
+use swarm_tests::cluster::{Cluster, Machine, assert_eventually};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::Code;
@@ -40,8 +41,8 @@ async fn certificate_of_another_root_is_rejected() {
     let root = RootCa::generate(Timestamp::now()).unwrap();
     let (key, chain) = forged(cluster_id, node_id, &root);
     // The client trusts the real roots, so only the manager can reject it.
-    let both = [roots(machine).await.pem(), root.bundle().pem()].concat();
-    let both = identity::RootBundle::from_pem(both).unwrap();
+    let both_pem = [roots(machine).await.pem(), root.bundle().pem()].concat();
+    let both = identity::RootBundle::from_pem(both_pem).unwrap();
     let tls = Tls::new(Some(Identity::new(key, &chain, both).unwrap())).unwrap();
     let addr = machine.advertise_addr().unwrap();
     let options = DialOptions::default();
@@ -54,7 +55,7 @@ async fn certificate_of_another_root_is_rejected() {
             refusal(&response.expect_err("not even the public root CA is returned"))
         }
     };
-    // The alert with the reason is lost if the connection closes first.
+    // The TLS alert with the reason is lost if the connection closes first.
     assert!(
         refused.as_ref().is_none_or(|why| *why == CertificateRejection::OurCertificate),
         "{refused:?}"
@@ -99,7 +100,7 @@ async fn revoked_and_used_tokens_are_rejected() {
     let rotate = RotateJoinTokenRequest { role };
     control.rotate_join_token(rotate).await.unwrap();
     assert_refused(&permanent, "was revoked").await;
-    // Used up, expired and revoked tokens.
+    // Used up, expired and revoked tokens. The arguments are name, lifetime and number of uses.
     let create = async |name: &str, expires_in: Option<u64>, uses_max: Option<u64>| {
         let request = CreateJoinTokenRequest {
             name: name.to_owned(),
@@ -117,18 +118,14 @@ async fn revoked_and_used_tokens_are_rejected() {
     let revoked = create("revoked", None, None).await;
     try_join(machine, &single_use).await.unwrap();
     assert_refused(&single_use, "used up").await;
-    eventually("the end of the token", async || match try_join(machine, &short_lived).await {
-        Ok(_) => anyhow::bail!("it is still valid"),
-        Err(status) => {
-            anyhow::ensure!(status.message().contains("expired"), "{status}");
-            Ok(())
-        }
+    assert_eventually("the end of the token", async || {
+        let status = try_join(machine, &short_lived).await.err().context("it is still valid")?;
+        anyhow::ensure!(status.message().contains("expired"), "{status}");
+        Ok(())
     })
-    .await
-    .unwrap();
+    .await;
     try_join(machine, &revoked).await.unwrap();
-    let name = "revoked".to_owned();
-    let remove = RemoveJoinTokenRequest { name };
+    let remove = RemoveJoinTokenRequest { name: "revoked".to_owned() };
     control.remove_join_token(remove).await.unwrap();
     assert_refused(&revoked, "was revoked").await;
     // A token of another cluster with the digest of this root.

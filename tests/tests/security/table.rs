@@ -8,7 +8,9 @@ use transport::authorize::Caller;
 use types::NodeRole;
 use types::access::ClientRole;
 
-use crate::security::caller::{NO_MESSAGE, as_client, as_node, call, client, join, stranger};
+use crate::security::caller::{
+    INVALID_MESSAGE, as_client, as_node, call, client, join_without_daemon, stranger,
+};
 
 /// The manager only rejects an invalid message after it has authorized the caller, so the requests
 /// have no effect on the cluster.
@@ -16,8 +18,8 @@ use crate::security::caller::{NO_MESSAGE, as_client, as_node, call, client, join
 async fn every_rpc_is_authorized_for_every_caller() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
-    let worker = join(&cluster, NodeRole::Worker).await;
-    let manager = join(&cluster, NodeRole::Manager).await;
+    let worker = join_without_daemon(&cluster, NodeRole::Worker).await;
+    let manager = join_without_daemon(&cluster, NodeRole::Manager).await;
     let reader = client(machine, "reader", ClientRole::Reader).await;
     let operator = client(machine, "operator", ClientRole::Operator).await;
     let callers = [
@@ -31,10 +33,10 @@ async fn every_rpc_is_authorized_for_every_caller() {
     assert_eq!(callers.len(), Caller::ALL.len());
     let mut mismatches = vec![];
     for path in proto::rpc_paths() {
-        let (_, allowed) = rules().find(|(rule, _)| *rule == path).unwrap();
+        let (_, allowed_callers) = rules().find(|(rule_path, _)| *rule_path == path).unwrap();
         for (caller, channel) in &callers {
             let is_allowed = is_authorized(channel, path).await;
-            if is_allowed != allowed.contains(caller) {
+            if is_allowed != allowed_callers.contains(caller) {
                 mismatches.push(format!("{caller} on {path}: allowed {is_allowed}"));
             }
         }
@@ -50,7 +52,7 @@ async fn every_rpc_is_authorized_for_every_caller() {
 }
 
 async fn is_authorized(channel: &Channel, path: &'static str) -> bool {
-    match call(channel, path, NO_MESSAGE).await {
+    match call(channel, path, INVALID_MESSAGE).await {
         Err(status) => {
             let is_refused = status.message().contains("may not call");
             assert_eq!(is_refused, status.code() == Code::PermissionDenied, "{status:?}");

@@ -18,11 +18,11 @@ use tonic::Code;
 use tonic::transport::Channel;
 use types::{NodeRole, Task, TaskState};
 
-use crate::security::caller::{as_node, call, join};
+use crate::security::caller::{as_node, call, join_without_daemon};
 
-/// RPCs that workers may call. A new one fails this test until an attack on it has been added
-/// below.
-const ATTACKED_BELOW: [&str; 8] = [
+const FORGED_STATUS: &str = "owned";
+/// RPCs that workers may call. A new one must be listed here, and needs a test of an attack on it.
+const WORKER_RPCS: [&str; 8] = [
     "/swarm.ca.v1.Ca/GetRootCertificate",
     "/swarm.ca.v1.Ca/IssueNodeCertificate",
     "/swarm.ca.v1.Ca/ReissueNodeCertificate",
@@ -38,9 +38,9 @@ const ATTACKED_BELOW: [&str; 8] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn workers_can_only_call_worker_rpcs() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
-    let identity = join(&cluster, NodeRole::Worker).await;
+    let identity = join_without_daemon(&cluster, NodeRole::Worker).await;
     let channel = as_node(&identity, &cluster.machines[0]).await;
-    let forbidden = proto::rpc_paths().filter(|path| !ATTACKED_BELOW.contains(path));
+    let forbidden = proto::rpc_paths().filter(|path| !WORKER_RPCS.contains(path));
     for path in forbidden {
         let refused = call(&channel, path, &[]).await;
         let status = refused.expect_err(path);
@@ -48,14 +48,14 @@ async fn workers_can_only_call_worker_rpcs() {
         assert!(status.message().starts_with("a worker may not"), "{status}");
     }
     // The worker may call `GetRootCertificate`, because the root certificate is public.
-    call(&channel, ATTACKED_BELOW[0], &[]).await.unwrap();
+    call(&channel, WORKER_RPCS[0], &[]).await.unwrap();
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewal_cannot_change_node_or_role() {
     let cluster = Cluster::new().managers(1).workers(1).start().await.unwrap();
-    let identity = join(&cluster, NodeRole::Worker).await;
+    let identity = join_without_daemon(&cluster, NodeRole::Worker).await;
     let client = CaClient::new(as_node(&identity, &cluster.machines[0]).await);
     // The request contains neither node ID nor role: both come from the certificate.
     let key = identity::PrivateKey::generate().unwrap();
@@ -78,7 +78,7 @@ async fn renewal_cannot_change_node_or_role() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificate_is_not_reissued_for_unknown_key() {
     let cluster = Cluster::new().managers(1).workers(1).start().await.unwrap();
-    let identity = join(&cluster, NodeRole::Worker).await;
+    let identity = join_without_daemon(&cluster, NodeRole::Worker).await;
     let client = CaClient::new(as_node(&identity, &cluster.machines[0]).await);
     let nodes = cluster.machines[0].nodes().await.unwrap();
     let own_id = identity.node_id().to_string();
@@ -123,7 +123,7 @@ impl Session {
 
     async fn report(&self, sequence: u64, task: &Task, state: TaskState) {
         let status =
-            types::TaskStatus { state, message: "owned".to_owned(), ..task.status.clone() };
+            types::TaskStatus { state, message: FORGED_STATUS.to_owned(), ..task.status.clone() };
         let report =
             wire::TaskReport { task_id: task.id.to_string(), status: Some((&status).into()) };
         let batch = wire::StatusBatch { sequence, reports: vec![report] };
@@ -153,8 +153,8 @@ async fn worker_receives_and_reports_only_its_own_tasks() {
     let cluster = Cluster::new().managers(1).workers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
     machine.create_service("web", 4).await.unwrap();
-    let tasks = cluster.running("web", 4).await.unwrap();
-    let identity = join(&cluster, NodeRole::Worker).await;
+    let tasks = cluster.wait_for_tasks("web", 4).await.unwrap();
+    let identity = join_without_daemon(&cluster, NodeRole::Worker).await;
     let channel = as_node(&identity, machine).await;
     let mut session = Session::open(&channel).await;
     // Reports and image requests for tasks of other nodes are ignored.
@@ -191,10 +191,10 @@ async fn worker_receives_and_reports_only_its_own_tasks() {
             }
         }
     }
-    let tasks_after = cluster.running("web", 4).await.unwrap();
+    let tasks_after = cluster.wait_for_tasks("web", 4).await.unwrap();
     let ids = |tasks: &[Task]| tasks.iter().map(|task| task.id).collect::<Vec<_>>();
     assert_eq!(ids(&tasks_after), ids(&tasks), "no task was replaced");
-    assert!(tasks_after.iter().all(|task| task.status.message != "owned"));
+    assert!(tasks_after.iter().all(|task| task.status.message != FORGED_STATUS));
     cluster.shutdown().await;
 }
 
@@ -226,12 +226,12 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
     let cluster = Cluster::new().managers(1).workers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
     machine.create_service("web", 2).await.unwrap();
-    let tasks = cluster.running("web", 2).await.unwrap();
-    let identity = join(&cluster, NodeRole::Worker).await;
+    let tasks = cluster.wait_for_tasks("web", 2).await.unwrap();
+    let identity = join_without_daemon(&cluster, NodeRole::Worker).await;
     let broker = LogBrokerClient::new(as_node(&identity, machine).await);
     let (lines, messages) = mpsc::channel(16);
     let mut requests = broker.publish(ReceiverStream::new(messages)).await.unwrap();
-    // It has no subscription, so it guesses their IDs.
+    // The attacker knows no ID of a log subscription, so it guesses until it is disconnected.
     for number in 0..32 {
         let forged = |task: &Task| logs::LogLine {
             service_id: task.service_id.to_string(),

@@ -1,4 +1,5 @@
-//! Managers on slow, lossy and broken links, and with a large state.
+//! Managers on slow, lossy and broken links, and with a large state. `Simulation::start` takes the
+//! numbers of managers and workers, and `set_quality` the round-trip time and the loss in percent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,8 @@ fn spec(name: &str, replicas: u64) -> ServiceSpec {
     spec
 }
 
-/// For each running manager, the factor of its Raft timeouts and the factor in its store.
+/// The factors by which slow links extend the Raft timeouts. Each running manager has two: the one
+/// that it uses, and the one in its store, where 0 means 1.
 fn timeout_factors(cluster: &Simulation) -> Vec<u32> {
     let managers = cluster.managers.iter().filter_map(|machine| machine.manager());
     let timeout_factors = managers.map(Manager::status).flat_map(|status| {
@@ -129,6 +131,7 @@ async fn new_leader_continues_with_a_large_state() {
     const REPLICAS: usize = 3_000;
     let mut cluster = Simulation::start(3, 0).await;
     let old_leader = cluster.wait_for_leader().await;
+    // Counts the tasks for which the scheduler has recorded why they have no node.
     let pending = |cluster: &Simulation, index: usize| {
         let state = manager(cluster, index).store().state();
         let tasks = state.tasks().filter(|task| task.status.state == TaskState::Pending);

@@ -1,4 +1,7 @@
 //! Containers keep running while their machine answers, even if daemons, managers or links fail.
+//!
+//! `web_nodes` lists the node of each running task of `web`. `has_containers` holds if the
+//! containers on the machines match the running tasks. `kill` ends a daemon, `crash` its machine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +13,7 @@ use types::container_spec::{Mount, MountKind};
 use types::node::NodeState;
 use types::{NodeId, TaskId};
 
-use super::{has_containers, nodes};
+use super::{has_containers, wait_for_replacements, web_nodes};
 
 const REPLICAS: usize = 6;
 /// How long containers are watched after a recovery: longer than a new leader waits for nodes.
@@ -27,7 +30,7 @@ fn containers(cluster: &Simulation) -> Containers {
     machines.collect()
 }
 
-/// A cluster in which all tasks run.
+/// A cluster with three workers in which all tasks of `web` run, and their containers.
 async fn start(managers: usize) -> (Simulation, Containers) {
     let cluster = Simulation::start(managers, 3).await;
     cluster.create_service("web", REPLICAS as u64).await;
@@ -39,7 +42,7 @@ async fn start(managers: usize) -> (Simulation, Containers) {
 async fn settle(cluster: &Simulation) {
     cluster
         .until("all tasks run", |cluster| {
-            nodes(cluster).len() == REPLICAS
+            web_nodes(cluster).len() == REPLICAS
                 && has_containers(cluster)
                 && states(cluster) == [NodeState::Ready; 3]
         })
@@ -79,6 +82,7 @@ async fn containers_survive_their_daemon() {
         |cluster: &Simulation| cluster.running("db").len() == 3 && has_containers(cluster);
     cluster.until("the database runs", has_database).await;
     let running = containers(&cluster);
+    // How long the daemon is off, and the state of its node after that time.
     for (seconds, state) in [
         (5, NodeState::Ready),
         (35, NodeState::Disconnected),
@@ -88,7 +92,7 @@ async fn containers_survive_their_daemon() {
         cluster.workers[0].kill();
         assert_stable(&cluster, Duration::from_secs(seconds), &running, &what).await;
         assert_eq!(states(&cluster)[0], state, "{what}");
-        assert_eq!(nodes(&cluster).len(), REPLICAS, "{what}");
+        assert_eq!(web_nodes(&cluster).len(), REPLICAS, "{what}");
         assert!(has_database(&cluster), "{what}");
         let managers = cluster.addrs();
         cluster.workers[0].restart(managers);
@@ -136,7 +140,7 @@ async fn only_long_separations_of_a_machine_replace_its_containers() {
     cluster.network.partition(&[&[separated]]);
     cluster
         .until("its tasks are replaced", |cluster| {
-            nodes(cluster).len() == REPLICAS && !nodes(cluster).contains(&separated)
+            web_nodes(cluster).len() == REPLICAS && !web_nodes(cluster).contains(&separated)
         })
         .await;
     let all = containers(&cluster);
@@ -145,9 +149,9 @@ async fn only_long_separations_of_a_machine_replace_its_containers() {
     cluster.network.partition(&[]);
     // Once the node is back, each slot has only one container again.
     settle(&cluster).await;
-    let others = running.iter().filter(|((node, _), _)| *node != separated);
+    let mut others = running.iter().filter(|((node, _), _)| *node != separated);
     let all = containers(&cluster);
-    assert!(others.into_iter().all(|(key, number)| all.get(key) == Some(number)));
+    assert!(others.all(|(key, number)| all.get(key) == Some(number)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -155,13 +159,6 @@ async fn failed_machines_lose_their_tasks_after_their_daemon() {
     let (mut cluster, running) = start(1).await;
     cluster.workers[0].kill();
     assert_stable(&cluster, Duration::from_secs(60), &running, "the daemon is off").await;
-    let failed = cluster.workers[0].node_id;
     cluster.workers[0].crash();
-    cluster
-        .until("its tasks are replaced", |cluster| {
-            nodes(cluster).len() == REPLICAS
-                && !nodes(cluster).contains(&failed)
-                && has_containers(cluster)
-        })
-        .await;
+    wait_for_replacements(&cluster, cluster.workers[0].node_id, REPLICAS).await;
 }

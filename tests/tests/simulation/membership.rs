@@ -1,4 +1,5 @@
-//! Random membership commands and failures with complete managers.
+//! Random membership commands and failures with complete managers. `Simulation::start` takes the
+//! number of managers and the number of workers.
 //!
 //! A failing test prints its seed; `SEED=n cargo test -p swarm-tests random_membership` runs it
 //! alone. `SEEDS=n` runs the first n.
@@ -9,22 +10,23 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use swarm_tests::simulation::{Loss, Simulation};
 use test_machine::{number_from_env, short_or_long};
+use tokio::time::Instant;
 use types::service::ServiceMode;
 use types::{Node, NodeId, NodeRole, ServiceSpec};
 
-/// Number of events in a sequence.
-const EVENTS: usize = 12;
-/// Maximum number of managers.
+use crate::convergence::random::Random;
+
+const EVENTS_PER_SEQUENCE: usize = 12;
 const MANAGERS_MAX: usize = 5;
 /// Maximum time between two events, so that most of them interrupt earlier ones.
-const PAUSE_MAX_MS: u64 = 1500;
+const PAUSE_MAX_MS: usize = 1500;
 /// Simulated time in which the managers must accept a change.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Sequence {
     cluster: Simulation,
     seed: u64,
-    random: u64,
+    random: Random,
     /// Machines that cannot reach the others.
     separated: BTreeSet<usize>,
     /// Names of the services whose creation was acknowledged.
@@ -32,13 +34,8 @@ struct Sequence {
 }
 
 impl Sequence {
-    /// A random number below `limit` (splitmix64).
     fn random_below(&mut self, limit: usize) -> usize {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        usize::try_from((mixed ^ (mixed >> 31)) % limit as u64).expect("it is below the limit")
+        usize::try_from(self.random.roll(limit as u64)).expect("it is below the limit")
     }
 
     async fn random_event(&mut self) {
@@ -59,7 +56,7 @@ impl Sequence {
             }
             _ => self.repair().await,
         }
-        let pause = self.random_below(usize::try_from(PAUSE_MAX_MS).expect("it is small"));
+        let pause = self.random_below(PAUSE_MAX_MS);
         tokio::time::sleep(Duration::from_millis(pause as u64)).await;
         self.run_daemons().await;
     }
@@ -102,15 +99,13 @@ impl Sequence {
     }
 
     fn apply_partition(&self) {
-        let nodes: Vec<[NodeId; 1]> = self
-            .separated
-            .iter()
-            .map(|separated| [self.cluster.managers[*separated].node_id])
-            .collect();
+        let alone = |index: &usize| [self.cluster.managers[*index].node_id];
+        let nodes: Vec<[NodeId; 1]> = self.separated.iter().map(alone).collect();
         let groups: Vec<&[NodeId]> = nodes.iter().map(<[NodeId; 1]>::as_slice).collect();
         self.cluster.network.partition(&groups);
     }
 
+    /// Lets each connected machine start or stop its manager according to the role of its node.
     async fn run_daemons(&mut self) {
         for index in 0..self.cluster.managers.len() {
             if !self.separated.contains(&index) {
@@ -140,23 +135,16 @@ impl Sequence {
             let manager = self.manager(other);
             let status = manager.raft().current_status();
             let state = manager.store().state();
-            let voters: BTreeSet<u64> = status
-                .members
-                .iter()
-                .filter(|member| member.voter)
-                .map(|member| member.id)
-                .collect();
-            let declared = |node: &Node| node.manager_status.as_ref().map(|status| status.raft_id);
+            let voting = status.members.iter().filter(|member| member.voter);
+            let voters: BTreeSet<u64> = voting.map(|member| member.id).collect();
+            let member_id = |node: &Node| node.manager_status.as_ref().map(|status| status.raft_id);
             let managers: BTreeSet<u64> = state
                 .nodes()
                 .filter(|node| node.spec.role == NodeRole::Manager)
-                .filter_map(|node| declared(node))
+                .filter_map(|node| member_id(node))
                 .collect();
-            let all: BTreeSet<u64> = state
-                .nodes()
-                .filter_map(|node| declared(node))
-                .chain(voters.iter().copied())
-                .collect();
+            let declared = state.nodes().filter_map(|node| member_id(node));
+            let all: BTreeSet<u64> = declared.chain(voters.iter().copied()).collect();
             let remaining = voters.intersection(&managers).filter(|id| alive.contains(id)).count();
             // A joining manager knows no voters yet.
             voters.is_empty() || (!status.is_changing && remaining > all.difference(&alive).count())
@@ -166,22 +154,19 @@ impl Sequence {
     /// Waits until the connected managers have a leader.
     async fn leader(&self) -> usize {
         let leads = |index: &usize| self.manager(*index).status().raft.is_leader;
-        let deadline = tokio::time::Instant::now() + PROGRESS_TIMEOUT;
+        let deadline = Instant::now() + PROGRESS_TIMEOUT;
         loop {
             if let Some(leader) = self.connected().find(leads) {
                 return leader;
             }
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "the connected managers have no leader"
-            );
+            assert!(Instant::now() < deadline, "the connected managers have no leader");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     /// Creates a service, and retries until the connected managers accept it or time runs out.
     async fn write(&mut self) {
-        let deadline = tokio::time::Instant::now() + PROGRESS_TIMEOUT;
+        let deadline = Instant::now() + PROGRESS_TIMEOUT;
         for attempt in 0.. {
             let name = format!("s{}-{attempt}", self.written.len());
             let mut spec = ServiceSpec {
@@ -195,7 +180,7 @@ impl Sequence {
             match created {
                 Ok(_) => return self.written.push(name),
                 Err(error) => assert!(
-                    tokio::time::Instant::now() < deadline,
+                    Instant::now() < deadline,
                     "the connected managers accept no changes: {error}"
                 ),
             }
@@ -206,7 +191,7 @@ impl Sequence {
     /// checks that no acknowledged write was lost.
     async fn settle(&mut self) {
         self.repair().await;
-        let deadline = tokio::time::Instant::now() + Duration::from_secs(120);
+        let deadline = Instant::now() + Duration::from_secs(120);
         loop {
             self.run_daemons().await;
             let leader = self.leader().await;
@@ -233,7 +218,7 @@ impl Sequence {
                 break;
             }
             assert!(
-                tokio::time::Instant::now() < deadline,
+                Instant::now() < deadline,
                 "members {voters:x?}, declared {declared:x?}, running {running:x?}"
             );
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -251,11 +236,11 @@ async fn run(seed: u64) {
     let mut sequence = Sequence {
         cluster: Simulation::start(1 + usize::try_from(seed % 3).expect("it is small"), 0).await,
         seed,
-        random: seed,
+        random: Random(seed),
         separated: BTreeSet::new(),
         written: vec![],
     };
-    for _ in 0..EVENTS {
+    for _ in 0..EVENTS_PER_SEQUENCE {
         sequence.random_event().await;
         sequence.write().await;
     }
@@ -275,14 +260,14 @@ fn random_membership_changes_end_with_the_declared_managers() {
         for _ in 0..threads {
             scope.spawn(|| {
                 while let Some(seed) = { seeds.lock().next() } {
-                    run_alone(seed);
+                    run_in_own_runtime(seed);
                 }
             });
         }
     });
 }
 
-fn run_alone(seed: u64) {
+fn run_in_own_runtime(seed: u64) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .start_paused(true)
@@ -303,9 +288,9 @@ async fn all_managers_show_which_of_them_respond() {
     let shown = |cluster: &Simulation| {
         let managers = cluster.managers.iter().filter_map(|manager| manager.manager());
         let node = cluster.managers[failed].node_id;
-        let shown =
+        let reachable =
             managers.map(|manager| manager.api().get_node(node.as_str()).unwrap().reachable);
-        shown.collect::<BTreeSet<_>>()
+        reachable.collect::<BTreeSet<_>>()
     };
     cluster.crash(failed, Loss::Process);
     let all_show =
@@ -348,6 +333,7 @@ async fn promotion_and_immediate_demotion_leave_no_voter() {
     let id = cluster.managers[1].node_id;
     for pause_ms in (0..400).step_by(short_or_long(80, 20)) {
         for role in [NodeRole::Manager, NodeRole::Worker] {
+            // The update is repeated until the manager accepts it.
             loop {
                 let api = cluster.managers[0].manager().unwrap().api();
                 let node = api.get_node(id.as_str()).unwrap().node;

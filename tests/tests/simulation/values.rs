@@ -31,7 +31,7 @@ fn specs() -> Vec<(String, TaskSpec)> {
     }
     for (name, _) in UlimitName::ALL {
         let soft = 1;
-        let hard = -1;
+        let hard = -1; // Unlimited.
         add(name, &|spec| {
             let name = name.into();
             spec.container.ulimits = vec![Ulimit { name, soft, hard }];
@@ -95,7 +95,8 @@ async fn every_accepted_value_can_run() {
         };
         match api.create_service(spec).await {
             Ok(created) => {
-                let task = Task::new(TaskId::from_number(1), &created.service, 1);
+                let slot = 1;
+                let task = Task::new(TaskId::from_number(1), &created.service, slot);
                 assert_eq!(containers::try_plan(&task), Ok(()), "{name}");
             }
             Err(error) => refused.push((name, error.to_string())),

@@ -9,21 +9,16 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use crate::{Service, log};
+use crate::{Fault, Service, log};
 
 /// Time after which idle clients are disconnected.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Time after which idle clients are disconnected during shutdown.
 const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Maximum size of a request head, in bytes.
 const HEAD_BYTES_MAX: u64 = 8 * 1024;
-
 /// Maximum size of a request or response body, in bytes.
 const BODY_BYTES_MAX: u64 = 1 << 30;
-
-/// Maximum delay of `/slow`, in milliseconds.
+/// Maximum delay of any response, in milliseconds.
 const SLOW_MS_MAX: u64 = 60_000;
 
 #[derive(Default)]
@@ -40,7 +35,8 @@ struct Response {
     body: String,
     /// Number of filler bytes that are appended to the body.
     padding_bytes: u64,
-    exit: Option<i32>,
+    /// The code with which the program exits after this response.
+    exit_code: Option<i32>,
 }
 
 /// Serves a connection. Returns the exit code if the client requested an exit.
@@ -63,10 +59,11 @@ pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Opt
         let received =
             std::io::copy(&mut Read::take(&mut reader, request.body_bytes), &mut std::io::sink())?;
         let response = response(&request, received, peer, service);
-        let keep_alive = request.keep_alive && !service.is_ending() && response.exit.is_none();
+        let keep_alive =
+            request.keep_alive && !service.is_stopping() && response.exit_code.is_none();
         send(&client, &response, keep_alive)?;
         if !keep_alive {
-            return Ok(response.exit);
+            return Ok(response.exit_code);
         }
     }
 }
@@ -89,7 +86,7 @@ fn wait_for_request(reader: &mut BufReader<TcpStream>, service: &Service) -> std
             Err(error) => return Err(error),
         }
         waited += POLL_INTERVAL;
-        if service.is_ending() {
+        if service.is_stopping() {
             waited_in_shutdown += POLL_INTERVAL;
         }
     }
@@ -127,14 +124,14 @@ fn response(request: &Request, received: u64, peer: SocketAddr, service: &Servic
     let path = words.next().unwrap_or("");
     let number_after = |prefix: &str| path.strip_prefix(prefix).and_then(|n| n.parse::<u64>().ok());
     let mut response =
-        Response { status: "200 OK", body: String::new(), padding_bytes: 0, exit: None };
+        Response { status: "200 OK", body: String::new(), padding_bytes: 0, exit_code: None };
     let greeting = || {
         let Service { host, version, .. } = service;
         format!("hello from {host}, version {version}\n")
     };
-    if service.fault == "error" {
+    if service.fault == Some(Fault::Error) {
         response.status = "500 Internal Server Error";
-    } else if service.fault == "hang" {
+    } else if service.fault == Some(Fault::Hang) {
         std::thread::sleep(Duration::from_millis(SLOW_MS_MAX));
     } else if method == "PUT" {
         response.body = format!("received {received} bytes\n");
@@ -159,7 +156,7 @@ fn response(request: &Request, received: u64, peer: SocketAddr, service: &Servic
         }
     } else if let Some(code) = path.strip_prefix("/exit/").and_then(|n| n.parse().ok()) {
         response.body = format!("exiting with {code}\n");
-        response.exit = Some(code);
+        response.exit_code = Some(code);
     } else {
         response.status = "404 Not Found";
         "not here\n".clone_into(&mut response.body);

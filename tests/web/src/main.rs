@@ -24,32 +24,36 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 /// Maximum number of concurrent connections. Further ones wait.
 const CLIENTS_MAX: usize = 512;
-
 /// Maximum time for open connections during shutdown.
 const STOP_MAX: Duration = Duration::from_secs(5);
-
 /// Time between two checks of the number of open connections.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The misbehavior that the variable `FAULT` selects for all HTTP requests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Error,
+    Hang,
+}
 
 /// Settings and state of the service.
 struct Service {
     host: String,
     version: String,
     ready_file: Option<String>,
-    fault: String,
+    fault: Option<Fault>,
     /// Number of open connections.
     clients: AtomicUsize,
-    is_ending: AtomicBool,
+    is_stopping: AtomicBool,
 }
 
 impl Service {
     fn is_ready(&self) -> bool {
-        let mut file = self.ready_file.iter();
-        file.all(|file| std::path::Path::new(file).exists())
+        self.ready_file.as_ref().is_none_or(|file| std::path::Path::new(file).exists())
     }
 
-    fn is_ending(&self) -> bool {
-        self.is_ending.load(Ordering::Relaxed)
+    fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
     }
 
     /// The response that names this service and the address of the client.
@@ -73,13 +77,17 @@ fn main() -> std::io::Result<()> {
         host: env("NAME", &uname.nodename().to_string_lossy()),
         version: env("VERSION", "1"),
         ready_file: std::env::var("READY_FILE").ok(),
-        fault: env("FAULT", ""),
+        fault: match env("FAULT", "").as_str() {
+            "error" => Some(Fault::Error),
+            "hang" => Some(Fault::Hang),
+            _ => None,
+        },
         clients: AtomicUsize::new(0),
-        is_ending: AtomicBool::new(false),
+        is_stopping: AtomicBool::new(false),
     });
     handle_signals(Arc::clone(&service))?;
-    let start_delay = env("START_SECONDS", "0").parse().map(Duration::try_from_secs_f64);
-    std::thread::sleep(start_delay.ok().and_then(Result::ok).unwrap_or_default());
+    let start_seconds: f64 = env("START_SECONDS", "0").parse().unwrap_or_default();
+    std::thread::sleep(Duration::try_from_secs_f64(start_seconds).unwrap_or_default());
     let listener = listen(port)?;
     log(&format!("{} version {} listens on {port}", service.host, service.version));
     message::serve(&service, port);
@@ -109,7 +117,7 @@ fn accept(service: &Arc<Service>, client: TcpStream) {
         let served = http::serve(client, &shared);
         shared.clients.fetch_sub(1, Ordering::Relaxed);
         match served {
-            Ok(Some(code)) => std::process::exit(code),
+            Ok(Some(exit_code)) => std::process::exit(exit_code),
             Ok(None) => {}
             Err(error) => log(&format!("client: {error}")),
         }
@@ -129,7 +137,7 @@ fn handle_signals(service: Arc<Service>) -> std::io::Result<()> {
             return;
         };
         log(&format!("signal {signal}, bye"));
-        service.is_ending.store(true, Ordering::Relaxed);
+        service.is_stopping.store(true, Ordering::Relaxed);
         let start = Instant::now();
         while service.clients.load(Ordering::Relaxed) > 0 && start.elapsed() < STOP_MAX {
             std::thread::sleep(POLL_INTERVAL);

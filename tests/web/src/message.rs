@@ -10,10 +10,8 @@ use rustix::net::{AddressFamily, SocketType, accept, bind, ipproto, listen, sock
 
 use crate::{Service, log};
 
-/// Maximum size of a message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 2048;
-
-/// Maximum number of associations that wait to be accepted.
+/// Maximum number of SCTP connections that wait to be accepted.
 const BACKLOG: i32 = 16;
 
 /// Starts the servers in their own threads.

@@ -25,11 +25,13 @@ pub(crate) fn echo(mut client: BufReader<TcpStream>, key: &str) -> io::Result<()
         let mut head = [0; 6];
         client.read_exact(&mut head)?;
         // The second byte has the mask bit (0x80) and a length up to 125. The masking key follows.
-        let [FINAL_TEXT_FRAME, length @ 0x80..=0xfd, mask @ ..] = head else {
+        let [FINAL_TEXT_FRAME, second @ 0x80..=0xfd, mask @ ..] = head else {
             return Ok(());
         };
-        let mut frame = vec![FINAL_TEXT_FRAME, length & 0x7f];
-        client.by_ref().take(frame[1].into()).read_to_end(&mut frame)?;
+        let length = second & 0x7f;
+        // The response is the same frame without the mask.
+        let mut frame = vec![FINAL_TEXT_FRAME, length];
+        client.by_ref().take(length.into()).read_to_end(&mut frame)?;
         for (byte, mask) in frame[2..].iter_mut().zip(mask.iter().cycle()) {
             *byte ^= mask;
         }

@@ -1,4 +1,4 @@
-//! Sends the volumes of a move to its target.
+//! Sends the volumes of a move to its target node, if the managers have ordered that move.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -36,13 +36,13 @@ impl VolumeTransfer for VolumeMoves {
         let caller = request.extensions().get::<NodeId>().copied();
         let id = request.get_ref().move_id;
         let arrival = self.until(id, |order| order.is_some());
-        let order = tokio::time::timeout(ORDER_WAIT_MAX, arrival)
+        let order = match tokio::time::timeout(ORDER_WAIT_MAX, arrival).await {
+            Ok(Some(order)) if may_read(&order, self.node, caller) => order,
+            _ => return Err(Status::permission_denied("the source has no order for this move")),
+        };
+        self.note_idle_containers()
             .await
-            .ok()
-            .flatten()
-            .filter(|order| may_read(order, self.node, caller))
-            .ok_or_else(|| Status::permission_denied("the source has no order for this move"))?;
-        self.note_idle_users().await.map_err(|error| Status::unavailable(error.to_string()))?;
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         let outgoing = self
             .volumes
             .begin_send(id, &order.volumes)
@@ -79,8 +79,8 @@ struct Link {
 impl Link {
     /// The phase of the move; `None` if its order is gone or the target has disconnected.
     fn phase(&self) -> Option<MovePhase> {
-        let order = self.moves.order(self.id).filter(|_| !self.chunks.is_closed());
-        order.map(|order| order.phase)
+        let order = self.moves.order(self.id)?;
+        if self.chunks.is_closed() { None } else { Some(order.phase) }
     }
 
     /// Waits for the target only until the move is canceled, so that a target that hangs cannot

@@ -1,4 +1,4 @@
-//! Reads the volumes of a move from its source.
+//! The target node of a volume move: reads the volumes from the source node.
 
 use std::convert::Infallible;
 use std::io::{self, BufReader};
@@ -25,7 +25,7 @@ impl VolumeMoves {
             return Err("the target has restarted".to_owned());
         }
         let id = order.id;
-        self.note_idle_users().await.map_err(|error| error.to_string())?;
+        self.note_idle_containers().await.map_err(|error| error.to_string())?;
         let incoming =
             self.volumes.begin_receive(id, &order.volumes).map_err(|error| chain(&error))?;
         let addr = order.addr.ok_or("the address of the source is unknown")?;
@@ -36,6 +36,7 @@ impl VolumeMoves {
         let response = client.read_volumes(ReadVolumesRequest { move_id: id }).await;
         let mut messages = response.map_err(|status| status.message().to_owned())?;
 
+        // A thread writes the files, while `feeding` passes the chunks of the source to it.
         let (feed, input) = chunk_channel();
         let receiving = on_thread(move || incoming.receive(BufReader::new(input)));
         let volumes = self.volumes.clone();

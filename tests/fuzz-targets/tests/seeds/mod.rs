@@ -68,6 +68,7 @@ fn containers() -> [Seed; 4] {
 fn images() -> [Seed; 8] {
     let digest = oci::Digest::of(b"");
     let descriptor = format!(r#"{{"mediaType":"","digest":"{digest}","size":0}}"#);
+    // The leading space is the byte with which the target `manifest` selects a media type.
     let manifest = format!(r#" {{"config":{descriptor},"layers":[{descriptor}]}}"#);
     let index = format!(r#" {{"manifests":[{descriptor}]}}"#);
     let bearer =
@@ -76,8 +77,7 @@ fn images() -> [Seed; 8] {
     let mut header = tar::Header::new_gnu();
     header.set_size(2);
     header.set_mode(0o644);
-    let appended = layer.append_data(&mut header, "dir/file", &b"ab"[..]);
-    appended.unwrap();
+    layer.append_data(&mut header, "dir/file", &b"ab"[..]).unwrap();
     let layer = layer.into_inner().unwrap();
     [
         seed("image_reference", "short", "web:1"),
@@ -111,7 +111,7 @@ fn requests() -> Vec<Seed> {
         }),
         ..Default::default()
     };
-    let register = dispatcher::AgentMessage {
+    let session = dispatcher::AgentMessage {
         message: Some(dispatcher::agent_message::Message::Register(register)),
     };
     let control = "/swarm.control.v1.Control";
@@ -126,7 +126,7 @@ fn requests() -> Vec<Seed> {
         seed(
             "rpc_request",
             "full-register",
-            request("/swarm.dispatcher.v1.Dispatcher/Session", &register),
+            request("/swarm.dispatcher.v1.Dispatcher/Session", &session),
         ),
     ]
 }

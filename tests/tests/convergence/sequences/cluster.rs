@@ -1,4 +1,4 @@
-//! A [`World`] with the control API in front of it, whose nodes also report their volumes.
+//! A simulated cluster ([`World`]) behind the real control API. Its nodes report their volumes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,6 +42,7 @@ impl Manager {
         let system = System::new(move || clock.world().now(), Random(0));
         let api = ControlApi::new(
             manager.store.clone(),
+            // The manager implements all three traits that the API needs.
             manager.clone(),
             manager.clone(),
             manager.clone(),
@@ -89,7 +90,7 @@ impl MembershipStatus for Manager {
         Some(1)
     }
 
-    fn reachable(&self, _: u64) -> bool {
+    fn reachable(&self, _member: u64) -> bool {
         true
     }
 
@@ -97,7 +98,7 @@ impl MembershipStatus for Manager {
         vec![]
     }
 
-    async fn remove_member(&self, _: u64) -> Result<(), String> {
+    async fn remove_member(&self, _member: u64) -> Result<(), String> {
         Err("there is no Raft group".to_owned())
     }
 }
@@ -148,6 +149,7 @@ fn changed_description(state: &State, node: &Node) -> Option<NodeDescription> {
             MovePhase::Stopping => MoveStep::Verified,
             MovePhase::Switched | MovePhase::Canceled => MoveStep::Finished,
         };
+        // The holder is the node with the valid copy.
         if moving.holder() == node.id {
             names.extend(&moving.volumes);
         } else {

@@ -5,6 +5,7 @@ use types::update::{FailureAction, UpdateOrder};
 
 use crate::convergence::random::Random;
 
+/// The service of the stack to which a command applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
     Web,
@@ -28,24 +29,26 @@ pub(super) enum Kind {
 pub(super) enum Command {
     /// Sets order, parallelism and failure action of updates and rollbacks of the web service.
     Settings(UpdateOrder, u64, FailureAction),
-    /// Sets the steps of the web service's trials, such as `10%:3s,50%`.
+    /// Sets the steps of the web service's canary deployments, such as `10%:3s,50%`.
     Steps(&'static str),
     /// Makes the web service global. It only has an effect before the first deployment.
     Global,
     Update(Target, Kind),
     /// An update to the version that the service had this many versions ago.
     UpdateBack(Target, usize),
+    /// A forced update, which replaces all tasks.
     Force(Target),
     /// An update with an unchanged spec.
     Repeat(Target),
     Scale(Target, u64),
+    /// Changes a label of the web service, which affects no task.
     Label,
     /// Adds or removes the constraint that requires the node label `zone`.
     Constraint,
     /// Sets a load of this many CPUs and enables autoscaling; 0 disables it.
     Autoscale(u64),
     Rebalance,
-    /// Adds or removes the second route.
+    /// Adds or removes the second of the web service's two routes.
     Route,
     /// Removes the second route together with a new version.
     UpdateWithoutRoute(Kind),
@@ -60,6 +63,7 @@ pub(super) enum Command {
     Remove(Target),
     /// Changes the version in the compose files of the stack, and deploys them.
     Deploy(Target, Kind),
+    /// Deploys the compose files unchanged.
     DeployAgain,
     RenameDatabase,
     StackRollback,
@@ -70,7 +74,7 @@ pub(super) enum Command {
     /// Makes all nodes ready and active.
     NodesUp,
     Drain(u128),
-    /// Adds or removes the label of a node.
+    /// Adds or removes the label `zone` of a node.
     NodeLabel(u128),
     Reboot(u128),
     ChangeLeader,
@@ -78,24 +82,27 @@ pub(super) enum Command {
     Wait(u64),
 }
 
+/// Generates a sequence. In this file, a choice that is listed repeatedly is more likely.
 pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
     let mut commands = vec![settings(random)];
-    commands.extend(random.chance(2).then(|| steps(random)));
-    commands.extend(random.chance(12).then_some(Command::Global));
-    commands.extend([Command::DeployAgain, Command::Wait(random.one([500, 8000, 8000, 8000]))]);
+    if random.one_in(2) {
+        commands.push(steps(random));
+    }
+    commands.extend(random.one_in(12).then_some(Command::Global));
+    commands.extend([Command::DeployAgain, Command::Wait(random.one_of([500, 8000, 8000, 8000]))]);
     for _ in 0..4 + random.roll(12) {
         let command = random_command(random);
         commands.push(command);
-        // Random commands would rarely interrupt a deployment, so half of the updates get one.
+        // Chance alone would rarely interrupt a deployment, so half of the updates are interrupted.
         if let Command::Update(target, _) | Command::Deploy(target, _) = command
-            && random.chance(2)
+            && random.one_in(2)
         {
-            commands.push(Command::Wait(random.one([0, 300, 1000, 4000])));
+            commands.push(Command::Wait(random.one_of([0, 300, 1000, 4000])));
             commands.push(interruption(random, target));
-            commands.extend(random.chance(4).then_some(Command::Rollback(target)));
+            commands.extend(random.one_in(4).then_some(Command::Rollback(target)));
         }
-        if !random.chance(6) {
-            commands.push(Command::Wait(random.one([0, 300, 1000, 2500, 4000, 8000, 20_000])));
+        if !random.one_in(6) {
+            commands.push(Command::Wait(random.one_of([0, 300, 1000, 2500, 4000, 8000, 20_000])));
         }
     }
     commands
@@ -104,19 +111,19 @@ pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
 fn settings(random: &mut Random) -> Command {
     use FailureAction::{Continue, Pause, Rollback};
     Command::Settings(
-        random.one([UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
-        random.one([1, 1, 1, 2]),
-        random.one([Pause, Pause, Pause, Rollback, Rollback, Rollback, Continue]),
+        random.one_of([UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
+        random.one_of([1, 1, 1, 2]),
+        random.one_of([Pause, Pause, Pause, Rollback, Rollback, Rollback, Continue]),
     )
 }
 
 fn steps(random: &mut Random) -> Command {
-    Command::Steps(random.one(["50%", "0%,100%", "0%,100%", "10%:3s,50%:3s", "100%:6s", ""]))
+    Command::Steps(random.one_of(["50%", "0%,100%", "0%,100%", "10%:3s,50%:3s", "100%:6s", ""]))
 }
 
 fn kind(random: &mut Random) -> Kind {
     use Kind::{Crashes, CrashesLate, Good, Hangs, NeverListens, OtherPort, Slow};
-    random.one([
+    random.one_of([
         Good,
         Good,
         Slow,
@@ -133,35 +140,35 @@ fn kind(random: &mut Random) -> Kind {
 
 /// A command that brings no new version.
 fn interruption(random: &mut Random, target: Target) -> Command {
-    let scale = Command::Scale(target, random.one([1, 2, 4]));
-    random.one([scale, scale, Command::RotateSecret, Command::Route, Command::DeployAgain])
+    let scale = Command::Scale(target, random.one_of([1, 2, 4]));
+    random.one_of([scale, scale, Command::RotateSecret, Command::Route, Command::DeployAgain])
 }
 
 fn random_command(random: &mut Random) -> Command {
-    let target = random.one([Target::Web, Target::Web, Target::Web, Target::Database]);
-    let node = random.one([1, 2, 3]);
+    let target = random.one_of([Target::Web, Target::Web, Target::Web, Target::Database]);
+    let node = random.one_of([1, 2, 3]);
     match random.roll(58) {
         0..=9 => Command::Update(target, kind(random)),
         10..=14 => Command::Deploy(target, kind(random)),
-        15..=18 => Command::Scale(target, random.one([0, 1, 2, 3, 3, 4, 5])),
+        15..=18 => Command::Scale(target, random.one_of([0, 1, 2, 3, 3, 4, 5])),
         19..=23 => Command::Rollback(target),
         24..=27 => Command::Promote,
         28..=30 => Command::RotateSecret,
         31..=33 => Command::DeployAgain,
         34 | 35 => Command::Route,
         36 | 37 => Command::StackRollback,
-        38 => random.one([Command::Label, Command::Rival, Command::Rebalance]),
+        38 => random.one_of([Command::Label, Command::Rival, Command::Rebalance]),
         39 => settings(random),
         40 => steps(random),
-        41 => Command::UpdateBack(target, random.one([1, 1, 2])),
+        41 => Command::UpdateBack(target, random.one_of([1, 1, 2])),
         42 => Command::Force(target),
         43 => Command::Repeat(target),
         44 => Command::Constraint,
         45 => Command::Autoscale(random.roll(5)),
         46 => Command::UpdateWithoutRoute(kind(random)),
-        47 => Command::RollbackTo(target, random.one([1, 2, 3])),
-        48 => random.one([Command::PromoteAll, Command::StackPromote]),
-        49 => random.one([Command::RenameDatabase, Command::Remove(target)]),
+        47 => Command::RollbackTo(target, random.one_of([1, 2, 3])),
+        48 => random.one_of([Command::PromoteAll, Command::StackPromote]),
+        49 => random.one_of([Command::RenameDatabase, Command::Remove(target)]),
         50 => Command::MoveVolume(node),
         51 => Command::NodeDown(node),
         52 => Command::NodesUp,

@@ -24,7 +24,7 @@ use super::command::{Command, Kind, Target};
 use super::rules::{Rules, SECOND_HOST, STACK};
 
 const SECRET: &str = "pw";
-/// Shortest wait in milliseconds after which the histories are checked.
+/// Shortest wait in milliseconds after which the deployment histories are checked.
 const HISTORY_WAIT_MIN: u64 = 8000;
 const VOLUME: &str = "data";
 
@@ -33,9 +33,9 @@ pub(super) struct Operator {
     manager: Arc<Manager>,
     api: ControlApi,
     rules: Rules,
-    /// The services in the files of the stack.
+    /// The services as the compose files of the stack define them.
     files: BTreeMap<Target, ServiceSpec>,
-    /// All versions of each service, with their numbers.
+    /// All versions of each service: the tag of its image, and the behavior of its containers.
     versions: BTreeMap<Target, Vec<(u64, Kind)>>,
     /// The last number that was used for a version, a label or the value of the secret.
     counter: u64,
@@ -104,6 +104,7 @@ impl Operator {
         self.issue(&Command::DeployAgain)?;
         self.issue(&Command::Wait(60_000))?;
         let history = self.api.stack_history(STACK).unwrap();
+        // The last two numbers are the good versions that were set above.
         Rules::check_end(&history, &self.manager.world(), self.counter - 1)
     }
 
@@ -171,7 +172,7 @@ impl Operator {
 
     fn execute_other(&mut self, command: Command) -> Result<(), Error> {
         let web = self.files[&Target::Web].name.clone();
-        let id = NodeId::from_number;
+        let node_id = NodeId::from_number;
         let dry_run = false;
         let skips_all = matches!(command, Command::PromoteAll);
         match command {
@@ -204,22 +205,22 @@ impl Operator {
                 self.call(self.api.move_volume(VOLUME, None, Some(&format!("n{node}"))))
             }
             Command::Drain(node) => {
-                self.update_node(id(node), |spec| spec.availability = Availability::Drain)
+                self.update_node(node_id(node), |spec| spec.availability = Availability::Drain)
             }
-            Command::NodeLabel(node) => self.update_node(id(node), |spec| {
+            Command::NodeLabel(node) => self.update_node(node_id(node), |spec| {
                 if spec.labels.remove("zone").is_none() {
                     spec.labels.insert("zone".to_owned(), "a".to_owned());
                 }
             }),
-            Command::NodesUp => (1..=3).map(id).try_for_each(|node| {
+            Command::NodesUp => (1..=3).map(node_id).try_for_each(|node| {
                 self.manager.world().set_node_state(node, NodeState::Ready);
                 self.update_node(node, |spec| spec.availability = Availability::Active)
             }),
             event => {
                 let mut world = self.manager.world();
                 match event {
-                    Command::NodeDown(node) => world.set_node_state(id(node), NodeState::Down),
-                    Command::Reboot(node) => world.reboot(id(node)),
+                    Command::NodeDown(node) => world.set_node_state(node_id(node), NodeState::Down),
+                    Command::Reboot(node) => world.reboot(node_id(node)),
                     _ => world.change_leader(),
                 }
                 Ok(())
@@ -227,10 +228,12 @@ impl Operator {
         }
     }
 
+    /// Waits for a request. The rules only need to know whether it was refused.
     fn call<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<(), Error> {
         self.runtime.block_on(request).map(drop)
     }
 
+    /// The stored service. Here `Error::NotReady` stands for anything that does not exist.
     fn service(&self, target: Target) -> Result<Arc<Service>, Error> {
         let state = self.manager.publish();
         let mut services = state.services();
@@ -325,6 +328,7 @@ impl Operator {
     }
 }
 
+/// A value of the secret, encrypted as clients send it.
 fn sealed(api: &ControlApi, value: u64) -> Vec<u8> {
     let plain = seal::Plain::new(value.to_string().into_bytes());
     api.seal_key().seal(SECRET.as_bytes(), plain).unwrap()
@@ -348,7 +352,9 @@ fn edit_routes(spec: &mut ServiceSpec, edit: impl FnOnce(&mut Vec<Route>)) {
 }
 
 fn toggle_second_route(routes: &mut Vec<Route>) {
-    if routes.drain(1..).count() == 0 {
+    if routes.len() > 1 {
+        routes.truncate(1);
+    } else {
         routes.push(Route { host: SECOND_HOST.to_owned(), ..routes[0].clone() });
     }
 }
@@ -365,7 +371,7 @@ fn set_version(spec: &mut ServiceSpec, (number, kind): (u64, Kind)) {
     };
     let container = &mut Arc::make_mut(&mut spec.task).container;
     container.image = format!("app:{number}").into();
-    // The simulated workers read the behavior from this variable: see `swarm_tests::scenario`.
+    // The simulated containers behave as this variable says. By default, they listen on port 80.
     container.env = vec![format!("DOES={behavior}")];
     if spec.has_routes() {
         let port = if kind == Kind::OtherPort { 81 } else { 80 };

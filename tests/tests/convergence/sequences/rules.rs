@@ -1,6 +1,7 @@
 //! The rules for a sequence. They only use its commands, what `inspect`, `ps` and `history` show,
 //! and the answers that visitors would get. Versions are the tags of images, and later ones have
-//! higher numbers.
+//! higher numbers. A visitor is a client of a route, and a task serves if it answers visitors. In a
+//! trial, a new version (the candidate) gets a growing share of the requests, step by step.
 
 mod visitors;
 
@@ -47,17 +48,23 @@ struct Observations {
     passed: BTreeSet<u64>,
     /// The slots that have served since they were added, or since their node has returned.
     served: BTreeSet<visitors::SlotName>,
-    /// The last good version that served all visitors. Only a rollback permits an older one.
+    /// The last good version that served all visitors. A rollback resets it to 0, for no limit.
     oldest_allowed: u64,
     /// Whether its present version has arrived with a rollback.
     has_returned: bool,
     /// Whether the second route was removed during a deployment, so a rollback must not restore it.
     is_route_removed: bool,
-    /// The version of a secret rotated during a deployment, below which no rollback may go.
+    /// The version of a secret rotated during a deployment, or 0. No rollback may go below it.
     oldest_secret: u64,
-    /// The version of each deployment, and whether it had to run tasks.
-    deployments: BTreeMap<u64, (u64, bool)>,
+    /// The deployments by their number.
+    deployments: BTreeMap<u64, Deployment>,
     results: Results,
+}
+
+struct Deployment {
+    version: u64,
+    /// Whether it had to run tasks. If not, its success does not show that its version works.
+    has_tasks: bool,
 }
 
 fn ensure(
@@ -65,7 +72,7 @@ fn ensure(
     rule: &'static str,
     problem: impl FnOnce() -> String,
 ) -> Result<(), Violation> {
-    holds.then_some(()).ok_or_else(|| (rule, problem()))
+    if holds { Ok(()) } else { Err((rule, problem())) }
 }
 
 pub(super) fn target_of(service: &Service) -> Option<Target> {
@@ -81,11 +88,11 @@ fn version(spec: &TaskSpec) -> u64 {
 }
 
 /// The version of the secret that a task uses; the maximum if it uses none.
-fn secret_of(spec: &TaskSpec) -> u64 {
+fn secret_version(spec: &TaskSpec) -> u64 {
     spec.container.secrets.first().map_or(u64::MAX, |secret| secret.version)
 }
 
-/// Whether its tasks keep running and answer.
+/// Whether its tasks keep running and answer. The first variable lists their simulated faults.
 fn is_good(spec: &TaskSpec) -> bool {
     let faults = ["crash", "fail", "hang", "port@1"];
     !faults.iter().any(|fault| spec.container.env[0].contains(fault))
@@ -109,7 +116,7 @@ fn is_deploying(service: &Service) -> bool {
 /// Whether its secret is part of the deployment, and is rolled back with it.
 fn deploys_secret(service: &Service) -> bool {
     let previous = service.previous_spec.as_ref();
-    previous.is_some_and(|previous| secret_of(&previous.task) < secret_of(&service.spec.task))
+    previous.is_some_and(|old| secret_version(&old.task) < secret_version(&service.spec.task))
 }
 
 impl Rules {
@@ -184,7 +191,7 @@ impl Rules {
             let history = api.service_history(&service.spec.name).unwrap();
             check_results_stay(&history, &mut seen.results)?;
             for view in history.iter().filter(|view| view.outcome == Outcome::Succeeded) {
-                let (version, has_tasks) = seen.deployments[&view.number];
+                let Deployment { version, has_tasks } = seen.deployments[&view.number];
                 let has_served = seen.worked.contains(&version) || !has_tasks;
                 ensure(has_served, "a deployment only succeeds if its version has served", || {
                     format!(
@@ -208,9 +215,12 @@ impl Rules {
             task.status.state == types::TaskState::Running && is_good(&task.spec)
         };
         let is_at_rest = state.tasks().all(|task| !task.is_runnable() || runs(task));
-        for task in state.tasks().filter(|task| is_at_rest && task.is_runnable()) {
+        if !is_at_rest {
+            return Ok(());
+        }
+        for task in state.tasks().filter(|task| task.is_runnable()) {
             let oldest = self.services.get(&task.service_id).map_or(0, |seen| seen.oldest_secret);
-            ensure(secret_of(&task.spec) >= oldest, "a new secret reaches all tasks", || {
+            ensure(secret_version(&task.spec) >= oldest, "a new secret reaches all tasks", || {
                 task.name()
             })?;
         }
@@ -229,7 +239,7 @@ impl Rules {
         for service in state.services() {
             let visitors = Visitors::of(world, service);
             // A global service has a task on each of the three nodes.
-            let is_complete = visitors.sole.is_some_and(|version| version >= oldest)
+            let is_complete = visitors.sole_version.is_some_and(|version| version >= oldest)
                 && service.spec.mode.replicas().unwrap_or(3) == visitors.slots.len() as u64;
             ensure(is_complete && !service.is_changing(), RULE, || {
                 format!("{}: {visitors:?} {:?}", service.spec.name, service.update_status)
@@ -295,7 +305,7 @@ impl Observations {
                     && !self.worked.contains(&version(&old.spec.task))
                     && !deploys_secret(old) =>
             {
-                self.oldest_secret = secret_of(&new.spec.task);
+                self.oldest_secret = secret_version(&new.spec.task);
             }
             _ => self.has_returned &= !has_other_version,
         }
@@ -303,51 +313,52 @@ impl Observations {
             // Without tasks, there is no version to keep.
             self.worked.clear();
             self.tried.clear();
-            self.deployments.values_mut().for_each(|(_, has_tasks)| *has_tasks = false);
+            self.deployments.values_mut().for_each(|deployment| deployment.has_tasks = false);
         }
         Ok(())
+    }
+
+    /// Whether a deployment of this version did not have to run tasks.
+    fn is_unproven(&self, version: u64) -> bool {
+        self.deployments.values().any(|other| other.version == version && !other.has_tasks)
     }
 
     fn note_deployment(&mut self, service: &Service) {
         let number = service.present_deployment().number;
         let version = version(&service.spec.task);
-        let is_unproven = self.deployments.values().any(|known| *known == (version, false));
-        let (_, has_tasks) = self.deployments.entry(number).or_insert((version, !is_unproven));
+        let new = Deployment { version, has_tasks: !self.is_unproven(version) };
+        let has_tasks = &mut self.deployments.entry(number).or_insert(new).has_tasks;
         *has_tasks &= service.spec.mode.replicas() != Some(0) && !service.spec.mode.is_global();
-        self.tried.extend(service.open_trial().map(|_| version));
+        if service.open_trial().is_some() {
+            self.tried.insert(version);
+        }
     }
 
     fn check_rollback(&mut self, old: &Service, new: &Service) -> Result<(), Violation> {
         let target = version(&new.spec.task);
         let has_worked = self.worked.contains(&target);
-        let is_undone = std::mem::replace(&mut self.has_returned, true);
-        let is_unproven =
-            self.deployments.values().any(|deployment| *deployment == (target, false));
-        let had_no_replicas = is_unproven && !new.spec.mode.is_global();
+        let undoes_rollback = std::mem::replace(&mut self.has_returned, true);
+        let had_no_replicas = self.is_unproven(target) && !new.spec.mode.is_global();
         let present = version(&old.spec.task);
         let has_no_choice =
             self.worked.difference(&self.rejected).all(|version| *version == present);
-        self.rejected.extend((!is_good(&old.spec.task)).then_some(present));
+        if !is_good(&old.spec.task) {
+            self.rejected.insert(present);
+        }
         // A rollback within the same version only undoes a placement change made during its update.
         let keeps_passed = target == present && self.passed.contains(&target);
         let has_worked = has_worked || keeps_passed;
         let has_stopped_early =
             !self.is_up && !self.results.values().any(|result| *result == Outcome::Succeeded);
         ensure(
-            has_worked || is_undone || had_no_replicas || has_no_choice || has_stopped_early,
+            has_worked || undoes_rollback || had_no_replicas || has_no_choice || has_stopped_early,
             "a rollback returns to a version that has worked",
-            || {
-                format!(
-                    "from {} to {target}, but {:?} have worked",
-                    version(&old.spec.task),
-                    self.worked
-                )
-            },
+            || format!("from {present} to {target}, but {:?} have worked", self.worked),
         )?;
         let needs_trial = !has_worked
             && !self.worked.is_empty()
             && self.tried.contains(&target)
-            && target != version(&old.spec.task)
+            && target != present
             && !new.spec.update_steps().is_empty()
             && [old, new].iter().all(|side| side.spec.mode.replicas() != Some(0));
         ensure(
@@ -365,7 +376,7 @@ impl Observations {
         ensure(!self.is_route_removed || !has_second_route(&service.spec), RULE, || {
             "the route".to_owned()
         })?;
-        ensure(secret_of(&service.spec.task) >= self.oldest_secret, RULE, || {
+        ensure(secret_version(&service.spec.task) >= self.oldest_secret, RULE, || {
             "the secret".to_owned()
         })
     }
@@ -439,7 +450,7 @@ impl Observations {
         if visitors.versions.len() == 1 && sides.any(|side| version(&side.task) == oldest) {
             self.worked.insert(oldest);
         }
-        if visitors.sole == Some(version(&service.spec.task))
+        if visitors.sole_version == Some(version(&service.spec.task))
             && is_good(&service.spec.task)
             && visitors.is_settled
             && !is_candidate

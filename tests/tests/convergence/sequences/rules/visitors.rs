@@ -1,4 +1,5 @@
-//! The answers that visitors get from a service, and the rules for single tasks.
+//! The answers that visitors (clients of routes) get from a service, and rules for single tasks.
+//! During a canary deployment, the old (stable) and new (candidate) side share the requests.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +26,7 @@ pub(super) struct Visitors {
     /// The slots with a task that runs or shall run.
     pub(super) filled: BTreeSet<SlotName>,
     /// The version of the tasks that can get requests now or after their start, if it is uniform.
-    pub(super) sole: Option<u64>,
+    pub(super) sole_version: Option<u64>,
     /// Whether all tasks that can get requests are running.
     pub(super) is_settled: bool,
     /// Whether requests go to a port on which their task does not listen.
@@ -35,7 +36,7 @@ pub(super) struct Visitors {
 }
 
 fn slot(task: &Task) -> SlotName {
-    (task.slot, task.node_id.filter(|_| task.slot == 0))
+    if task.slot == 0 { (0, task.node_id) } else { (task.slot, None) }
 }
 
 /// Whether the managers let proxies use the task, if its side has a share.
@@ -70,6 +71,7 @@ impl Visitors {
                 visitors.is_settled = false;
                 continue;
             }
+            // An older task can have other ports than the current routes.
             let task_routes = service.other_routes(task);
             let routes = service.spec.routes().into_iter();
             let mut ports = routes.map(|route| {
@@ -82,12 +84,14 @@ impl Visitors {
             visitors.versions.insert(version(&task.spec));
             visitors.slots.insert(slot(task));
         }
-        visitors.sole = eligible_versions.first().copied().filter(|_| eligible_versions.len() == 1);
+        if eligible_versions.len() == 1 {
+            visitors.sole_version = eligible_versions.first().copied();
+        }
         visitors
     }
 }
 
-/// The number of slots that these settings may have without a task.
+/// The number of slots that these settings may leave without a task; `usize::MAX` for no limit.
 fn slots_down_max(config: &UpdateConfig) -> usize {
     match (config.order, config.failure_action) {
         (UpdateOrder::StartFirst, _) => 0,

@@ -10,6 +10,7 @@ use crate::Daemon;
 /// The state that all requests share.
 pub struct Parts {
     pub daemon: Arc<dyn Daemon>,
+    /// The client sessions and cancellations of image builds.
     pub builds: crate::Builds,
     pub machine: MachineApi,
     /// The router to the containers of all nodes, and the open exec and attach sessions.

@@ -70,6 +70,7 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
         let values = names.iter().flat_map(|name| request.query.all(name));
         values.collect::<Vec<_>>().join(" ")
     };
+    // The name or ID in the path. `subject` is a second name, such as a new container's image.
     let key = request.key().to_owned();
     let (name, subject) = match route.path {
         "/containers/create" => {
@@ -120,7 +121,7 @@ mod tests {
         for route in ROUTES {
             let operation = route.operation;
             let path = route.path;
-            let is_read = match route.method {
+            let is_harmless = match route.method {
                 _ if matches!(route.action, Action::Refuse(_)) => true,
                 Method::GET => {
                     !ends_with_any(route, &["/export", "/get", "/archive", "/unlockkey"])
@@ -137,7 +138,7 @@ mod tests {
             let is_audited = is_recorded(route)
                 || changes_store && IN_RAFT_LOG.contains(&operation)
                 || is_session && SESSIONS.contains(&operation);
-            assert_eq!(is_audited, !is_read, "{operation}");
+            assert_eq!(is_audited, !is_harmless, "{operation}");
         }
         for operation in [READS, IN_RAFT_LOG, SESSIONS].concat() {
             assert!(ROUTES.iter().any(|route| route.operation == operation), "{operation}");

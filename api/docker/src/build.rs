@@ -28,7 +28,7 @@ use crate::request::{Query, Request};
 use crate::response::{Answer, empty};
 use crate::{Error, credentials, parameters, upload};
 
-/// The value of `remote` for a context that the session provides.
+/// The value of `remote` for a context that the client sends over its BuildKit session.
 const SESSION_CONTEXT: &str = "client-session";
 
 /// Pairs of a query parameter and the BuildKit option that takes its value unchanged.
@@ -59,7 +59,7 @@ pub(crate) async fn build(request: Request) -> Answer {
     job.archive = Some(archive.map_err(|error| error.to_string()).boxed());
     let api = Arc::clone(&request.api);
     let id = request.query.get("buildid").to_owned();
-    let building = progress::answer(|progress| async move {
+    let response = progress::answer(|progress| async move {
         let (sender, mut events) = mpsc::channel(EVENTS_MAX);
         let printing = async {
             while let Some(event) = events.recv().await {
@@ -76,7 +76,7 @@ pub(crate) async fn build(request: Request) -> Answer {
         };
         printer.end(result, &progress).await
     });
-    building.await
+    response.await
 }
 
 /// `POST /build/cancel`
@@ -124,6 +124,7 @@ fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
         outputs.push(Typed { kind: "moby".to_owned(), ..Typed::default() });
     }
     outputs.retain(|output| output.kind != "cacheonly");
+    // Version 1 is Docker's classic builder, and version 2 is BuildKit.
     let format = match query.get("version") {
         "" | "1" | "2" if query.flag("q") => Format::Quiet,
         "" | "1" => Format::Text(BTreeSet::new()),
@@ -131,8 +132,8 @@ fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
         other => return Err(Error::invalid(format!("invalid version {other:?}"))),
     };
     let job = Job { options, session: query.get("session").to_owned(), archive: None, outputs };
-    let names = names.iter().map(ToString::to_string).collect();
-    Ok((job, Printer { format, names }))
+    let image_names = names.iter().map(ToString::to_string).collect();
+    Ok((job, Printer { format, image_names }))
 }
 
 /// The parameters as options of BuildKit.
@@ -147,7 +148,9 @@ fn attributes(query: &Query) -> Result<Attributes, Error> {
     }
     // A build argument whose value is `null` is skipped, so it keeps its default.
     for (name, value) in json_parameter::<BTreeMap<String, Option<String>>>(query, "buildargs")? {
-        value.map(|value| set(&format!("build-arg:{name}"), &value));
+        if let Some(value) = value {
+            set(&format!("build-arg:{name}"), &value);
+        }
     }
     for (name, value) in json_parameter::<Labels>(query, "labels")? {
         set(&format!("label:{name}"), &value);
@@ -180,7 +183,7 @@ fn json_parameter<T: Default + DeserializeOwned>(query: &Query, name: &str) -> R
 /// Writes the progress and the result.
 struct Printer {
     format: Format,
-    names: Vec<String>,
+    image_names: Vec<String>,
 }
 
 enum Format {
@@ -195,9 +198,10 @@ impl Printer {
     async fn event(&mut self, event: Event, progress: &Progress) {
         let message = match &mut self.format {
             Format::Quiet => None,
-            Format::Text(shown) => Some(classic_lines(event, shown))
-                .filter(|text| !text.is_empty())
-                .map(stream_message),
+            Format::Text(shown) => {
+                let text = classic_lines(event, shown);
+                if text.is_empty() { None } else { Some(stream_message(text)) }
+            }
             Format::Trace(steps) => {
                 let status = steps.status(event, Timestamp::now()).encode_to_vec();
                 Some(json!({"id": "moby.buildkit.trace", "aux": STANDARD.encode(status)}))
@@ -222,7 +226,7 @@ impl Printer {
             (Ok(Some(id)), Format::Text(_)) => {
                 let built = stream_message(format!("Successfully built {}\n", id.0.short()));
                 let tagged = self
-                    .names
+                    .image_names
                     .iter()
                     .map(|name| stream_message(format!("Successfully tagged {name}\n")));
                 [json!({"aux": {"ID": id}}), built].into_iter().chain(tagged).collect()

@@ -1,8 +1,8 @@
 //! BuildKit's protocol, which `docker build` uses: gRPC on two connections upgraded from HTTP/1.
 //!
-//! On `/grpc` the client calls the daemon ([`control`]), and on `/session` the daemon calls the client
-//! ([`session`]). BuildKit lets clients send a graph of steps; here they can only name a Dockerfile, which is all
-//! that Docker's clients do.
+//! On `/grpc` the client calls the daemon ([`control`]), and on `/session` the daemon calls the
+//! client ([`session`]). BuildKit lets clients send a graph of steps; here they can only name a
+//! Dockerfile, which is all that Docker's clients do.
 
 pub(crate) mod builds;
 mod check;
@@ -57,10 +57,11 @@ where
 {
     const PROTOCOL: HeaderValue = HeaderValue::from_static("h2c");
     let requests_h2c = request.headers.get(header::UPGRADE) == Some(&PROTOCOL);
-    let upgrade = request
-        .upgrade
-        .filter(|_| requests_h2c)
-        .ok_or_else(|| Error::invalid("no upgrade proto in request: h2c is required"))?;
+    let upgrade = match request.upgrade {
+        Some(upgrade) if requests_h2c => upgrade,
+        _ => return Err(Error::invalid("no upgrade proto in request: h2c is required")),
+    };
+    // The connection counts against the same limit as exec and attach sessions.
     request.api.containers.reserve()?.spawn(async move {
         if let Err(error) = async { serve(upgrade.await?).await }.await {
             tracing::debug!(%error, "connection of a BuildKit client ended");

@@ -9,14 +9,14 @@ use crate::wire::network::NewNetwork;
 use crate::wire::service::ServiceSpec;
 use crate::{Error, refused, request};
 
-/// Checks `{"Service": SPEC}` or `{"Network": NETWORK}` from Docker's answers. Returns `{"Refused":
-/// REASON}` or `{"Differences": [TEXT]}`.
+/// Checks `{"Service": SPEC}` or `{"Network": NETWORK}` from Docker's answers. Returns
+/// `{"Refused": REASON}`, or `{"Differences": [TEXT]}` for an accepted object.
 #[must_use]
 pub fn check_object(mut object: Value) -> Value {
     let mut take = |kind| object.as_object_mut()?.remove(kind);
     let checked = match (take("Service"), take("Network")) {
-        (Some(Value::Object(spec)), None) => check_service(spec),
-        (None, Some(Value::Object(wire))) => check_network(wire),
+        (Some(Value::Object(service)), None) => check_service(service),
+        (None, Some(Value::Object(network))) => check_network(network),
         _ => Err(Error::invalid("it is not a service or a network")),
     };
     match checked {
@@ -56,5 +56,5 @@ fn check_network(mut wire: Map<String, Value>) -> Result<Vec<String>, Error> {
     let (spec, _) = request::decode::<NewNetwork>(wire)?.into_spec()?;
     validate::network_spec(&spec).map_err(|error| Error::invalid(error.to_string()))?;
     let encryption = "it is encrypted with WireGuard: allow 51820/udp between nodes instead of ESP";
-    Ok(Vec::from_iter(spec.encrypted.then(|| encryption.to_owned())))
+    Ok(if spec.encrypted { vec![encryption.to_owned()] } else { Vec::new() })
 }

@@ -1,4 +1,4 @@
-//! The pages that compare this API with Docker's, from the tables of the calls and refused fields.
+//! Generates the parts of the documentation that compare this API with Docker's.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,8 +1,8 @@
 //! Calls about containers.
 //!
-//! Those that create, change or list containers call the worker of this machine. Those that look into a
-//! container or connect to it are requests to the daemon's [`crate::Router`], like those of `swarmctl`: it finds the
-//! node of a task, and records the session.
+//! Calls that create, change or list containers go to the worker of this machine. Calls that look
+//! into a container or connect to it go to the daemon's [`crate::Router`], like those of
+//! `swarmctl`. The router finds the container's node, which records exec and attach sessions.
 
 pub(crate) mod attach;
 pub(crate) mod change;

@@ -1,4 +1,4 @@
-//! Calls about secrets and configs. The content of a secret never leaves the managers.
+//! Calls about secrets and configs. A [`Content`] is either one. No response has a secret's data.
 
 use std::sync::Arc;
 
@@ -18,9 +18,10 @@ use crate::wire::content::{Object, Spec};
 
 /// Implemented by the ID types of secrets and configs, so that both share the handlers below.
 pub(crate) trait ContentKind: Copy + ToString {
+    /// The kind of object in error messages.
     const NAME: &'static str;
 
-    /// The content that clients receive.
+    /// The data that clients receive.
     fn visible_data(content: &Content<Self>) -> &[u8];
 
     /// Whether an update with this data leaves the content as it is.
@@ -120,7 +121,7 @@ impl ContentKind for SecretId {
         data: Option<Vec<u8>>,
     ) -> Result<Self, Error> {
         let sealed = data
-            // Missing content counts as empty, unless a driver provides it.
+            // Missing data counts as empty, unless a driver provides it.
             .or_else(|| spec.driver.is_none().then(Vec::new))
             .map(|data| api.seal_key().seal(spec.name.as_bytes(), Plain::new(data)))
             .transpose()
@@ -141,7 +142,7 @@ impl ContentKind for SecretId {
 impl ContentKind for ConfigId {
     const NAME: &'static str = "config";
 
-    /// The latest version, which services receive when they begin to use the config.
+    /// The newest data, which services receive when they begin to use the config.
     fn visible_data(config: &Config) -> &[u8] {
         config.versions.last().map_or(&[], |version| version.data.bytes())
     }

@@ -50,7 +50,7 @@ pub(crate) fn of(headers: &HeaderMap) -> Option<Credentials> {
     decode::<AuthConfig>(headers, "x-registry-auth")?.into_credentials()
 }
 
-/// The credentials of a build, for all registries of its client.
+/// The credentials of a build, by the host of each registry that its client has logged in to.
 pub(crate) fn by_registry(headers: &HeaderMap) -> BTreeMap<String, Credentials> {
     let all = decode::<BTreeMap<String, AuthConfig>>(headers, "x-registry-config");
     let usable = all.into_iter().flatten().filter_map(|(address, config)| {
@@ -75,24 +75,24 @@ mod tests {
 
     #[test]
     fn credentials_have_several_forms() {
-        let of = |value: &'static str| {
+        let from_header = |value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert("x-registry-auth", http::HeaderValue::from_static(value));
             of(&headers)
         };
         let password =
             Credentials::Password { username: "u?".to_owned(), password: "p".to_owned() };
-        // {"username":"u?","password":"p"} as URL-safe base64, unpadded, and as standard base64.
+        // {"username":"u?","password":"p"} in URL-safe base64, then unpadded, then standard.
         for text in [
             "eyJ1c2VybmFtZSI6InU_IiwicGFzc3dvcmQiOiJwIn0=",
             "eyJ1c2VybmFtZSI6InU_IiwicGFzc3dvcmQiOiJwIn0",
             "eyJ1c2VybmFtZSI6InU/IiwicGFzc3dvcmQiOiJwIn0=",
         ] {
-            assert_eq!(of(text), Some(password.clone()), "{text}");
+            assert_eq!(from_header(text), Some(password.clone()), "{text}");
         }
         // An empty object, an empty header, invalid base64 and truncated JSON.
         for text in ["e30=", "", "!", "eyJ1c2VybmFtZSI6"] {
-            assert_eq!(of(text), None, "{text}");
+            assert_eq!(from_header(text), None, "{text}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The membership of this machine in a swarm, which the daemon owns.
+//! The interface to the daemon: this machine's membership in a swarm, and the audit log.
 
 use control_api::ControlApi;
 use transport::authorize::Origin;
@@ -34,7 +34,7 @@ impl LocalState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalNode {
     pub state: LocalState,
-    /// The error, or empty.
+    /// The reason for a failure; empty without one.
     pub error: String,
     pub id: Option<NodeId>,
     /// Its advertise address, `ip:port`; empty without a swarm.
@@ -51,12 +51,13 @@ pub struct LocalNode {
 pub struct NewSwarm {
     pub listen_addr: String,
     pub advertise_addr: String,
+    /// The address for the traffic of containers between nodes.
     pub data_path_addr: String,
     pub availability: Availability,
     pub spec: ClusterSpec,
 }
 
-/// A request to join a swarm.
+/// A request to join a swarm. The addresses of this node have the meaning of those in [`NewSwarm`].
 #[derive(Clone, Debug, Default)]
 pub struct Join {
     /// The address of one of the swarm's managers.
@@ -81,7 +82,7 @@ pub struct AuditObject {
 /// A callback that records the end of a request, with the error message if it has failed.
 pub type AuditResult = Box<dyn FnOnce(Option<&str>) + Send>;
 
-/// The functions of the daemon that this front end needs: swarm membership and the audit log.
+/// The functions of the daemon that this crate needs.
 #[boxed::future]
 pub trait Daemon: Send + Sync + 'static {
     fn node(&self) -> LocalNode;

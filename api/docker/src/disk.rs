@@ -48,21 +48,18 @@ pub(crate) async fn usage(request: Request) -> Answer {
         usage["Containers"] = json!(summaries(&request.api, &all, with_sizes).await?);
     }
     if is_wanted("volume") {
-        let volumes = machine
-            .volumes
-            .list(with_sizes)
-            .await
-            .into_iter()
-            .map(|(summary, size)| json!(with_usage(summary, size)));
-        usage["Volumes"] = volumes.collect();
+        let volumes = machine.volumes.list(with_sizes).await.into_iter();
+        usage["Volumes"] =
+            volumes.map(|(summary, size)| json!(with_usage(summary, size))).collect();
     }
     if is_wanted("build-cache") {
         let cache = machine.builds.usage().await;
         let record = json!({
-            "ID": CACHE_ID, "Type": "regular", "Description": CACHE_DESCRIPTION, "InUse": false, "Shared": false,
-            "Size": cache.bytes, "CreatedAt": Timestamp::now(), "LastUsedAt": null, "UsageCount": 0,
+            "ID": CACHE_ID, "Type": "regular", "Description": CACHE_DESCRIPTION, "InUse": false,
+            "Shared": false, "Size": cache.bytes, "CreatedAt": Timestamp::now(), "LastUsedAt": null,
+            "UsageCount": 0,
         });
-        usage["BuildCache"] = (cache.entries > 0).then_some(record).into_iter().collect();
+        usage["BuildCache"] = if cache.entries > 0 { json!([record]) } else { json!([]) };
         usage["BuilderSize"] = cache.bytes.into();
     }
     ok(&usage)
@@ -84,6 +81,7 @@ pub(crate) async fn prune_builds(request: Request) -> Answer {
     if !filters.as_slice().is_empty() {
         return Err(Error::field("filters", crate::refused::ONLY_AGE_AND_SIZE));
     }
+    // The largest of these sizes is kept. Zero means that a parameter is not set.
     for name in ["keep-storage", "reserved-space", "max-used-space"] {
         for text in request.query.all(name).filter(|text| !text.is_empty()) {
             let bytes: u64 = number(text).map_err(|error| Error::field(name, error))?;

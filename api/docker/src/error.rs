@@ -24,7 +24,6 @@ impl Error {
         Self { status, message: message.into() }
     }
 
-    /// The request is invalid.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
@@ -47,7 +46,6 @@ impl Error {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 
-    /// The daemon does not support the request.
     pub(crate) fn unsupported(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_IMPLEMENTED, message)
     }
@@ -55,7 +53,7 @@ impl Error {
 
 /// The gRPC codes that Docker quotes in swarm errors. The variant's name appears in the message.
 #[derive(Clone, Copy, Debug)]
-enum Kind {
+enum RpcCode {
     InvalidArgument,
     FailedPrecondition,
     AlreadyExists,
@@ -64,7 +62,7 @@ enum Kind {
     Unknown,
 }
 
-impl Kind {
+impl RpcCode {
     fn error(self, text: &str) -> Error {
         let status = match self {
             Self::InvalidArgument | Self::FailedPrecondition => StatusCode::BAD_REQUEST,
@@ -94,7 +92,7 @@ impl From<control_api::validate::Invalid> for Error {
 
 impl From<control_api::Unconfirmed> for Error {
     fn from(_: control_api::Unconfirmed) -> Self {
-        Kind::Unavailable.error(NO_LEADER)
+        RpcCode::Unavailable.error(NO_LEADER)
     }
 }
 
@@ -102,44 +100,46 @@ impl From<ControlError> for Error {
     /// Uses Docker's status codes and `rpc error` prefixes, because clients match on them.
     fn from(error: ControlError) -> Self {
         let text = error.to_string();
-        let kind = match error {
+        let code = match error {
             ControlError::NotFound { .. }
             | ControlError::NoNetwork { .. }
-            | ControlError::Unknown { .. } => {
-                return Self::not_found(text);
-            }
-            ControlError::NoImage { .. } => return Self::not_found(text),
+            | ControlError::Unknown { .. }
+            | ControlError::NoImage { .. } => return Self::not_found(text),
             // An unknown filter, or an ambiguous ID.
             ControlError::Filter(_) | ControlError::Ambiguous { .. } => return Self::invalid(text),
-            ControlError::Invalid(_) | ControlError::Objects(_) => Kind::InvalidArgument,
-            ControlError::Precondition(_) | ControlError::Registry(_) => Kind::FailedPrecondition,
-            ControlError::NameTaken { .. } | ControlError::Exists { .. } => Kind::AlreadyExists,
-            ControlError::Unsupported(_) => Kind::Unimplemented,
+            ControlError::Invalid(_) | ControlError::Objects(_) => RpcCode::InvalidArgument,
+            ControlError::Precondition(_) | ControlError::Registry(_) => {
+                RpcCode::FailedPrecondition
+            }
+            ControlError::NameTaken { .. } | ControlError::Exists { .. } => RpcCode::AlreadyExists,
+            ControlError::Unsupported(_) => RpcCode::Unimplemented,
             ControlError::NotReady
             | ControlError::Logs(_)
             | ControlError::Checks(_)
-            | ControlError::Container(_) => Kind::Unavailable,
+            | ControlError::Container(_) => RpcCode::Unavailable,
             ControlError::Stale { .. } | ControlError::Token(_) | ControlError::Seal(_) => {
-                Kind::Unknown
+                RpcCode::Unknown
             }
-            ControlError::Propose(ProposeError::NoLeader) => return Kind::Unknown.error(NO_LEADER),
+            ControlError::Propose(ProposeError::NoLeader) => {
+                return RpcCode::Unknown.error(NO_LEADER);
+            }
             ControlError::Propose(ProposeError::Refused(refusal)) => match refusal.reason {
                 RefusalReason::NotFound => return Self::not_found(text),
-                RefusalReason::Exists | RefusalReason::NameTaken => Kind::AlreadyExists,
-                RefusalReason::Conflict | RefusalReason::InUse => Kind::FailedPrecondition,
-                RefusalReason::Stale | RefusalReason::Malformed => Kind::Unknown,
+                RefusalReason::Exists | RefusalReason::NameTaken => RpcCode::AlreadyExists,
+                RefusalReason::Conflict | RefusalReason::InUse => RpcCode::FailedPrecondition,
+                RefusalReason::Stale | RefusalReason::Malformed => RpcCode::Unknown,
             },
-            ControlError::Propose(ProposeError::TooLarge { .. }) => Kind::InvalidArgument,
+            ControlError::Propose(ProposeError::TooLarge { .. }) => RpcCode::InvalidArgument,
             ControlError::Propose(ProposeError::Shutdown | ProposeError::Timeout) => {
-                Kind::Unavailable
+                RpcCode::Unavailable
             }
         };
-        kind.error(&text)
+        code.error(&text)
     }
 }
 
 impl From<Status> for Error {
-    /// Errors of the requests that the router sends to a container.
+    /// Converts the error of a gRPC call to the node of a container.
     fn from(status: Status) -> Self {
         let code = match status.code() {
             Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,

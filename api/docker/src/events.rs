@@ -16,7 +16,7 @@ use crate::request::{Query, Request};
 use crate::response::{self, Answer};
 use crate::{Error, time};
 
-/// Maximum number of batches in one part of the response.
+/// Maximum number of batches of events in one part of the response.
 const BATCHES_MAX: usize = 64;
 
 /// An event with the fields that old clients read.
@@ -40,16 +40,17 @@ pub(crate) async fn watch(request: Request) -> Answer {
         .map(|batch| batch.events);
     let with_tasks = query.filter.requests(EventKind::Task);
     let cluster = request.unconfirmed_cluster();
-    let cluster = cluster.map(|cluster| cluster.watch_events(query)).transpose()?;
-    // Local events are dropped, because clients expect each event's container in this machine's
-    // list. Docker has no task events, so they are only sent on request.
-    let cluster = stream::iter(cluster).flatten().map(move |mut batch| {
+    let cluster_watch = cluster.map(|cluster| cluster.watch_events(query)).transpose()?;
+    // The cluster's copies of the events of machines are dropped: clients expect each event's
+    // container in this machine's list. Docker has no task events, so they are sent on request.
+    let cluster_events = stream::iter(cluster_watch).flatten().map(move |mut batch| {
         batch
             .events
             .retain(|event| !event.is_local && (with_tasks || event.kind != EventKind::Task));
         batch.events
     });
-    let events = stream::select(machine_events, cluster).filter(|events| ready(!events.is_empty()));
+    let events =
+        stream::select(machine_events, cluster_events).filter(|events| ready(!events.is_empty()));
     let parts = events.ready_chunks(BATCHES_MAX).map(|batches| lines(batches.concat()));
     Ok(response::stream(Some("application/json"), parts))
 }
@@ -60,7 +61,7 @@ fn event_query(query: &Query) -> Result<EventQuery, Error> {
         Ok::<_, Error>((!query.get(name).is_empty()).then_some(at))
     };
     let since = time("since")?;
-    let until = time("until")?.filter(|at| at.is_set());
+    let until = time("until")?.filter(|at| at.is_set()); // `until=0` means no end.
     if until.is_some() && since > until {
         return Err(Error::invalid("`since` time cannot be after `until` time"));
     }
@@ -112,6 +113,7 @@ mod tests {
     #[test]
     fn parameters_are_read_as_in_docker() {
         let parse = |text| event_query(&Query::parse(text)).map_err(|error| error.message);
+        // An unknown filter is ignored.
         assert_eq!(parse(r#"filters={"color":["red"]}"#), Ok(EventQuery::default()));
         assert_eq!(parse("until=5").unwrap().since, Some(Timestamp(0)));
         assert_eq!(parse("since=0").unwrap().since, Some(Timestamp(0)));

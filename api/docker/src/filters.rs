@@ -1,14 +1,13 @@
-//! The parameter `filters` of lists: `{"name":{"web":true}}`, or `{"name":["web"]}` from other clients.
+//! The parameter `filters` of lists, in both forms: `{"name":{"web":true}}` and `{"name":["web"]}`.
 
 use serde_json::Value;
 use types::filter::Filter;
 
 use crate::Error;
 
-/// Maximum number of values.
+/// Maximum number of values of all filters together.
 const VALUES_MAX: usize = 10_000;
 
-/// The filters of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Filters(Vec<Filter>);
 
@@ -55,7 +54,7 @@ impl Filters {
         Ok(Self(filters))
     }
 
-    /// Rejects keys that the list does not know.
+    /// Rejects keys that are not `known`, and otherwise returns the filters unchanged.
     pub(crate) fn allow(self, known: &[&str]) -> Result<Self, Error> {
         match self.0.iter().find(|filter| !known.contains(&filter.key.as_str())) {
             Some(unknown) => Err(Error::invalid(format!("invalid filter '{}'", unknown.key))),

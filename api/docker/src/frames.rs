@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn frames_have_stream_and_length() {
-        assert_eq!(&frame(Stream::Stderr, b"ab", true)[..], b"\x02\0\0\0\0\0\0\x02ab");
-        assert_eq!(&frame(Stream::Stderr, b"ab", false)[..], b"ab");
+        for (framed, expected) in [(true, &b"\x02\0\0\0\0\0\0\x02ab"[..]), (false, &b"ab"[..])] {
+            assert_eq!(&frame(Stream::Stderr, b"ab", framed)[..], expected);
+        }
     }
 }

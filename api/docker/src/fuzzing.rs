@@ -1,4 +1,4 @@
-//! The parsers of requests without a daemon, for fuzzers.
+//! Runs the parsers of requests without a daemon. Fuzzers look for panics, so results are dropped.
 
 use http::Method;
 

@@ -37,26 +37,28 @@ pub(crate) struct HalfClose<C> {
     unanswered: Unanswered,
     /// The timer for [`GRACE`], which starts at the end of the input.
     grace: Option<Pin<Box<Sleep>>>,
-    /// Whether a write is pending. The end stays hidden then: the write fails if the client leaves.
-    is_blocked: bool,
+    /// The end of the input stays hidden meanwhile, because the write fails if the client leaves.
+    is_write_pending: bool,
     /// Wakes the reader from which the end is hidden, when a write completes.
     reader: Option<Waker>,
 }
 
 impl<C> HalfClose<C> {
     pub(crate) fn new(connection: C, unanswered: Unanswered) -> Self {
-        Self { connection, unanswered, grace: None, is_blocked: false, reader: None }
+        Self { connection, unanswered, grace: None, is_write_pending: false, reader: None }
     }
 
-    /// Ends the delay for a hijacked connection, on which hyper sends no response.
+    /// Ends the delay for a connection that leaves HTTP without a response from hyper.
     pub(crate) fn answered(self) -> Self {
         self.unanswered.set(false);
         self
     }
 
     fn note_write<T>(&mut self, result: Poll<T>) -> Poll<T> {
-        self.is_blocked = result.is_pending();
-        if let Some(reader) = self.reader.take_if(|_| result.is_ready()) {
+        self.is_write_pending = result.is_pending();
+        if result.is_ready()
+            && let Some(reader) = self.reader.take()
+        {
             reader.wake();
         }
         result
@@ -74,7 +76,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for HalfClose<C> {
         let is_end_of_input = space > 0 && buf.remaining() == space;
         if is_end_of_input {
             self.reader = Some(cx.waker().clone());
-            if self.is_blocked {
+            if self.is_write_pending {
                 return Poll::Pending;
             }
             if self.unanswered.get() {

@@ -28,7 +28,7 @@ use tokio_util::io::ReaderStream;
 use crate::frames;
 use crate::request::Request;
 use crate::response::{self, Response};
-use crate::sessions::Slot;
+use crate::sessions::SessionPermit;
 use crate::version::Version;
 
 /// Maximum size of a part of the input or output.
@@ -56,7 +56,7 @@ impl Connection {
     }
 }
 
-/// Marks a response whose connection the server hands over, although the client has requested no upgrade.
+/// Marks a response whose connection the server hands over without an upgrade.
 #[derive(Clone)]
 pub(crate) struct Takeover(mpsc::Sender<Connection>);
 
@@ -70,8 +70,8 @@ impl Takeover {
         connection: impl AsyncRead + AsyncWrite + Send + 'static,
     ) -> io::Result<()> {
         let mut head = b"HTTP/1.1 200 OK\r\n".to_vec();
-        if let Some(kind) = headers.get(header::CONTENT_TYPE) {
-            head.extend([&b"Content-Type: "[..], kind.as_bytes(), b"\r\n"].concat());
+        if let Some(mime_type) = headers.get(header::CONTENT_TYPE) {
+            head.extend([&b"Content-Type: "[..], mime_type.as_bytes(), b"\r\n"].concat());
         }
         head.extend(b"\r\n");
         let (input, mut output) = tokio::io::split(connection);
@@ -88,22 +88,22 @@ impl Takeover {
     }
 }
 
-/// Answers a request, and runs a session on its connection. Clients that request no upgrade and are still
-/// sending a body use the bodies of the request and the response.
+/// Answers a request, and runs a session on its connection. `is_framed` means that each part of the
+/// output has a header that names its stream.
 pub(crate) fn hijack<F: Future<Output = ()> + Send>(
-    slot: Slot,
+    permit: SessionPermit,
     request: Request,
     is_framed: bool,
     session: impl FnOnce(Connection) -> F + Send + 'static,
 ) -> Response {
-    let kind = if is_framed && request.version >= MULTIPLEXED_SINCE {
+    let mime_type = if is_framed && request.version >= MULTIPLEXED_SINCE {
         frames::MULTIPLEXED
     } else {
         frames::RAW
     };
     if request.upgrade.is_none() && request.body.is_end_stream() {
         let (sender, mut receiver) = mpsc::channel(1);
-        slot.spawn(async move {
+        permit.spawn(async move {
             // No connection arrives if the client has disconnected.
             if let Some(connection) = receiver.recv().await {
                 session(connection).await;
@@ -112,17 +112,18 @@ pub(crate) fn hijack<F: Future<Output = ()> + Send>(
         let mut response = response::empty(StatusCode::OK);
         response.extensions_mut().insert(Takeover(sender));
         let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(mime_type));
         return response;
     }
     let Some(upgrade) = request.upgrade else {
         let (output, body) = tokio::io::duplex(BUFFER_BYTES);
         let input = request.body.into_data_stream().map_err(io::Error::other).boxed();
         let output = Box::pin(output);
-        slot.spawn(async move { session(Connection { input, output }).await });
-        return response::stream(Some(kind), ReaderStream::with_capacity(body, BUFFER_BYTES));
+        permit.spawn(async move { session(Connection { input, output }).await });
+        let chunks = ReaderStream::with_capacity(body, BUFFER_BYTES);
+        return response::stream(Some(mime_type), chunks);
     };
-    slot.spawn(async move {
+    permit.spawn(async move {
         // No connection arrives if the client has disconnected.
         if let Ok(upgraded) = upgrade.await {
             let (input, output) = tokio::io::split(TokioIo::new(upgraded));
@@ -133,10 +134,9 @@ pub(crate) fn hijack<F: Future<Output = ()> + Send>(
     });
     let mut response = response::empty(StatusCode::SWITCHING_PROTOCOLS);
     response.extensions_mut().insert(ReasonPhrase::from_static(b"UPGRADED"));
-    for (name, value) in
-        [(header::CONTENT_TYPE, kind), (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")]
-    {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(mime_type));
+    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(header::UPGRADE, HeaderValue::from_static("tcp"));
     response
 }

@@ -90,6 +90,7 @@ pub(crate) async fn remove(request: Request) -> Answer {
 
 pub(crate) async fn prune(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
+    // `dangling=false` is how clients request `prune --all`.
     let with_tagged = filters.take_flag("dangling")? == Some(false);
     let images = &request.api.machine.images;
     let selected = images.select(filters.checked(selection::prune::KEYS)?).await?;

@@ -1,10 +1,10 @@
 //! Docker's API over HTTP, as a front end of the cluster and of this machine.
 //!
-//! Each call is one line in the table of [`routes`] and one function in the module of its object. The
-//! router, the authorization rules and the compatibility page are derived from this table. Everything that
-//! clients depend on is in this crate and in [`docker_wire`]: the structs, the texts of errors, and the
-//! formats of streams. The rules are elsewhere: [`control_api::ControlApi`] answers for the cluster, and
-//! [`worker_api::MachineApi`] for this machine.
+//! Each call is one line in the table of [`routes`] and one function in the module of its object.
+//! Dispatch, authorization rules and the compatibility page are derived from this table. All that
+//! clients depend on is in this crate and in [`docker_wire`]: the structs, the texts of errors, and
+//! the formats of streams. Decisions are made by [`control_api::ControlApi`] for the cluster, and
+//! by [`worker_api::MachineApi`] for this machine. `stop` below is the token that [`serve`] takes.
 //!
 //! | spawned task | ends |
 //! |---|---|

@@ -21,6 +21,7 @@ const CONTENT_TYPE_SINCE: Version = Version(42);
 /// The form of the lines.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Format {
+    /// Whether each line has a header that names its stream, which is so without a terminal.
     pub(crate) framed: bool,
     timestamps: bool,
     details: bool,
@@ -28,16 +29,11 @@ pub(crate) struct Format {
 
 /// Reads the parameters of a request for logs.
 pub(crate) fn options(query: &Query) -> Result<LogOptions, Error> {
-    let tail =
-        match query.get("tail") {
-            "" | "all" => None,
-            text => {
-                let number = text.parse();
-                Some(number.map_err(|_| {
-                    Error::internal("tail value must be a positive integer or \"all\"")
-                })?)
-            }
-        };
+    let invalid_tail = |_| Error::internal("tail value must be a positive integer or \"all\"");
+    let tail = match query.get("tail") {
+        "" | "all" => None,
+        text => Some(text.parse().map_err(invalid_tail)?),
+    };
     let time = |name: &str| {
         let parsed = time::point(query.get(name));
         parsed.map_err(|problem| {
@@ -75,6 +71,7 @@ impl Format {
         (version >= CONTENT_TYPE_SINCE).then_some(kind)
     }
 
+    /// Like [`Self::write`], for a stored line.
     pub(crate) fn line(self, output: &mut Vec<u8>, line: &LogLine) {
         let details = || line.details.clone();
         self.write(output, stream_of(line), line.timestamp, details, &line.text, line.is_partial);
@@ -131,7 +128,7 @@ async fn stream_task_logs(request: &Request, has_terminal: bool) -> Answer {
     let keys = [request.key().to_owned()];
     let batches = match request.cluster().await?.logs(&keys, options).await {
         Ok(batches) => batches,
-        // A driver that keeps no logs has an empty answer in Docker.
+        // The log driver keeps no logs, for which Docker has an empty answer.
         Err(control_api::Error::Precondition(_)) => stream::empty().boxed(),
         Err(error) => return Err(error.into()),
     };

@@ -1,4 +1,5 @@
-//! Calls about networks: those of this machine, and on managers those of the cluster.
+//! Calls about networks: those of this machine, and on managers those of the cluster. A *key* is a
+//! name, an ID or an ID prefix. The manager's state is *confirmed* if a quorum says it is current.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use transport::authorize::Caller;
 use types::NetworkId;
-use types::filter::{self, Filters as Checked};
+use types::filter::{self, Filters};
 use types::local::NetworkEndpoint;
 use types::network::predefined::canonical_key;
 use worker_api::containers::{container_id, endpoint_id};
@@ -23,10 +24,14 @@ use crate::response::{Answer, empty, json as json_response, ok};
 use crate::wire::cluster::with_details;
 use crate::wire::network::{Endpoint, EndpointSettings, Network, NewNetwork};
 
+/// The value of Docker's parameter `scope` that selects both `local` and `swarm` networks.
+const ANY_SCOPE: &str = "";
+
 /// A network of this machine or of the cluster.
 #[derive(Clone)]
 struct KnownNetwork {
     network: Arc<types::Network>,
+    /// The same network in Docker's JSON form.
     wire: Network,
     /// Whether it exists on every node.
     is_predefined: bool,
@@ -112,7 +117,7 @@ fn select<'a>(all: impl IntoIterator<Item = &'a KnownNetwork>, key: &str) -> Vec
     })
 }
 
-/// Finds a network by ID, name, or unique ID prefix. An empty scope stands for all.
+/// Finds the only network in `scope` that matches `key`.
 fn find<'a>(all: &'a [KnownNetwork], key: &str, scope: &str) -> Result<&'a KnownNetwork, Error> {
     let in_scope = all.iter().filter(|found| scope.is_empty() || found.wire.scope == scope);
     match select(in_scope, key)[..] {
@@ -128,8 +133,8 @@ fn find<'a>(all: &'a [KnownNetwork], key: &str, scope: &str) -> Result<&'a Known
     }
 }
 
-/// Finds the network in the path of a request, with the cluster if it was needed. The networks of this
-/// machine are also found without a quorum.
+/// Finds the network in the path of a request, with the cluster if it was needed. The networks of
+/// this machine are also found without a quorum.
 async fn lookup(
     request: &Request,
     scope: &str,
@@ -178,7 +183,7 @@ pub(crate) fn resolve(request: &Request, endpoints: &mut [NetworkEndpoint]) -> R
     let all = known_networks(&request.api, request.unconfirmed_cluster().as_ref())?;
     for NetworkEndpoint { network, .. } in endpoints {
         if !select(&all, network).is_empty() {
-            *network = key_for_container(&all, find(&all, network, "")?, network);
+            *network = key_for_container(&all, find(&all, network, ANY_SCOPE)?, network);
         }
     }
     Ok(())
@@ -186,17 +191,15 @@ pub(crate) fn resolve(request: &Request, endpoints: &mut [NetworkEndpoint]) -> R
 
 pub(crate) async fn list(request: Request) -> Answer {
     let filters = request.query.filters()?;
-    let mut all_filters = filters.as_slice().iter();
-    let needs_cluster = all_filters.any(|filter| {
+    let needs_cluster = filters.as_slice().iter().any(|filter| {
         matches!((&*filter.key, &*filter.value), ("scope", "swarm") | ("driver", "overlay"))
     });
     let cluster = match request.cluster_of_manager().await {
-        // As in Docker, the list only has the networks of this machine while the cluster is
-        // unavailable.
+        // As in Docker, only this machine's networks are listed while the cluster is unavailable.
         Err(_) if !needs_cluster => None,
         cluster => cluster?,
     };
-    let filters = Checked::new(filters.as_slice(), filter::NETWORK)
+    let filters = Filters::new(filters.as_slice(), filter::NETWORK)
         .map_err(|error| Error::invalid(error.to_string()))?;
     let mut all = known_networks(&request.api, cluster.as_ref())?;
     all.retain(|found| found.candidate().matches(&filters));
@@ -230,6 +233,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     ok(&answer)
 }
 
+/// Removes the containers without a service, which the read-only role must not see.
 async fn hide_local_containers(api: &Parts, network: &mut Network) {
     let tasks = api.machine.containers.tasks().await;
     let tasks = tasks.iter().filter(|task| !task.is_local());
@@ -238,20 +242,20 @@ async fn hide_local_containers(api: &Parts, network: &mut Network) {
 }
 
 pub(crate) async fn create(mut request: Request) -> Answer {
-    let (spec, is_global) = request.json::<NewNetwork>().await?.into_spec()?;
+    let (spec, is_for_cluster) = request.json::<NewNetwork>().await?.into_spec()?;
     let name = spec.name.clone();
     let cluster = match request.cluster_of_manager().await {
-        Err(_) if !is_global => request.unconfirmed_cluster(),
+        Err(_) if !is_for_cluster => request.unconfirmed_cluster(),
         cluster => cluster?,
     };
     let is_name_taken = known_networks(&request.api, cluster.as_ref())?
         .iter()
         // A local network with a predefined name is refused below, with another status code.
-        .any(|other| other.wire.name == name && (is_global || !other.is_predefined));
+        .any(|other| other.wire.name == name && (is_for_cluster || !other.is_predefined));
     if is_name_taken {
         return Err(Error::conflict(format!("network with name {name} already exists")));
     }
-    let (id, warnings) = if is_global {
+    let (id, warnings) = if is_for_cluster {
         let cluster = cluster.ok_or_else(|| {
             let node = request.api.daemon.node();
             Error::new(StatusCode::FORBIDDEN, no_manager(node.state, node.is_manager))
@@ -266,7 +270,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {
-    let (found, cluster) = lookup(&request, "").await?;
+    let (found, cluster) = lookup(&request, ANY_SCOPE).await?;
     let name = &found.wire.name;
     match (found.scope, cluster) {
         (NetworkScope::Cluster(id), Some(cluster)) => {
@@ -297,36 +301,35 @@ pub(crate) async fn prune(request: Request) -> Answer {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Connection {
+struct ConnectRequest {
     container: String,
     endpoint_config: Option<EndpointSettings>,
     force: bool,
 }
 
 pub(crate) async fn connect(mut request: Request) -> Answer {
-    let connection: Connection = request.json().await?;
-    let (found, _) = lookup(&request, "").await?;
+    let body: ConnectRequest = request.json().await?;
+    let (found, _) = lookup(&request, ANY_SCOPE).await?;
     let network = key_for_container(&known_networks(&request.api, None)?, &found, &found.wire.name);
-    let settings = connection.endpoint_config.unwrap_or_default();
+    let settings = body.endpoint_config.unwrap_or_default();
     let links = settings.links.clone();
     let endpoint = settings.into_endpoint(network);
-    let connected = request.api.machine.networks.connect(&connection.container, endpoint, links);
-    connected.await?;
+    request.api.machine.networks.connect(&body.container, endpoint, links).await?;
     Ok(empty(StatusCode::OK))
 }
 
 pub(crate) async fn disconnect(mut request: Request) -> Answer {
-    let connection: Connection = request.json().await?;
+    let body: ConnectRequest = request.json().await?;
     // A container of this machine also leaves a network of the cluster without a quorum.
     let cluster =
         request.cluster_of_manager().await.unwrap_or_else(|_| request.unconfirmed_cluster());
     let all = known_networks(&request.api, cluster.as_ref())?;
     let networks = &request.api.machine.networks;
-    let container = &connection.container;
-    match find(&all, request.key(), "") {
+    let container = &body.container;
+    match find(&all, request.key(), ANY_SCOPE) {
         Ok(found) => {
             let network = key_for_container(&all, found, &found.wire.name);
-            networks.disconnect(container, &network, connection.force).await?;
+            networks.disconnect(container, &network, body.force).await?;
         }
         // A stopped container can still have a network that was removed.
         Err(missing) => {

@@ -25,7 +25,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     ok(&plugin)
 }
 
-/// Hides a plugin's settings and error from readers, because both can contain passwords.
+/// Hides a plugin's settings and error from the read-only role: both can contain passwords.
 fn redact(plugin: &mut Plugin, request: &Request) {
     if request.origin.peer.caller() == Caller::Reader {
         plugin.settings.env.clear();
@@ -67,28 +67,22 @@ pub(crate) async fn enable(request: Request) -> Answer {
             .parse()
             .map_err(|_| Error::field("timeout", format!("{text:?} is not a number of seconds")))?,
     };
-    let plugins = &request.api.machine.plugins;
-    plugins.enable(request.key(), seconds).await?;
+    request.api.machine.plugins.enable(request.key(), seconds).await?;
     Ok(empty(StatusCode::OK))
 }
 
 pub(crate) async fn disable(request: Request) -> Answer {
-    let plugins = &request.api.machine.plugins;
-    let force = request.query.flag("force");
-    plugins.disable(request.key(), force).await?;
+    request.api.machine.plugins.disable(request.key(), request.query.flag("force")).await?;
     Ok(empty(StatusCode::OK))
 }
 
 pub(crate) async fn set(mut request: Request) -> Answer {
     let settings = request.list().await?;
-    let plugins = &request.api.machine.plugins;
-    plugins.set(request.key(), settings).await?;
+    request.api.machine.plugins.set(request.key(), settings).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {
-    let plugins = &request.api.machine.plugins;
-    let force = request.query.flag("force");
-    plugins.remove(request.key(), force).await?;
+    request.api.machine.plugins.remove(request.key(), request.query.flag("force")).await?;
     Ok(empty(StatusCode::OK))
 }

@@ -30,8 +30,8 @@ impl Progress {
     }
 }
 
-/// Answers with the messages of `work`, which ends if the client leaves. As in Docker, an error before the
-/// first message has its status code, and a later one is the last message.
+/// Answers with the messages of `work`, which ends if the client leaves. As in Docker, an error
+/// before the first message has its status code, and a later one is the last message.
 pub(crate) async fn answer<F>(work: impl FnOnce(Progress) -> F) -> Answer
 where
     F: Future<Output = Result<(), Error>> + Send + 'static,

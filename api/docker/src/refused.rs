@@ -6,12 +6,13 @@ use serde_json::{Map, Value};
 
 use crate::{Error, request};
 
-/// A path of fields, and the reason. `[]` stands for each element of a list.
+/// The path of a field, and the reason for refusing it. `[]` stands for each element of a list.
 pub(crate) type Refused = (&'static str, &'static str);
 
 const NO_LOG_DEFAULT: &str = "set the log driver with swarmd --log-driver, or for each service";
 const NO_OWN_CA: &str = "create the swarm, then run `docker swarm ca --rotate` with your CA";
 
+/// For `POST /swarm/init`. [`SWARM_SPEC`] is for `POST /swarm/update`.
 pub(crate) const SWARM: &[Refused] = &[
     (
         "ForceNewCluster",
@@ -53,7 +54,7 @@ pub(crate) const ONLY_AGE_AND_SIZE: &str = "the cache is only pruned by age and 
 const NO_REAL_TIME: &str =
     "cgroup version 2 has no limits for real-time processes: use the ulimit rtprio";
 const ONLY_WINDOWS: &str = "it only exists on Windows";
-const ONLY_NEW: &str = "it cannot change: create a new container";
+const IMMUTABLE: &str = "it cannot change: create a new container";
 
 pub(crate) const CONTAINER: &[Refused] = &[
     ("HostConfig.Cgroup", "each container has its own cgroup: use CgroupParent"),
@@ -70,11 +71,11 @@ pub(crate) const CONTAINER: &[Refused] = &[
 pub(crate) const CONTAINER_UPDATE: &[Refused] = &[
     ("CpuRealtimePeriod", NO_REAL_TIME),
     ("CpuRealtimeRuntime", NO_REAL_TIME),
-    ("CgroupParent", ONLY_NEW),
-    ("Devices", ONLY_NEW),
-    ("DeviceCgroupRules", ONLY_NEW),
-    ("DeviceRequests", ONLY_NEW),
-    ("Ulimits", ONLY_NEW),
+    ("CgroupParent", IMMUTABLE),
+    ("Devices", IMMUTABLE),
+    ("DeviceCgroupRules", IMMUTABLE),
+    ("DeviceRequests", IMMUTABLE),
+    ("Ulimits", IMMUTABLE),
 ];
 
 pub(crate) const COMMIT: &[Refused] = &[
@@ -88,7 +89,7 @@ const DISCARDED: &[Refused] = &[
     ("OomKillDisable", "cgroup version 2 cannot disable the OOM killer: set OomScoreAdj to -1000"),
 ];
 
-/// A warning for each resource without an effect. `prefix` is the path to the resources.
+/// A warning for each field of [`DISCARDED`] that `object` sets below the path `prefix`.
 pub(crate) fn warnings(object: &Map<String, Value>, prefix: &str) -> Vec<String> {
     let set = DISCARDED.iter().filter(|(name, _)| is_set(object, &format!("{prefix}{name}")));
     set.map(|(name, reason)| format!("{name} is discarded: {reason}")).collect()

@@ -11,7 +11,7 @@ use registry::{self, Client, Credentials};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use types::image::Reference;
-use worker_api::images::{self as image, Digest, Images, PushedLayer};
+use worker_api::images::{Digest, ImageId, Images, Progress as PullProgress, PushedLayer};
 
 use crate::Error;
 use crate::credentials::{self, AuthConfig};
@@ -32,11 +32,8 @@ pub(crate) async fn pull(request: Request) -> Answer {
     let credentials = credentials::of(&request.headers);
     let mut names = vec![name.clone()];
     if name::is_repository(&name) {
-        let tags = images
-            .registry()
-            .tags(&name, credentials.as_ref())
-            .await
-            .map_err(|cause| error(&cause))?;
+        let listed = images.registry().tags(&name, credentials.as_ref()).await;
+        let tags = listed.map_err(|cause| registry_error(&cause))?;
         // Some registries also list digests, which are not valid tags and are skipped.
         let tagged = tags.iter().filter_map(|tag| name.clone().with_tag(tag).ok());
         names = tagged.collect();
@@ -45,8 +42,8 @@ pub(crate) async fn pull(request: Request) -> Answer {
         let mut is_newer = false;
         for name in &names {
             let previous_id = images.find(name);
-            is_newer |= Some(pull_one(&images, name, credentials.as_ref(), &progress).await?)
-                != previous_id;
+            let id = pull_one(&images, name, credentials.as_ref(), &progress).await?;
+            is_newer |= Some(id) != previous_id;
         }
         let status = if is_newer {
             format!("Status: Downloaded newer image for {name}")
@@ -64,9 +61,8 @@ async fn pull_one(
     name: &Reference,
     credentials: Option<&Credentials>,
     progress: &Progress,
-) -> Result<image::ImageId, Error> {
-    // The title is only sent with the first layer, so that an earlier error still has its status
-    // code.
+) -> Result<ImageId, Error> {
+    // The title is only sent with the first layer, so that an earlier error has its status code.
     let title = json!({
         "status": format!("Pulling from {}", name.path()),
         "id": name.digest().or(name.tag()),
@@ -76,7 +72,7 @@ async fn pull_one(
     let reporter = progress.clone();
     let first_message = title.clone();
     let on_progress = Arc::new(move |step| {
-        let image::Progress::Unpacking { layer, bytes } = step else {
+        let PullProgress::Unpacking { layer, bytes } = step else {
             return;
         };
         let mut layers = layers.lock();
@@ -126,6 +122,7 @@ pub(crate) async fn push(request: Request) -> Answer {
             return Err(Error::not_found(problem));
         }
         for name in &names {
+            // An image that was built for several platforms is pushed with all of them.
             if let Some(all) = api.builds.platforms(&images, name) {
                 let digest = images.push_index(name, &all, credentials.as_ref()).await?;
                 let tag = name.tag().unwrap_or_default();
@@ -178,7 +175,7 @@ pub(crate) async fn login(mut request: Request) -> Answer {
         Error::new(StatusCode::UNAUTHORIZED, problem)
     })?;
     let checked = request.api.machine.images.registry().login(&server, &credentials).await;
-    let token = match &checked.map_err(|cause| error(&cause))? {
+    let token = match &checked.map_err(|cause| registry_error(&cause))? {
         Credentials::IdentityToken { token, .. } => token.clone(),
         Credentials::Password { .. } | Credentials::RegistryToken(_) => String::new(),
     };
@@ -198,7 +195,8 @@ pub(crate) async fn describe(request: Request) -> Answer {
             "registry {registry} did not answer within {DESCRIPTION_TIMEOUT:?}"
         ))
     });
-    let failure = match described.and_then(|result| result.map_err(|cause| error(&cause))) {
+    let failure = match described.and_then(|result| result.map_err(|cause| registry_error(&cause)))
+    {
         Ok((descriptor, platforms)) => {
             return ok(&json!({"Descriptor": descriptor, "Platforms": platforms}));
         }
@@ -242,7 +240,7 @@ pub(crate) async fn search(request: Request) -> Answer {
         let invalid = |_| Error::invalid(format!("invalid filter 'stars={text}'"));
         stars_min = text.parse::<u64>().map_err(invalid)?.max(stars_min);
     }
-    filters.allow(&[])?;
+    filters.allow(&[])?; // Any remaining filter is unknown.
     let limit = match request.query.get("limit") {
         "" | "0" => RESULTS_DEFAULT,
         text => text.parse().ok().filter(|limit| *limit <= RESULTS_MAX).ok_or_else(|| {
@@ -260,7 +258,7 @@ pub(crate) async fn search(request: Request) -> Answer {
     let found = client
         .search(registry, text, limit, credentials.as_ref())
         .await
-        .map_err(|cause| error(&cause))?
+        .map_err(|cause| registry_error(&cause))?
         .into_iter()
         .filter(|hit| {
             !is_automated
@@ -276,7 +274,7 @@ pub(crate) async fn search(request: Request) -> Answer {
     ok(&found.collect::<Vec<_>>())
 }
 
-fn error(error: &registry::Error) -> Error {
+fn registry_error(error: &registry::Error) -> Error {
     let status = match error {
         registry::Error::InvalidRegistry(_) => StatusCode::BAD_REQUEST,
         _ if error.is_not_found() => StatusCode::NOT_FOUND,

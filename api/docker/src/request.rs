@@ -19,7 +19,7 @@ use crate::filters::Filters;
 use crate::version::Version;
 use crate::{Error, json};
 
-/// Maximum size of a JSON document in bytes. The largest one is a config.
+/// Maximum size of a JSON document in bytes. The largest is that of `docker config create`.
 const JSON_BYTES_MAX: usize = 4 << 20;
 /// Time limit for receiving a JSON document.
 const JSON_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,6 +30,7 @@ pub(crate) struct Request {
     pub(crate) version: Version,
     /// Method and path pattern, which name the call in authorization rules and the audit log.
     pub(crate) operation: &'static str,
+    /// The authenticated caller.
     pub(crate) origin: Origin,
     pub(crate) query: Query,
     pub(crate) headers: HeaderMap,
@@ -48,7 +49,7 @@ impl Request {
         self.params.first().map_or("", String::as_str)
     }
 
-    /// The API of the cluster on behalf of the caller, with all changes that any manager has accepted.
+    /// The cluster's API on behalf of the caller, with all changes that any manager has accepted.
     ///
     /// # Errors
     /// Docker's texts if this machine is not a manager, or no quorum confirms its state.
@@ -59,7 +60,7 @@ impl Request {
         Ok(cluster.on_behalf_of(&self.origin, self.operation))
     }
 
-    /// Like [`Self::cluster`], but `None` on a machine that does not answer for a cluster.
+    /// Like [`Self::cluster`], but `None` on a machine that is not a manager.
     pub(crate) async fn cluster_of_manager(&self) -> Result<Option<ControlApi>, Error> {
         let daemon = &self.api.daemon;
         let node = daemon.node();
@@ -118,12 +119,12 @@ impl Request {
         if body.is_empty() {
             return Ok(Bytes::from_static(b"null"));
         }
-        let kind = self.headers.get(header::CONTENT_TYPE);
-        let kind = kind.map_or("", |kind| kind.to_str().unwrap_or("?"));
-        let media_type = kind.split(';').next().unwrap_or_default().trim();
+        let value = self.headers.get(header::CONTENT_TYPE);
+        let content_type = value.map_or("", |value| value.to_str().unwrap_or("?"));
+        let media_type = content_type.split(';').next().unwrap_or_default().trim();
         if !media_type.eq_ignore_ascii_case("application/json") {
             return Err(Error::invalid(format!(
-                "unsupported Content-Type header ({kind}): must be 'application/json'"
+                "unsupported Content-Type header ({content_type}): must be 'application/json'"
             )));
         }
         Ok(body)
@@ -131,8 +132,7 @@ impl Request {
 
     /// Reads the body as a struct.
     pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Error> {
-        let object = self.object().await?;
-        decode(object)
+        decode(self.object().await?)
     }
 }
 
@@ -147,13 +147,12 @@ pub(crate) fn parse_object(body: &[u8]) -> Result<Map<String, Value>, Error> {
     }
 }
 
-/// Converts a JSON object to a struct.
 pub(crate) fn decode<T: DeserializeOwned>(object: Map<String, Value>) -> Result<T, Error> {
     let decoded = json::convert(Value::Object(object));
     decoded.map_err(|error| Error::invalid(format!("invalid JSON: {error}")))
 }
 
-/// Docker's explanations why a machine does not answer for a cluster.
+/// Docker's explanations why a machine cannot act as a manager.
 pub(crate) fn no_manager(state: LocalState, is_manager: bool) -> &'static str {
     match state {
         LocalState::Inactive => {
@@ -217,12 +216,12 @@ impl Query {
         Filters::parse(self.get("filters"))
     }
 
-    /// The version of the object that an update is based on. `what` is the kind of object in Docker's text.
-    pub(crate) fn version(&self, what: &str) -> Result<ObjectVersion, Error> {
+    /// The version of the object on which an update is based. `kind` names it in the error.
+    pub(crate) fn version(&self, kind: &str) -> Result<ObjectVersion, Error> {
         let text = self.get("version");
         let index = text.parse().map_err(|_| {
             Error::invalid(format!(
-                "invalid {what} version '{text}': strconv.ParseUint: parsing {text:?}: invalid syntax"
+                "invalid {kind} version '{text}': strconv.ParseUint: parsing {text:?}: invalid syntax"
             ))
         })?;
         Ok(ObjectVersion { index })

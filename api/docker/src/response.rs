@@ -20,7 +20,6 @@ pub(crate) type Answer = Result<Response, Error>;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// A response without a body.
 pub(crate) fn empty(status: StatusCode) -> Response {
     with_body(status, Bytes::new())
 }
@@ -70,9 +69,8 @@ pub(crate) fn stream(
 ) -> Response {
     let body = StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data)));
     let mut response = http::Response::new(body.boxed_unsync());
-    if let Some(kind) = content_type {
-        let kind = HeaderValue::from_static(kind);
-        response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    if let Some(content_type) = content_type {
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     }
     response
 }

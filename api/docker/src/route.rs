@@ -9,7 +9,6 @@ use crate::request::Request;
 use crate::response::Answer;
 use crate::version::Version;
 
-/// A function that answers a request.
 pub(crate) type Handler = fn(Request) -> BoxFuture<'static, Answer>;
 
 /// A call of the API.
@@ -17,15 +16,14 @@ pub(crate) struct Route {
     pub(crate) method: Method,
     /// Method and path, for authorization and documentation.
     pub(crate) operation: &'static str,
-    /// `{x}` is a parameter, and `{x..}` one that can contain slashes, such as the name of an image.
+    /// `{x}` is a parameter, and `{x..}` one that can contain slashes, such as an image's name.
     pub(crate) path: &'static str,
-    /// The first version with this call.
+    /// The first API version with this call.
     pub(crate) since: Version,
     pub(crate) callers: &'static [Caller],
     pub(crate) action: Action,
 }
 
-/// The effect of a call.
 pub(crate) enum Action {
     Handle(Handler),
     /// The call is not supported, for this reason.
@@ -36,17 +34,17 @@ impl Route {
     /// The decoded parameters in `path`, or `None` if it does not match this route's pattern.
     pub(crate) fn params(&self, path: &str) -> Option<Vec<String>> {
         let pattern: Vec<&str> = self.path.split('/').collect();
-        let parts: Vec<&str> = path.split('/').collect();
-        let extra_segments = parts.len().checked_sub(pattern.len())?;
+        let segments: Vec<&str> = path.split('/').collect();
+        let extra_segments = segments.len().checked_sub(pattern.len())?;
         let mut params = vec![];
         let mut position = 0;
-        for part in pattern {
-            let is_param = part.starts_with('{');
-            let count = if part.ends_with("..}") { extra_segments + 1 } else { 1 };
-            let text = parts.get(position..position + count)?.join("/");
+        for pattern_segment in pattern {
+            let is_param = pattern_segment.starts_with('{');
+            let count = if pattern_segment.ends_with("..}") { extra_segments + 1 } else { 1 };
+            let text = segments.get(position..position + count)?.join("/");
             position += count;
             if !is_param {
-                if text != part {
+                if text != pattern_segment {
                     return None;
                 }
                 continue;
@@ -57,7 +55,7 @@ impl Route {
             }
             params.push(decoded.into_owned());
         }
-        (position == parts.len()).then_some(params)
+        (position == segments.len()).then_some(params)
     }
 }
 

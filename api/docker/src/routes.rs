@@ -17,12 +17,13 @@ const ONLY_INSTALLED: &str = "plugins are only installed here: create and push t
 const NO_UPGRADE: &str =
     "remove the plugin with force, which keeps its volumes, and install it again";
 
-/// Read access. Answers contain no secrets, and readers do not receive join tokens.
+/// Read access. `Local` is a user of the Unix socket; operators and readers are remote clients with
+/// a certificate. Answers contain no secrets, and readers do not receive join tokens.
 const READ: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
 const CHANGE: &[Caller] = &[Caller::Local, Caller::Operator];
 /// Calls about this machine. Operators may make them too: they can run any container on it anyway,
 /// and Docker's clients expect these calls to work.
-const LOCAL: &[Caller] = CHANGE;
+const MACHINE: &[Caller] = CHANGE;
 /// Calls that change this machine's membership are limited to the local socket, because a client
 /// certificate is only valid while the machine is a manager of the client's swarm.
 const MEMBERSHIP: &[Caller] = &[Caller::Local];
@@ -62,32 +63,32 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/version", 24, READ, system::version),
     call!(GET, "/info", 24, READ, system::info),
     call!(GET, "/events", 24, READ, events::watch),
-    call!(GET, "/containers/json", 24, LOCAL, list::list),
-    call!(POST, "/containers/create", 24, LOCAL, create::create),
-    call!(POST, "/containers/prune", 25, LOCAL, change::prune),
+    call!(GET, "/containers/json", 24, MACHINE, list::list),
+    call!(POST, "/containers/create", 24, MACHINE, create::create),
+    call!(POST, "/containers/prune", 25, MACHINE, change::prune),
     call!(GET, "/containers/{id..}/json", 24, READ, observe::inspect),
     call!(GET, "/containers/{id}/logs", 24, READ, observe::logs),
     call!(GET, "/containers/{id}/top", 24, READ, observe::top),
     call!(GET, "/containers/{id}/stats", 24, READ, observe::statistics),
     call!(POST, "/containers/{id}/wait", 24, CHANGE, observe::wait),
-    call!(POST, "/containers/{id}/start", 24, LOCAL, change::start),
-    call!(POST, "/containers/{id}/stop", 24, LOCAL, change::stop),
-    call!(POST, "/containers/{id}/restart", 24, LOCAL, change::restart),
-    call!(POST, "/containers/{id}/kill", 24, LOCAL, change::kill),
-    call!(POST, "/containers/{id}/pause", 24, LOCAL, change::pause),
-    call!(POST, "/containers/{id}/unpause", 24, LOCAL, change::unpause),
-    call!(POST, "/containers/{id}/rename", 24, LOCAL, change::rename),
-    call!(POST, "/containers/{id}/update", 24, LOCAL, change::update),
+    call!(POST, "/containers/{id}/start", 24, MACHINE, change::start),
+    call!(POST, "/containers/{id}/stop", 24, MACHINE, change::stop),
+    call!(POST, "/containers/{id}/restart", 24, MACHINE, change::restart),
+    call!(POST, "/containers/{id}/kill", 24, MACHINE, change::kill),
+    call!(POST, "/containers/{id}/pause", 24, MACHINE, change::pause),
+    call!(POST, "/containers/{id}/unpause", 24, MACHINE, change::unpause),
+    call!(POST, "/containers/{id}/rename", 24, MACHINE, change::rename),
+    call!(POST, "/containers/{id}/update", 24, MACHINE, change::update),
     refuse!(DELETE, "/containers/{id}/checkpoints/{name}", 25, NO_CHECKPOINTS),
-    call!(DELETE, "/containers/{id..}", 24, LOCAL, change::remove),
+    call!(DELETE, "/containers/{id..}", 24, MACHINE, change::remove),
     call!(POST, "/containers/{id}/attach", 24, CHANGE, attach::attach),
     call!(POST, "/containers/{id}/resize", 24, CHANGE, attach::resize),
     call!(HEAD, "/containers/{id}/archive", 24, CHANGE, files::describe),
     call!(GET, "/containers/{id}/archive", 24, CHANGE, files::read),
     call!(PUT, "/containers/{id}/archive", 24, CHANGE, files::write),
     call!(GET, "/containers/{id}/changes", 24, READ, files::changes),
-    call!(GET, "/containers/{id}/export", 24, LOCAL, files::export),
-    call!(POST, "/commit", 24, LOCAL, files::commit),
+    call!(GET, "/containers/{id}/export", 24, MACHINE, files::export),
+    call!(POST, "/commit", 24, MACHINE, files::commit),
     call!(POST, "/containers/{id}/exec", 24, CHANGE, exec::create),
     call!(POST, "/exec/{id}/start", 24, CHANGE, exec::start),
     call!(POST, "/exec/{id}/resize", 24, CHANGE, exec::resize),
@@ -114,12 +115,12 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/services/{id}/logs", 25, READ, logs::service),
     call!(GET, "/plugins", 25, READ, plugins::list),
     call!(GET, "/plugins/{name..}/json", 25, READ, plugins::inspect),
-    call!(GET, "/plugins/privileges", 25, LOCAL, plugins::privileges),
-    call!(POST, "/plugins/pull", 25, LOCAL, plugins::pull),
-    call!(POST, "/plugins/{name..}/enable", 25, LOCAL, plugins::enable),
-    call!(POST, "/plugins/{name..}/disable", 25, LOCAL, plugins::disable),
-    call!(POST, "/plugins/{name..}/set", 25, LOCAL, plugins::set),
-    call!(DELETE, "/plugins/{name..}", 25, LOCAL, plugins::remove),
+    call!(GET, "/plugins/privileges", 25, MACHINE, plugins::privileges),
+    call!(POST, "/plugins/pull", 25, MACHINE, plugins::pull),
+    call!(POST, "/plugins/{name..}/enable", 25, MACHINE, plugins::enable),
+    call!(POST, "/plugins/{name..}/disable", 25, MACHINE, plugins::disable),
+    call!(POST, "/plugins/{name..}/set", 25, MACHINE, plugins::set),
+    call!(DELETE, "/plugins/{name..}", 25, MACHINE, plugins::remove),
     refuse!(POST, "/plugins/create", 25, ONLY_INSTALLED),
     refuse!(POST, "/plugins/{name..}/push", 25, ONLY_INSTALLED),
     refuse!(POST, "/plugins/{name..}/upgrade", 26, NO_UPGRADE),
@@ -138,37 +139,37 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(DELETE, "/configs/{id}", 30, CHANGE, contents::remove::<ConfigId>),
     call!(GET, "/networks", 24, READ, networks::list),
     call!(POST, "/networks/create", 24, CHANGE, networks::create),
-    call!(POST, "/networks/prune", 25, LOCAL, networks::prune),
+    call!(POST, "/networks/prune", 25, MACHINE, networks::prune),
     call!(GET, "/networks/{id}", 24, READ, networks::inspect),
     call!(DELETE, "/networks/{id}", 24, CHANGE, networks::remove),
-    call!(POST, "/networks/{id}/connect", 24, LOCAL, networks::connect),
-    call!(POST, "/networks/{id}/disconnect", 24, LOCAL, networks::disconnect),
+    call!(POST, "/networks/{id}/connect", 24, MACHINE, networks::connect),
+    call!(POST, "/networks/{id}/disconnect", 24, MACHINE, networks::disconnect),
     call!(GET, "/images/json", 24, READ, images::list),
-    call!(GET, "/images/search", 24, LOCAL, registries::search),
-    call!(GET, "/images/get", 24, LOCAL, images::save),
-    call!(POST, "/images/create", 24, LOCAL, images::create),
-    call!(POST, "/images/load", 24, LOCAL, images::load),
-    call!(POST, "/images/prune", 25, LOCAL, images::prune),
+    call!(GET, "/images/search", 24, MACHINE, registries::search),
+    call!(GET, "/images/get", 24, MACHINE, images::save),
+    call!(POST, "/images/create", 24, MACHINE, images::create),
+    call!(POST, "/images/load", 24, MACHINE, images::load),
+    call!(POST, "/images/prune", 25, MACHINE, images::prune),
     call!(GET, "/images/{name..}/json", 24, READ, images::inspect),
     call!(GET, "/images/{name..}/history", 24, READ, images::history),
-    call!(GET, "/images/{name..}/get", 24, LOCAL, images::save),
-    call!(POST, "/images/{name..}/push", 24, LOCAL, registries::push),
-    call!(POST, "/images/{name..}/tag", 24, LOCAL, images::tag),
-    call!(DELETE, "/images/{name..}", 24, LOCAL, images::remove),
+    call!(GET, "/images/{name..}/get", 24, MACHINE, images::save),
+    call!(POST, "/images/{name..}/push", 24, MACHINE, registries::push),
+    call!(POST, "/images/{name..}/tag", 24, MACHINE, images::tag),
+    call!(DELETE, "/images/{name..}", 24, MACHINE, images::remove),
     call!(POST, "/auth", 24, CHANGE, registries::login),
     call!(GET, "/distribution/{name..}/json", 30, CHANGE, registries::describe),
     call!(GET, "/volumes", 24, READ, volumes::list),
-    call!(POST, "/volumes/create", 24, LOCAL, volumes::create),
-    call!(POST, "/volumes/prune", 25, LOCAL, volumes::prune),
+    call!(POST, "/volumes/create", 24, MACHINE, volumes::create),
+    call!(POST, "/volumes/prune", 25, MACHINE, volumes::prune),
     call!(GET, "/volumes/{name}", 24, READ, volumes::inspect),
-    call!(DELETE, "/volumes/{name}", 24, LOCAL, volumes::remove),
+    call!(DELETE, "/volumes/{name}", 24, MACHINE, volumes::remove),
     refuse!(PUT, "/volumes/{name}", 42, volumes::NO_CLUSTER_VOLUMES),
-    call!(GET, "/system/df", 25, LOCAL, disk::usage),
-    call!(POST, "/build/prune", 31, LOCAL, disk::prune_builds),
-    call!(POST, "/build", 24, LOCAL, build::build),
-    call!(POST, "/build/cancel", 31, LOCAL, build::cancel),
-    call!(POST, "/session", 24, LOCAL, buildkit::session),
-    call!(POST, "/grpc", 24, LOCAL, buildkit::grpc),
+    call!(GET, "/system/df", 25, MACHINE, disk::usage),
+    call!(POST, "/build/prune", 31, MACHINE, disk::prune_builds),
+    call!(POST, "/build", 24, MACHINE, build::build),
+    call!(POST, "/build/cancel", 31, MACHINE, build::cancel),
+    call!(POST, "/session", 24, MACHINE, buildkit::session),
+    call!(POST, "/grpc", 24, MACHINE, buildkit::grpc),
 ];
 
 #[cfg(test)]
@@ -183,9 +184,9 @@ mod tests {
         assert_eq!(operations.len(), ROUTES.len());
         for route in ROUTES {
             let is_refused = matches!(route.action, Action::Refuse(_));
-            let may_read = route.callers.contains(&Caller::Reader);
+            let allows_readers = route.callers.contains(&Caller::Reader);
             let only_reads = matches!(route.method, Method::GET | Method::HEAD);
-            assert!(!may_read || only_reads || is_refused, "{}", route.operation);
+            assert!(!allows_readers || only_reads || is_refused, "{}", route.operation);
         }
     }
 
@@ -193,6 +194,7 @@ mod tests {
     fn no_call_hides_a_later_one() {
         for (index, route) in ROUTES.iter().enumerate() {
             let mut earlier = ROUTES[..index].iter();
+            // The pattern itself serves as an example of a request's path.
             let path = route.path.replace("..}", "}");
             let hidden = earlier
                 .find(|earlier| earlier.method == route.method && earlier.params(&path).is_some());

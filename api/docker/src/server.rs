@@ -40,8 +40,8 @@ pub fn rules() -> impl Iterator<Item = Rule> {
     ROUTES.iter().map(|route| (route.operation, route.callers))
 }
 
-/// Answers the requests on `connections` until `stop`. `idle_max` limits the time until the headers of the
-/// next request are complete.
+/// Answers the requests on `connections` until `stop`. `idle_max` limits the time until the headers
+/// of the next request are complete.
 pub async fn serve<C>(
     api: Arc<Parts>,
     policy: Policy,
@@ -94,18 +94,19 @@ impl Server {
         let unanswered = Unanswered::default();
         let connection = HalfClose::new(connection, unanswered.clone());
         let idle_max = self.idle_max;
-        let (takeover, mut takeovers) = mpsc::channel(1);
+        // A handler marks its response with `Takeover` to get the raw connection, as `attach` does.
+        let (takeover_sender, mut takeovers) = mpsc::channel(1);
         let service = service_fn(move |mut request: http::Request<Incoming>| {
             let server = Arc::clone(&self);
             let unanswered = unanswered.clone();
-            let takeover = takeover.clone();
+            let takeover_sender = takeover_sender.clone();
             request.extensions_mut().insert(peer.clone());
             unanswered.set(true);
             async move {
                 let mut response = server.respond(request).await;
-                if let Some(session) = response.extensions_mut().remove::<Takeover>() {
+                if let Some(takeover) = response.extensions_mut().remove::<Takeover>() {
                     // HTTP ends here, so hyper must not send a response.
-                    drop(takeover.try_send((session, response.headers().clone())));
+                    drop(takeover_sender.try_send((takeover, response.headers().clone())));
                     std::future::pending::<()>().await;
                 }
                 unanswered.set(false);
@@ -121,11 +122,11 @@ impl Server {
             .with_upgrades();
         let ended = tokio::select! {
             ended = &mut served => ended.map_err(io::Error::other),
-            Some((session, headers)) = takeovers.recv() => {
+            Some((takeover, headers)) = takeovers.recv() => {
                 let Some(http1::Parts { io, read_buf, .. }) = served.into_parts() else {
                     return;
                 };
-                Takeover::hand_over(session, &headers, read_buf, io.into_inner().answered()).await
+                Takeover::hand_over(takeover, &headers, read_buf, io.into_inner().answered()).await
             }
         };
         if let Err(error) = ended {
@@ -144,13 +145,13 @@ impl Server {
         headers.insert("api-version", HeaderValue::from_static(Version::MAX_TEXT));
         headers.insert("docker-experimental", HeaderValue::from_static("false"));
         headers.insert("ostype", HeaderValue::from_static("linux"));
-        let server = concat!("Swarm/", env!("CARGO_PKG_VERSION"), " (linux)");
         // Announce half of the idle limit, or some clients reuse a connection that is closed.
         if let Some(idle_max) = self.idle_max
             && let Ok(value) = HeaderValue::try_from(format!("timeout={}", idle_max.as_secs() / 2))
         {
             headers.insert("keep-alive", value);
         }
+        let server = concat!("Swarm/", env!("CARGO_PKG_VERSION"), " (linux)");
         headers.insert(header::SERVER, HeaderValue::from_static(server));
         response
     }
@@ -229,15 +230,15 @@ fn head_bytes(request: &http::Request<Incoming>) -> usize {
     line + "  HTTP/1.1\r\n\r\n".len() + headers.sum::<usize>()
 }
 
-/// Finds the call of a request. `HEAD` is answered like `GET`.
+/// Finds the route of a request, and the parameters in its path. `HEAD` is answered like `GET`.
 pub(crate) fn find(
     method: &Method,
     path: &str,
     version: Version,
 ) -> Option<(&'static Route, Vec<String>)> {
     let has_method_and_version = |route: &&Route| {
-        let is_get = *method == Method::HEAD && route.method == Method::GET;
-        (route.method == *method || is_get) && route.since <= version
+        let is_head_of_get = *method == Method::HEAD && route.method == Method::GET;
+        (route.method == *method || is_head_of_get) && route.since <= version
     };
     // Docker also accepts this one path with a trailing slash.
     let path = if path == "/networks/" { "/networks" } else { path };

@@ -1,4 +1,5 @@
-//! Calls about services.
+//! Calls about services. To *pin* or *resolve* an image is to add its digest to its name, so that
+//! all nodes run the same image.
 
 use control_api::{ControlApi, ImageOptions, UpdateService, UpdateTo};
 use http::StatusCode;
@@ -46,7 +47,9 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     // The manager pins an image ID even if the client has not requested that. If it finds no such
     // image, the service is created as requested.
     let mut pinning = image.clone();
-    pinning.no_resolve &= !has_image_id(&spec);
+    if has_image_id(&spec) {
+        pinning.no_resolve = false;
+    }
     let is_pinning_forced = pinning.no_resolve != image.no_resolve;
     let created = match Box::pin(api.create_service_with(spec.clone(), pinning)).await {
         Err(control_api::Error::NoImage { .. }) if is_pinning_forced => {
@@ -79,8 +82,10 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     update.image = image_options(&api, &request)?;
     // As in `create`, an attempt to pin the image that was not requested must not fail the update.
     let mut pinning = update.clone();
-    if let UpdateTo::Spec(spec) = &update.to {
-        pinning.image.no_resolve &= !needs_resolving(&request, &stored.spec, spec);
+    if let UpdateTo::Spec(spec) = &update.to
+        && needs_resolving(&request, &stored.spec, spec)
+    {
+        pinning.image.no_resolve = false;
     }
     let is_pinning_forced = pinning.image.no_resolve != update.image.no_resolve;
     let changed = match Box::pin(api.update_service(pinning)).await {
@@ -117,8 +122,7 @@ fn pinned_image(spec: &types::ServiceSpec) -> Option<&Reference> {
     }
 }
 
-/// Whether the manager must resolve a changed image itself, although clients of this version
-/// should.
+/// Whether the manager must pin the image of an update, even if the client has not requested that.
 fn needs_resolving(
     request: &Request,
     stored: &types::ServiceSpec,

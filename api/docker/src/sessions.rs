@@ -1,5 +1,5 @@
-//! Access to the containers of all nodes, and the state that outlives a request: sessions,
-//! exec instances and the sizes of terminals.
+//! Access to the containers of all nodes, and the state that outlives a request: exec instances,
+//! terminal sizes, and *sessions*, which serve the connections of exec, attach and BuildKit.
 
 pub(crate) mod execs;
 mod terminals;
@@ -20,8 +20,8 @@ use crate::Error;
 /// Maximum number of sessions at the same time.
 const SESSIONS_MAX: usize = 2000;
 
-/// The gRPC service `Containers` for all nodes. Each request has the [`transport::authorize::Origin`] of its
-/// caller.
+/// The gRPC service that forwards each request to the node of its container. A request must have
+/// the [`transport::authorize::Origin`] of its caller.
 pub type Router = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
 
 /// The containers that the daemon reaches, and the sessions of clients with them.
@@ -30,12 +30,12 @@ pub struct Containers {
     pub(crate) execs: execs::Execs,
     pub(crate) terminals: terminals::Terminals,
     sessions: TaskTracker,
-    slots: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     stop: CancellationToken,
 }
 
 /// A reservation for one of the [`SESSIONS_MAX`] sessions.
-pub(crate) struct Slot {
+pub(crate) struct SessionPermit {
     sessions: TaskTracker,
     permit: OwnedSemaphorePermit,
     stop: CancellationToken,
@@ -50,22 +50,22 @@ impl Containers {
             execs: execs::Execs::default(),
             terminals: terminals::Terminals::default(),
             sessions: TaskTracker::new(),
-            slots: Arc::new(Semaphore::new(SESSIONS_MAX)),
+            permits: Arc::new(Semaphore::new(SESSIONS_MAX)),
             stop,
         }
     }
 
-    pub(crate) fn reserve(&self) -> Result<Slot, Error> {
-        let permit = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
+    pub(crate) fn reserve(&self) -> Result<SessionPermit, Error> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             let text =
                 format!("{SESSIONS_MAX} clients are connected to containers: end one of them");
             Error::new(StatusCode::SERVICE_UNAVAILABLE, text)
         })?;
-        Ok(Slot { sessions: self.sessions.clone(), permit, stop: self.stop.clone() })
+        Ok(SessionPermit { sessions: self.sessions.clone(), permit, stop: self.stop.clone() })
     }
 }
 
-impl Slot {
+impl SessionPermit {
     pub(crate) fn spawn(self, session: impl Future<Output = ()> + Send + 'static) {
         let Self { sessions, permit, stop } = self;
         let session = Box::pin(session);

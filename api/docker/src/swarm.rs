@@ -11,7 +11,7 @@ use crate::request::Request;
 use crate::response::{Answer, empty, ok};
 use crate::wire::cluster::swarm_with_tokens;
 use crate::wire::node::availability;
-use crate::wire::swarm::{Init, Join as WireJoin, SwarmSpec};
+use crate::wire::swarm::{Init, Join as JoinBody, SwarmSpec};
 use crate::{Error, refused};
 
 pub(crate) async fn init(mut request: Request) -> Answer {
@@ -35,7 +35,7 @@ fn availability_or_default(text: &str) -> Result<Availability, Error> {
 }
 
 pub(crate) async fn join(mut request: Request) -> Answer {
-    let join: WireJoin = request.json().await?;
+    let join: JoinBody = request.json().await?;
     let availability = availability_or_default(&join.availability)?;
     let daemon = &request.api.daemon;
     let mut result = Err(Error::invalid("at least 1 RemoteAddr is required to join"));
@@ -59,8 +59,7 @@ pub(crate) async fn join(mut request: Request) -> Answer {
 }
 
 pub(crate) async fn leave(request: Request) -> Answer {
-    let force = request.query.flag("force");
-    request.api.daemon.leave(force).await?;
+    request.api.daemon.leave(request.query.flag("force")).await?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -86,7 +85,7 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     let version = request.query.version("swarm")?;
     let wire: SwarmSpec = refused::decode(request.object().await?, refused::SWARM_SPEC)?;
     let flag = |name| request.query.strict_flag(name);
-    let tokens = [
+    let token_rotations = [
         (flag("rotateWorkerToken")?, NodeRole::Worker),
         (flag("rotateManagerToken")?, NodeRole::Manager),
     ];
@@ -100,7 +99,7 @@ pub(crate) async fn update(mut request: Request) -> Answer {
         rotate_data_keys: false,
     };
     Box::pin(api.update_cluster(update)).await?;
-    for (is_rotated, role) in tokens {
+    for (is_rotated, role) in token_rotations {
         if is_rotated {
             api.rotate_join_token(role).await?;
         }

@@ -18,6 +18,7 @@ use crate::version::Version;
 use crate::wire::cluster::swarm;
 use crate::wire::system::{Info, Plugins, RemoteManager, SwarmInfo};
 
+/// The version of swarmd, from which `engine_version` makes the one that Docker's clients see.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// The address of Docker Hub for logins.
@@ -133,7 +134,7 @@ pub(crate) async fn info(request: Request) -> Answer {
 
 /// The mirrors and insecure registries in the daemon's options. Loopback is always insecure.
 fn registry_config(options: &registry::Options) -> Value {
-    // An address with a password has no effect, and readers must not see it.
+    // An address with a password has no effect, and the read-only role must not see it.
     let is_shown = |address: &&String| !address.contains('@');
     let mirrors: Vec<&String> = options.registry_mirrors.iter().filter(is_shown).collect();
     let hub = json!({"Name": "docker.io", "Mirrors": mirrors, "Secure": true, "Official": true});
@@ -150,7 +151,7 @@ fn registry_config(options: &registry::Options) -> Value {
     json!({"IndexConfigs": indexes, "InsecureRegistryCIDRs": subnets, "Mirrors": mirrors})
 }
 
-/// The numbers of containers and images. A machine that runs no containers has none.
+/// An `Info` with only the numbers of containers and images. A list that fails counts as empty.
 async fn counts(request: &Request) -> Info {
     let options = ListOptions { all: true, with_size: false, with_details: false };
     let machine = &request.api.machine;

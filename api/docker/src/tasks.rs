@@ -43,8 +43,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         tasks.retain(|task| api.is_up_to_date(task) == Some(wanted));
     }
     let networks = networks(&api, &tasks)?;
-    let tasks = tasks.iter().map(|task| cluster::task(task, &networks));
-    ok_list(tasks)
+    ok_list(tasks.iter().map(|task| cluster::task(task, &networks)))
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
@@ -53,7 +52,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     ok(&cluster::task(&tasks[0], &networks(&api, &tasks)?))
 }
 
-/// The networks of these tasks.
+/// The networks of these tasks, except the predefined ones such as `host`.
 fn networks(api: &ControlApi, tasks: &[Arc<types::Task>]) -> Result<Networks, Error> {
     let attachments = tasks.iter().flat_map(|task| task.attachments.iter());
     let used: BTreeSet<_> = attachments.map(|attachment| attachment.network).collect();
@@ -61,10 +60,7 @@ fn networks(api: &ControlApi, tasks: &[Arc<types::Task>]) -> Result<Networks, Er
         return Ok(Networks::new());
     }
     let networks = api.list_networks(&[])?;
-    let stored = networks
-        .iter()
-        .filter(|view| !view.predefined)
-        .filter(|view| used.contains(&view.network.id));
+    let stored = networks.iter().filter(|view| !view.predefined && used.contains(&view.network.id));
     let networks = stored.map(|view| (view.network.id, Arc::new((&*view.network).into())));
     Ok(networks.collect())
 }

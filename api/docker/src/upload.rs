@@ -22,6 +22,7 @@ const REST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Upload {
     /// An empty chunk is the end.
     chunks: mpsc::Receiver<io::Result<Bytes>>,
+    /// The unread part of the latest chunk.
     chunk: Bytes,
     is_complete: bool,
 }
@@ -49,8 +50,8 @@ pub(crate) async fn receive<F: Future, E: Display>(
     let feeding = async {
         loop {
             let chunk = next_chunk(&mut chunks).await;
-            let is_last = !chunk.as_ref().is_ok_and(|chunk| !chunk.is_empty());
-            if sender.send(chunk.map_err(io::Error::other)).await.is_err() || is_last {
+            let has_more = chunk.as_ref().is_ok_and(|chunk| !chunk.is_empty());
+            if sender.send(chunk.map_err(io::Error::other)).await.is_err() || !has_more {
                 return std::future::pending().await;
             }
         }

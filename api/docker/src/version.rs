@@ -31,12 +31,12 @@ impl Version {
         let Some((major, minor)) = version.split_once('.') else {
             return Some(Ok((Self::MAX, path)));
         };
+        // A number that overflows becomes the largest one, so that it is refused as too new.
         let number = |text: &str| {
             let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
             is_number.then(|| text.parse::<u16>().unwrap_or(u16::MAX))
         };
-        let major_and_minor = (number(major)?, number(minor)?);
-        Some(match major_and_minor {
+        Some(match (number(major)?, number(minor)?) {
             (1, minor) if Self(minor) < Self::MIN => Err(too_old(version)),
             (1, minor) if Self(minor) <= Self::ACCEPTED_MAX => Ok((Self(minor), rest)),
             (0, _) => Err(too_old(version)),

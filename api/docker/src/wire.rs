@@ -1,4 +1,4 @@
-//! The structs of [`docker_wire`], and the answers that are made of the daemon's views.
+//! Docker's JSON types: those of [`docker_wire`], and those that are built from the daemon's state.
 
 pub(crate) mod cluster;
 pub(crate) mod container_summary;

@@ -21,8 +21,10 @@ pub(crate) async fn update(
     request: wire::UpdateClusterRequest,
 ) -> Result<wire::UpdateClusterResponse, Error> {
     let mut spec = request.spec.map(ClusterSpec::try_from).transpose().map_err(malformed)?;
-    // Earlier clients do not know the trusted keys, and would remove them with each update.
-    if let Some(spec) = spec.as_mut().filter(|_| !request.replace_trusted_keys) {
+    // Older clients do not know the keys for image signatures, and each update would remove them.
+    if !request.replace_trusted_keys
+        && let Some(spec) = &mut spec
+    {
         spec.trusted_keys = api.cluster()?.spec.trusted_keys;
     }
     let update = ClusterUpdate {

@@ -5,6 +5,7 @@ use proto::control as wire;
 
 use crate::convert::{filters, object, parse, version};
 
+/// The public key with which clients encrypt the data of secrets.
 pub(crate) async fn get_seal_key(
     api: &ControlApi,
     _: wire::GetSealKeyRequest,
@@ -13,11 +14,11 @@ pub(crate) async fn get_seal_key(
     Ok(wire::GetSealKeyResponse { seal_key })
 }
 
-/// Defines the RPCs of one kind of content. Each calls the method of [`ControlApi`] with its name.
-/// `fields` names the fields of the messages for one object, for a list, and for the content.
+/// Defines the RPCs of secrets or configs. Each calls the [`ControlApi`] method of the same name.
+/// `fields` names the fields of the messages for one object, for a list, and for the data.
 macro_rules! content_rpcs {
     (
-        fields: $one:ident, $all:ident, $data:ident;
+        fields: $object_field:ident, $list_field:ident, $data_field:ident;
         $create:ident($create_request:ident) -> $create_response:ident;
         $list:ident($list_request:ident) -> $list_response:ident;
         $get:ident($get_request:ident) -> $get_response:ident;
@@ -28,8 +29,8 @@ macro_rules! content_rpcs {
             api: &ControlApi,
             request: wire::$create_request,
         ) -> Result<wire::$create_response, Error> {
-            let content = api.$create(object("spec", request.spec)?, request.$data).await?;
-            Ok(wire::$create_response { $one: Some((&*content).into()) })
+            let content = api.$create(object("spec", request.spec)?, request.$data_field).await?;
+            Ok(wire::$create_response { $object_field: Some((&*content).into()) })
         }
 
         pub(crate) async fn $list(
@@ -37,15 +38,15 @@ macro_rules! content_rpcs {
             request: wire::$list_request,
         ) -> Result<wire::$list_response, Error> {
             let contents = api.$list(&filters(request.filters))?;
-            let $all = contents.iter().map(|content| (&**content).into()).collect();
-            Ok(wire::$list_response { $all })
+            let $list_field = contents.iter().map(|content| (&**content).into()).collect();
+            Ok(wire::$list_response { $list_field })
         }
 
         pub(crate) async fn $get(
             api: &ControlApi,
             request: wire::$get_request,
         ) -> Result<wire::$get_response, Error> {
-            Ok(wire::$get_response { $one: Some((&*api.$get(&request.key)?).into()) })
+            Ok(wire::$get_response { $object_field: Some((&*api.$get(&request.key)?).into()) })
         }
 
         pub(crate) async fn $update(
@@ -56,12 +57,12 @@ macro_rules! content_rpcs {
                 id: parse("id", &request.id)?,
                 version: version(request.version),
                 spec: object("spec", request.spec)?,
-                data: request.$data,
+                data: request.$data_field,
                 services: request.services.map(|selection| selection.keys),
             };
             let changed = api.$update(update).await?;
             Ok(wire::$update_response {
-                $one: Some((&*changed.content).into()),
+                $object_field: Some((&*changed.content).into()),
                 services: changed.services.iter().map(|service| (&**service).into()).collect(),
             })
         }

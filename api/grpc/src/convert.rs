@@ -8,7 +8,6 @@ use proto::ConvertError;
 use types::Version;
 use types::filter::Filter;
 
-/// Returns a required field.
 pub(crate) fn required<T>(field: &str, value: Option<T>) -> Result<T, Error> {
     value.ok_or_else(|| Invalid::new(field, "is missing").into())
 }
@@ -41,7 +40,6 @@ pub(crate) fn malformed(error: ConvertError) -> Error {
     Invalid::new(error.field, error.problem).into()
 }
 
-/// The filters of a list.
 pub(crate) fn filters(messages: Vec<proto::control::Filter>) -> Vec<Filter> {
     messages.into_iter().map(Into::into).collect()
 }

@@ -74,11 +74,12 @@ fn respond<T>(
     let metadata = match &mut response {
         Ok(response) => Some(response.metadata_mut()),
         // A missing object may have been created after the stale state, so this error has the age.
-        Err(status) => (status.code() == Code::NotFound).then(|| status.metadata_mut()),
+        Err(status) if status.code() == Code::NotFound => Some(status.metadata_mut()),
+        Err(_) => None,
     };
     if let Some((metadata, Unconfirmed { age })) = metadata.zip(unconfirmed) {
-        let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        metadata.insert(proto::AGE_KEY, age.into());
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        metadata.insert(proto::AGE_KEY, age_ms.into());
     }
     response
 }
@@ -88,7 +89,7 @@ fn rpc_name(request_type: &'static str) -> &'static str {
     request_type.strip_suffix("Request").unwrap_or(request_type)
 }
 
-/// The span of an RPC, which is named after its request.
+/// The tracing span of an RPC, which continues the caller's trace if the request names one.
 fn span<T>(request: &Request<T>, request_type: &'static str) -> Span {
     let header = request.metadata().get(trace::HEADER);
     let name = || format!("{SERVICE_NAME}/{}", rpc_name(request_type));

@@ -1,4 +1,4 @@
-//! RPCs for services, their tasks and their logs.
+//! RPCs for services, and for their tasks, logs and HTTP routes.
 
 use control_api::{
     ControlApi, Error, ImageOptions, ServiceProgress, ServiceView, TaskProgress, UpdateService,
@@ -59,6 +59,7 @@ pub(crate) async fn run_job(
     Ok(wire::RunJobResponse { service })
 }
 
+/// Advances the canary or blue-green deployment of a service or stack.
 pub(crate) async fn promote(
     api: &ControlApi,
     request: wire::PromoteRequest,
@@ -171,7 +172,9 @@ fn read_update(request: wire::UpdateServiceRequest) -> Result<UpdateService, Err
     } else {
         UpdateService::to(id, version, object("spec", request.spec)?)
     };
-    if let Some(number) = request.rollback_to.filter(|_| request.rollback) {
+    if request.rollback
+        && let Some(number) = request.rollback_to
+    {
         update.to = UpdateTo::Deployment(number);
     }
     update.image = image_options(request.image);

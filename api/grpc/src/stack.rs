@@ -25,8 +25,7 @@ pub(crate) async fn deploy(
     };
     match api.deploy_stack(request).await {
         Ok(plan) => Ok(wire::DeployStackResponse { plan: Some((&plan).into()), problems: vec![] }),
-        // The problems are returned as data, so that the client can add their positions in its
-        // files.
+        // Problems are returned as data, so that the client can locate them in its compose files.
         Err(Error::Objects(problems)) => Ok(wire::DeployStackResponse {
             plan: None,
             problems: problems.into_iter().map(problem).collect(),

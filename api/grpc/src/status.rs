@@ -4,7 +4,6 @@ use control_api::Error;
 use store::{ProposeError, RefusalReason};
 use tonic::{Code, Status};
 
-/// The status for an error.
 pub fn of(error: Error) -> Status {
     Status::new(code(&error), error.to_string())
 }
@@ -38,8 +37,7 @@ fn propose_code(error: &ProposeError) -> Code {
             RefusalReason::Exists | RefusalReason::NameTaken => Code::AlreadyExists,
             RefusalReason::NotFound => Code::NotFound,
             RefusalReason::Stale => Code::Aborted,
-            RefusalReason::Conflict => Code::FailedPrecondition,
-            RefusalReason::InUse => Code::FailedPrecondition,
+            RefusalReason::Conflict | RefusalReason::InUse => Code::FailedPrecondition,
         },
         ProposeError::NoLeader | ProposeError::Shutdown => Code::Unavailable,
         ProposeError::Timeout => Code::DeadlineExceeded,

@@ -3,6 +3,7 @@
 use control_api::{ControlApi, Error};
 use proto::control as wire;
 
+/// Starts the move of a volume to another node, or cancels it if the request says so.
 pub(crate) async fn start(
     api: &ControlApi,
     request: wire::MoveVolumeRequest,

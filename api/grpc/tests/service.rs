@@ -22,6 +22,7 @@ use types::logs::{LogBatch, LogLine, LogOptions, LogSelector, LogStreamName, Tas
 use types::network_check::NodeCheck;
 use types::{ContainerRequest, NodeId, ServiceId, ServiceSpec, TaskId, Timestamp};
 
+/// The membership of a cluster whose only manager is the leader.
 struct SingleManager;
 
 #[boxed::future]
@@ -43,11 +44,11 @@ impl MembershipStatus for SingleManager {
     }
 }
 
-/// Log source with one line and one missing node.
-struct FakeLogs;
+/// A leader whose logs consist of one line, the notice of a missing node, and then an error.
+struct FakeLeader;
 
 #[boxed::future]
-impl LeaderRequests for FakeLogs {
+impl LeaderRequests for FakeLeader {
     async fn permit_container(&self, _: NodeId, _: ContainerRequest) -> Result<String, Error> {
         Err(Error::Container("no nodes are connected here".to_owned()))
     }
@@ -79,6 +80,7 @@ impl LeaderRequests for FakeLogs {
 struct TestServer {
     client: ControlClient,
     proposer: Arc<LocalProposer>,
+    /// Dropping these stops the server and removes its socket.
     _server: JoinSet<()>,
     _dir: tempfile::TempDir,
 }
@@ -86,7 +88,8 @@ struct TestServer {
 async fn serve() -> TestServer {
     let store = Store::new();
     let proposer = Arc::new(LocalProposer::new(store.clone()));
-    let api = ControlApi::new(store, proposer.clone(), Arc::new(SingleManager), Arc::new(FakeLogs));
+    let api =
+        ControlApi::new(store, proposer.clone(), Arc::new(SingleManager), Arc::new(FakeLeader));
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("s");
     let listener = UnixListenerStream::new(UnixListener::bind(&path).unwrap());
@@ -142,17 +145,12 @@ async fn service_is_created_watched_updated_and_removed() {
         image: None,
     };
     client.update_service(update.clone()).await.unwrap();
-    let updated_service = tokio::time::timeout(Duration::from_secs(10), watch.message())
-        .await
-        .unwrap()
-        .unwrap()
-        .unwrap()
-        .service
-        .unwrap()
-        .service
-        .unwrap();
+    let progress = tokio::time::timeout(Duration::from_secs(10), watch.message()).await.unwrap();
+    let updated_view = progress.unwrap().unwrap().service.unwrap();
+    let updated_service = updated_view.service.unwrap();
     assert_eq!(types::Service::try_from(updated_service).unwrap().spec, changed);
 
+    // The repeated request has the version from before the first update.
     let stale = client.update_service(update).await.unwrap_err();
     assert_eq!(stale.code(), Code::Aborted);
     assert!(stale.message().contains("update out of sequence: service web"), "{stale}");
@@ -183,7 +181,7 @@ async fn errors_have_status_codes() {
     let found = new_client().get_service(get("web")).await.unwrap();
     let service = found.service.unwrap().service.unwrap();
     let version = service.meta.unwrap().version;
-    // A service cannot be renamed, and a new one has no earlier version to roll back to.
+    // A service cannot be renamed, and a new one has no earlier spec to roll back to.
     let update = |spec: &ServiceSpec| wire::UpdateServiceRequest {
         id: service.id.clone(),
         version,
@@ -200,9 +198,9 @@ async fn errors_have_status_codes() {
     // The store of this test has no cluster object, like that of a manager that is starting.
     let no_cluster = new_client().get_cluster(wire::GetClusterRequest {}).await.unwrap_err();
     assert_eq!(no_cluster.code(), Code::Unavailable);
-    let role = wire::RotateJoinTokenRequest { role: 9 };
-    let role = new_client().rotate_join_token(role).await.unwrap_err();
-    assert_eq!(role.message(), "role: 9 is not a role");
+    let request = wire::RotateJoinTokenRequest { role: 9 };
+    let unknown_role = new_client().rotate_join_token(request).await.unwrap_err();
+    assert_eq!(unknown_role.message(), "role: 9 is not a role");
 }
 
 #[tokio::test]
@@ -237,6 +235,7 @@ async fn earlier_clients_do_not_remove_trusted_keys() {
     });
     let created = server.proposer.propose(vec![Action::Create(cluster.into())]);
     created.await.unwrap();
+    // An older client sends a spec without keys, and never sets `replace_trusted_keys`.
     for (replace_trusted_keys, remaining) in [(false, 1), (true, 0)] {
         let read =
             server.client.get_cluster(wire::GetClusterRequest {}).await.unwrap().cluster.unwrap();

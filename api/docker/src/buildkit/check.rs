@@ -35,7 +35,7 @@ impl From<RpcStatus> for Status {
 /// The result of `docker build --check`.
 pub(super) fn result(outcome: &Outcome, warnings: &[Warning]) -> Attributes {
     let failure = outcome.result.as_ref().err();
-    let code = u8::from(failure.is_some() || !warnings.is_empty());
+    let exit_code = u8::from(failure.is_some() || !warnings.is_empty());
     let warnings = warnings.iter().map(|warning| {
         json!({
             "ruleName": warning.rule.name(), "url": warning.rule.url(), "detail": warning.message,
@@ -53,7 +53,7 @@ pub(super) fn result(outcome: &Outcome, warnings: &[Warning]) -> Attributes {
     let fields = [
         ("version", "1.0.0".to_owned()),
         ("result.json", result.to_string()),
-        ("result.statuscode", code.to_string()),
+        ("result.statuscode", exit_code.to_string()),
     ];
     fields.map(|(key, value)| (key.to_owned(), value)).into()
 }

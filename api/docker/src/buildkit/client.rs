@@ -22,14 +22,14 @@ use crate::upload::next_chunk;
 const CHUNKS_MAX: usize = 256;
 pub(super) const IGNORE: &str = ".dockerignore";
 
-/// The archive of a context.
+/// The chunks of a tar archive with the files of a build context.
 pub(crate) type Archive = BoxStream<'static, Result<Bytes, String>>;
 
-/// The client that has requested a build. Errors of its methods call it "it".
+/// The client that has requested a build. In the error messages, "it" refers to this client.
 pub(super) struct Caller {
     /// `None` for a client that only sends an archive.
     pub(super) session: Option<Session>,
-    /// The client's name of the directory of each context. The main context has an empty key.
+    /// The client's directory for each context name. The main context has an empty name.
     pub(super) directories: BTreeMap<String, String>,
     /// The `.dockerignore` file of the main context.
     pub(super) ignore: String,
@@ -40,6 +40,7 @@ pub(super) struct Caller {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) archive: Option<Archive>,
+    /// The text of the Dockerfile, from which clients print excerpts with an error.
     pub(super) dockerfile: Vec<u8>,
     /// The open transfers of contexts that were listed but not yet read, by context name.
     listed: BTreeMap<String, Directory>,
@@ -57,7 +58,7 @@ impl Client for Caller {
         let (session, name) = found.ok_or_else(|| format!("it has no context {context:?}"))?;
         let ignore = match context {
             "" => self.ignore.clone(),
-            _ => lossy(Directory::text(session, name, IGNORE).await?),
+            _ => text_or_empty(Directory::text(session, name, IGNORE).await?),
         };
         let patterns = Ignore::client_patterns(&ignore);
         let excluded = patterns.iter().map(|pattern| ("exclude-patterns", pattern.as_str()));
@@ -143,6 +144,6 @@ async fn send_archive(archive: Archive, chunks: mpsc::Sender<Result<FileChunk, S
     }
 }
 
-pub(super) fn lossy(text: Option<Vec<u8>>) -> String {
-    String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
+pub(super) fn text_or_empty(bytes: Option<Vec<u8>>) -> String {
+    String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
 }

@@ -1,4 +1,5 @@
-//! The calls of a BuildKit client.
+//! Answers the gRPC calls of a BuildKit client. A *frontend* is BuildKit's term for the parser of a
+//! build definition; only that for Dockerfiles exists here.
 //!
 //! One build consists of several concurrent calls with the same ID, which can arrive in any order.
 //! They pass values to each other through a [`Build`]:
@@ -90,15 +91,18 @@ struct Control {
 /// The values that the calls of a build pass to each other.
 #[derive(Default)]
 struct Build {
+    /// Set by `Control/Solve`: the ID of the connection on which the client offers its files.
     session: Option<String>,
+    /// Set by `LLBBridge/Solve`.
     options: Option<Attributes>,
     /// Set by `LLBBridge/Return`: the permission to start, or the client's error.
     returned: Option<Result<(), Status>>,
+    /// `Control/Solve` takes both senders, and `Control/Status` takes `events`.
     event_sender: Option<mpsc::Sender<Event>>,
     events: Option<mpsc::Receiver<Event>>,
     result_sender: Option<oneshot::Sender<Images>>,
     result: Option<Shared<oneshot::Receiver<Images>>>,
-    /// The results of other builds, by the names of the inputs.
+    /// The results of the other builds that this one uses as contexts, by the client's names.
     inputs: BTreeMap<String, Shared<oneshot::Receiver<Images>>>,
 }
 
@@ -249,7 +253,7 @@ impl Control {
             }
             Some("frontend.lint") => {
                 let session = wait_for(&build, |build| build.session.clone()).await;
-                result.metadata = self.check(session, &request.options).await?;
+                result.metadata = self.lint(session, &request.options).await?;
             }
             Some(other) => {
                 return Err(Status::unknown(format!(
@@ -277,7 +281,7 @@ impl Control {
         Ok(results)
     }
 
-    async fn check(&self, session: String, attributes: &Attributes) -> Result<Attributes, Status> {
+    async fn lint(&self, session: String, attributes: &Attributes) -> Result<Attributes, Status> {
         let request = wire::SolveRequest { session, ..wire::SolveRequest::default() };
         let mut job = job(request, attributes).map_err(Status::unknown)?;
         job.options.request.only_checks = true;
@@ -338,9 +342,9 @@ async fn wait_for<T>(build: &watch::Sender<Build>, find: impl Fn(&Build) -> Opti
     }
 }
 
-/// Accepts only the Dockerfile frontend and its images, which the built-in parser replaces.
+/// Accepts the Dockerfile frontend, also as an image that `gateway.v0` would run in BuildKit.
 fn check_frontend(frontend: &str, options: &Attributes) -> Result<(), Status> {
-    let image = options.get("source").filter(|_| frontend == "gateway.v0");
+    let image = if frontend == "gateway.v0" { options.get("source") } else { None };
     match image.map_or(frontend, String::as_str) {
         FRONTEND => Ok(()),
         image if image.trim_start_matches("docker.io/").starts_with("docker/dockerfile") => Ok(()),
@@ -376,11 +380,11 @@ fn job(request: wire::SolveRequest, attributes: &Attributes) -> Result<Job, Stri
 fn workers(api: &Parts) -> wire::ListWorkersResponse {
     let Platform { architecture, os, .. } = Platform::current();
     let gateway = api.machine.networks.host_gateway();
-    let labels = gateway.map(|address| (HOST_GATEWAY.to_owned(), address.to_string()));
+    let gateway_label = gateway.map(|address| (HOST_GATEWAY.to_owned(), address.to_string()));
     let snapshotter = (SNAPSHOTTER.to_owned(), "overlayfs".to_owned());
     let worker = wire::Worker {
         id: "swarm".to_owned(),
-        labels: labels.into_iter().chain([snapshotter]).collect(),
+        labels: gateway_label.into_iter().chain([snapshotter]).collect(),
         platforms: vec![wire::Platform { architecture, os }],
     };
     wire::ListWorkersResponse { workers: vec![worker] }

@@ -1,4 +1,5 @@
-//! Delivers the images of a build to the node's store, to registries and to the client.
+//! Delivers the images of a build to its outputs (`--output`): `moby` and `image` are the node's
+//! store and optionally a registry; `local`, `tar`, `oci` and `docker` are files for the client.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ pub(crate) struct Delivered {
     names: Vec<Reference>,
     /// The digest in a registry, after a push.
     pushed: Option<Digest>,
-    /// The images for all platforms, whether the node keeps them or not.
+    /// The images for all platforms, usable by other builds even if the store has removed them.
     pub(super) pinned: Vec<PinnedImage>,
 }
 
@@ -133,14 +134,16 @@ impl Delivery<'_> {
             let exporting = Box::pin(self.export(image, &mut pushed));
             exported = step(&self.caller.events, EXPORT_STEP, title.to_owned(), exporting).await;
         }
-        let cached = Box::pin(self.export_cache(exported.is_ok())).await;
+        let cache_exported = Box::pin(self.export_cache(exported.is_ok())).await;
         if !is_kept {
             built_images.retain(|id| !earlier_images.contains(id));
-            let with_named = false;
-            let pruned = store.remove_unused(with_named, move |id| built_images.contains(id)).await;
+            let includes_named_images = false;
+            let pruned = store
+                .remove_unused(includes_named_images, move |id| built_images.contains(id))
+                .await;
             pruned.map_err(|error| error.message)?;
         }
-        exported.and(cached)?;
+        exported.and(cache_exported)?;
         Ok(Delivered {
             image: is_kept.then_some(image),
             names: names.clone(),
@@ -149,6 +152,7 @@ impl Delivery<'_> {
         })
     }
 
+    /// Writes all outputs. After a push, `pushed` has the digest in the registry.
     async fn export(&self, image: ImageId, pushed: &mut Option<Digest>) -> Result<(), String> {
         let built_images = self.built.images();
         for (number, output) in self.outputs.iter().enumerate() {
@@ -175,15 +179,15 @@ impl Delivery<'_> {
         Ok(())
     }
 
-    /// Pushes the cache image if the build was `successful`, then removes it from this node.
-    async fn export_cache(&self, successful: bool) -> Result<(), String> {
+    /// Pushes the cache image if `has_exported_outputs`, then removes it from this node.
+    async fn export_cache(&self, has_exported_outputs: bool) -> Result<(), String> {
         let (Some(cache), Some(CacheTarget::Image(Some(name)))) =
             (self.built.cache, &self.options.request.cache_to)
         else {
             return Ok(());
         };
         let mut result = Ok(());
-        if successful {
+        if has_exported_outputs {
             let pushing = async { self.push(name, &[cache]).await.map(drop) };
             let title = "exporting cache to registry".to_owned();
             result = step(&self.caller.events, CACHE_STEP, title, pushing).await;

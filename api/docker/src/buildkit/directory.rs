@@ -1,6 +1,7 @@
 //! Receives the files of a directory of the client.
 //!
-//! A call of `DiffCopy` transfers one directory. Files are numbered in the order of the list:
+//! In error messages, "it" is the client. A call of BuildKit's `DiffCopy` transfers one directory,
+//! and the ID of a file is its position in the client's list:
 //!
 //! ```text
 //! client                       daemon
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
-use futures::channel::mpsc as requests;
+use futures::channel::mpsc::{UnboundedSender, unbounded};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 use worker_api::builds::{ContextFile, FileChunk, FileKind};
@@ -39,9 +40,9 @@ const TEXT_BYTES_MAX: usize = 8 << 20;
 
 /// An open call of `DiffCopy` whose list is complete.
 pub(crate) struct Directory {
-    requests: requests::UnboundedSender<Packet>,
+    requests: UnboundedSender<Packet>,
     packets: Streaming<Packet>,
-    /// The client's number and the size of each listed file.
+    /// The ID and size of each file that [`Self::list`] has returned, which skips special files.
     files: Vec<(u32, u64)>,
 }
 
@@ -53,7 +54,7 @@ impl Directory {
         headers: &[(&'static str, &str)],
     ) -> Result<(Self, Vec<ContextFile>), String> {
         let headers = [headers, &[("dir-name", name)]].concat();
-        let (requests, sent) = requests::unbounded();
+        let (requests, sent) = unbounded();
         let packets = session.call("/moby.filesync.v1.FileSync/DiffCopy", &headers, sent);
         let mut directory = Self {
             requests,
@@ -90,13 +91,14 @@ impl Directory {
         let is_file = |file: &ContextFile| matches!(file.kind, FileKind::File { .. });
         let is_directory =
             |file: &ContextFile| file.path == path && file.kind == FileKind::Directory;
-        let Some(position) =
-            listed.iter().position(is_file).filter(|_| !listed.iter().any(is_directory))
-        else {
+        if listed.iter().any(is_directory) {
+            return Ok(None);
+        }
+        let Some(position) = listed.iter().position(is_file) else {
             return Ok(None);
         };
         let (id, _) = directory.files[position];
-        directory.request(Packet::REQUEST, id);
+        directory.send(Packet::REQUEST, id);
         let mut text = vec![];
         loop {
             let data = directory.receive(Packet::DATA).await?.data;
@@ -110,27 +112,28 @@ impl Directory {
         }
     }
 
-    /// Sends the content of files to `chunks`, in the order of `numbers`: their positions in the
-    /// list.
+    /// Sends the content of files to `chunks`, in the order of `positions`, which are indexes into
+    /// the result of [`Self::list`].
     pub(crate) async fn read(
         mut self,
-        numbers: Vec<u32>,
+        positions: Vec<u32>,
         chunks: &mpsc::Sender<Result<FileChunk, String>>,
     ) -> Result<(), String> {
-        let files = numbers.iter().map(|number| self.files.get(*number as usize).copied());
+        let files = positions.iter().map(|position| self.files.get(*position as usize).copied());
         let files: Vec<_> = files.collect::<Option<Vec<_>>>().ok_or("the file is not listed")?;
+        // The received chunks of each file that is requested but not yet passed on, by its ID.
         let mut waiting: BTreeMap<u32, VecDeque<Bytes>> = BTreeMap::new();
         let mut unrequested = files.iter().peekable();
         let mut ahead_bytes = 0_u64;
         let mut waiting_bytes = 0;
-        for (&file, (id, size)) in numbers.iter().zip(&files) {
+        for (&file, (id, size)) in positions.iter().zip(&files) {
             while let Some((id, size)) = unrequested.next_if(|(_, size)| {
                 let fits = ahead_bytes.saturating_add(*size) <= AHEAD_BYTES_MAX;
                 waiting.is_empty() || fits && waiting.len() < AHEAD_FILES_MAX
             }) {
                 ahead_bytes += size;
                 waiting.insert(*id, VecDeque::new());
-                self.request(Packet::REQUEST, *id);
+                self.send(Packet::REQUEST, *id);
             }
             loop {
                 if let Some(data) = waiting.get_mut(id).and_then(VecDeque::pop_front) {
@@ -160,7 +163,7 @@ impl Directory {
         Ok(())
     }
 
-    fn request(&self, kind: i32, id: u32) {
+    fn send(&self, kind: i32, id: u32) {
         // If the call has ended, the next read of a packet reports that.
         drop(self.requests.unbounded_send(Packet::new(kind, id)));
     }
@@ -178,7 +181,7 @@ impl Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        self.request(Packet::FINISH, 0);
+        self.send(Packet::FINISH, 0);
     }
 }
 

@@ -24,8 +24,8 @@ const CALL: &str = "/moby.filesync.v1.FileSend/DiffCopy";
 const OUTPUT_HEADER: &str = "buildkit-attachable-exporter-id";
 const CHUNK_BYTES: u64 = 256 << 10;
 
-/// Sends output `number`. The kinds `local` and `tar` are the files of the image, as a directory
-/// and as an archive; `oci` and `docker` are an image archive with `names`.
+/// Sends the output at position `number` of the client's list. The kinds `local` and `tar` are the
+/// image's files, as a directory and an archive; `oci` and `docker` are the image with `names`.
 pub(super) async fn send(
     api: &Parts,
     session: &Session,
@@ -40,14 +40,14 @@ pub(super) async fn send(
     let state_dir = api.state_dir.clone();
     let images = api.machine.images.clone();
     let is_image = matches!(kind, "oci" | "docker");
-    let mut keys: Vec<String> = names.iter().map(Reference::canonical).collect();
-    if keys.is_empty() {
-        keys.push(image.to_string());
+    let mut names_or_id: Vec<String> = names.iter().map(Reference::canonical).collect();
+    if names_or_id.is_empty() {
+        names_or_id.push(image.to_string());
     }
     let archive = blocking(move || {
         let file = tempfile::tempfile_in(state_dir).map_err(|error| error.to_string())?;
         if is_image {
-            let written = images.write_archive(&keys, &file);
+            let written = images.write_archive(&names_or_id, &file);
             written.map_err(|error| error.message)?;
         } else {
             let written = builder.write_files(image, &mut BufWriter::new(&file));
@@ -85,12 +85,12 @@ async fn send_directory(session: &Session, number: &str, archive: Arc<File>) -> 
     let listed = Arc::clone(&archive);
     let files = blocking(move || index_archive(&listed)).await?;
     let (mut sender, packets) = mpsc::channel(1);
-    // As in [`super::directory`], a STAT packet without a file ends the list.
+    // The daemon lists the files in STAT packets. One without a file ends the list.
     let stats: Vec<_> = files
         .iter()
         .map(|(stat, _)| Some(stat.clone()))
         .chain([None])
-        .map(|stat| Packet { stat, ..Packet::default() })
+        .map(|stat| Packet { stat, ..Packet::new(Packet::STAT, 0) })
         .collect();
     let headers = [(OUTPUT_HEADER, number)];
     let mut requests = session.call(CALL, &headers, stream::iter(stats).chain(packets)).await?;
@@ -118,7 +118,7 @@ async fn send_directory(session: &Session, number: &str, archive: Arc<File>) -> 
     Ok(())
 }
 
-/// Reads a part of a file.
+/// Reads `bytes` bytes of a file from the offset `start`.
 fn chunks(
     file: &Arc<File>,
     start: u64,

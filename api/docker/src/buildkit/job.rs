@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use worker_api::builds::{self as builder, Builder, Event, StepState};
 use worker_api::images::ImageId;
 
-use super::client::{Archive, Caller, IGNORE, lossy};
+use super::client::{Archive, Caller, IGNORE, text_or_empty};
 use super::delivery::{self, Delivered, Delivery};
 use super::directory::{Directory, reason};
 use super::messages::Typed;
@@ -19,16 +19,17 @@ use crate::api::Parts;
 
 /// Maximum number of events that wait for the client.
 pub(crate) const EVENTS_MAX: usize = 64;
-/// Numbers of the progress steps that this front end adds, far above those of the builder.
-pub(super) const LOAD_STEP: u32 = u32::MAX - 1;
+/// Numbers of the progress steps that this crate adds, far above those of the builder.
 pub(super) const EXPORT_STEP: u32 = u32::MAX;
+pub(super) const LOAD_STEP: u32 = u32::MAX - 1;
 pub(super) const CACHE_STEP: u32 = u32::MAX - 2;
 
 /// A build that a client has requested.
 pub(crate) struct Job {
     pub(crate) options: Options,
-    /// ID of the client's session, or empty.
+    /// ID of the connection on which the client offers files and secrets; empty if it has none.
     pub(crate) session: String,
+    /// The build context, if it is the body of the request.
     pub(crate) archive: Option<Archive>,
     /// The destinations of the result. Without any, the build only fills the cache.
     pub(crate) outputs: Vec<Typed>,
@@ -43,6 +44,7 @@ pub(crate) struct Outcome {
 
 pub(crate) struct Failure {
     pub(crate) message: String,
+    /// The lines of the Dockerfile that have caused the failure.
     pub(crate) lines: Option<Lines>,
     /// The exit code, if the program of a step has failed.
     pub(crate) exit_code: Option<i32>,
@@ -83,9 +85,10 @@ impl Job {
     }
 
     async fn build(mut self, api: &Parts, caller: &mut Caller) -> Result<Delivered, Failure> {
-        delivery::check(&self.outputs, &mut self.options.request, !self.session.is_empty())?;
+        let has_session = !self.session.is_empty();
+        delivery::check(&self.outputs, &mut self.options.request, has_session)?;
         caller.state.lock().archive = self.archive.take();
-        if !self.session.is_empty() {
+        if has_session {
             let session =
                 api.builds.sessions.find(&self.session).await.map_err(|error| reason(&error))?;
             let title = format!(
@@ -135,9 +138,10 @@ impl Job {
             let mut ignore =
                 Directory::text(session, directory, &format!("{path}{IGNORE}")).await?;
             if ignore.is_none() {
-                ignore = Directory::text(session, &caller.directories[""], IGNORE).await?;
+                let main_context = &caller.directories[""];
+                ignore = Directory::text(session, main_context, IGNORE).await?;
             }
-            caller.ignore = lossy(ignore);
+            caller.ignore = text_or_empty(ignore);
             request.ignore.clone_from(&caller.ignore);
         }
         Ok(())

@@ -68,7 +68,7 @@ pub(crate) struct SolveRequest {
     pub(crate) exporter_attributes: Attributes,
     #[prost(string, tag = "5")]
     pub(crate) session: String,
-    /// Empty if the client selects the frontend later, with `LLBBridge/Solve`.
+    /// The parser of the build definition. Empty if `LLBBridge/Solve` selects it later.
     #[prost(string, tag = "6")]
     pub(crate) frontend: String,
     #[prost(btree_map = "string, string", tag = "7")]
@@ -89,7 +89,7 @@ pub(crate) struct CacheOptions {
     pub(crate) exports: Vec<Typed>,
 }
 
-/// An exporter or a cache backend: its type, such as `registry`, and its options.
+/// An exporter (`--output`) or a cache backend: its type, such as `registry`, and its options.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Typed {
     #[prost(string, tag = "1")]
@@ -279,6 +279,7 @@ pub(crate) struct UsageRecord {
     pub(crate) description: String,
 }
 
+/// Entries that were used within `keep_ns` stay. In all numbers, zero means not set.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PruneRequest {
     #[prost(string, repeated, tag = "1")]
@@ -293,7 +294,7 @@ pub(crate) struct PruneRequest {
     pub(crate) free_bytes_min: u64,
 }
 
-/// A message of `DiffCopy`, in both directions.
+/// A message of `DiffCopy`, the call that transfers a directory, in both directions.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Packet {
     #[prost(int32, tag = "1")]

@@ -35,7 +35,7 @@ pub(crate) struct Options {
     pub(super) directories: BTreeMap<String, String>,
     /// Path of the archive that the session provides.
     pub(super) upload: Option<String>,
-    /// The frontend input for each named context that is the result of another build.
+    /// For each named context that is the result of another build: the client's name for it.
     pub(super) inputs: BTreeMap<String, String>,
     /// Whether the build succeeds although its cache cannot be exported.
     pub(super) ignores_cache_errors: bool,
@@ -77,6 +77,7 @@ impl Options {
 
     /// Makes the images of another build the context with this name.
     pub(super) fn use_target(&mut self, name: String, images: Vec<PinnedImage>) {
+        // The images get a unique name in a domain that no registry can have.
         let image = format!("bake.invalid/target-{}", self.request.images.len());
         self.request.images.insert(image.clone(), images);
         self.request.contexts.insert(name, NamedContext::Image(image));
@@ -112,6 +113,7 @@ impl Options {
         match key.split_once(':').unwrap_or((key, "")) {
             ("build-arg", name) => drop(request.args.insert(name.to_owned(), value.to_owned())),
             ("label", name) => drop(request.labels.insert(name.to_owned(), value.to_owned())),
+            // The value lists stages; an empty one means all of them.
             ("no-cache", "") => {
                 request.ignores_cache = value.is_empty();
                 request.uncached_stages = list().map(str::to_owned).collect();
@@ -176,7 +178,8 @@ impl Options {
     }
 }
 
-/// Applies an option that limits the resources of `RUN` steps, and ignores any other key.
+/// Applies an option that limits the resources of `RUN` steps, and ignores any other key. The value
+/// `-1` means unlimited.
 fn set_resource_limit(request: &mut BuildRequest, key: &str, value: &str) -> Result<(), String> {
     let resources = &mut request.resources;
     let no_quota = CpuQuota { quota_us: 0, period_us: CPU_PERIOD_US };
@@ -256,10 +259,10 @@ mod tests {
             ("cache-imports", r#"[{"Type":"registry","Attrs":{"ref":"web:1"}}]"#),
             ("context:r:5000/base", "docker-image://web:1"),
             ("context:files", "local:_files"),
-            ("cpuquota", "5000"),
+            ("cpuquota", "5000"), // 5 % of the default period.
             ("no-cache", "a,b"),
             ("ulimit", "nofile=10:20"),
-            ("vcs:revision", "1"),
+            ("vcs:revision", "1"), // An unknown option, which is ignored.
         ]);
         let Options { request, directories, dockerfile_directory, .. } = options.unwrap();
         assert_eq!(request.hosts, ["a:10.0.0.1", "b:::1"]);
@@ -275,7 +278,7 @@ mod tests {
 
     #[test]
     fn only_the_mode_max_exports_other_stages() {
-        let export = |text: &str| {
+        let omits_other_stages = |text: &str| {
             let mut options = Options::default();
             for cache in typed_list(text).unwrap() {
                 options.export_cache(&cache)?;
@@ -283,12 +286,15 @@ mod tests {
             Ok::<_, String>(options.request.omits_other_stages)
         };
         assert_eq!(
-            export(r#"[{"Type":"inline"},{"Type":"registry","Attrs":{"ref":"a"}}]"#),
+            omits_other_stages(r#"[{"Type":"inline"},{"Type":"registry","Attrs":{"ref":"a"}}]"#),
             Ok(true)
         );
-        assert_eq!(export(r#"[{"Type":"registry","Attrs":{"ref":"a","mode":"max"}}]"#), Ok(false));
-        assert!(export(r#"[{"Type":"registry"}]"#).is_err());
-        assert!(export(r#"[{"Type":"local"}]"#).is_err());
+        assert_eq!(
+            omits_other_stages(r#"[{"Type":"registry","Attrs":{"ref":"a","mode":"max"}}]"#),
+            Ok(false)
+        );
+        assert!(omits_other_stages(r#"[{"Type":"registry"}]"#).is_err());
+        assert!(omits_other_stages(r#"[{"Type":"local"}]"#).is_err());
     }
 
     #[test]

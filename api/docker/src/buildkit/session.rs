@@ -30,7 +30,7 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const CALL_WINDOW_BYTES: u32 = 2 << 20;
 const SESSION_WINDOW_BYTES: u32 = 16 << 20;
 
-/// The open sessions of all clients.
+/// The open sessions of all clients, by ID.
 #[derive(Default)]
 pub(crate) struct Sessions(watch::Sender<BTreeMap<String, Session>>);
 
@@ -115,7 +115,7 @@ impl Session {
         checked.is_ok_and(|answer| answer.is_some())
     }
 
-    /// Connects a program to an SSH agent of the client, until one of them closes the connection.
+    /// Connects a program of a build step to an SSH agent of the client, until one disconnects.
     pub(crate) async fn forward_agent(&self, id: &str, program: UnixStream) -> Result<(), Status> {
         let (input, mut output) = program.into_split();
         let input = ReaderStream::new(input)
@@ -143,10 +143,12 @@ impl Session {
         };
         let found = self.request("/moby.filesync.v1.Auth/Credentials", host).await?;
         Ok(found.and_then(|CredentialsResponse { username, secret }| {
-            match (username.is_empty(), secret.is_empty()) {
-                (_, true) => None,
-                (true, false) => Some(Credentials::IdentityToken { username, token: secret }),
-                (false, false) => Some(Credentials::Password { username, password: secret }),
+            if secret.is_empty() {
+                None
+            } else if username.is_empty() {
+                Some(Credentials::IdentityToken { username, token: secret })
+            } else {
+                Some(Credentials::Password { username, password: secret })
             }
         }))
     }

@@ -11,28 +11,29 @@ use super::messages::{Log, StatusResponse, Time, Vertex, Warning};
 
 const STDOUT: i64 = 1;
 const STDERR: i64 = 2;
+/// The level that BuildKit gives to all lint warnings.
+const WARNING_LEVEL: i64 = 1;
 
 /// The steps of one build.
 pub(crate) struct Steps {
-    /// ID of the build. Clients merge the steps of all builds by digest, so each digest includes
-    /// it.
-    build: String,
+    /// Part of the digest of each step, because clients merge the steps of all builds by digest.
+    build_id: String,
     /// The start time of each step, which every later message about the step repeats.
     started: BTreeMap<u32, Time>,
 }
 
 impl Steps {
-    pub(crate) fn new(build: &str) -> Self {
-        Self { build: build.to_owned(), started: BTreeMap::new() }
+    pub(crate) fn new(build_id: &str) -> Self {
+        Self { build_id: build_id.to_owned(), started: BTreeMap::new() }
     }
 
     fn digest(&self, step: u32) -> String {
-        Digest::of(format!("{} {step}", self.build).as_bytes()).to_string()
+        Digest::of(format!("{} {step}", self.build_id).as_bytes()).to_string()
     }
 
     pub(crate) fn status(&mut self, event: Event, now: Timestamp) -> StatusResponse {
-        let now = now.since(Timestamp::default());
-        let now = Time { seconds: now.as_secs(), nanos: now.subsec_nanos() };
+        let since_epoch = now.since(Timestamp::default());
+        let now = Time { seconds: since_epoch.as_secs(), nanos: since_epoch.subsec_nanos() };
         let mut status = StatusResponse::default();
         match event {
             Event::Step { number, title, state } => status.vertexes.push(Vertex {
@@ -55,7 +56,7 @@ impl Steps {
             Event::Warnings(warnings) => {
                 let warnings = warnings.iter().map(|warning| Warning {
                     vertex: self.digest(LOAD_STEP),
-                    level: 1,
+                    level: WARNING_LEVEL,
                     short: warning.to_string(),
                     url: warning.rule.url(),
                 });

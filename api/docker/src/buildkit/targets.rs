@@ -1,6 +1,6 @@
 //! Targets of `docker buildx bake` that other targets use as build contexts. No I/O.
 //!
-//! A client requests the LLB graph of the first build, and sends it back as an input of the second.
+//! A client requests the graph of steps of one build, and sends it back as an input of another.
 //! This daemon returns a placeholder graph with one source, whose URL has the ID of the build.
 
 use oci::Digest;
@@ -42,6 +42,7 @@ mod tests {
     fn only_own_graphs_name_a_build() {
         let mut graph = definition("a");
         assert_eq!(build_of(&graph).as_deref(), Some("a"));
+        // A graph that does not start with the placeholder source stands for one of the client.
         graph.operations.reverse();
         assert_eq!(build_of(&graph), None);
         assert_eq!(build_of(&Definition::default()), None);

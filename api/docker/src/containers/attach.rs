@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use http::StatusCode;
-use proto::containers::StartAttach;
-use proto::containers::exec_request::Request as Part;
+use proto::containers::{StartAttach, exec_request};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::watch;
 use tonic::Code;
@@ -42,19 +41,19 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
         return earlier_output(request, &target, &streams, with_logs).await;
     }
     let api = Arc::clone(&request.api);
-    let slot = api.containers.reserve()?;
-    let size = if config.tty {
+    let permit = api.containers.reserve()?;
+    let size_sender = if config.tty {
         api.containers.terminals.of(target.id, &api.machine.containers)
     } else {
         watch::Sender::default()
     };
-    let sizes = size.subscribe();
-    let terminal = *size.borrow();
+    let sizes = size_sender.subscribe();
+    let terminal = *size_sender.borrow();
     let start = StartAttach { has_input: streams.stdin, terminal, with_logs };
     // The session opens before the response, after which the client starts the container. So no
     // output is lost.
     let mut session = open(&target, start).await?;
-    Ok(hijack(slot, request, streams.is_framed, |mut client| async move {
+    Ok(hijack(permit, request, streams.is_framed, |mut client| async move {
         let end = session.connect(&mut client, &streams, sizes).await;
         // `Aborted` means that the container failed to start or was removed. Clients get that error
         // from their start or wait request, so it is not shown twice.
@@ -69,13 +68,13 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
             drop(session);
         }
         // Until here, this sender has kept the terminal's entry in `terminals` from being pruned.
-        drop(size);
+        drop(size_sender);
         client.close().await;
     }))
 }
 
 async fn open(target: &Target, start: StartAttach) -> Result<Session, Error> {
-    let (requests, stream) = session::requests(Part::Attach(start));
+    let (requests, stream) = session::requests(exec_request::Request::Attach(start));
     let responses = target.client().attach(stream).await?;
     Ok(Session { requests, responses })
 }
@@ -87,15 +86,16 @@ async fn earlier_output(
     streams: &Streams,
     with_logs: bool,
 ) -> Answer {
-    let slot = target.api.containers.reserve()?;
+    let permit = target.api.containers.reserve()?;
     let options = LogOptions {
         stdout: with_logs && streams.stdout,
         stderr: with_logs && streams.stderr,
         ..LogOptions::default()
     };
-    let format = Format::new(&Query::default(), !streams.is_framed);
+    let has_terminal = !streams.is_framed;
+    let format = Format::new(&Query::default(), has_terminal);
     let mut parts = log_parts(target, options, format).await?;
-    Ok(hijack(slot, request, streams.is_framed, |mut client| async move {
+    Ok(hijack(permit, request, streams.is_framed, |mut client| async move {
         while let Some(part) = parts.next().await {
             if client.output.write_all(&part).await.is_err() {
                 return;
@@ -111,10 +111,10 @@ pub(crate) async fn resize(mut request: Request) -> Answer {
     let described = target.describe().await?;
     described.check_running()?;
     let api = &request.api;
-    let size = api.containers.terminals.of(target.id, &api.machine.containers);
-    size.send_replace(Some(new_size));
+    let size_sender = api.containers.terminals.of(target.id, &api.machine.containers);
+    size_sender.send_replace(Some(new_size));
     // An attached session forwards the new size itself. Without one, it is applied here.
-    if described.config.tty && size.receiver_count() == 0 {
+    if described.config.tty && size_sender.receiver_count() == 0 {
         if let Ok(containers) = containers_if_here(&target).await {
             let key = target.id.as_str();
             containers.resize(key, new_size.rows, new_size.columns).await?;
@@ -124,7 +124,8 @@ pub(crate) async fn resize(mut request: Request) -> Answer {
             open(&target, start).await?;
         }
     }
-    let size = [("height", new_size.rows.to_string()), ("width", new_size.columns.to_string())];
-    target.report("resize", &size).await;
+    let attributes =
+        [("height", new_size.rows.to_string()), ("width", new_size.columns.to_string())];
+    target.report("resize", &attributes).await;
     Ok(empty(StatusCode::OK))
 }

@@ -1,4 +1,5 @@
-//! Calls that start, stop, change and remove the containers of this machine.
+//! Calls that start, stop, change and remove local containers, which belong to no service. Stop and
+//! kill also reach the container of a task, on any node.
 
 use http::StatusCode;
 use proto::containers::{KillRequest, StopRequest};
@@ -70,8 +71,8 @@ pub(crate) async fn kill(mut request: Request) -> Answer {
     changed()
 }
 
-/// The error of stopping or killing a task. Nodes of earlier versions have no authorization rule
-/// for these RPCs and deny them, so the message advises calling that node directly.
+/// The error of stopping or killing a task. Nodes with an older daemon have no authorization
+/// rule for these RPCs and deny them, so the message advises calling that node directly.
 fn task_signal_error(target: &Target, status: Status) -> Error {
     let mut error = Error::from(status);
     if error.status == StatusCode::FORBIDDEN {
@@ -116,21 +117,25 @@ pub(crate) async fn rename(mut request: Request) -> Answer {
 
 pub(crate) async fn update(mut request: Request) -> Answer {
     let object = request.object().await?;
+    // Here the fields of `HostConfig` are at the top level, so their paths have no prefix.
     let warnings = refused::warnings(&object, "");
     let mut host_config: HostConfig = refused::decode(object, refused::CONTAINER_UPDATE)?;
     let restart = host_config.restart()?;
     let target = Target::of(&mut request).await?;
-    let local = target.containers();
+    let containers = target.containers();
     let key = target.local_key()?;
-    let container = local.get_local(key)?;
+    let container = containers.get_local(key)?;
+    // `requested` has the fields that a spec lacks, but that `inspect` must show as they were sent.
     let requested = host_config.continue_from(&container.spec);
     let mut resources = container.spec.task.resources.clone();
     host_config.apply_resources(&mut resources)?;
     control_api::validate::resources(&resources)?;
     let limits = (resources, host_config.cpu_period_us());
-    local.update(key, restart, move |stored, period| (*stored, *period) = limits).await?;
+    containers
+        .update(key, restart, move |stored, period_us| (*stored, *period_us) = limits)
+        .await?;
     if !requested.is_empty() {
-        local.note_requested(key, requested).await?;
+        containers.note_requested(key, requested).await?;
     }
     ok(&json!({"Warnings": (!warnings.is_empty()).then_some(warnings)}))
 }
@@ -160,12 +165,12 @@ pub(crate) async fn prune(request: Request) -> Answer {
 }
 
 fn stop_options(query: &Query) -> Result<StopOptions, Error> {
-    let seconds = Some(query.get("t")).filter(|text| !text.is_empty());
-    let grace = seconds.map(|text| {
-        let grace = syntax::duration::grace_period(text);
-        grace.map_err(|problem| Error::invalid(format!("invalid timeout {text:?}: {problem}")))
-    });
-    Ok(StopOptions { signal: signal(query)?, grace: grace.transpose()? })
+    let signal = signal(query)?;
+    let text = query.get("t");
+    let parsed = (!text.is_empty()).then(|| syntax::duration::grace_period(text)).transpose();
+    let grace =
+        parsed.map_err(|problem| Error::invalid(format!("invalid timeout {text:?}: {problem}")))?;
+    Ok(StopOptions { signal, grace })
 }
 
 fn signal(query: &Query) -> Result<Option<Signal>, Error> {

@@ -9,7 +9,7 @@ use types::{Platform, platform};
 
 use crate::api::Parts;
 use crate::request::Request;
-use crate::response::{Answer, json as json_response};
+use crate::response::{self, Answer};
 use crate::wire::container::NewContainer;
 use crate::{Error, refused};
 
@@ -19,6 +19,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
         return Err(Error::invalid("Config cannot be empty in order to create a container"));
     }
     let new: NewContainer = refused::decode(object.clone(), refused::CONTAINER)?;
+    // The fields that `inspect` shows as the client has sent them.
     let requested = new.requested(&object);
     let keeps_cmd = new.only_clears_entrypoint();
     let mut spec = new.into_spec()?;
@@ -30,19 +31,19 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     let api = &request.api;
     let platform = request.query.get("platform");
     if keeps_cmd || !platform.is_empty() {
-        compare_with_image(api, &mut spec, platform, keeps_cmd).await?;
+        check_platform_and_copy_cmd(api, &mut spec, platform, keeps_cmd).await?;
     }
     crate::networks::resolve(&request, &mut spec.networks)?;
     let containers = &api.machine.containers;
     let created = containers.create(request.query.get("name"), spec).await?;
     let warnings = [refused::warnings(&object, "HostConfig."), created.warnings].concat();
     let answer = json!({"Id": created.id, "Warnings": warnings});
-    Ok(json_response(StatusCode::CREATED, &answer))
+    Ok(response::json(StatusCode::CREATED, &answer))
 }
 
 /// Checks that the image has the requested platform. With `keeps_cmd`, also copies its `Cmd` into
 /// the spec, for a request that only clears the entrypoint.
-async fn compare_with_image(
+async fn check_platform_and_copy_cmd(
     api: &Parts,
     spec: &mut LocalSpec,
     requested_platform: &str,

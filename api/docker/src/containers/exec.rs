@@ -1,6 +1,6 @@
 //! Programs that clients execute in containers.
 //!
-//! A client needs several requests, between which the daemon remembers the program:
+//! A client needs several requests, between which the daemon remembers the program and its state:
 //!
 //! ```text
 //! POST /containers/ID/exec    describes the program, and returns its ID    Created
@@ -11,8 +11,7 @@
 use std::sync::{Arc, OnceLock};
 
 use http::StatusCode;
-use proto::containers::exec_request::Request as Part;
-use proto::containers::{ExecResult, StartExec};
+use proto::containers::{ExecResult, StartExec, exec_request};
 use proto::{EXEC_KEY, PID_KEY};
 use serde_json::json;
 use tokio::sync::watch;
@@ -33,9 +32,9 @@ use crate::wire::container::Words;
 use crate::wire::exec::{ExecStart, NewExec};
 
 /// Exit code of a program that was not executed, or whose end is unknown, as in Docker.
-const FAILED: i32 = 126;
+const EXIT_CODE_FAILED: i32 = 126;
 /// Exit code of a program that does not exist.
-const NOT_FOUND: i32 = 127;
+const EXIT_CODE_NOT_FOUND: i32 = 127;
 
 fn find(request: &Request) -> Result<Arc<Exec>, Error> {
     let found = request.api.containers.execs.get(request.key());
@@ -52,6 +51,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     if args.is_empty() {
         return Err(Error::invalid("No exec command specified"));
     }
+    // The keys and variables are only validated here, and used at the start.
     session::detach_keys(&config.detach_keys)?;
     for variable in &config.env {
         Variable::parse(variable).map_err(|problem| Error::field("Env", problem))?;
@@ -94,18 +94,18 @@ pub(crate) async fn start(mut request: Request) -> Answer {
         is_framed: !start.tty,
         detach_keys: config.tty.then_some(keys),
     };
-    let slot = api.containers.reserve()?;
+    let permit = api.containers.reserve()?;
     let run = Run::begin(exec)?;
     if let Some(size) = session::console_size(start.console_size) {
         run.exec.size.send_replace(Some(size));
     }
     if start.detach {
         let session = run.open(&target, streams.stdin).await?;
-        slot.spawn(async move { run.end(session.finish().await.ok()) });
+        permit.spawn(async move { run.end(session.finish().await.ok()) });
         return Ok(empty(StatusCode::OK));
     }
     // The program starts after the response: docker-py loses output that arrives together with it.
-    Ok(hijack(slot, request, streams.is_framed, |client| async move {
+    Ok(hijack(permit, request, streams.is_framed, |client| async move {
         run.serve(&target, client, &streams).await;
     }))
 }
@@ -134,7 +134,7 @@ impl Run {
     async fn open(&self, target: &Target, has_input: bool) -> Result<Session, Status> {
         let Exec { id, args, config, size, .. } = &*self.exec;
         let size = *size.borrow();
-        let (requests, stream) = session::requests(Part::Start(StartExec {
+        let (requests, stream) = session::requests(exec_request::Request::Start(StartExec {
             args: args.clone(),
             env: config.env.clone(),
             cwd: config.working_dir.clone(),
@@ -174,7 +174,7 @@ impl Run {
         if !problem.is_empty() {
             // Docker's clients recognize a missing program by this text.
             let suffix = match &ended {
-                Ok(result) if result.exit_code == NOT_FOUND => {
+                Ok(result) if result.exit_code == EXIT_CODE_NOT_FOUND => {
                     ": executable file not found in $PATH"
                 }
                 Ok(_) | Err(_) => "",
@@ -202,7 +202,7 @@ impl Drop for Run {
     fn drop(&mut self) {
         self.exec.state.send_modify(|state| {
             if *state == State::Running {
-                *state = State::Exited(FAILED);
+                *state = State::Exited(EXIT_CODE_FAILED);
             }
         });
     }
@@ -221,7 +221,7 @@ pub(crate) async fn resize(request: Request) -> Answer {
 pub(crate) async fn inspect(request: Request) -> Answer {
     let exec = find(&request)?;
     let container = Target::find(Arc::clone(&request.api), request.origin, exec.container.clone());
-    if container.await.is_err_and(|error| error.status == http::StatusCode::NOT_FOUND) {
+    if container.await.is_err_and(|error| error.status == StatusCode::NOT_FOUND) {
         return Err(no_such_exec(&request));
     }
     let config = &exec.config;

@@ -1,4 +1,4 @@
-//! Calls about the files of a container: copies, changes, and images from them.
+//! Calls about the files of a container: `docker cp`, `diff`, `export` and `commit`.
 
 use std::future::ready;
 use std::io;
@@ -66,7 +66,7 @@ async fn stat(target: &Target, path: String) -> Result<HeaderValue, Error> {
     Ok(HeaderValue::try_from(STANDARD.encode(stat.to_string())).expect("base64 is visible ASCII"))
 }
 
-/// Converts a node's error, and replaces the task ID in it with the key that the client used.
+/// Converts a node's error, and replaces the task ID in it with the client's name for it.
 fn error_with_key(target: &Target, status: Status) -> Error {
     let error = Error::from(status);
     Error::new(error.status, error.message.replace(target.id.as_str(), &target.key))
@@ -94,7 +94,7 @@ pub(crate) async fn read(mut request: Request) -> Answer {
     let path = path(&request)?;
     let target = Target::of(&mut request).await?;
     let stat = stat(&target, path.clone()).await?;
-    // Docker gives the files below the root their absolute paths.
+    // In an archive of `/`, Docker uses absolute paths. An empty `name` keeps the path's own name.
     let is_root = path.bytes().all(|byte| byte == b'/');
     let request = ReadFilesRequest {
         path,
@@ -110,7 +110,7 @@ pub(crate) async fn read(mut request: Request) -> Answer {
 
 /// Streams an archive. Waits for its first part, so that an early error gets an HTTP status.
 async fn archive_response<E>(
-    kind: &'static str,
+    content_type: &'static str,
     mut parts: impl Stream<Item = Result<Vec<u8>, E>> + Send + Unpin + 'static,
 ) -> Answer
 where
@@ -119,7 +119,7 @@ where
 {
     let first = parts.try_next().await?;
     let parts = stream::iter(first.map(Ok)).chain(parts).try_filter(|part| ready(!part.is_empty()));
-    Ok(response::stream(Some(kind), parts.map_ok(Bytes::from).map_err(io::Error::other)))
+    Ok(response::stream(Some(content_type), parts.map_ok(Bytes::from).map_err(io::Error::other)))
 }
 
 pub(crate) async fn write(mut request: Request) -> Answer {
@@ -142,7 +142,7 @@ pub(crate) async fn write(mut request: Request) -> Answer {
     let messages = stream::iter([Part::Options(options)]).chain(ReceiverStream::new(receiver));
     let messages = messages.map(|part| WriteFilesRequest { part: Some(part) });
     let mut body = request.body.into_data_stream();
-    let received = async move {
+    let receiving = async move {
         let mut is_empty = true;
         loop {
             let part = tokio::time::timeout(PART_TIMEOUT, body.try_next()).await;
@@ -160,8 +160,8 @@ pub(crate) async fn write(mut request: Request) -> Answer {
             drop(parts.send(Part::Data(data.into())).await);
         }
     };
-    let written = async { Ok::<_, Error>(target.client().write_files(messages).await) };
-    let ((), written) = tokio::try_join!(received, written)?;
+    let writing = async { Ok::<_, Error>(target.client().write_files(messages).await) };
+    let ((), written) = tokio::try_join!(receiving, writing)?;
     written.map_err(|status| error_with_key(&target, status))?;
     Ok(empty(StatusCode::OK))
 }
@@ -172,12 +172,10 @@ pub(crate) async fn changes(mut request: Request) -> Answer {
     let mut parts = target.client().list_changes(request).await?;
     let mut changes = vec![];
     while let Some(part) = parts.message().await? {
-        // The numbers of the kinds are those of Docker.
-        changes.extend(
-            part.changes
-                .into_iter()
-                .map(|change| json!({"Path": change.path, "Kind": change.kind})),
-        );
+        for change in part.changes {
+            // The numbers of the kinds are those of Docker.
+            changes.push(json!({"Path": change.path, "Kind": change.kind}));
+        }
     }
     ok(&(!changes.is_empty()).then_some(changes))
 }
@@ -206,7 +204,8 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
         .map(str::to_owned);
     let commit = Commit {
         image: match (query.get("repo"), query.get("tag")) {
-            (name @ "", _) | (name, "") => name.to_owned(),
+            ("", _) => String::new(),
+            (repository, "") => repository.to_owned(),
             (repository, tag) => format!("{repository}:{tag}"),
         },
         author: query.get("author").to_owned(),

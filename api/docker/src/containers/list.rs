@@ -34,6 +34,7 @@ pub(crate) async fn summaries(
 ) -> Result<Vec<ContainerSummary>, Error> {
     let selected = api.machine.containers.select(selection, with_size).await?;
     let now = Timestamp::now();
+    // As in Docker, each `--link` to a container is one more name of it.
     let mut link_names: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, linked) in api.machine.containers.link_names() {
         link_names.entry(linked.container_id()).or_default().push(name);

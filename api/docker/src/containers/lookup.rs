@@ -23,9 +23,10 @@ const ID_DIGITS: usize = 64;
 /// Maximum size of a response of a node, such as a part of the logs.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
-/// A container on any node, for one caller.
+/// The container of a request, on any node. A *local* one belongs to no service.
 #[derive(Clone)]
 pub(super) struct Target {
+    /// Local containers have an ID of this type too.
     pub(super) id: TaskId,
     /// The name or ID that the client has used.
     pub(super) key: String,
@@ -115,7 +116,7 @@ impl Target {
     /// service nor the ID of a task: `docker inspect` tries containers first, and would never show
     /// these objects.
     pub(super) async fn find(api: Arc<Parts>, origin: Origin, key: String) -> Result<Self, Error> {
-        // As in the router, readers only reach the containers of tasks.
+        // Callers with the read-only role only reach the containers of tasks.
         let sees_local = matches!(origin.peer.caller(), Caller::Local | Caller::Operator);
         let local = if sees_local { api.machine.containers.find_local(&key)? } else { None };
         let id = match &local {
@@ -126,7 +127,7 @@ impl Target {
         Ok(Self { id, key, local, api, origin })
     }
 
-    /// The key of a container without a service. Fails for a task, which only the managers change.
+    /// The ID of a local container. Fails for a task, which only the managers change.
     pub(super) fn local_key(&self) -> Result<&str, Error> {
         match self.local {
             Some(_) => Ok(self.id.as_str()),
@@ -181,7 +182,7 @@ impl Target {
         })
     }
 
-    /// Reports something that has happened to the container, if it is on this machine.
+    /// Records an event of the container for `docker events`, if it is on this machine.
     pub(super) async fn report(&self, action: &str, attributes: &[(&str, String)]) {
         self.containers().report(self.id, action, attributes).await;
     }
@@ -193,7 +194,7 @@ async fn find_task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
     let cluster = api.daemon.cluster();
     // Task names contain dots. `docker inspect` also tries image names, which can have `:/@`.
     if key.contains('.') && !key.contains([':', '/', '@']) {
-        // The managers know the latest task of a slot, so they are consulted first. Without a
+        // The managers know the replica's latest task, so they are consulted first. Without a
         // quorum, a task on this machine is still found, and other names fail with that error.
         let confirmed = confirm_state(cluster).await;
         let cluster = confirmed.as_ref().ok().and_then(Option::as_ref);
@@ -218,9 +219,10 @@ async fn find_task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
     // A missing quorum is only an error for an ID that the possibly stale state knows. Other IDs
     // yield "not found", so clients still learn that a container of this machine was removed.
     let found = cluster.and_then(|cluster| cluster.find_task_id(|id| container_id(id) == key));
-    found.map(|id| confirmed.map(|_| id)).transpose()
+    if found.is_some() { confirmed.map(|_| found) } else { Ok(None) }
 }
 
+/// Waits until a quorum confirms that the manager's state is current. `None` is passed through.
 async fn confirm_state(cluster: Option<ControlApi>) -> Result<Option<ControlApi>, Error> {
     if let Some(cluster) = &cluster {
         cluster.catch_up().await?;

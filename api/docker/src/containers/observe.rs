@@ -1,4 +1,4 @@
-//! Calls that look at a container on any node: its description, logs, processes, statistics and end.
+//! Calls that observe a container on any node: `docker inspect`, `logs`, `top`, `stats` and `wait`.
 
 use std::future::ready;
 use std::io;
@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use tonic::Code;
 use types::logs::{LogLine, LogOptions};
 use types::{LogDriver, Timestamp};
-use worker_api::containers as local;
+use worker_api::containers::{WaitCondition as LocalCondition, container_id};
 
 use super::lookup::Target;
 use crate::logs::{self, Format};
@@ -28,7 +28,7 @@ use crate::wire::statistics::Statistics;
 use crate::{Error, frames};
 
 /// From this API version on, network aliases no longer include the short ID and the hostname.
-const SEPARATE_ALIASES: Version = Version(45);
+const SEPARATE_ALIASES_SINCE: Version = Version(45);
 const JSON: &str = "application/json";
 /// Time between two measurements, as in Docker.
 const STATISTICS_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,14 +38,14 @@ pub(crate) async fn inspect(mut request: Request) -> Answer {
     let mut document = target.document(request.query.flag("size")).await?;
     // Exec instances only exist in this front end, so the node's document lacks their IDs.
     let execs = &request.api.containers.execs;
-    let ids = execs.of_container(&local::container_id(target.id));
+    let ids = execs.of_container(&container_id(target.id));
     if !ids.is_empty()
         && let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(&document)
     {
         fields.insert("ExecIDs".to_owned(), json!(ids));
         document = Value::Object(fields).to_string();
     }
-    if request.version < SEPARATE_ALIASES
+    if request.version < SEPARATE_ALIASES_SINCE
         && let Ok(mut fields) = serde_json::from_str::<Value>(&document)
     {
         let networks =
@@ -89,7 +89,7 @@ pub(crate) async fn logs(mut request: Request) -> Answer {
     let format = Format::new(&request.query, has_terminal);
     let parts = log_parts(&target, options, format).await;
     if parts.is_err() && target.local.is_some() {
-        // Reports a container that is being removed as missing.
+        // If the container is being removed, this fails with "not found", the better error.
         target.describe().await?;
     }
     Ok(response::stream(format.content_type(request.version), parts?.map(Ok)))
@@ -112,35 +112,25 @@ pub(super) async fn log_parts(
     options: LogOptions,
     format: Format,
 ) -> Result<BoxStream<'static, Bytes>, Error> {
-    // Local logs bypass the router, which would encode and decode each line. Readers that follow
-    // the logs still use the router, because it ends them when the daemon stops.
+    let error_frame =
+        move |text: &str| frames::frame(frames::Stream::Error, text.as_bytes(), format.framed);
+    // The logs of a container without a service are read directly, because gRPC would encode and
+    // decode each line. Followed logs still use gRPC, which ends them when the daemon stops.
     if target.local.is_some() && !options.follow {
         let write = Box::new(move |chunk: &mut Vec<u8>, line: &LogLine| format.line(chunk, line));
         let chunks = target.containers().formatted_logs(target.id.as_str(), options, write);
-        return Ok(chunks
-            .await?
-            .map(move |chunk| match chunk {
-                Ok(chunk) => chunk.into(),
-                Err(error) => frames::frame(
-                    frames::Stream::Error,
-                    error.to_string().as_bytes(),
-                    format.framed,
-                ),
-            })
-            .boxed());
+        let parts = chunks.await?.map(move |chunk| match chunk {
+            Ok(chunk) => chunk.into(),
+            Err(error) => error_frame(&error.to_string()),
+        });
+        return Ok(parts.boxed());
     }
     let request = ReadLogsRequest { options: Some(options.into()) };
     let batches = target.client().read_logs(request).await?;
     let parts = batches.map(move |batch| {
         let lines = match batch {
             Ok(batch) => batch.lines,
-            Err(status) => {
-                return frames::frame(
-                    frames::Stream::Error,
-                    status.message().as_bytes(),
-                    format.framed,
-                );
-            }
+            Err(status) => return error_frame(status.message()),
         };
         let mut part = Vec::new();
         for line in lines {
@@ -187,6 +177,7 @@ pub(crate) async fn statistics(mut request: Request) -> Answer {
     let watched = WatchStatisticsRequest { containers: vec![], interval };
     let responses = match target.client().watch_statistics(watched).await {
         Ok(responses) => responses,
+        // The container does not run.
         Err(status) if [Code::NotFound, Code::FailedPrecondition].contains(&status.code()) => {
             return ok(&previous);
         }
@@ -211,9 +202,9 @@ pub(crate) async fn statistics(mut request: Request) -> Answer {
 
 pub(crate) async fn wait(mut request: Request) -> Answer {
     let (local_condition, remote_condition) = match request.query.get("condition") {
-        "" | "not-running" => (local::WaitCondition::NotRunning, WaitCondition::NotRunning),
-        "next-exit" => (local::WaitCondition::NextExit, WaitCondition::NextExit),
-        "removed" => (local::WaitCondition::Removed, WaitCondition::Removed),
+        "" | "not-running" => (LocalCondition::NotRunning, WaitCondition::NotRunning),
+        "next-exit" => (LocalCondition::NextExit, WaitCondition::NextExit),
+        "removed" => (LocalCondition::Removed, WaitCondition::Removed),
         other => {
             let problem =
                 format!("invalid condition: {other:?}: use not-running, next-exit or removed");

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use proto::containers::exec_request::Request as Part;
+use proto::containers::exec_request::Request as Command;
 use proto::containers::exec_response::Response as Event;
 use proto::containers::{
     CloseInput, DetachExec, ExecRequest, ExecResponse, ExecResult, TerminalSize,
@@ -34,7 +34,7 @@ pub(super) struct Streams {
     pub(super) stdin: bool,
     pub(super) stdout: bool,
     pub(super) stderr: bool,
-    /// Whether the output is multiplexed, see [`frames`].
+    /// Whether each part of the output has a header that names its stream.
     pub(super) is_framed: bool,
     /// `None` without a terminal.
     pub(super) detach_keys: Option<DetachKeys>,
@@ -57,14 +57,14 @@ pub(super) struct Session {
 }
 
 /// Creates the request channel of a session, with `first` already queued.
-pub(super) fn requests(first: Part) -> (mpsc::Sender<ExecRequest>, ReceiverStream<ExecRequest>) {
+pub(super) fn requests(first: Command) -> (mpsc::Sender<ExecRequest>, ReceiverStream<ExecRequest>) {
     let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
     sender.try_send(message(first)).expect("a new channel has room");
     (sender, ReceiverStream::new(receiver))
 }
 
-fn message(part: Part) -> ExecRequest {
-    ExecRequest { request: Some(part) }
+fn message(command: Command) -> ExecRequest {
+    ExecRequest { request: Some(command) }
 }
 
 /// Parses a key sequence; an empty one is Docker's default.
@@ -93,7 +93,7 @@ pub(super) fn console_size(size: Option<[u16; 2]>) -> Option<TerminalSize> {
 }
 
 impl Session {
-    /// Transfers input, output and the size of the terminal. The output continues after the end of the input.
+    /// Transfers input, output and the terminal's size. Output continues after the input has ended.
     pub(super) async fn connect(
         &mut self,
         client: &mut Connection,
@@ -102,7 +102,7 @@ impl Session {
     ) -> End {
         let requests = &self.requests;
         // Errors of the connection to the program arrive as its last response.
-        let send = |part| async { drop(requests.send(message(part)).await) };
+        let send = |command| async { drop(requests.send(message(command)).await) };
         let input = async {
             let mut keys = streams.detach_keys.clone();
             while let Some(Ok(bytes)) = client.input.next().await {
@@ -111,34 +111,35 @@ impl Session {
                     Some(keys) => keys.filter(&bytes),
                     None => (bytes.into(), false),
                 };
-                send(Part::Input(bytes)).await;
+                send(Command::Input(bytes)).await;
                 if is_detached {
                     return;
                 }
             }
-            send(Part::CloseInput(CloseInput {})).await;
+            send(Command::CloseInput(CloseInput {})).await;
             std::future::pending().await
         };
         let resized = async {
             while size.changed().await.is_ok() {
                 let new = *size.borrow_and_update();
                 if let Some(new) = new {
-                    send(Part::Resize(new)).await;
+                    send(Command::Resize(new)).await;
                 }
             }
             std::future::pending().await
         };
+        let output = forward_output(&mut self.responses, &mut client.output, streams);
         tokio::select! {
-            end = forward_output(&mut self.responses, &mut client.output, streams) => end.unwrap_or(End::Disconnected),
+            end = output => end.unwrap_or(End::Disconnected),
             () = input => End::Detached,
-            end = resized => end,
+            never = resized => never,
         }
     }
 
-    /// Notifies the node that the client has detached on purpose, so that the node reports it.
+    /// Notifies the node that the client has detached on purpose, so that it records an event.
     pub(super) async fn detach(self) {
         let detached = async move {
-            drop(self.requests.send(message(Part::Detach(DetachExec {}))).await);
+            drop(self.requests.send(message(Command::Detach(DetachExec {}))).await);
             self.finish().await
         };
         // The request queues behind unread input, so it may never arrive.

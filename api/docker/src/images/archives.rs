@@ -25,7 +25,7 @@ const CHUNKS_MAX: usize = 4;
 pub(crate) async fn save(request: Request) -> Answer {
     let images = &request.api.machine.images;
     let path_keys = request.params.iter().map(String::as_str);
-    let mut keys = vec![];
+    let mut keys = vec![]; // Names or IDs of images.
     for key in path_keys.chain(request.query.all("names")) {
         // A repository without a tag stands for all of its tags.
         let repository = key.parse().ok().filter(name::is_repository);
@@ -53,7 +53,7 @@ pub(crate) async fn save(request: Request) -> Answer {
     Ok(response::stream(Some("application/x-tar"), chunks.chain(end)))
 }
 
-/// Sends an archive to the client.
+/// A blocking writer whose chunks become the body of the response.
 struct Chunks(mpsc::Sender<Bytes>);
 
 impl Write for Chunks {

@@ -37,7 +37,8 @@ fn platforms(query: &Query) -> Result<Vec<Platform>, Error> {
         let own = Platform::current();
         let text = text.to_ascii_lowercase();
         let mut parts = text.splitn(3, '/');
-        Ok(match [(); 3].map(|()| parts.next().unwrap_or_default()) {
+        let mut next_part = || parts.next().unwrap_or_default();
+        Ok(match [next_part(), next_part(), next_part()] {
             ["linux", "", ""] => own,
             [architecture, "", ""] => Platform::new(&own.os, architecture),
             [os, architecture, variant] => {

@@ -31,6 +31,7 @@ pub(crate) struct Exec {
     pub(crate) state: watch::Sender<State>,
     /// The process ID on the node of the container, once the program has started.
     pub(crate) pid: OnceLock<i32>,
+    /// The size of its terminal, once a client has set one.
     pub(crate) size: watch::Sender<Option<TerminalSize>>,
 }
 
@@ -43,12 +44,12 @@ impl Execs {
         self.0.lock().get(id).cloned()
     }
 
-    /// Adds a program, and returns its ID.
+    /// Adds an instance, and returns its ID.
     pub(crate) fn add(&self, exec: Exec) -> String {
         let id = exec.id.clone();
         let mut all = self.0.lock();
         if all.len() >= EXECS_MAX {
-            // An idle instance always exists, because the limit for sessions is below `EXECS_MAX`.
+            // An idle instance always exists, because fewer than `EXECS_MAX` can run at a time.
             let idle = all.iter().filter(|(_, exec)| *exec.state.borrow() != State::Running);
             let oldest = idle.min_by_key(|(_, exec)| exec.created).map(|(id, _)| id.clone());
             all.remove(&oldest.unwrap_or_default());
@@ -57,7 +58,7 @@ impl Execs {
         id
     }
 
-    /// The IDs of the programs of a container that have not ended, the oldest first.
+    /// The IDs of the instances of a container that have not ended, the oldest first.
     pub(crate) fn of_container(&self, container: &str) -> Vec<String> {
         let all = self.0.lock();
         let has_ended = |exec: &Exec| matches!(*exec.state.borrow(), State::Exited(_));

@@ -1,4 +1,4 @@
-//! Docker's answers for the views of the control API.
+//! Converts the results of the control API, which it calls views, to Docker's JSON types.
 
 use control_api::{ClusterView, NetworkDetails, NodeView, ServiceView};
 use docker_wire::network::{self, Network, Peer, ServiceTask};
@@ -45,6 +45,7 @@ pub(crate) fn swarm(cluster: &ClusterView) -> Swarm {
 }
 
 pub(crate) fn node(view: &NodeView, cluster: &ClusterView) -> Node {
+    // During a rotation, the node trusts the new or the old root, which its digest identifies.
     let next_root =
         cluster.root_rotation.iter().map(|next| (&next.trust_root_digest, &next.cert_pem));
     let roots = next_root.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
@@ -85,7 +86,10 @@ pub(crate) fn with_details(
         address.map_or_else(String::new, |address| address.addr().to_string())
     };
     for service in &details.services {
-        let ports = service.ports.iter();
+        let ports = service
+            .ports
+            .iter()
+            .map(|port| format!("Target: {}, Publish: {}", port.target_port, port.published_port));
         let tasks = service.tasks.iter().map(|task| ServiceTask {
             name: format!("{}.{}", task.name, task.id),
             endpoint_id: task.id.to_string(),
@@ -94,11 +98,7 @@ pub(crate) fn with_details(
         });
         let wire_service = network::Service {
             vip: address(service.virtual_ips.first()),
-            ports: ports
-                .map(|port| {
-                    format!("Target: {}, Publish: {}", port.target_port, port.published_port)
-                })
-                .collect(),
+            ports: ports.collect(),
             local_lb_index: 0,
             tasks: tasks.collect(),
         };

@@ -1,4 +1,4 @@
-//! A container in a list.
+//! A container in the answer to `GET /containers/json`, with the field names of Docker's API.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ impl ContainerSummary {
         with_size: bool,
         now: Timestamp,
     ) -> Self {
-        document.mounts.sort_by(|one, other| one.destination.cmp(&other.destination));
+        document.mounts.sort_by(|left, right| left.destination.cmp(&right.destination));
         for endpoint in document.network_settings.networks.values_mut() {
             // As in Docker, only the description of a single container has these fields.
             endpoint.links = None;
@@ -107,7 +107,7 @@ impl ContainerSummary {
     }
 }
 
-/// One entry for each host address of a port. A port that is only exposed has no address.
+/// One entry for each host address of a port. One that is not published (0) has no address.
 fn ports(port: &PublishedPort) -> impl Iterator<Item = Port> {
     let addresses = match (port.published_port, port.host_ip) {
         (0, _) => vec![String::new()],

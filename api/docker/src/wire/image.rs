@@ -17,10 +17,11 @@ pub(crate) struct Summary {
     parent_id: String,
     repo_tags: Vec<String>,
     repo_digests: Vec<String>,
+    /// In seconds since 1970.
     created: u64,
     size: u64,
     virtual_size: u64,
-    /// -1 if it was not requested.
+    /// Bytes in layers that other images use too; -1 if the client has not requested this.
     shared_size: i64,
     containers: usize,
     labels: Option<Labels>,

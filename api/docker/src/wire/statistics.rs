@@ -18,6 +18,7 @@ static BOOTED: LazyLock<u64> = LazyLock::new(|| {
     Timestamp::now().0.saturating_sub(uptime.saturating_mul(NANOS))
 });
 
+/// One sample, with Docker's field names. Those with `pre` repeat values of the previous sample.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Statistics {
     name: String,
@@ -99,17 +100,16 @@ struct Cache {
 }
 
 impl Statistics {
-    /// The statistics of a container that does not run, and the predecessor of the first
-    /// measurement.
+    /// The statistics of a container that does not run. They also precede the first measurement.
     pub(crate) fn of_stopped(id: String, name: String) -> Self {
         Self { name, id, ..Self::default() }
     }
 
     /// The statistics for the measurement `new`, with `self` as the previous sample.
     pub(crate) fn next(&self, new: &ContainerStatistics) -> Self {
-        // Nodes of earlier versions omit `machine_cpus`, so the container's CPU limit replaces it.
+        // An older daemon omits `machine_cpus`, so the container's CPU limit replaces it.
         let online_cpus = new.machine_cpus.max(new.nano_cpus.div_ceil(NANOS));
-        let offered = new.time.saturating_sub(*BOOTED).saturating_mul(online_cpus);
+        let available_nanos = new.time.saturating_sub(*BOOTED).saturating_mul(online_cpus);
         Self {
             read: Timestamp(new.time),
             preread: self.read,
@@ -127,7 +127,7 @@ impl Statistics {
                     usage_in_kernelmode: new.cpu_kernel_nanos,
                     usage_in_usermode: new.cpu_user_nanos,
                 },
-                system_cpu_usage: offered,
+                system_cpu_usage: available_nanos,
                 online_cpus,
                 throttling_data: Throttling {
                     periods: new.periods,
@@ -184,8 +184,8 @@ mod tests {
         let Statistics { cpu_stats: new, precpu_stats: old, .. } =
             first.next(&measured(2, 4 * NANOS));
         let used = new.cpu_usage.total_usage - old.cpu_usage.total_usage;
-        let offered = new.system_cpu_usage - old.system_cpu_usage;
+        let available_nanos = new.system_cpu_usage - old.system_cpu_usage;
         // This is the formula of `docker stats`: 3 s of CPU time within 2 s are 150 %.
-        assert_eq!(used * new.online_cpus * 100 / offered, 150);
+        assert_eq!(used * new.online_cpus * 100 / available_nanos, 150);
     }
 }

@@ -1,7 +1,8 @@
-//! The shim program: `swarm-shim DIRECTORY` runs a container, `swarm-shim --remove DIRECTORY`
-//! removes the files of one, `swarm-shim --files DIRECTORY REQUEST` reads or writes them,
-//! `swarm-shim --check-user-namespaces DIRECTORY START:COUNT` checks the kernel. Only the daemon
-//! starts it.
+//! The shim, which is the parent process of a container. Only the daemon starts it:
+//!
+//! - `DIRECTORY` runs the container whose state is in that directory.
+//! - `--remove DIRECTORY` removes its files, and `--files DIRECTORY REQUEST` reads or writes them.
+//! - `--check-user-namespaces DIRECTORY START:COUNT` checks that the kernel can map these IDs.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -9,7 +10,7 @@ use std::process::ExitCode;
 use runtime::shim;
 
 fn main() -> ExitCode {
-    // The first call reads the ID map of the user namespace from `/proc` and caches the result.
+    // The result is not needed yet: the call caches the ID map of the user namespace from `/proc`.
     // Later, `/proc` can be missing or belong to a container.
     this_process::last_id();
     let mut args = std::env::args_os().skip(1);

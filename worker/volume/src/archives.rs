@@ -1,4 +1,5 @@
-//! Volumes in tar archives.
+//! Exports volumes to tar archives, and imports them.
+//! An export can pause the containers briefly and read a [`Shadow`], a local copy of the volume.
 
 use std::io::{self, Read, Write};
 
@@ -45,8 +46,8 @@ impl VolumeStore {
         let mut state = self.shared.lock();
         let volume = state.find(name)?.clone();
         volume.check_directory()?;
-        // During a move, only the copy on the target can be incomplete. The source may export its
-        // copy.
+        // A fence marks a volume that moves between nodes. Only the copy on the target can be
+        // incomplete, so the source may export its copy.
         if volume.fence.is_some_and(|fence| fence.is_incoming) {
             state.check_not_moving(&volume)?;
         }
@@ -54,7 +55,7 @@ impl VolumeStore {
         Ok(Export { store: self.clone(), volume, _reservation: reservation })
     }
 
-    /// The volumes whose containers are paused for an export.
+    /// The volumes that an export has paused, except those that no running container uses.
     pub fn paused(&self) -> Vec<String> {
         let state = self.shared.lock();
         let paused = state.reserved.iter().filter(|(name, purpose)| {
@@ -143,9 +144,9 @@ impl Import {
     fn extract(&self, archive: impl Read) -> Result<(), Error> {
         let directory = &self.store.shared.directory;
         let name = &self.reservation.name;
-        let (data, replaced) = directory.begin_import(name)?;
+        let (data, trash) = directory.begin_import(name)?;
         let mut tar = TarReader::new(archive, ARCHIVE).with_all_holes().with_acls();
-        archive::extract(&mut tar, Tree::exact(&data, &replaced, ARCHIVE)?, ARCHIVE)?;
+        archive::extract(&mut tar, Tree::exact(&data, &trash, ARCHIVE)?, ARCHIVE)?;
         // This also waits for the end of the stream. A client that fails after the end of the
         // archive has not confirmed the import.
         tar.require_only_padding()?;
@@ -160,7 +161,7 @@ impl Import {
         let exists = existing.is_some();
         let volume = Volume {
             imported_at: Some(Timestamp::now().0),
-            // The fence of a forgotten move is a file in the replaced directory, and goes with it.
+            // A remaining fence is a file in the replaced directory, and is removed with it.
             fence: None,
             ..existing.unwrap_or_else(|| Volume::new(named(name)))
         };

@@ -37,7 +37,6 @@ pub struct VolumeRequest {
     pub target: String,
     /// Name of the volume; empty for a new one that is removed with its task.
     pub name: String,
-    /// Whether it is read-only.
     pub readonly: bool,
     pub options: VolumeOptions,
 }
@@ -56,7 +55,7 @@ impl VolumeRequest {
         !self.options.no_copy
     }
 
-    /// The mount of `data`, which the driver `options` can make read-only.
+    /// The mount of `data`. Driver `options` can make it read-only; `copy` fills it from the image.
     fn mount(&self, data: VolumeData, options: &Labels, copy: bool) -> VolumeMount {
         VolumeMount {
             target: self.target.clone(),
@@ -76,7 +75,7 @@ pub enum HasRun {
 }
 
 impl VolumeStore {
-    /// Registers a container of an earlier daemon. Blocks.
+    /// Registers a container that existed before the daemon started. `name` is for errors. Blocks.
     pub fn restore(&self, task: TaskId, name: String, volumes: Vec<String>, has_run: HasRun) {
         let user = User {
             name,
@@ -125,14 +124,15 @@ impl VolumeStore {
         name: &str,
         requests: &[VolumeRequest],
     ) -> Result<Vec<VolumeMount>, Error> {
+        // A volume that moves here from another node may be about to become usable.
         self.wait_for_arrival(requests).await;
         // A local container restarts with the same ID, so a late unmount would undo its new mount.
-        self.shared.finish_unmounts(|_, user| user == task).await;
+        self.shared.finish_unmounts(|_volume, unmounted_for| unmounted_for == task).await;
         {
             let mut state = self.shared.lock();
             let volumes: BTreeSet<String> =
                 requests.iter().map(|request| request.volume_name(task)).collect();
-            volumes.iter().try_for_each(|name| state.check_present(name))?;
+            volumes.iter().try_for_each(|name| state.check_usable(name))?;
             // This container may write, which a running export must notice.
             for name in &volumes {
                 if state.reserved.get(name) == Some(&Purpose::QuietExport) {
@@ -234,9 +234,9 @@ impl VolumeStore {
             return Ok(request.mount(VolumeData::Directory(data), &Labels::new(), copy));
         }
         let shared = Arc::clone(&self.shared);
-        let must_copy = move || if copy { shared.begin_copy(&volume, task) } else { Ok(false) };
-        let copy = blocking(must_copy).await?;
-        Ok(request.mount(VolumeData::Directory(data), &Labels::new(), copy))
+        let begin_copy = move || if copy { shared.begin_copy(&volume, task) } else { Ok(false) };
+        let must_copy = blocking(begin_copy).await?;
+        Ok(request.mount(VolumeData::Directory(data), &Labels::new(), must_copy))
     }
 
     /// Notes that the container of a task exists, and with it the files that were copied from its
@@ -262,7 +262,7 @@ impl VolumeStore {
                 // files that this container writes must not be discarded with it.
                 Some(other) if *other != task => {
                     let _writing = self.shared.begin_write();
-                    self.shared.directory.keep_copied(volume)?;
+                    self.shared.directory.mark_used(volume)?;
                 }
                 Some(_) | None => self.shared.directory.finish_copy(volume)?,
             }
@@ -296,8 +296,8 @@ impl VolumeStore {
         }
     }
 
-    /// Releases the volumes of a task whose container was removed, and removes those without a
-    /// name. Blocks.
+    /// Releases the volumes of a task whose container was removed, and removes its anonymous
+    /// volumes. Blocks.
     pub fn release(&self, task: TaskId) -> Result<(), Error> {
         self.unmount(task);
         let _writing = self.shared.begin_write();
@@ -373,6 +373,7 @@ impl Shared {
         Ok(self.directory.save(&volume)?)
     }
 
+    /// Requests an unmount from the plugin, with retries. Canceling `hurry` skips their pauses.
     async fn unmount(self: Arc<Self>, volume: Volume, task: TaskId, hurry: CancellationToken) {
         let driver = &volume.driver;
         let name = &volume.name;

@@ -1,4 +1,4 @@
-//! The directory of all volumes, whose layout is described in `lib.rs`. All functions block.
+//! The directory of all volumes, with a subdirectory for each. All functions block.
 
 mod imports;
 mod moves;
@@ -16,23 +16,25 @@ use crate::{Error, NewVolume};
 
 const METADATA: &str = "volume.json";
 const DATA: &str = "data";
-/// Trash for the directories that later entries of an archive or later passes of a move replace.
+/// Trash for the directories that an import or a move has written, and replaced again.
 const REPLACED: &str = "replaced";
+/// Marker file that exists while the files of an image are copied to a volume.
 const COPYING: &str = "copying";
 /// Content of the marker file [`COPYING`] if a program may have written to the volume, so that an
 /// interrupted copy must not be discarded. Otherwise the marker is empty.
 const USED: &[u8] = b"used";
+/// File with the fence, which forbids containers to use a volume while it moves between nodes.
 const MOVING: &str = "moving";
 /// A volume is created here, and renamed when it is complete.
 const NEW: &str = ".new";
 const IMPORTS: &str = ".imports";
+/// Contains `TASK/NAME` for each anonymous volume, which is removed with its owner, the task.
 const TASKS: &str = ".tasks";
 const TRASH: &str = ".trash";
 
 /// Number of removed directories, for unique names.
 static REMOVED: AtomicU64 = AtomicU64::new(0);
 
-/// The directory of all volumes.
 #[derive(Debug)]
 pub(crate) struct Directory {
     root: PathBuf,
@@ -132,7 +134,7 @@ impl Directory {
         })
     }
 
-    /// Replaces the properties of a volume.
+    /// Replaces the metadata of a volume.
     pub(crate) fn save(&self, volume: &Volume) -> Result<(), FileError> {
         let path = self.root.join(&volume.name).join(METADATA);
         let text = serde_json::to_vec(volume).map_err(io::Error::from);
@@ -204,7 +206,7 @@ impl Directory {
 
     /// Notes that a program may write to a volume while files are copied to it. If the copy is
     /// interrupted, its files are incomplete, but those of the program remain.
-    pub(crate) fn keep_copied(&self, volume: &Volume) -> Result<(), FileError> {
+    pub(crate) fn mark_used(&self, volume: &Volume) -> Result<(), FileError> {
         let marker = self.marker(volume);
         if !marker.exists() {
             return Ok(());
@@ -253,7 +255,8 @@ pub fn size(dir: &Path) -> u64 {
     let mut bytes = 0;
     let mut dirs = vec![dir.to_owned()];
     while let Some(dir) = dirs.pop() {
-        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        let Ok(entries) = std::fs::read_dir(dir) else { continue };
+        for entry in entries.flatten() {
             // Does not follow links.
             if let Ok(metadata) = entry.metadata() {
                 // The kernel counts in blocks of 512 bytes, whatever the file system uses.
@@ -267,7 +270,7 @@ pub fn size(dir: &Path) -> u64 {
     bytes
 }
 
-/// Whether a newer version has written these properties.
+/// Whether a newer daemon has written this metadata, in a format that this one does not know.
 fn is_newer(text: &[u8]) -> bool {
     #[derive(serde::Deserialize)]
     struct Versioned {
@@ -276,7 +279,7 @@ fn is_newer(text: &[u8]) -> bool {
     serde_json::from_slice(text).is_ok_and(|stored: Versioned| stored.version > Some(VERSION))
 }
 
-/// A local volume without options and labels, whose time of creation is not known yet.
+/// A local volume without options and labels, whose time of creation is 0 for "not known yet".
 fn default_volume(name: String) -> Volume {
     let new = NewVolume { name, ..NewVolume::default() };
     Volume { created_at: 0, ..Volume::new(new) }

@@ -4,7 +4,6 @@ use std::io::ErrorKind;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The name is invalid.
     #[error("{0:?} is not a valid volume name: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed")]
     InvalidName(String),
     /// The driver or its options are invalid.
@@ -17,7 +16,6 @@ pub enum Error {
     /// A newer swarmd wrote the volume's metadata, which this one needs to mount it correctly.
     #[error("volume {0} is from a newer version of swarmd: install that version")]
     Newer(String),
-    /// No volume has this name.
     #[error("no such volume: {0}")]
     Unknown(String),
     /// Another volume has the same name.
@@ -39,7 +37,7 @@ pub enum Error {
     /// Another operation must end first.
     #[error("volume {volume} is busy: {reason}")]
     Busy { volume: String, reason: String },
-    /// The files of the volume are not in the directory of the store.
+    /// The files of the volume are not in the node's own directory of volumes.
     #[error(
         "volume {0} belongs to a plugin or to another file system: copy its files with their own tools"
     )]
@@ -50,7 +48,7 @@ pub enum Error {
     /// An archive is invalid, or its files cannot be created.
     #[error(transparent)]
     Archive(#[from] archive::Error),
-    /// The target of a move has a volume with the same name.
+    /// The target, the node to which a volume is moved, has a volume with the same name.
     #[error("volume {0} already exists on the target: remove it first")]
     Occupied(String),
     /// The target of a move has too little space.
@@ -66,15 +64,14 @@ pub enum Error {
     /// The connection of a move failed, or the files could not be read.
     #[error("failed to transfer the files")]
     Transfer(#[source] std::io::Error),
-    /// A volume plugin failed.
     #[error("volume plugin {driver} failed to {operation}: {reason}")]
     Plugin {
         /// Name of the plugin.
         driver: String,
+        /// Continues "failed to", such as "mount a volume".
         operation: &'static str,
         reason: String,
     },
-    /// A file operation failed.
     #[error(transparent)]
     File(#[from] files::FileError),
 }

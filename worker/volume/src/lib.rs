@@ -4,7 +4,7 @@
 //! NAME/volume.json       driver, options and labels
 //! NAME/data/             files of a volume without options
 //! NAME/copying           exists while files of an image are copied to the volume
-//! NAME/moving            exists while a move forbids containers to use the volume
+//! NAME/moving            exists while a move to another node forbids containers to use the volume
 //! .tasks/TASK/NAME/      volumes that are removed with their task
 //! .imports/NAME/         a volume that is being restored from an archive, or its copy for an export
 //! .trash/                removed volumes whose files still exist

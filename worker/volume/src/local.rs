@@ -34,10 +34,10 @@ pub(crate) async fn data(volume: &str, options: &Labels) -> Result<VolumeData, E
     let option = |key| options.get(key).cloned().unwrap_or_default();
     let fs_type = option("type");
     let device = option("device");
-    let options = option("o");
-    let options = match server(&fs_type, &device, &options) {
-        None => options,
-        Some(host) => with_address(&options, &host).await.map_err(invalid)?,
+    let mount_options = option("o");
+    let options = match server(&fs_type, &device, &mount_options) {
+        None => mount_options,
+        Some(host) => with_address(&mount_options, &host).await.map_err(invalid)?,
     };
     Ok(VolumeData::FileSystem(FileSystem { fs_type, device, options }))
 }
@@ -64,7 +64,7 @@ fn server(fs_type: &str, device: &str, options: &str) -> Option<String> {
     Some(from_option.unwrap_or(from_device).to_owned())
 }
 
-/// Adds the address of the server to the options.
+/// Resolves `host`, and sets its address as `addr=` in the comma-separated mount options.
 async fn with_address(options: &str, host: &str) -> Result<String, String> {
     let address: IpAddr = match host.parse() {
         Ok(address) => address,

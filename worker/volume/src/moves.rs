@@ -1,7 +1,8 @@
-//! The part of a node in moves of volumes: its progress, and what it does with its copy at the end.
+//! Moves of volumes from a source node to a target node: the progress of this node, and what it
+//! does with its copy at the end.
 //!
 //! The source sends the length of a [`Header`] in 4 bytes, the header, and then commands of one
-//! byte. Each pass contains the changes since the previous one.
+//! byte. A *pass* sends the files that have changed since the previous one; the first sends all.
 //!
 //! ```text
 //! phase      source                               target
@@ -46,13 +47,14 @@ const LAST_PASS: u8 = 3;
 /// Command: write the copies to disk now, while the tasks run, to shorten their downtime later.
 const SYNC: u8 = 4;
 
-/// How long a new task waits for the notice that makes an incoming copy valid, before its attempt
+/// How long a new task waits for the decision that makes an incoming copy valid, before its attach
 /// fails with a temporary error.
 const ARRIVAL_MAX: Duration = Duration::from_secs(2);
 
-/// The volumes of a move, in the order of their names.
+/// The first message of a transfer.
 #[derive(Serialize, Deserialize)]
 struct Header {
+    /// The labels of each volume, in the order of their names.
     labels: Vec<Labels>,
     /// Size of all files.
     bytes: u64,
@@ -156,10 +158,11 @@ impl VolumeStore {
             }
             // An earlier attempt may already have renamed the old copy.
             if !fence.is_incoming && is_switched && names.contains(&volume.name) {
-                let old = old_copy_name(&volume.name, id);
-                directory.rename(&volume.name, &old)?;
+                let new_name = old_copy_name(&volume.name, id);
+                directory.rename(&volume.name, &new_name)?;
                 let mut state = shared.lock();
-                state.volumes.remove(&std::mem::replace(&mut volume.name, old));
+                state.volumes.remove(&volume.name);
+                volume.name = new_name;
                 state.volumes.insert(volume.name.clone(), volume.clone());
             }
             // After a crash, the old copy must not have its former name without a fence.

@@ -82,6 +82,7 @@ struct VolumeCall<'a> {
 #[serde(default)]
 struct Response {
     err: Option<String>,
+    /// The interfaces of the plugin, in the response to `Plugin.Activate`.
     implements: Vec<String>,
     mountpoint: Option<String>,
     capabilities: Capabilities,
@@ -159,7 +160,7 @@ impl Plugins {
         Ok(path)
     }
 
-    /// Ends the use of a volume.
+    /// Unmounts a volume for the task `id`.
     pub(crate) async fn unmount(&self, driver: &str, name: &str, id: &str) -> Result<(), Error> {
         let operation = "unmount a volume";
         let plugin = self.plugin(driver, operation).await?;
@@ -173,7 +174,9 @@ impl Plugins {
         }
         let operation = "remove a volume";
         let plugin = self.plugin(driver, operation).await?;
-        self.call_for_volume(&plugin, "VolumeDriver.Remove", name, "", operation).await.map(drop)
+        let no_task = "";
+        self.call_for_volume(&plugin, "VolumeDriver.Remove", name, no_task, operation).await?;
+        Ok(())
     }
 
     /// Makes a request. If it fails because a managed plugin has forgotten the volume, as after its
@@ -189,11 +192,11 @@ impl Plugins {
             Err(error) if self.managed.is_ready(driver) => error,
             result => return result,
         };
-        let is_created = Box::pin(async {
+        let recreate = Box::pin(async {
             self.is_unknown(driver, name).await
                 && self.create(driver, name, &volume.options).await.is_ok()
         });
-        if !is_created.await {
+        if !recreate.await {
             return Err(error);
         }
         tracing::warn!(
@@ -224,7 +227,7 @@ impl Plugins {
         plugin.call(method, &call, operation, self.options.change_max).await
     }
 
-    /// Finds a plugin. Waits for a managed one that is starting.
+    /// Finds a plugin, and waits if it is starting. `operation` follows "failed to" in errors.
     async fn plugin<'a>(
         &self,
         name: &'a str,

@@ -1,10 +1,10 @@
-//! Announces managed plugins to the store, and finds the volumes that need them.
+//! Registers *managed* plugins, which run in containers, and finds the volumes that need them.
 
 use crate::store::{Activity, VolumeStore};
 use crate::{Error, ManagedPlugin, PluginState};
 
 impl VolumeStore {
-    /// Adds, changes or removes a managed plugin.
+    /// Adds or changes a managed plugin, or removes it if `plugin` is `None`.
     pub fn set_plugin(&self, name: &str, plugin: Option<ManagedPlugin>) {
         self.shared.plugins.managed.by_name.send_modify(|all| {
             all.remove(name);
@@ -28,7 +28,7 @@ impl VolumeStore {
         // A mount is recorded under this lock before it is requested, so the check misses none.
         let state = self.shared.lock();
         for volume in state.volumes.values().filter(|volume| volume.driver == name) {
-            let mut users = volume.mounted_for.iter().filter_map(|user| state.users.get(user));
+            let mut users = volume.mounted_for.iter().filter_map(|task| state.users.get(task));
             if let Some(user) = users.find(|user| user.activity != Activity::Idle) {
                 return Err(Error::InUse {
                     volume: volume.name.clone(),

@@ -1,4 +1,4 @@
-//! Operations that need a volume for themselves for a while.
+//! Reservations, which let only one removal, import, export or move work on a volume at a time.
 
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ pub(crate) enum Purpose {
     Import,
     /// An export for which the containers are paused.
     PausedExport,
-    /// An export whose pause has ended, and since which no container has attached the volume.
+    /// An export whose pause has ended. No further container has started to use the volume since.
     QuietExport,
-    /// An export during which containers may write. A `QuietExport` becomes this at an attach.
+    /// An export during which containers may write. A new container turns `QuietExport` into this.
     Export,
-    /// The source of the move with this ID.
+    /// The move with this ID sends the volume to another node.
     Send(u64),
-    /// The target of the move with this ID.
+    /// The move with this ID receives the volume from another node.
     Receive(u64),
 }
 

@@ -23,8 +23,9 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// A copy of a volume, which is removed when this value is dropped.
 pub struct Shadow {
     store: VolumeStore,
-    name: String,
+    volume_name: String,
     source: PathBuf,
+    /// The directory of the copy.
     path: PathBuf,
     /// `None` when the copy is finished.
     mirror: Option<(Sender, Receiver)>,
@@ -42,12 +43,12 @@ impl Shadow {
         }
         let sender = Sender::new(&OsRandom.bytes()).map_err(failed_to("copy", &source))?;
         // The copy uses the staging directory of imports, which the reservation keeps free.
-        let (path, replaced) = directory.begin_import(&volume.name)?;
+        let (path, trash) = directory.begin_import(&volume.name)?;
         let receiver =
-            Receiver::new(&path, &replaced, &format!("the copy of volume {}", volume.name))?;
+            Receiver::new(&path, &trash, &format!("the copy of volume {}", volume.name))?;
         Ok(Some(Self {
             store: store.clone(),
-            name: volume.name.clone(),
+            volume_name: volume.name.clone(),
             source,
             path,
             mirror: Some((sender, receiver)),
@@ -62,7 +63,8 @@ impl Shadow {
     pub fn catch_up(&mut self) -> Result<(), Error> {
         for _ in 0..PASSES_MAX {
             let start = Instant::now();
-            self.pass(Some((Timestamp::now().0 / 1_000_000_000).cast_signed()))?;
+            let now_secs = (Timestamp::now().0 / 1_000_000_000).cast_signed();
+            self.pass(Some(now_secs))?;
             if start.elapsed() < QUICK_PASS {
                 break;
             }
@@ -107,7 +109,7 @@ impl Shadow {
 
 impl Drop for Shadow {
     fn drop(&mut self) {
-        if let Err(error) = self.store.shared.directory.end_import(&self.name) {
+        if let Err(error) = self.store.shared.directory.end_import(&self.volume_name) {
             tracing::warn!(%error, "failed to remove the copy of a volume");
         }
     }

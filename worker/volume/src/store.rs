@@ -1,4 +1,6 @@
 //! The volumes of a node, and the tasks that use them.
+//! While a volume moves between nodes, a *fence* forbids containers to use it, until the managers
+//! decide which copy is valid. The *owner* of an anonymous volume is the task that it ends with.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -23,7 +25,7 @@ use crate::reservation::{Purpose, Reservation};
 use crate::volume::{NewVolume, Volume, VolumeSummary};
 use crate::{Error, local};
 
-/// Number of removed volumes that a node reports.
+/// Number of recently removed volumes whose names a node reports to the managers.
 const REMOVED_MAX: usize = 64;
 
 /// The volumes of a node. Clones share all state.
@@ -139,7 +141,7 @@ impl State {
     }
 
     /// Fails while no container may start to use a volume.
-    pub(crate) fn check_present(&self, name: &str) -> Result<(), Error> {
+    pub(crate) fn check_usable(&self, name: &str) -> Result<(), Error> {
         match self.reserved.get(name) {
             Some(purpose) if !purpose.permits_containers() => Err(purpose.busy(name)),
             Some(_) | None => match self.volumes.get(name) {
@@ -194,6 +196,7 @@ impl Shared {
         }
     }
 
+    /// Wakes the receivers of [`VolumeStore::watch`].
     pub(crate) fn notify(&self) {
         self.changed.send_replace(());
     }
@@ -224,7 +227,6 @@ impl VolumeStore {
             volumes: volumes.map(|volume| (volume.name.clone(), volume)).collect(),
             ..State::default()
         };
-        // The directory of all state of the node.
         let state_dir = dir.parent().unwrap_or(dir).to_owned();
         Ok(Self {
             shared: Arc::new(Shared {
@@ -327,7 +329,7 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// The latest volumes that users have removed, which the managers must not consider lost.
+    /// The latest volumes that were removed on request, which the managers must not consider lost.
     pub fn removed(&self) -> Vec<String> {
         self.shared.lock().removed.iter().cloned().collect()
     }
@@ -350,7 +352,7 @@ impl VolumeStore {
         new.check()?;
         {
             let state = self.shared.lock();
-            state.check_present(&new.name)?;
+            state.check_usable(&new.name)?;
             if let Some(volume) = state.volumes.get(&new.name) {
                 return if volume.has_driver(&new.driver) {
                     Ok(volume.clone())
@@ -367,7 +369,8 @@ impl VolumeStore {
             new.driver.name = driver;
         }
         let is_shared = match new.driver.binds_to_node() {
-            Some(binds) => !binds,
+            Some(is_bound_to_node) => !is_bound_to_node,
+            // The driver is a plugin, which reports whether other nodes reach the same data.
             None => {
                 new.driver.name = self.shared.plugins.managed.driver(&new.driver.name);
                 let driver = &new.driver.name;
@@ -385,9 +388,7 @@ impl VolumeStore {
                 return Ok(existing.clone());
             }
             shared.directory.create(&volume)?;
-            let mut state = shared.lock();
-            state.volumes.insert(volume.name.clone(), volume.clone());
-            drop(state);
+            shared.lock().volumes.insert(volume.name.clone(), volume.clone());
             shared.notify();
             this.report("create", &volume);
             Ok(volume)
@@ -441,7 +442,7 @@ impl VolumeStore {
                     removed.push(name);
                     reclaimed_bytes += size;
                 }
-                // A task uses it now, or another user has removed it.
+                // A task uses it now, or another request has removed it.
                 Err(Error::InUse { .. } | Error::Busy { .. } | Error::Unknown(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -465,7 +466,7 @@ impl VolumeStore {
             (volume, removal)
         };
         if volume.is_of_plugin() {
-            self.shared.finish_unmounts(|other, _| other == name).await;
+            self.shared.finish_unmounts(|unmounted, _task| unmounted == name).await;
             let plugins = &self.shared.plugins;
             let remove = || plugins.remove(&volume.driver, name);
             plugins.call_or_recreate(&volume, remove).await?;

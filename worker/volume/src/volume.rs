@@ -63,12 +63,13 @@ pub struct Volume {
     pub(crate) fence: Option<Fence>,
 }
 
-/// Forbids containers to use a copy of a volume until the managers have decided which one is valid.
+/// While a volume moves between nodes, both have a copy. A fence forbids containers to use a copy
+/// until the managers have decided which one is valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fence {
     /// ID of the move.
     pub(crate) id: u64,
-    /// Whether this node is its target.
+    /// Whether the volume moves to this node, and not away from it.
     pub(crate) is_incoming: bool,
 }
 
@@ -119,12 +120,12 @@ impl Volume {
         })
     }
 
-    /// Fails unless its files are in the directory of the store.
+    /// Fails unless its files are in the node's own directory of volumes.
     pub(crate) fn check_directory(&self) -> Result<(), Error> {
         if self.has_directory() { Ok(()) } else { Err(Error::External(self.name.clone())) }
     }
 
-    /// Whether its files are in the directory of the store.
+    /// Whether its files are in the node's own directory of volumes.
     pub fn has_directory(&self) -> bool {
         !self.is_of_plugin() && self.options.is_empty()
     }

@@ -12,12 +12,12 @@ fn open(dir: &Path) -> VolumeStore {
     VolumeStore::open(&dir.join("volumes"), PluginOptions::default()).unwrap()
 }
 
-/// Creates a volume with the file `text`, and returns its directory.
-async fn create(store: &VolumeStore, name: &str, text: &str) -> PathBuf {
+/// Creates a volume with `content` in a file named `text`, and returns its directory.
+async fn create(store: &VolumeStore, name: &str, content: &str) -> PathBuf {
     let new = NewVolume { name: name.to_owned(), ..NewVolume::default() };
     store.create(new).await.unwrap();
     let data = data(store, name);
-    std::fs::write(data.join("text"), text).unwrap();
+    std::fs::write(data.join("text"), content).unwrap();
     data
 }
 
@@ -29,7 +29,7 @@ fn text(store: &VolumeStore, name: &str) -> String {
     std::fs::read_to_string(data(store, name).join("text")).unwrap()
 }
 
-/// Exports a volume, and checks that exporting its shadow copy gives the same archive.
+/// Exports a volume, and checks that exporting its shadow, a local copy, gives the same archive.
 fn export(store: &VolumeStore, name: &str) -> Vec<u8> {
     let mut archive = vec![];
     let export = store.begin_export(name).unwrap();
@@ -40,7 +40,7 @@ fn export(store: &VolumeStore, name: &str) -> Vec<u8> {
         shadow.finish().unwrap();
         let mut shadow_archive = vec![];
         export.write(Some(&shadow), &mut shadow_archive).unwrap();
-        assert!(shadow_archive == archive, "the copy has another archive");
+        assert!(shadow_archive == archive, "the copy has the same archive");
     }
     archive
 }
@@ -139,11 +139,10 @@ async fn permissions_of_samba_and_lists_of_tar_are_kept() {
     // Samba keeps its permissions in this attribute, which only a privileged user can set.
     if setxattr(&from, "security.NTACL", b"4", XattrFlags::empty()).is_ok() {
         import(&store, "copy", IfNotEmpty::Fail, &export(&store, "db")).unwrap();
-        assert_eq!(
-            getxattr(data(&store, "copy").join("text"), "security.NTACL", &mut [0; 8]),
-            Ok(1)
-        );
+        let length = getxattr(data(&store, "copy").join("text"), "security.NTACL", &mut [0; 8]);
+        assert_eq!(length, Ok(1));
     }
+    // Imports a file whose ACL names `user`, into a volume that has the name of that user.
     let import_with_acl = |user: &str| {
         let acl = format!("user::rw-\nuser:{user}:rw-\ngroup::---\nmask::rw-\nother::---\n");
         let mut archive = tar::Builder::new(vec![]);
@@ -177,15 +176,15 @@ async fn entries_replace_links_and_pipes_without_opening_them() {
     let store = open(dir.path());
     let outside = dir.path().join("outside");
     std::fs::write(&outside, "kept").unwrap();
-    let owner = outside.metadata().unwrap();
+    let before = outside.metadata().unwrap();
     // Two entries named `text`: one of `kind` that points outside, and then a regular file.
     let archive = |kind: tar::EntryType| {
         let mut builder = tar::Builder::new(vec![]);
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(kind);
         header.set_mode(0o666);
-        header.set_uid(owner.uid().into());
-        header.set_gid(owner.gid().into());
+        header.set_uid(before.uid().into());
+        header.set_gid(before.gid().into());
         header.set_mtime(0);
         header.set_size(0);
         builder.append_link(&mut header, "text", &outside).unwrap();
@@ -203,7 +202,7 @@ async fn entries_replace_links_and_pipes_without_opening_them() {
     let expected = "is a hard link to something that no earlier entry has created";
     assert!(refused.to_string().contains(expected), "{refused}");
     assert_eq!(std::fs::read(&outside).unwrap(), b"kept");
-    assert_eq!(outside.metadata().unwrap().mode(), owner.mode());
+    assert_eq!(outside.metadata().unwrap().mode(), before.mode());
 }
 
 #[tokio::test]
@@ -257,6 +256,7 @@ async fn block_of_zeros_in_other_data_changes_nothing() {
         assert!(refused.to_string().contains(expected), "{refused}");
         assert_eq!(text(&store, "db"), "new");
     }
+    // Only zeros may follow an archive.
     import(&store, "db", IfNotEmpty::Replace, &[archive, zeros].concat()).unwrap();
     assert_eq!(text(&store, "db"), "old");
 }
@@ -299,6 +299,7 @@ async fn entries_stay_in_the_volume() {
     };
     let refused = import(&store, "db", IfNotEmpty::Fail, &archive(b"../../../../outside/file"));
     assert!(refused.unwrap_err().to_string().contains("leads out"));
+    // The link is resolved inside the volume.
     import(&store, "db", IfNotEmpty::Fail, &archive(b"link/file")).unwrap();
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
 }
@@ -320,6 +321,7 @@ async fn containers_and_imports_exclude_each_other() {
     store.attach(task, "db.1", &requests).await.unwrap();
     let refused = store.begin_import("db", IfNotEmpty::Replace);
     assert!(matches!(refused, Err(Error::InUse { .. })), "{refused:?}");
+    // The container has exited.
     store.unmount(task);
     store.begin_import("db", IfNotEmpty::Replace).unwrap();
 }

@@ -1,4 +1,5 @@
-//! Moves between two stores, with interruptions and restarts at each step.
+//! Moves between two stores, with interruptions and restarts at each step. Opening a store again
+//! is a restart, and `settle_move` carries out the managers' decision: `Switched` or `Canceled`.
 
 use std::collections::BTreeSet;
 use std::io::{BufReader, BufWriter};
@@ -10,6 +11,9 @@ use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, MoveStep};
 
 const MOVE_ID: u64 = 7;
+/// The task that uses the volume before the move, and one that starts later.
+const FIRST_TASK: u128 = 1;
+const NEXT_TASK: u128 = 2;
 
 fn open(dir: &Path) -> VolumeStore {
     let store = VolumeStore::open(&dir.join("volumes"), PluginOptions::default()).unwrap();
@@ -17,11 +21,11 @@ fn open(dir: &Path) -> VolumeStore {
     store
 }
 
-fn names() -> BTreeSet<String> {
+fn moved_names() -> BTreeSet<String> {
     ["db".to_owned()].into()
 }
 
-fn rows(store: &VolumeStore, name: &str) -> PathBuf {
+fn rows_file(store: &VolumeStore, name: &str) -> PathBuf {
     store.get(name).unwrap().mountpoint.unwrap().join("rows")
 }
 
@@ -36,20 +40,20 @@ async fn attach(store: &VolumeStore, task: u128) -> Result<(), Error> {
     attached.map(drop)
 }
 
-/// The directories and stores of the source and the target. Task 1 uses `db` on the source.
+/// The directories and stores of the source and the target. `FIRST_TASK` uses `db` on the source.
 async fn nodes() -> ([tempfile::TempDir; 2], [VolumeStore; 2]) {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let stores = dirs.each_ref().map(|dir| open(dir.path()));
-    attach(&stores[0], 1).await.unwrap();
-    std::fs::write(rows(&stores[0], "db"), "first").unwrap();
+    attach(&stores[0], FIRST_TASK).await.unwrap();
+    std::fs::write(rows_file(&stores[0], "db"), "first").unwrap();
     (dirs, stores)
 }
 
 /// Transfers the volume. Its task writes once more after the target has caught up, and then stops.
 fn transfer(source: &VolumeStore, target: &VolumeStore) {
     let (reader, writer) = std::io::pipe().unwrap();
-    let outgoing = source.begin_send(MOVE_ID, &names()).unwrap();
-    let incoming = target.begin_receive(MOVE_ID, &names()).unwrap();
+    let outgoing = source.begin_send(MOVE_ID, &moved_names()).unwrap();
+    let incoming = target.begin_receive(MOVE_ID, &moved_names()).unwrap();
     let calls = std::cell::Cell::new(0);
     let phase = || {
         if target.describe_moves()[0].step != MoveStep::CaughtUp {
@@ -57,8 +61,8 @@ fn transfer(source: &VolumeStore, target: &VolumeStore) {
         }
         // The task stops only at the sixth call, so the source has to wait for it several times.
         if calls.replace(calls.get() + 1) == 5 {
-            std::fs::write(rows(source, "db"), "final").unwrap();
-            source.unmount(TaskId::from_number(1));
+            std::fs::write(rows_file(source, "db"), "final").unwrap();
+            source.unmount(TaskId::from_number(FIRST_TASK));
         }
         Some(MovePhase::Stopping)
     };
@@ -74,7 +78,7 @@ async fn no_copy_is_usable_before_the_decision_also_after_restarts() {
     let (dirs, [source, target]) = nodes().await;
     transfer(&source, &target);
     for store in [source, target, open(dirs[0].path()), open(dirs[1].path())] {
-        assert!(attach(&store, 2).await.unwrap_err().is_temporary());
+        assert!(attach(&store, NEXT_TASK).await.unwrap_err().is_temporary());
         assert!(store.describe().is_empty());
         store.remove("db").await.unwrap_err();
         store.begin_import("db", IfNotEmpty::Replace).unwrap_err();
@@ -89,37 +93,36 @@ async fn switch_leaves_the_last_write_on_the_target_and_an_old_copy() {
     transfer(&source, &target);
     // Each node restarts before and after it has carried out the decision.
     for dir in [&dirs[0], &dirs[1], &dirs[0], &dirs[1]] {
-        open(dir.path()).settle_move(MOVE_ID, &names(), MovePhase::Switched).unwrap();
+        open(dir.path()).settle_move(MOVE_ID, &moved_names(), MovePhase::Switched).unwrap();
     }
     let [source, target] = dirs.each_ref().map(|dir| open(dir.path()));
-    attach(&target, 2).await.unwrap();
-    assert_eq!(std::fs::read(rows(&target, "db")).unwrap(), b"final");
+    attach(&target, NEXT_TASK).await.unwrap();
+    assert_eq!(std::fs::read(rows_file(&target, "db")).unwrap(), b"final");
     assert!(source.get("db").is_err());
     let old = old_copy_name("db", MOVE_ID);
-    assert_eq!(std::fs::read(rows(&source, &old)).unwrap(), b"final");
+    assert_eq!(std::fs::read(rows_file(&source, &old)).unwrap(), b"final");
     source.remove(&old).await.unwrap();
 }
 
 #[tokio::test]
 async fn interrupted_transfer_leaves_only_the_source() {
     let (_dirs, [source, target]) = nodes().await;
-    source.unmount(TaskId::from_number(1));
+    source.unmount(TaskId::from_number(FIRST_TASK));
     let mut sent = vec![];
-    let outgoing = source.begin_send(MOVE_ID, &names()).unwrap();
+    let outgoing = source.begin_send(MOVE_ID, &moved_names()).unwrap();
     outgoing.send(&mut sent, || Some(MovePhase::Stopping)).unwrap();
     // Cuts the transfer at many positions. The odd step keeps them from aligning with its records.
     for length in (0..sent.len()).step_by(29) {
-        let incoming = target.begin_receive(MOVE_ID, &names()).unwrap();
-        assert!(
-            target.settle_move(MOVE_ID, &names(), MovePhase::Canceled).unwrap_err().is_temporary()
-        );
+        let incoming = target.begin_receive(MOVE_ID, &moved_names()).unwrap();
+        let too_early = target.settle_move(MOVE_ID, &moved_names(), MovePhase::Canceled);
+        assert!(too_early.unwrap_err().is_temporary());
         incoming.receive(&sent[..length]).unwrap_err();
-        target.settle_move(MOVE_ID, &names(), MovePhase::Canceled).unwrap();
+        target.settle_move(MOVE_ID, &moved_names(), MovePhase::Canceled).unwrap();
         assert!(target.list().is_empty(), "{length}");
     }
-    source.settle_move(MOVE_ID, &names(), MovePhase::Canceled).unwrap();
-    attach(&source, 2).await.unwrap();
-    assert_eq!(std::fs::read(rows(&source, "db")).unwrap(), b"first");
+    source.settle_move(MOVE_ID, &moved_names(), MovePhase::Canceled).unwrap();
+    attach(&source, NEXT_TASK).await.unwrap();
+    assert_eq!(std::fs::read(rows_file(&source, "db")).unwrap(), b"first");
 }
 
 #[tokio::test]
@@ -127,9 +130,9 @@ async fn canceled_move_keeps_a_volume_that_the_target_had() {
     let (_dirs, [_, target]) = nodes().await;
     let own = NewVolume { name: "db".to_owned(), ..NewVolume::default() };
     target.create(own).await.unwrap();
-    let refused = target.begin_receive(MOVE_ID, &names());
+    let refused = target.begin_receive(MOVE_ID, &moved_names());
     assert!(matches!(refused, Err(Error::Occupied(_))), "{refused:?}");
-    target.settle_move(MOVE_ID, &names(), MovePhase::Canceled).unwrap();
+    target.settle_move(MOVE_ID, &moved_names(), MovePhase::Canceled).unwrap();
     target.get("db").unwrap();
 }
 
@@ -139,7 +142,7 @@ async fn lack_of_space_is_reported_before_the_first_file() {
     let header = format!(r#"{{"labels":[{{}}],"bytes":{}}}"#, 1_u64 << 60);
     let length = u32::try_from(header.len()).unwrap().to_le_bytes();
     let input = [&length[..], header.as_bytes()].concat();
-    let refused = target.begin_receive(MOVE_ID, &names()).unwrap().receive(input.as_slice());
+    let refused = target.begin_receive(MOVE_ID, &moved_names()).unwrap().receive(input.as_slice());
     assert!(matches!(refused, Err(Error::NoSpace { .. })), "{refused:?}");
     assert!(target.list().is_empty());
 }
@@ -147,8 +150,8 @@ async fn lack_of_space_is_reported_before_the_first_file() {
 #[tokio::test]
 async fn volume_of_a_container_without_a_service_stays() {
     let (_dirs, [source, _]) = nodes().await;
-    source.mark_local(TaskId::from_number(1));
-    let refused = source.begin_send(MOVE_ID, &names());
+    source.mark_local(TaskId::from_number(FIRST_TASK));
+    let refused = source.begin_send(MOVE_ID, &moved_names());
     assert!(matches!(refused, Err(Error::InUse { .. })), "{refused:?}");
 }
 
@@ -156,39 +159,41 @@ async fn volume_of_a_container_without_a_service_stays() {
 async fn import_unlocks_the_copy_of_a_forgotten_move() {
     let (dirs, [source, target]) = nodes().await;
     transfer(&source, &target);
+    // The managers have forgotten the move.
     source.set_moves(&BTreeSet::new());
-    let waiting = attach(&source, 2).await.unwrap_err();
+    let waiting = attach(&source, NEXT_TASK).await.unwrap_err();
     assert!(waiting.to_string().contains("--replace"), "{waiting}");
     let mut archive = vec![];
     source.begin_export("db").unwrap().write(None, &mut archive).unwrap();
     let import = source.begin_import("db", IfNotEmpty::Replace).unwrap();
     import.read(archive.as_slice()).unwrap();
     for store in [source, open(dirs[0].path())] {
-        attach(&store, 2).await.unwrap();
-        assert_eq!(std::fs::read(rows(&store, "db")).unwrap(), b"final");
+        attach(&store, NEXT_TASK).await.unwrap();
+        assert_eq!(std::fs::read(rows_file(&store, "db")).unwrap(), b"final");
     }
 }
 
 #[tokio::test]
 async fn copy_that_an_import_has_replaced_is_renamed_after_its_task() {
     let (_dirs, [source, _]) = nodes().await;
-    let waiting = source.fence_replaced(MOVE_ID, &names()).unwrap_err();
+    // Like an imported volume, `db` is not locked for the move. Locking it must wait for its task.
+    let waiting = source.fence_replaced(MOVE_ID, &moved_names()).unwrap_err();
     assert!(waiting.is_temporary(), "{waiting}");
-    source.unmount(TaskId::from_number(1));
-    source.fence_replaced(MOVE_ID, &names()).unwrap();
-    source.settle_move(MOVE_ID, &names(), MovePhase::Switched).unwrap();
+    source.unmount(TaskId::from_number(FIRST_TASK));
+    source.fence_replaced(MOVE_ID, &moved_names()).unwrap();
+    source.settle_move(MOVE_ID, &moved_names(), MovePhase::Switched).unwrap();
     assert!(source.get("db").is_err());
     let old = old_copy_name("db", MOVE_ID);
-    assert_eq!(std::fs::read(rows(&source, &old)).unwrap(), b"first");
+    assert_eq!(std::fs::read(rows_file(&source, &old)).unwrap(), b"first");
 }
 
 #[tokio::test]
 async fn new_volume_with_the_name_of_a_moved_one_stays() {
     let (_dirs, [source, target]) = nodes().await;
     transfer(&source, &target);
-    source.settle_move(MOVE_ID, &names(), MovePhase::Switched).unwrap();
-    attach(&source, 2).await.unwrap();
-    source.fence_replaced(MOVE_ID, &names()).unwrap();
-    source.settle_move(MOVE_ID, &names(), MovePhase::Switched).unwrap();
+    source.settle_move(MOVE_ID, &moved_names(), MovePhase::Switched).unwrap();
+    attach(&source, NEXT_TASK).await.unwrap();
+    source.fence_replaced(MOVE_ID, &moved_names()).unwrap();
+    source.settle_move(MOVE_ID, &moved_names(), MovePhase::Switched).unwrap();
     source.get("db").unwrap();
 }

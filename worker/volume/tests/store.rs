@@ -1,4 +1,6 @@
 //! The volume store: creation, use and removal, also after crashes.
+//! Opening the store again is a restart of the daemon. `retain(|_| false)` releases the volumes of
+//! all tasks, and an empty name requests an anonymous volume.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixListener;
@@ -40,7 +42,7 @@ async fn volumes_and_labels_are_stored() {
     let created =
         store.create(NewVolume { labels: labels.clone().into(), ..named("db") }).await.unwrap();
     assert_eq!(store.create(named("db")).await.unwrap(), created, "the same volume");
-    let other = NewVolume {
+    let with_options = NewVolume {
         driver: DriverConfig {
             name: "local".to_owned(),
             options: [("type", "tmpfs"), ("device", "tmpfs")]
@@ -49,7 +51,7 @@ async fn volumes_and_labels_are_stored() {
         },
         ..named("db")
     };
-    let refused = store.create(other).await.unwrap_err();
+    let refused = store.create(with_options).await.unwrap_err();
     assert!(matches!(refused, Error::Exists { .. }), "{refused}");
     let anonymous = store.create(named("")).await.unwrap();
     assert_eq!(anonymous.name.len(), 64);
@@ -140,7 +142,7 @@ async fn interrupted_copy_keeps_files_of_programs() {
     }
 }
 
-/// Starts a plugin that accepts everything. Returns the requests that it has received.
+/// Starts a plugin that accepts everything. Returns the methods of the requests that it receives.
 fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
     std::fs::create_dir(dir.join("plugins")).unwrap();
     let socket = dir.join(format!("plugins/{name}.sock"));
@@ -242,8 +244,7 @@ async fn repeated_mount_is_unmounted_as_often() {
         attached.await.unwrap();
     }
     let requests = requests.lock();
-    // Selects `Mount` and `Unmount`.
-    let changes = requests.iter().filter(|request| request.ends_with("ount"));
+    let changes = requests.iter().filter(|request| request.to_lowercase().ends_with("mount"));
     let expected = ["Mount", "Unmount", "Mount"].map(|method| format!("VolumeDriver.{method}"));
     assert!(changes.eq(&expected), "{requests:?}");
 }
@@ -284,7 +285,7 @@ async fn next_daemon_repeats_a_failed_unmount() {
     std::fs::rename(&socket, &aside).unwrap();
     tokio::time::pause();
     store.release(task).unwrap();
-    // Longer than all attempts.
+    // Longer than all attempts to unmount, which fail without the socket.
     tokio::time::sleep(Duration::from_secs(3600)).await;
     tokio::time::resume();
     std::fs::rename(&aside, &socket).unwrap();
@@ -325,6 +326,7 @@ async fn interrupted_operations_leave_no_volume() {
 
 #[tokio::test]
 async fn volumes_of_earlier_versions_open() {
+    // Each directory is a copy of the files that an earlier release has written.
     for (version, dir) in stored::copies(&["manager/state/volumes"]) {
         let text = std::fs::read(dir.path().join("volumes/vol1/volume.json")).unwrap();
         let volume = open(dir.path()).get("vol1").unwrap().volume;

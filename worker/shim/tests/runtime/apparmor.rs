@@ -34,7 +34,7 @@ async fn all_programs_are_confined() {
     assert_eq!(host.run(&unconfined).await.stdout, "unconfined\n");
 }
 
-/// Also runs on kernels without AppArmor.
+/// A named profile takes precedence over `without_apparmor`. Also runs on kernels without AppArmor.
 #[tokio::test]
 async fn containers_do_not_start_without_their_own_profile() {
     let Some(host) = Host::new() else { return };
@@ -92,7 +92,7 @@ async fn profile_protects_the_kernel() {
     let run = host.run(&spec).await;
     // Only `id` succeeds. Both mounts, the write and the read are denied, even for root.
     assert_eq!(run.stdout, "0\n", "{run:?}");
-    assert_eq!(run.stderr.matches("ermission denied").count(), 4, "{run:?}");
+    assert_eq!(run.stderr.to_lowercase().matches("permission denied").count(), 4, "{run:?}");
     assert_eq!(std::fs::read_to_string(setting).unwrap(), before);
 }
 
@@ -117,11 +117,12 @@ async fn dangerous_address_families_are_rejected() {
     if String::from_utf8_lossy(&parser.unwrap().stdout).contains("version 2.") {
         return;
     }
-    for (family, error) in
+    for (family, errno) in
         [(libc::AF_INET, 0), (libc::AF_ALG, libc::EACCES), (libc::AF_VSOCK, libc::EACCES)]
     {
+        // The script exits with the error number of creating the socket, or with 0.
         let script = crate::harness::socketcall(family);
         let run = host.run(&host.sh(&script)).await;
-        assert_eq!(run.status.code, error, "family {family}: {run:?}");
+        assert_eq!(run.status.code, errno, "family {family}: {run:?}");
     }
 }

@@ -1,9 +1,9 @@
 //! Clients that are connected to the program of a container.
+//! `finish` waits for the end of the program, and returns its stdout, stderr and exit code.
 
 use runtime::control::ATTACHED_MAX;
 use runtime::log::Stream;
 use runtime::spec::{RuntimeSpec, TerminalSize};
-use runtime::state::{ContainerProcesses, STATE_FILE};
 use runtime::{Container, Error, ExecEvent, ExecProcess};
 use test_machine::{until, with_timeout};
 
@@ -14,10 +14,12 @@ async fn create(host: &Host, spec: &RuntimeSpec) -> Container {
     with_timeout(host.runtime.create("c", spec)).await.unwrap()
 }
 
-/// Attaches a client that can write input. `Container::attach(false)` gives one that only reads.
+/// The argument of `Container::attach`: whether the program receives what the client writes.
+const WITH_INPUT: bool = true;
+const WITHOUT_INPUT: bool = false;
+
 async fn attach(container: &Container) -> ExecProcess {
-    let has_input = true;
-    with_timeout(container.attach(has_input)).await.unwrap()
+    with_timeout(container.attach(WITH_INPUT)).await.unwrap()
 }
 
 #[tokio::test]
@@ -44,7 +46,7 @@ async fn clients_share_the_input_and_receive_all_output() {
 
     // A later client receives only the incomplete last line; complete lines are in the log. The
     // third client has no input, so only the `end` of the fourth ends the program.
-    let mut third = with_timeout(container.attach(false)).await.unwrap();
+    let mut third = with_timeout(container.attach(WITHOUT_INPUT)).await.unwrap();
     assert_eq!(until_output(&mut third, "> ").await, "> ");
     third.write(b"end\n");
     let mut fourth = attach(&container).await;
@@ -55,18 +57,19 @@ async fn clients_share_the_input_and_receive_all_output() {
     }
     let (_, _, code) = finish(fourth).await;
     assert_eq!(code, 7);
-    let after_exit = container.attach(true).await;
+    let after_exit = container.attach(WITH_INPUT).await;
     assert!(matches!(after_exit, Err(Error::Ended(_))), "{after_exit:?}");
 }
 
 #[tokio::test]
 async fn input_ends_with_that_of_a_client_from_before_the_start() {
     let Some(host) = Host::new() else { return };
+    // The input ends both if the client closes it and if the client disappears.
     for is_dropped in [false, true] {
         let spec = RuntimeSpec { open_stdin: true, ..host.sh("cat; exit 7") };
         let container = create(&host, &spec).await;
         let mut client = attach(&container).await;
-        let watcher = container.attach(false).await;
+        let watcher = container.attach(WITHOUT_INPUT).await;
         container.start().await.unwrap();
         // 3 MiB are more than all buffers between the client and the program can hold.
         let text = "x".repeat(3 << 20);
@@ -86,7 +89,7 @@ async fn input_ends_with_that_of_a_client_from_before_the_start() {
     }
 }
 
-/// Writes input, and returns the output until then.
+/// Waits until the shim has taken `input`, and returns the output that has arrived meanwhile.
 async fn write(client: &mut ExecProcess, input: &[u8]) -> String {
     client.write(input);
     let mut output = Vec::new();
@@ -99,7 +102,7 @@ async fn write(client: &mut ExecProcess, input: &[u8]) -> String {
     }
 }
 
-/// Writes more than all buffers can hold.
+/// A script whose output, [`many_lines`], is more than all buffers can hold.
 const MANY_LINES: &str = "yes 0123456789abcde | head -n 300000; echo end";
 
 fn many_lines() -> String {
@@ -126,6 +129,7 @@ async fn slow_client_is_disconnected_from_a_running_program() {
         }
     };
     assert_eq!(end, ExecEvent::Disconnected);
+    // The client has received the start of the output without gaps, at least 64 KiB of it.
     assert!(output.len() >= 64 << 10 && many_lines().starts_with(&output));
 }
 
@@ -138,7 +142,7 @@ async fn program_waits_for_clients_that_were_attached_before_its_start() {
     let expected = many_lines();
     let mut output = Vec::new();
     // The last 1.5 MiB stay in the buffers, so the program exits. They must survive its removal.
-    while output.len() < expected.len() - (3 << 19) {
+    while output.len() < expected.len() - (1536 << 10) {
         match with_timeout(client.next()).await.unwrap() {
             ExecEvent::Output(bytes) => output.extend(bytes),
             event => panic!("{event:?}"),
@@ -161,7 +165,7 @@ async fn clients_share_the_terminal() {
     let container = create(&host, &spec).await;
     let size = |rows, columns| TerminalSize { rows, columns };
     let mut first = attach(&container).await;
-    let mut second = container.attach(false).await;
+    let mut second = container.attach(WITHOUT_INPUT).await;
     first.resize(size(10, 20)).unwrap();
     container.start().await.unwrap();
     until_output(&mut first, "10 20\r\n").await;
@@ -189,19 +193,14 @@ async fn many_clients_leave_nothing() {
     let Some(host) = Host::new() else { return };
     let spec = RuntimeSpec { open_stdin: true, ..host.command(&["cat"]) };
     let container = host.start("c", &spec).await;
-    let dir = host.options.state_dir.join("c");
-    let state = runtime::state::read::<ContainerProcesses>(&dir, STATE_FILE);
-    let shim = state.unwrap().expect("a state").shim;
-    let descriptors = || {
-        let entries = std::fs::read_dir(format!("/proc/{}/fd", shim.pid));
-        entries.unwrap().count()
-    };
+    let shim = host.shim_pid("c");
+    let descriptors = || std::fs::read_dir(format!("/proc/{shim}/fd")).unwrap().count();
     let idle_descriptors = descriptors();
     let mut clients = Vec::new();
     for _ in 0..ATTACHED_MAX {
         clients.push(attach(&container).await);
     }
-    let error = container.attach(true).await.unwrap_err().to_string();
+    let error = container.attach(WITH_INPUT).await.unwrap_err().to_string();
     assert!(error.contains("the limit of 64 attached clients"), "{error}");
     // The limit applies only to attached clients, so the shim still answers other requests.
     container.phase().await.unwrap();

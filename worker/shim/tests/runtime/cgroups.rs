@@ -22,12 +22,13 @@ async fn containers_run_with_cgroup_version_2_only() {
     let script = "cat /proc/self/cgroup | grep ^0: ; grep -c . /sys/fs/cgroup/cgroup.procs; \
                   mknod /mem c 1 1 && echo made; head -c 1 /mem || echo refused; \
                   head -c 1 /dev/zero > /dev/null && echo zero; \
-                  echo 1 > /sys/fs/cgroup/cgroup.freeze || echo fixed; exit 3";
+                  echo 1 > /sys/fs/cgroup/cgroup.freeze || echo read-only; exit 3";
     let run = host.run(&RuntimeSpec { capabilities: all, ..host.sh(script) }).await;
     assert_eq!(run.status.code, 3);
     let lines: Vec<_> = run.stdout.lines().collect();
+    // The container sees its cgroup as the root. The second line, a number of processes, varies.
     assert_eq!(lines[0], "0::/", "{run:?}");
-    assert_eq!(lines[2..], ["made", "refused", "zero", "fixed"], "{run:?}");
+    assert_eq!(lines[2..], ["made", "refused", "zero", "read-only"], "{run:?}");
 
     // The container is created in its cgroup and killed through it.
     let container = host.start("c", &host.sh("sleep 1000 & sleep 1000")).await;
@@ -63,6 +64,7 @@ async fn hidden_cgroup_hierarchies_are_handled() {
     let script = "ls /sys/fs/cgroup; sed 's/.*://' /proc/self/cgroup | sort -u; exit 3";
     let run = host.run(&host.sh(script)).await;
     assert_eq!(run.status.code, 3, "{run:?}");
+    // The container sees its cgroups as roots, and has the mounts of version 1 or of version 2.
     assert!(run.stdout.ends_with("/\n"), "{run:?}");
     assert!(run.stdout.contains("memory") || run.stdout.contains("cgroup.procs"), "{run:?}");
     let resources = Resources {
@@ -104,16 +106,14 @@ async fn programs_enter_a_container_with_nested_cgroups() {
     let result = container.exec(&program, Duration::from_mins(1)).await;
     assert_eq!(result.unwrap().output, "inside\n");
 
-    // The daemon finds the processes without the shim.
+    // Without the shim, the runtime itself kills the processes and removes the nested cgroups.
     kill_shim(&host, "c");
     with_timeout(container.wait()).await.unwrap();
     assert!(host.cgroups("c").is_empty());
 }
 
 fn kill_shim(host: &Host, id: &str) {
-    let state: runtime::state::ContainerProcesses =
-        runtime::state::read(&host.options.state_dir.join(id), "state.json").unwrap().unwrap();
-    let shim = state.shim.pid.to_string();
+    let shim = host.shim_pid(id).to_string();
     let killed = Command::new("kill").args(["-9", &shim]).status();
     assert!(killed.unwrap().success());
 }

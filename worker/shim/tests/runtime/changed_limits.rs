@@ -1,4 +1,5 @@
-//! Limits that change while a container runs, and those that a node does not support.
+//! Limits that change while a container runs, and those that a node does not support, which
+//! `try_limits` finds with a temporary cgroup.
 
 use std::os::unix::fs::MetadataExt as _;
 
@@ -64,23 +65,23 @@ async fn update_removes_limits() {
 /// The update is the first use of the cpuset controller: no container has started with a cpuset.
 #[tokio::test]
 async fn update_adds_and_removes_a_cpuset() {
-    const FILE: [&str; 2] = ["cpuset.cpus", "cpuset.cpus.effective"];
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let first_cpu = Resources { cpuset_cpus: "0".to_owned(), ..Resources::default() };
     with_timeout(container.update(first_cpu)).await.unwrap();
-    assert_eq!(read_cgroup_file(&host, ["cpuset.cpus"; 2]), "0");
+    assert_eq!(read_cgroup_file(&host, ["cpuset.cpus", "cpuset.cpus"]), "0");
     let no_limits = Resources::default();
     with_timeout(container.update(no_limits)).await.unwrap();
     let online_cpus = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap();
-    assert_eq!(read_cgroup_file(&host, FILE), online_cpus.trim());
+    let usable_cpus = read_cgroup_file(&host, ["cpuset.cpus", "cpuset.cpus.effective"]);
+    assert_eq!(usable_cpus, online_cpus.trim());
 }
 
 #[tokio::test]
 async fn memory_is_reserved() {
     let Some(host) = Host::new() else { return };
     let spec = RuntimeSpec { resources: reserving(20 << 20), ..host.command(&["sleep", "1000"]) };
-    host.start("c", &spec).await;
+    let _container = host.start("c", &spec).await;
     let reserved = read_cgroup_file(&host, ["memory.soft_limit_in_bytes", "memory.low"]);
     let unsupported = host.runtime.try_limits("c", &spec).unwrap();
     let is_reported = unsupported.contains(&Unsupported::Reservation);
@@ -116,5 +117,6 @@ async fn absent_processors_are_detected_before_the_start() {
     spec.resources.cpuset_cpus = "0,9999".to_owned();
     let refused = host.runtime.try_limits("c", &spec).unwrap_err();
     let reason = refused.fault().unwrap().to_string();
+    // The message ends with the list of processors, such as `0` or `0-3`.
     assert!(reason.contains("is not available: this node has 0"), "{reason}");
 }

@@ -10,7 +10,7 @@ use runtime::spec::{
 use serde_json::{Value, json};
 use test_machine::{busybox, skip};
 
-use crate::harness::Host;
+use crate::harness::{Host, has_cgroup_v1, private_bind};
 
 /// Prints what a container sees, in sections `== name`. Omits known differences of crun: it creates
 /// `/dev/core` without `/proc/kcore`, and leaves the tmpfs on `/sys/fs/cgroup` writable.
@@ -39,24 +39,28 @@ section options; cat /proc/sys/net/core/somaxconn /sys/fs/cgroup/cpuset/cpuset.c
 section process; cut -d' ' -f1,4,5,6 /proc/1/stat; grep ^SigBlk /proc/1/status
 "#;
 
+/// The name of the case that also has the settings of [`add_options`].
+const OPTIONS_CASE: &str = "options";
+
 const NAMESPACES: [&str; 7] = ["cgroup", "ipc", "mnt", "net", "pid", "user", "uts"];
 
 #[tokio::test]
 async fn crun_and_runc_agree() {
     let Some(host) = Host::new() else { return };
-    if !Path::new("/sys/fs/cgroup/memory").exists() {
+    if !has_cgroup_v1() {
         skip("the comparison requires cgroup version 1");
         return;
     }
     let data = host.dir.path().join("data");
     std::fs::create_dir(&data).unwrap();
     std::fs::write(data.join("file"), "").unwrap();
-    for (name, user, no_new_privileges, readonly_rootfs) in [
+    for (case, user, no_new_privileges, readonly_rootfs) in [
         ("root", "0:0", false, false),
         ("user", "1000:1001", true, true),
-        ("options", "0:0", false, false),
+        (OPTIONS_CASE, "0:0", false, false),
     ] {
         let mut spec = host.sh(SCRIPT);
+        // The script compares its namespaces with those of this process, in `OUTSIDE_*`.
         spec.env = NAMESPACES
             .iter()
             .map(|kind| {
@@ -84,21 +88,21 @@ async fn crun_and_runc_agree() {
             },
             ..spec
         };
-        if name == "options" {
+        if case == OPTIONS_CASE {
             add_options(&mut spec);
         }
         let ours = host.run(&spec).await;
         assert_eq!(ours.status.code, 0, "{ours:?}");
         let ours = sections(&ours.stdout);
         for runtime in ["crun", "runc"] {
-            let Some(theirs) = run_with(&host, runtime, name, &spec, &data) else {
+            let Some(theirs) = run_with(&host, runtime, case, &spec, &data) else {
                 continue;
             };
             let theirs = sections(&theirs);
             for ((section, ours), (_, theirs)) in ours.iter().zip(&theirs) {
                 assert_eq!(
                     ours, theirs,
-                    "{section} of {name}: swarm-shim (left) and {runtime} (right)"
+                    "{section} of {case}: swarm-shim (left) and {runtime} (right)"
                 );
             }
             assert_eq!(ours.len(), theirs.len());
@@ -106,7 +110,7 @@ async fn crun_and_runc_agree() {
     }
 }
 
-/// Adds the settings of the case `options`: a sysctl, a loop device, a seccomp profile and limits.
+/// Adds a sysctl, a loop device, a seccomp profile and limits.
 fn add_options(spec: &mut RuntimeSpec) {
     let kind = DeviceKind::Block;
     let major = 7;
@@ -164,26 +168,20 @@ fn add_oci_options(config: &mut Value) {
 }
 
 fn mounts(data: &Path) -> Vec<runtime::spec::RuntimeMount> {
-    use runtime::spec::{MountSource, Propagation, RuntimeMount};
+    use runtime::spec::{MountSource, RuntimeMount};
     let tmp = MountSource::Tmpfs { size_bytes: Some(1 << 20), mode: Some(0o1777) };
-    let bind = MountSource::Bind {
-        path: data.to_owned(),
-        propagation: Propagation::Private,
-        recursive: true,
-        writable_below: false,
-        relabel: Default::default(),
-    };
+    let bind = private_bind(data.to_owned());
     vec![
         RuntimeMount { target: "/tmp".into(), source: tmp, readonly: false },
         RuntimeMount { target: "/data".into(), source: bind, readonly: true },
     ]
 }
 
-/// Runs the bundle with another runtime. Returns `None` with a message if it is not installed.
+/// Runs `spec` with another runtime, and returns its output; `None` if it is not installed.
 fn run_with(
     host: &Host,
     runtime: &str,
-    name: &str,
+    case: &str,
     spec: &RuntimeSpec,
     data: &Path,
 ) -> Option<String> {
@@ -191,11 +189,11 @@ fn run_with(
         test_machine::missing(&format!("needs the package {runtime}"));
         return None;
     }
-    let bundle = host.dir.path().join(format!("{runtime}-{name}"));
+    let bundle = host.dir.path().join(format!("{runtime}-{case}"));
     busybox::unpack(&bundle.join("rootfs")).unwrap();
-    let id = format!("swarm-diff-{}-{runtime}-{name}", std::process::id());
+    let id = format!("swarm-diff-{}-{runtime}-{case}", std::process::id());
     let mut config = oci_config(&id, spec, data);
-    if name == "options" {
+    if case == OPTIONS_CASE {
         add_oci_options(&mut config);
     }
     let config = serde_json::to_vec(&config).unwrap();
@@ -211,8 +209,8 @@ fn run_with(
         .output()
         .unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let removed = Command::new(runtime).args(["delete", "--force", &id]).output().unwrap();
-    drop(removed);
+    // The exit status is ignored, because `run` has usually deleted the container already.
+    Command::new(runtime).args(["delete", "--force", &id]).output().unwrap();
     assert!(output.status.success(), "{runtime}: {}", text(&output.stderr));
     Some(text(&output.stdout))
 }
@@ -240,7 +238,7 @@ fn oci_config(id: &str, spec: &RuntimeSpec, data: &Path) -> Value {
     .collect();
     let is_root = spec.user.starts_with("0:");
     let (uid, gid) = if is_root { (0, 0) } else { (1000, 1001) };
-    let held = if is_root { json!(caps) } else { json!([]) };
+    let effective = if is_root { json!(caps) } else { json!([]) };
     let mount = |destination: &str, kind: &str, options: &[&str]| json!({ "destination": destination, "type": kind, "source": kind, "options": options });
     let namespaces =
         ["pid", "network", "ipc", "uts", "mount", "cgroup"].map(|kind| json!({ "type": kind }));
@@ -252,7 +250,7 @@ fn oci_config(id: &str, spec: &RuntimeSpec, data: &Path) -> Value {
             "args": spec.args,
             "env": spec.env,
             "cwd": spec.cwd,
-            "capabilities": { "bounding": caps, "effective": held, "permitted": held },
+            "capabilities": { "bounding": caps, "effective": effective, "permitted": effective },
             "rlimits": [{ "type": "RLIMIT_NOFILE", "soft": 512, "hard": 1024 }],
             "noNewPrivileges": spec.no_new_privileges,
             "oomScoreAdj": spec.oom_score_adj,

@@ -5,18 +5,19 @@
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
-use runtime::spec::{MountSource, Propagation, RuntimeMount};
+use runtime::spec::RuntimeMount;
 use runtime::{Container, ExecResult, RuntimeSpec};
 use test_machine::{TIMEOUT, skip, until, with_timeout};
 
-use crate::harness::Host;
+use crate::harness::{Host, private_bind};
 use crate::lease::Lease;
 
 /// Descriptors that the attacks try. The runtime never has more.
 const DESCRIPTORS: std::ops::Range<u32> = 0..24;
 const SECRET: &str = "only the host may read this";
 
-/// A host with a secret file, and a volume with links that the container controls.
+/// A host with the files `secret`, `tool` and `passwd`, which no container may reach, and a volume
+/// with links that the container controls.
 struct Attack {
     host: Host,
     volume: PathBuf,
@@ -39,13 +40,7 @@ impl Attack {
     }
 
     fn spec(&self, script: &str) -> RuntimeSpec {
-        let source = MountSource::Bind {
-            path: self.volume.clone(),
-            propagation: Propagation::Private,
-            recursive: true,
-            writable_below: false,
-            relabel: Default::default(),
-        };
+        let source = private_bind(self.volume.clone());
         RuntimeSpec {
             mounts: vec![RuntimeMount { target: "/volume".into(), source, readonly: false }],
             ..self.host.sh(script)
@@ -115,6 +110,7 @@ async fn user_cannot_be_read_from_a_host_file() {
     symlink("/volume/passwd", &passwd).unwrap();
     let spec = RuntimeSpec { user: "web".into(), ..attack.spec("sleep 1000") };
     let container = attack.host.start("user", &spec).await;
+    // The user `web` has the ID 1000 in the image, and 4321 in the file of the host.
     assert_eq!(exec(&container, &["id", "-u"]).await.output, "1000\n");
     for target in descriptor_links(&attack, "passwd", "passwd") {
         let result = exec(&container, &["id", "-u"]).await;
@@ -171,15 +167,15 @@ async fn other_files_are_not_the_null_device() {
 /// Targets of a process's descriptors, without the numbers of pipes and sockets. A process that has
 /// exited has none.
 fn descriptors(pid: i32) -> Vec<String> {
-    let entries = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-    let links = entries.filter_map(|entry| std::fs::read_link(entry.path()).ok());
-    let kind = |link: PathBuf| {
+    let Ok(entries) = std::fs::read_dir(format!("/proc/{pid}/fd")) else { return Vec::new() };
+    let links = entries.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
+    let without_number = |link: PathBuf| {
         let text = link.to_str().unwrap();
         let kind =
             ["pipe", "socket"].into_iter().find(|kind| text.starts_with(&format!("{kind}:[")));
         kind.unwrap_or(text).to_owned()
     };
-    let mut targets: Vec<String> = links.map(kind).collect();
+    let mut targets: Vec<String> = links.map(without_number).collect();
     targets.sort();
     targets
 }
@@ -231,19 +227,21 @@ async fn processes_inherit_no_extra_descriptors() {
             exec_pid.is_some_and(|pid| descriptors(pid) == expected)
         })
         .await;
-        let init_status = privileges(container.pid());
-        assert_eq!(privileges(exec_pid.unwrap()), init_status, "before it executes the program");
+        let init_privileges = privileges(container.pid());
+        assert_eq!(
+            privileges(exec_pid.unwrap()),
+            init_privileges,
+            "before it executes the program"
+        );
         drop(lease);
     };
     let (result, ()) =
         with_timeout(async { tokio::join!(container.exec(&args, TIMEOUT), inspect) }).await;
     assert_eq!(result.unwrap().code, 0);
 
-    let state = host.options.state_dir.join("open/state.json");
-    let state: runtime::state::ContainerProcesses =
-        serde_json::from_slice(&std::fs::read(state).unwrap()).unwrap();
+    let shim = host.shim_pid("open");
     let shim_descriptors = || {
-        let mut all = descriptors(state.shim.pid);
+        let mut all = descriptors(shim);
         // The shim may hold the container's own cgroups open, but not their parents.
         all.retain(|target| !(target.starts_with("/sys/fs/cgroup/") && target.ends_with("/open")));
         all

@@ -1,10 +1,10 @@
 //! Additional processes in a running container. They end with the container.
+//! `Container::exec` waits for a program and collects its output; `spawn` streams the output.
 //! Exit codes: 125 setup failed, 126 not executable, 127 not found, 137 SIGKILL, 143 SIGTERM.
 
 use std::time::Duration;
 
 use runtime::spec::{ExecSpec, MountSource, Resources, RuntimeMount, RuntimeSpec, TerminalSize};
-use runtime::state::{ContainerProcesses, STATE_FILE};
 use runtime::{Container, Error, ExecEvent, ExecProcess, ExecResult, Step};
 use test_machine::{TIMEOUT, until, with_timeout};
 
@@ -30,11 +30,11 @@ async fn exec_has_the_containers_restrictions() {
     };
     let container = host.start("confined", &spec).await;
     // The script ends with the number of its inherited sockets, which must be 0.
-    let own = until_logged(&container, "\n0\n").await;
+    let main_output = until_logged(&container, "\n0\n").await;
     let executed = exec(&container, script).await;
     assert_eq!(executed.code, 0, "{}", executed.output);
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
-    assert_eq!(lines(&own), lines(&executed.output));
+    assert_eq!(lines(&main_output), lines(&executed.output));
     assert!(executed.output.contains("COLOUR=green"), "{}", executed.output);
     assert!(executed.output.contains("/tmp/here\ninside\n"), "{}", executed.output);
     with_timeout(container.remove()).await.unwrap();
@@ -51,7 +51,7 @@ async fn until_logged(container: &Container, end: &str) -> String {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, reading).await.expect("it writes")
+    tokio::time::timeout(TIMEOUT, reading).await.expect("the container logs the text")
 }
 
 #[tokio::test]
@@ -78,8 +78,8 @@ async fn exec_is_killed_after_timeout() {
     let ended = with_timeout(container.exec(&args, Duration::from_millis(200))).await.unwrap();
     assert!(ended.timed_out);
     assert_eq!(ended.code, 137);
-    let left = exec(&container, "ps | grep -c 'sleep 99[89]$'").await;
-    assert_eq!(left.output.trim(), "0", "its children were killed, too");
+    let remaining = exec(&container, "ps | grep -c 'sleep 99[89]$'").await;
+    assert_eq!(remaining.output.trim(), "0", "its children were killed, too");
     // The container keeps running, and the next process has the full timeout.
     assert!(!exec(&container, "true").await.timed_out);
     with_timeout(container.remove()).await.unwrap();
@@ -91,6 +91,7 @@ async fn exec_ends_with_its_container() {
     let container = host.start("together", &host.command(&["sleep", "1000"])).await;
     let args = ["sleep", "999"].map(String::from);
     let (result, ()) = tokio::join!(container.exec(&args, TIMEOUT), async {
+        // Waits until the program runs.
         while exec(&container, "ps | grep -c 'sleep 999$'").await.output.trim() == "0" {}
         container.kill().await.unwrap();
     });
@@ -125,9 +126,9 @@ async fn concurrent_execs_are_limited() {
     let args = ["sleep", "2"].map(String::from);
     let all = futures::future::join_all((0..12).map(|_| container.exec(&args, TIMEOUT)));
     let all = with_timeout(all).await;
-    let done = all.iter().filter(|ended| ended.is_ok()).count();
+    let accepted = all.iter().filter(|ended| ended.is_ok()).count();
     // The shim runs at most 8 at a time (`EXECS_MAX`), and refuses the others.
-    assert!((8..12).contains(&done), "{done}");
+    assert!((8..12).contains(&accepted), "{accepted}");
     assert!(all.iter().flatten().all(|ended| ended.code == 0));
     with_timeout(container.remove()).await.unwrap();
 }
@@ -136,7 +137,7 @@ fn sh(script: &str) -> ExecSpec {
     ExecSpec { args: ["sh", "-c", script].map(String::from).to_vec(), ..ExecSpec::default() }
 }
 
-/// Waits for the end of a program. Returns its output, errors and exit code.
+/// Waits for the end of a program. Returns its stdout, stderr and exit code.
 pub(crate) async fn finish(mut process: ExecProcess) -> (String, String, i32) {
     let mut output = Vec::new();
     let mut errors = Vec::new();
@@ -154,7 +155,7 @@ pub(crate) async fn finish(mut process: ExecProcess) -> (String, String, i32) {
     }
 }
 
-/// Waits until the output ends with a text.
+/// Waits until the new output ends with `end`, and returns it.
 pub(crate) async fn until_output(process: &mut ExecProcess, end: &str) -> String {
     let mut output = String::new();
     while !output.ends_with(end) {
@@ -209,15 +210,16 @@ async fn spawned_program_can_differ_from_its_container() {
     let (same, _, _) = finish(container.spawn(&sh(script)).await.unwrap()).await;
     // Descriptor 3 is the directory that `ls` reads. The last line has the effective capabilities.
     assert_eq!(same, "1000\n/tmp/here\ngreen /srv\n0 1 2 3\n0000000000000000\n");
-    let other = ExecSpec {
+    let as_root = ExecSpec {
         user: "root".into(),
         cwd: "/etc".into(),
         env: vec!["COLOUR=blue".into(), "MORE=1".into()],
         ..sh(script)
     };
-    let (output, _, _) = finish(container.spawn(&other).await.unwrap()).await;
+    let (output, _, _) = finish(container.spawn(&as_root).await.unwrap()).await;
+    // Root has Docker's default capabilities.
     assert_eq!(output, "0\n/etc\nblue 1 /root\n0 1 2 3\n00000000a80425fb\n");
-    let privileged = ExecSpec { privileged: true, ..other };
+    let privileged = ExecSpec { privileged: true, ..as_root };
     let (output, _, _) = finish(container.spawn(&privileged).await.unwrap()).await;
     let capabilities = u64::from_str_radix(output.lines().last().unwrap(), 16).unwrap();
     assert_ne!(capabilities & (1 << 21), 0, "CAP_SYS_ADMIN: {output}");
@@ -322,13 +324,8 @@ async fn spawned_program_ends_with_its_connection_unless_it_is_detached() {
 async fn many_spawned_programs_delay_no_request_and_leave_nothing() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let dir = host.options.state_dir.join("c");
-    let state = runtime::state::read::<ContainerProcesses>(&dir, STATE_FILE);
-    let shim = state.unwrap().expect("a state").shim;
-    let descriptors = || {
-        let entries = std::fs::read_dir(format!("/proc/{}/fd", shim.pid));
-        entries.unwrap().count()
-    };
+    let shim = host.shim_pid("c");
+    let descriptors = || std::fs::read_dir(format!("/proc/{shim}/fd")).unwrap().count();
     let before = descriptors();
     let program = ExecSpec { has_input: true, ..sh("cat") };
     // The shim accepts 64 connections for requests. Spawned programs must not count toward them.

@@ -81,6 +81,7 @@ async fn created_container_can_be_stopped_and_removed() {
     let container = with_timeout(host.runtime.create("c", &host.sh("true"))).await.unwrap();
     let status =
         with_timeout(container.stop(libc::SIGTERM, Duration::from_secs(20))).await.unwrap();
+    // A container that has not started is killed at once.
     assert_eq!(status.code, 128 + libc::SIGKILL);
     let other = with_timeout(host.runtime.create("d", &host.sh("true"))).await.unwrap();
     with_timeout(other.remove()).await.unwrap();
@@ -95,7 +96,7 @@ async fn exec_errors_have_distinct_exit_codes() {
     std::fs::write(host.image.join("bin/broken"), "\x7fELF").unwrap();
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(host.image.join("bin/broken"), mode).unwrap();
-    for (program, code, words) in [
+    for (program, code, reason) in [
         ("nonexistent", 127, "No such file"),
         ("/bin/nonexistent", 127, "No such file"),
         ("/bin/sh/x", 127, "Not a directory"),
@@ -111,7 +112,7 @@ async fn exec_errors_have_distinct_exit_codes() {
             let fault = error.fault().expect("a fault").clone();
             assert_eq!(fault.step, Step::Exec, "{program}");
             assert_eq!(fault.subject, program);
-            assert!(error.to_string().contains(words), "{error}");
+            assert!(error.to_string().contains(reason), "{error}");
             let status = with_timeout(container.wait()).await.unwrap();
             assert_eq!((status.code, status.error), (code, Some(fault)), "{program} init {init}");
             with_timeout(container.remove()).await.unwrap();
@@ -124,6 +125,7 @@ async fn init_reaps_zombies_and_forwards_signals_and_exit_code() {
     let Some(host) = Host::new() else { return };
     let spec = |script: &str| runtime::RuntimeSpec { init: true, ..host.sh(script) };
     let run = host.run(&spec("echo $$ $PPID; (sleep 0.05 &) ; exit 3")).await;
+    // The shell has the PID 2, and its parent is init.
     assert_eq!((run.status.code, run.stdout.as_str()), (3, "2 1\n"), "{run:?}");
     // As PID 1, the shell would ignore SIGTERM, for which it has no handler. Below init, it dies.
     let container = host.start("c", &spec("echo up; sleep 1000")).await;
@@ -138,6 +140,7 @@ async fn output_without_newline_and_long_lines_are_kept() {
     let Some(host) = Host::new() else { return };
     let script = "head -c 100000 /dev/zero | tr '\\0' x; echo; echo -n end";
     let run = host.run(&host.sh(script)).await;
+    // `Run::stdout` adds a newline to an incomplete last line.
     assert_eq!(run.stdout.len(), 100_000 + "\nend\n".len());
     assert!(run.stdout.ends_with("x\nend\n"));
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::symlink;
-use std::path::Path;
 
 use runtime::files::{FileError, FileRequest};
 use runtime::volume::{VolumeData, VolumeMount};
@@ -13,7 +12,7 @@ use test_machine::{TIMEOUT, until, with_timeout};
 use crate::harness::Host;
 use crate::volumes::{Racer, directory, is_empty, volume};
 
-fn read(path: &str) -> FileRequest {
+fn read_from(path: &str) -> FileRequest {
     FileRequest::Read { path: path.to_owned(), follow_link: false, name: String::new() }
 }
 
@@ -24,7 +23,7 @@ enum Owners {
     Root,
 }
 
-fn write(path: &str, owners: Owners) -> FileRequest {
+fn write_to(path: &str, owners: Owners) -> FileRequest {
     FileRequest::Write {
         path: path.to_owned(),
         keep_owners: owners == Owners::OfArchive,
@@ -33,7 +32,7 @@ fn write(path: &str, owners: Owners) -> FileRequest {
     }
 }
 
-/// Returns the output of a request.
+/// Sends a request, and returns the response: for most requests, a tar archive.
 async fn output(container: &Container, request: &FileRequest) -> Result<Vec<u8>, Error> {
     let mut transfer = container.transfer_files(request)?;
     let mut output = Vec::new();
@@ -58,7 +57,7 @@ fn entries(archive: &[u8]) -> BTreeMap<String, (u64, String)> {
 }
 
 /// An archive with a setuid file of user 1000. The name is not checked, so it can contain `..`.
-fn archive(name: &str, content: &str) -> Vec<u8> {
+fn archive_with(name: &str, content: &str) -> Vec<u8> {
     let mut header = tar::Header::new_gnu();
     header.set_size(content.len() as u64);
     header.set_mode(0o4755);
@@ -112,18 +111,22 @@ async fn files_are_those_that_the_container_sees() {
         "echo text > /data/file; chown 7 /data/file; ln -s /data/file /link; ln -s data /dir",
     )
     .await;
-    let found = entries(&output(&container, &read("/data")).await.unwrap());
+    let found = entries(&output(&container, &read_from("/data")).await.unwrap());
     assert_eq!(found["data/file"], (7, "text\n".to_owned()));
-    let hostname = entries(&output(&container, &read("etc/hostname")).await.unwrap());
+    let hostname = entries(&output(&container, &read_from("etc/hostname")).await.unwrap());
     assert_eq!(hostname["hostname"], (0, "inside\n".to_owned()));
     let link = with_timeout(container.describe_file("link".into())).await.unwrap();
     assert_eq!((&*link.name, &*link.link_target), ("link", "/data/file"));
 
-    let new_file = archive("sub/new", "new");
-    send(&container, &write("/data", Owners::Root), &new_file).await.unwrap();
-    send(&container, &write("/dir", Owners::OfArchive), &archive("kept", "")).await.unwrap();
+    let new_file = archive_with("sub/new", "new");
+    send(&container, &write_to("/data", Owners::Root), &new_file).await.unwrap();
+    send(&container, &write_to("/dir", Owners::OfArchive), &archive_with("kept", ""))
+        .await
+        .unwrap();
     // `/etc/hostname` is a bind mount, which a rename cannot replace.
-    send(&container, &write("/etc", Owners::Root), &archive("hostname", "changed")).await.unwrap();
+    send(&container, &write_to("/etc", Owners::Root), &archive_with("hostname", "changed"))
+        .await
+        .unwrap();
     // The last `0` shows that no temporary file of the copy is left in `/etc`.
     let script =
         "stat -c '%u %a %n' /data/sub/new /data/kept; cat /etc/hostname; ls -A /etc | grep -c copy";
@@ -137,10 +140,10 @@ async fn files_are_those_that_the_container_sees() {
         ("/proc/1/root", &new_file, "magic link"),
         ("/fixed", &new_file, "mounted volume is marked read-only"),
         ("/data", &new_file[..600].to_vec(), "truncated"),
-        ("/data", &self::archive("sub", ""), "cannot overwrite a directory"),
-        ("/data", &self::archive("../x", ""), "leads out of the archive"),
+        ("/data", &archive_with("sub", ""), "cannot overwrite a directory"),
+        ("/data", &archive_with("../x", ""), "leads out of the archive"),
     ] {
-        let refused = refusal(send(&container, &write(path, Owners::Root), archive).await);
+        let refused = refusal(send(&container, &write_to(path, Owners::Root), archive).await);
         assert!(refused.contains(expected), "{path}: {refused}");
     }
     with_timeout(container.remove()).await.unwrap();
@@ -161,20 +164,21 @@ async fn copies_stay_in_a_container_that_changes_paths() {
         ..host.command(&["sleep", "1000"])
     };
     let container = host.start("c", &spec).await;
-    let new_file = archive("new/file", "");
+    let new_file = archive_with("new/file", "");
     {
+        // A thread swaps the directory and the link until the end of this block.
         let _racer = Racer::start(shared.join("a"), shared.join("b"));
         for _ in 0..50 {
             // A copy may fail because of the race, but must not use files of the host.
-            let _ = send(&container, &write("/shared/a", Owners::OfArchive), &new_file).await;
-            let found = output(&container, &read("/shared/a/secret")).await;
+            let _ = send(&container, &write_to("/shared/a", Owners::OfArchive), &new_file).await;
+            let found = output(&container, &read_from("/shared/a/secret")).await;
             if let Ok(found) = found {
                 let (_, content) = &entries(&found)["secret"];
                 assert_eq!(content, "own");
             }
         }
     }
-    assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 1);
+    assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 1, "only the secret is outside");
     with_timeout(container.remove()).await.unwrap();
 }
 
@@ -212,7 +216,8 @@ async fn changed_files_are_listed_as_in_docker() {
             .collect();
         assert_eq!(changes.join(","), expected);
         let layer = output(&container, &FileRequest::Layer).await.unwrap();
-        assert!(layer == output(&container, &FileRequest::Layer).await.unwrap());
+        let second_layer = output(&container, &FileRequest::Layer).await.unwrap();
+        assert!(layer == second_layer, "the archive is reproducible");
         let layer: Vec<String> = entries(&layer).into_keys().collect();
         let names = match id {
             "same" => &[][..],
@@ -246,19 +251,19 @@ async fn files_of_exited_containers_remain_accessible() {
     };
     let container = host.start("c", &spec).await;
     with_timeout(container.wait()).await.unwrap();
-    let found = entries(&output(&container, &read("/file")).await.unwrap());
+    let found = entries(&output(&container, &read_from("/file")).await.unwrap());
     assert_eq!(found["file"], (0, "text\n".to_owned()));
-    let found = entries(&output(&container, &read("/data/.")).await.unwrap());
+    let found = entries(&output(&container, &read_from("/data/.")).await.unwrap());
     let (_, content) = &found["./file"];
     assert_eq!(content, "data");
     for path in ["/", "/data"] {
-        send(&container, &write(path, Owners::Root), &archive("new", path)).await.unwrap();
-        let found = output(&container, &read(&format!("{path}/new"))).await.unwrap();
+        send(&container, &write_to(path, Owners::Root), &archive_with("new", path)).await.unwrap();
+        let found = output(&container, &read_from(&format!("{path}/new"))).await.unwrap();
         assert_eq!(entries(&found)["new"], (0, path.to_owned()));
     }
     assert!(data.join("new").exists());
     let state = host.options.state_dir.join("c");
-    assert!(!state.join("copy").exists(), "nothing is left");
+    assert!(!state.join("copy").exists(), "the temporary mount point is removed");
     with_timeout(container.remove()).await.unwrap();
 }
 
@@ -268,28 +273,28 @@ async fn interrupted_copies_leave_the_previous_file() {
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     sh(&container, "mkdir /dir; echo old > /dir/file").await;
     let size = 10 << 20;
-    let archive = archive("file", &"x".repeat(size));
-    let mut transfer = container.transfer_files(&write("/dir", Owners::Root)).unwrap();
+    let archive = archive_with("file", &"x".repeat(size));
+    let mut transfer = container.transfer_files(&write_to("/dir", Owners::Root)).unwrap();
     let mut input = transfer.take_input().unwrap();
     input.write_all(&archive[..size / 2]).unwrap();
     drop((input, transfer));
     let deadline = std::time::Instant::now() + TIMEOUT;
     while sh(&container, "ls -A /dir; cat /dir/file").await != "file\nold\n" {
-        assert!(std::time::Instant::now() < deadline, "an incomplete file is left");
+        assert!(std::time::Instant::now() < deadline, "the incomplete file is removed");
     }
     // Dropping an unfinished read ends the `swarm-shim --files` process that serves it.
     sh(&container, "dd if=/dev/zero of=/dir/large bs=1M count=10").await;
-    let mut transfer = container.transfer_files(&read("/dir/large")).unwrap();
+    let mut transfer = container.transfer_files(&read_from("/dir/large")).unwrap();
     assert!(with_timeout(transfer.next()).await.unwrap().is_some());
     drop(transfer);
-    let name = format!("--files\0{}", host.options.state_dir.join("c").display());
-    while is_running(&name) {
-        assert!(std::time::Instant::now() < deadline, "a process is left");
+    let arguments = format!("--files\0{}", host.options.state_dir.join("c").display());
+    while is_running(&arguments) {
+        assert!(std::time::Instant::now() < deadline, "the process ends");
     }
     with_timeout(container.remove()).await.unwrap();
 }
 
-/// Whether a process has these arguments.
+/// Whether a process has these arguments, which NUL bytes separate.
 fn is_running(arguments: &str) -> bool {
     let processes = std::fs::read_dir("/proc").unwrap();
     processes.flatten().any(|process| {
@@ -302,22 +307,20 @@ fn is_running(arguments: &str) -> bool {
 async fn containers_of_earlier_versions_are_explained() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    // The shims of earlier versions did not write this file.
+    // Older shims did not write this file. Without it, reading works, but listing changes fails.
     std::fs::remove_file(host.options.state_dir.join("c/files.json")).unwrap();
-    let found = output(&container, &read("/etc/passwd")).await;
+    let found = output(&container, &read_from("/etc/passwd")).await;
     assert!(found.is_ok(), "{found:?}");
     let error = output(&container, &FileRequest::Changes).await.unwrap_err();
     assert!(matches!(error, Error::EarlierVersion(_)), "{error}");
     for (path, expected) in [("/none", "no such file"), ("/proc/version", "kernel")] {
-        let refused = refusal(output(&container, &read(path)).await.map(drop));
+        let refused = refusal(output(&container, &read_from(path)).await.map(drop));
         assert!(refused.contains(expected), "{path}: {refused}");
     }
     let missing = container.describe_file("/none".into()).await.unwrap_err();
-    let is_missing =
-        |error: &Error| matches!(error, Error::Files { source: FileError::NotFound, .. });
-    assert!(is_missing(&missing), "{missing}");
+    assert!(matches!(missing, Error::Files { source: FileError::NotFound, .. }), "{missing}");
     with_timeout(container.remove()).await.unwrap();
-    assert!(!Path::new(&host.options.state_dir).join("c").exists());
+    assert!(!host.options.state_dir.join("c").exists());
     let trash = host.options.state_dir.join(".trash");
     until("an empty trash", async || is_empty(&trash)).await;
 }

@@ -5,12 +5,13 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use runtime::log::{LineEnd, Reader, Start, Stream};
-use runtime::spec::RuntimeSpec;
+use runtime::spec::{MountSource, Propagation, Relabel, RuntimeSpec};
+use runtime::state::{ContainerProcesses, STATE_FILE};
 use runtime::user_namespace::IdRange;
 use runtime::{Container, Error, ExitStatus, ProgramSource, Runtime, RuntimeOptions};
 use test_machine::{busybox, has_containers, leftovers, skip, with_timeout};
 
-/// Set while the tests run again with user namespaces.
+/// The environment variable that is set while the tests run again with user namespaces.
 pub(crate) const WITH_USER_NAMESPACES: &str = "SWARM_TEST_USER_NAMESPACES";
 
 fn userns_remap_from_env() -> Option<IdRange> {
@@ -28,9 +29,17 @@ pub(crate) fn has_cgroup_v1() -> bool {
     Path::new("/sys/fs/cgroup/memory").exists()
 }
 
+/// A recursive bind mount of a path of the host, through which no later mounts propagate.
+pub(crate) fn private_bind(path: PathBuf) -> MountSource {
+    let propagation = Propagation::Private;
+    let relabel = Relabel::default();
+    MountSource::Bind { path, propagation, recursive: true, writable_below: false, relabel }
+}
+
+/// Makes the names of cgroups and containers unique in this process.
 static NEXT_NUMBER: AtomicU32 = AtomicU32::new(0);
 
-/// An environment for containers.
+/// A runtime with its own directory and cgroups. Dropping it removes all its containers.
 pub(crate) struct Host {
     pub(crate) runtime: Runtime,
     pub(crate) options: RuntimeOptions,
@@ -48,7 +57,7 @@ pub(crate) struct Run {
 }
 
 impl Host {
-    /// Returns `None` with a message if containers are not supported.
+    /// Returns `None`, and reports the test as skipped, if this machine cannot run containers.
     pub(crate) fn new() -> Option<Self> {
         Self::in_dir(tempfile::tempdir(), userns_remap_from_env())
     }
@@ -134,9 +143,20 @@ impl Host {
         container
     }
 
-    /// The existing cgroups, in all hierarchies, of container `below`, or the parents for `""`.
-    pub(crate) fn cgroups(&self, below: &str) -> Vec<PathBuf> {
-        leftovers::cgroups(Path::new(&self.options.cgroup_parent).join(below))
+    /// The PID of the shim, which is the parent process of the container `id`.
+    pub(crate) fn shim_pid(&self, id: &str) -> i32 {
+        let dir = self.options.state_dir.join(id);
+        runtime::state::read::<ContainerProcesses>(&dir, STATE_FILE).unwrap().unwrap().shim.pid
+    }
+
+    /// The existing cgroups of the container `id`, in all hierarchies.
+    pub(crate) fn cgroups(&self, id: &str) -> Vec<PathBuf> {
+        leftovers::cgroups(Path::new(&self.options.cgroup_parent).join(id))
+    }
+
+    /// The cgroups that contain all containers, one per hierarchy.
+    pub(crate) fn parent_cgroups(&self) -> Vec<PathBuf> {
+        leftovers::cgroups(Path::new(&self.options.cgroup_parent))
     }
 
     /// Whether a mount below the environment's directory exists.
@@ -162,8 +182,8 @@ impl Drop for Host {
         .join();
         if !std::thread::panicking() {
             cleared.expect("cleared").expect("the parent cgroup can be removed");
-            assert_eq!(self.cgroups(""), Vec::<PathBuf>::new(), "cgroups are left");
-            assert!(!self.has_mounts(), "mounts remain");
+            assert_eq!(self.parent_cgroups(), Vec::<PathBuf>::new(), "no cgroups are left");
+            assert!(!self.has_mounts(), "no mounts are left");
         }
     }
 }
@@ -222,7 +242,7 @@ pub(crate) fn read_log(dir: &Path, stream: Stream) -> String {
 #[cfg(target_arch = "x86_64")]
 pub(crate) fn socketcall(family: libc::c_int) -> String {
     // An ELF header, a program header, and instructions that use the number of arguments as the
-    // family.
+    // family. That number includes the name of the program.
     const PROGRAM: &str = "\
         7f454c4601010100000000000000000002000300010000005480040834000000000000000000000034002000\
         01000000000000000100000000000000008004080080040871000000710000000500000000100000\

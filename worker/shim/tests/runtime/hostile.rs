@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use runtime::spec::{CapabilityChanges, MountSource, Propagation, RuntimeMount};
+use runtime::spec::{CapabilityChanges, MountSource, RuntimeMount};
 use runtime::{RuntimeSpec, Step};
 use test_machine::{until, with_timeout};
 
-use crate::harness::Host;
+use crate::harness::{Host, private_bind};
 
-/// Creates a layer of symbolic links, each given as path and target. Returns it above the image.
-fn layer(host: &Host, name: &str, links: &[(&str, &str)]) -> Vec<PathBuf> {
+/// Returns two layers: a new one with symbolic links (path and target), and below it the image.
+fn layers_with_links(host: &Host, name: &str, links: &[(&str, &str)]) -> Vec<PathBuf> {
     let layer = host.dir.path().join(name);
     for (path, target) in links {
         let path = layer.join(path);
@@ -34,7 +34,11 @@ async fn image_with_symlinked_kernel_directories_is_rejected() {
                 .into_iter()
                 .enumerate()
         {
-            let layers = layer(&host, &format!("layer-{index}-{target_index}"), &[(name, target)]);
+            let layers = layers_with_links(
+                &host,
+                &format!("layer-{index}-{target_index}"),
+                &[(name, target)],
+            );
             let error = host.try_run(&RuntimeSpec { layers, ..host.sh("true") }).await.unwrap_err();
             let fault = error.fault().expect("a fault");
             assert_eq!(fault.step, Step::Mount, "{error}");
@@ -51,7 +55,7 @@ async fn symlinks_in_the_image_stay_inside() {
     std::fs::create_dir(&outside).unwrap();
     let relative_outside = format!("../../../../../../..{}", outside.display());
     let before = std::fs::read_to_string("/etc/hosts").unwrap();
-    let layers = layer(
+    let layers = layers_with_links(
         &host,
         "links",
         &[
@@ -70,6 +74,7 @@ async fn symlinks_in_the_image_stay_inside() {
         ..host.sh("pwd; cat /etc/hosts-elsewhere | grep -c caught; cat /run/deep/resolv.conf >/dev/null && echo read")
     };
     let run = host.run(&spec).await;
+    // The targets of the links exist inside the container, and contain the generated files.
     assert!(run.stdout.contains(&format!("{}/made", outside.display())), "{run:?}");
     assert!(run.stdout.ends_with("1\nread\n"), "{run:?}");
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "no file was created outside");
@@ -77,6 +82,7 @@ async fn symlinks_in_the_image_stay_inside() {
     assert!(!Path::new("/etc/hosts-elsewhere").exists());
 }
 
+/// Magic links are those in `/proc` that lead to an open file, regardless of the root directory.
 #[tokio::test]
 async fn image_with_magic_links_is_rejected() {
     let Some(host) = Host::new() else { return };
@@ -84,7 +90,7 @@ async fn image_with_magic_links_is_rejected() {
         ["/proc/1/root/tmp", "/proc/self/cwd", "/proc/self/fd/0"].into_iter().enumerate()
     {
         let name = format!("magic-{number}");
-        let layers = layer(&host, &name, &[("etc/hostname", target), ("work", target)]);
+        let layers = layers_with_links(&host, &name, &[("etc/hostname", target), ("work", target)]);
         let spec = RuntimeSpec { layers, ..host.sh("true") };
         let error = host.try_run(&spec).await.unwrap_err();
         assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount));
@@ -122,9 +128,8 @@ async fn container_cannot_overwrite_the_runtime() {
     let refused = ["Text file busy", "Operation not permitted", "Permission denied"];
     assert!(refused.iter().any(|words| run.stdout.contains(words)), "{run:?}");
     assert_eq!(run.stdout.ends_with("ELF\n"), is_visible, "{run:?}");
-    let run = host.try_run(&host.command(&["evil"])).await;
-    // Whatever the result is, the next container uses an unmodified shim.
-    drop(run);
+    // Whether or not the script runs, the next container uses an unmodified shim.
+    let _ = host.try_run(&host.command(&["evil"])).await;
     assert_eq!(host.run(&host.sh("echo fine")).await.stdout, "fine\n");
 }
 
@@ -147,7 +152,8 @@ async fn masked_files_are_empty_with_any_image() {
 async fn special_and_endless_user_files_are_rejected() {
     let Some(host) = Host::new() else { return };
     for (index, target) in ["/dev/zero", "/dev/stdin", "/proc/self/exe"].into_iter().enumerate() {
-        let layers = layer(&host, &format!("passwd-{index}"), &[("etc/passwd", target)]);
+        let layers =
+            layers_with_links(&host, &format!("passwd-{index}"), &[("etc/passwd", target)]);
         let spec = RuntimeSpec { layers, user: "web".into(), ..host.sh("id") };
         let error = host.try_run(&spec).await.unwrap_err();
         assert_eq!(error.fault().map(|fault| fault.step), Some(Step::User), "{error}");
@@ -227,31 +233,25 @@ async fn concurrent_symlink_changes_cannot_escape_the_root() {
         let volume = volume.clone();
         let stop = Arc::clone(&stop);
         move || {
-            let mut turns = 0u64;
+            let mut swaps = 0u64;
             while !stop.load(Ordering::Relaxed) {
                 // Three renames swap the directory and the link.
                 for (from, to) in [("a", "t"), ("b", "a"), ("t", "b")] {
                     let _ = std::fs::rename(volume.join(from), volume.join(to));
                 }
-                turns += 1;
+                swaps += 1;
             }
-            turns
+            swaps
         }
     });
-    let bind = |target: &str| RuntimeMount {
-        target: target.into(),
-        source: MountSource::Bind {
-            path: volume.clone(),
-            propagation: Propagation::Private,
-            recursive: true,
-            writable_below: false,
-            relabel: Default::default(),
-        },
+    let bind = RuntimeMount {
+        target: "/volume".into(),
+        source: private_bind(volume.clone()),
         readonly: false,
     };
     let source = MountSource::Tmpfs { size_bytes: None, mode: None };
     let below = RuntimeMount { target: "/volume/a/below".into(), source, readonly: false };
-    let spec = RuntimeSpec { mounts: vec![bind("/volume"), below], ..host.sh("true") };
+    let spec = RuntimeSpec { mounts: vec![bind, below], ..host.sh("true") };
     for _ in 0..30 {
         // The container may fail because of the race, but must not change the host.
         let _ = host.try_run(&spec).await;
@@ -268,11 +268,11 @@ async fn fork_bomb_ends_with_its_container() {
     let script = "i=0; while [ $i -lt 30 ]; do \
                   (trap '' TERM HUP INT; while :; do sleep 0.01 & wait; done) & \
                   i=$((i+1)); done; sleep 1000";
-    let container = host.start("crowd", &host.sh(script)).await;
-    let dir = host.cgroups("crowd").into_iter().find(|dir| dir.join("cgroup.procs").exists());
+    let container = host.start("bomb", &host.sh(script)).await;
+    let dir = host.cgroups("bomb").into_iter().find(|dir| dir.join("cgroup.procs").exists());
     let procs = dir.expect("a cgroup").join("cgroup.procs");
     let count = || std::fs::read_to_string(&procs).map_or(0, |text| text.lines().count());
-    until("a crowd", async || count() > 30).await;
+    until("more than 30 processes", async || count() > 30).await;
     with_timeout(container.remove()).await.unwrap();
-    assert!(host.cgroups("crowd").is_empty());
+    assert!(host.cgroups("bomb").is_empty());
 }

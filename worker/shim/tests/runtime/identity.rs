@@ -21,6 +21,7 @@ fn field<'a>(status: &'a str, name: &str) -> &'a str {
 #[tokio::test]
 async fn user_and_groups_are_read_from_the_image() {
     let Some(host) = Host::new() else { return };
+    // In the image, `web` is user 1000 with group 1001, and a member of `www`. "" selects root.
     for (user, additional, expected) in [
         ("", &[][..], "uid=0(root) gid=0(root) groups=0(root)\n/root\n"),
         ("web", &[], "uid=1000(web) gid=1001(web) groups=33(www),1001(web)\n/srv\n"),
@@ -45,8 +46,8 @@ async fn user_and_groups_are_read_from_the_image() {
 #[tokio::test]
 async fn capabilities_seccomp_and_privileges_match_the_spec() {
     let Some(host) = Host::new() else { return };
-    let status = "cat /proc/self/status";
-    let run = host.run(&host.sh(status)).await;
+    let script = "cat /proc/self/status";
+    let run = host.run(&host.sh(script)).await;
     for set in ["CapPrm:", "CapEff:", "CapBnd:"] {
         assert_eq!(field(&run.stdout, set), DEFAULT_CAPABILITIES, "{set}");
     }
@@ -60,7 +61,7 @@ async fn capabilities_seccomp_and_privileges_match_the_spec() {
         capabilities: CapabilityChanges { add: strings(&["NET_ADMIN"]), drop: strings(&["ALL"]) },
         no_new_privileges: true,
         seccomp: Seccomp::Unconfined,
-        ..host.sh(status)
+        ..host.sh(script)
     };
     let run = host.run(&changed).await;
     assert_eq!(field(&run.stdout, "CapEff:"), "0000000000001000", "only CAP_NET_ADMIN");
@@ -68,8 +69,8 @@ async fn capabilities_seccomp_and_privileges_match_the_spec() {
     assert_eq!(field(&run.stdout, "NoNewPrivs:"), "1");
     assert_eq!(field(&run.stdout, "Seccomp:"), "0");
 
-    let user = RuntimeSpec { user: "web".into(), ..host.sh(status) };
-    let run = host.run(&user).await;
+    let unprivileged = RuntimeSpec { user: "web".into(), ..host.sh(script) };
+    let run = host.run(&unprivileged).await;
     assert_eq!(field(&run.stdout, "CapPrm:"), "0000000000000000");
     assert_eq!(field(&run.stdout, "CapEff:"), "0000000000000000");
     assert_eq!(field(&run.stdout, "CapBnd:"), DEFAULT_CAPABILITIES);
@@ -80,6 +81,7 @@ async fn capabilities_seccomp_and_privileges_match_the_spec() {
 async fn old_32_bit_programs_have_network() {
     let Some(host) = Host::new() else { return };
     let run = host.run(&host.sh(&crate::harness::socketcall(libc::AF_INET))).await;
+    // The script exits with the error number of creating a socket through `socketcall`.
     assert_eq!(run.status.code, 0, "{run:?}");
 }
 

@@ -9,16 +9,10 @@ use runtime::spec::{
 };
 use test_machine::with_timeout;
 
-use crate::harness::{Host, rerun_with_mounts};
+use crate::harness::{Host, private_bind, rerun_with_mounts};
 
 fn bind(source: &Path, target: &str) -> RuntimeMount {
-    let source = MountSource::Bind {
-        path: source.to_owned(),
-        propagation: Propagation::Private,
-        recursive: true,
-        writable_below: false,
-        relabel: Default::default(),
-    };
+    let source = private_bind(source.to_owned());
     RuntimeMount { target: target.into(), source, readonly: false }
 }
 
@@ -47,7 +41,7 @@ async fn container_has_its_own_namespaces() {
     let shared = RuntimeSpec { network: Namespace::Host, ..host.sh(script) };
     let run = host.run(&shared).await;
     let outside = std::fs::read_link("/proc/self/ns/net").unwrap();
-    assert_eq!(run.stdout.lines().nth(2), outside.to_str());
+    assert_eq!(run.stdout.lines().nth(2), outside.to_str(), "the line of `net`");
 }
 
 #[tokio::test]
@@ -136,13 +130,14 @@ async fn tmpfs_and_bind_mounts_have_their_options() {
     };
     let run = host.run(&spec).await;
     let lines: Vec<_> = run.stdout.lines().collect();
+    // The mode and size in KiB of the tmpfs, the file through two mounts, and then mount options.
     assert_eq!(lines[..4], ["750", "tmpfs 1024", "of the machine", "of the machine"], "{run:?}");
     assert!(lines[4..].contains(&"/data rw,nosuid,nodev,noexec,relatime"), "{run:?}");
     assert!(lines[4..].iter().any(|line| line.starts_with("/fixed ro,")), "{run:?}");
     assert_eq!(run.stderr.matches("Read-only file system").count(), 2, "{run:?}");
     assert_eq!(std::fs::read_to_string(shared.join("new")).unwrap(), "new\n");
     assert!(!shared.join("x").exists());
-    for (mount, words) in [
+    for (mount, reason) in [
         (bind(Path::new("/nonexistent"), "/x"), "/nonexistent"),
         (bind(Path::new("relative"), "/x"), "absolute"),
         (tmpfs("/proc/x", None, None), "/proc"),
@@ -152,7 +147,7 @@ async fn tmpfs_and_bind_mounts_have_their_options() {
         let spec = RuntimeSpec { mounts: vec![mount], ..host.sh("true") };
         let error = host.try_run(&spec).await.unwrap_err();
         assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount), "{error}");
-        assert!(error.to_string().contains(words), "{error}");
+        assert!(error.to_string().contains(reason), "{error}");
     }
 }
 
@@ -162,7 +157,7 @@ async fn readonly_bind_includes_submounts() {
     // A container with a tmpfs provides a directory with a mount below it.
     let provider = host
         .start(
-            "lender",
+            "provider",
             &RuntimeSpec {
                 mounts: vec![tmpfs("/srv/below", None, None)],
                 ..host.command(&["sleep", "1000"])
@@ -170,8 +165,8 @@ async fn readonly_bind_includes_submounts() {
         )
         .await;
     let source = format!("/proc/{}/root/srv", provider.pid());
-    for (recursive, expected) in [(true, "Read-only"), (false, "")] {
-        let mut mount = read_only_bind(Path::new(&source), "/lent");
+    for recursive in [true, false] {
+        let mut mount = read_only_bind(Path::new(&source), "/bound");
         mount.source = MountSource::Bind {
             path: source.clone().into(),
             propagation: Propagation::Private,
@@ -179,10 +174,9 @@ async fn readonly_bind_includes_submounts() {
             writable_below: false,
             relabel: Default::default(),
         };
-        let spec = RuntimeSpec { mounts: vec![mount], ..host.sh("touch /lent/below/x; true") };
+        let spec = RuntimeSpec { mounts: vec![mount], ..host.sh("touch /bound/below/x; true") };
         match host.try_run(&spec).await {
-            Ok(run) if recursive => assert!(run.stderr.contains(expected), "{run:?}"),
-            // Without nested mounts, the layer's read-only directory is visible.
+            // Read-only is either the tmpfs or, without `recursive`, the directory that it covers.
             Ok(run) => assert!(run.stderr.contains("Read-only"), "{run:?}"),
             // Old kernels can only clone mounts of the current namespace, so the mount step fails.
             Err(error) => {
@@ -201,6 +195,7 @@ async fn kernel_paths_are_masked_or_readonly() {
                   | grep -v :; for p in /proc/sys/vm/swappiness /proc/sysrq-trigger \
                   /sys/kernel/mm/ksm/run; do [ -e $p ] && (echo 1 > $p) 2>&1; done; true";
     let run = host.run(&host.sh(script)).await;
+    // Masked paths print nothing, so each line is the error of a write.
     let refused = run.stdout.matches("Read-only file system").count();
     assert!(refused >= 1, "{run:?}");
     assert_eq!(run.stdout.trim().lines().count(), refused, "unexpected entries: {run:?}");
@@ -276,7 +271,7 @@ async fn container_inherits_no_host_resources() {
         let is_own = line == "/dev/null" || line.starts_with("pipe:") || line == "/bin/busybox";
         assert!(is_own, "{line} in {run:?}");
     }
-    assert_eq!(run.stdout.lines().count(), 4, "{run:?}");
+    assert_eq!(run.stdout.lines().count(), 4, "three standard streams and the program: {run:?}");
     let run = host.run(&host.sh("cat /proc/self/mountinfo")).await;
     assert!(!run.stdout.contains(" /old"), "{run:?}");
     assert!(run.stdout.lines().all(|line| !line.contains("shared:")), "{run:?}");

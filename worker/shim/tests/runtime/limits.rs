@@ -40,7 +40,8 @@ async fn memory_limit_applies_to_the_init_process() {
     // Doubles a shell variable until the memory is exhausted.
     let script = "x=0123456789; while :; do x=$x$x; done";
     let run = host.run(&RuntimeSpec { resources, ..host.sh(script) }).await;
-    assert_eq!((run.status.code, run.status.signal), (137, Some(9)), "{run:?}");
+    assert_eq!(run.status.code, 128 + libc::SIGKILL, "{run:?}");
+    assert_eq!(run.status.signal, Some(libc::SIGKILL));
     assert!(run.status.oom_killed);
 }
 
@@ -67,7 +68,7 @@ async fn container_reads_its_own_limits() {
         pids_max: Some(50),
         ..Resources::default()
     };
-    let (script, cpu) = if has_cgroup_v1() {
+    let (script, expected_cpu) = if has_cgroup_v1() {
         let script = "cd /sys/fs/cgroup; cat cpu/cpu.cfs_quota_us cpu/cpu.cfs_period_us cpu/cpu.shares \
                       memory/memory.limit_in_bytes pids/pids.max; \
                       echo 1 > pids/pids.max";
@@ -79,7 +80,7 @@ async fn container_reads_its_own_limits() {
         (script, "50000 100000\n59")
     };
     let run = host.run(&RuntimeSpec { resources, ..host.sh(script) }).await;
-    let expected = format!("{cpu}\n{}\n50\n", 64 << 20);
+    let expected = format!("{expected_cpu}\n{}\n50\n", 64 << 20);
     assert_eq!(run.stdout, expected, "{run:?}");
     assert!(run.stderr.contains("Read-only file system"), "{run:?}");
 }
@@ -116,9 +117,9 @@ async fn container_without_limits_has_defaults() {
     let can_raise = rustix::thread::capabilities(None)
         .is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_RESOURCE));
     let hard_limit =
-        |resource, wanted: Option<u64>| match rustix::process::getrlimit(resource).maximum {
+        |resource, default: Option<u64>| match rustix::process::getrlimit(resource).maximum {
             Some(limit) if !can_raise => Some(limit),
-            _ => wanted,
+            _ => default,
         };
     let files = hard_limit(Resource::Nofile, Some(1 << 20)).unwrap_or(1 << 20);
     let processes =
@@ -137,20 +138,20 @@ async fn container_without_limits_has_defaults() {
 async fn containers_leave_resources_for_the_host() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.sh("sleep 100")).await;
-    let parents = host.cgroups("");
+    let parents = host.parent_cgroups();
     let read = |file: &str| -> Option<u64> {
         let mut files = parents.iter().map(|dir| dir.join(file));
         let text = files.find_map(|path| std::fs::read_to_string(path).ok())?;
         text.trim().parse().ok()
     };
     let info = std::fs::read_to_string("/proc/meminfo").unwrap();
-    let total = info.split_ascii_whitespace().nth(1).expect("MemTotal");
-    let total: u64 = total.parse::<u64>().unwrap() * 1024;
+    let total_kib = info.split_ascii_whitespace().nth(1).expect("MemTotal");
+    let total = total_kib.parse::<u64>().unwrap() * 1024;
     let memory = read("memory.limit_in_bytes").or_else(|| read("memory.max"));
     if let (Some(memory), Some(pids)) = (memory, read("pids.max")) {
         assert!((total / 2..=total - (128 << 20)).contains(&memory), "{memory} of {total}");
-        let allowed = std::fs::read_to_string("/proc/sys/kernel/threads-max").unwrap();
-        assert!(pids < allowed.trim().parse().unwrap(), "{pids} of {allowed}");
+        let threads_max = std::fs::read_to_string("/proc/sys/kernel/threads-max").unwrap();
+        assert!(pids < threads_max.trim().parse().unwrap(), "{pids} of {threads_max}");
     } else {
         skip("no memory and pids controllers");
     }

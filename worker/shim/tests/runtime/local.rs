@@ -1,4 +1,4 @@
-//! Features of local containers: restarts, shared namespaces, pauses, quotas and changed limits.
+//! Features of containers without a service: restarts, shared namespaces, pauses, quotas, limits.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +12,7 @@ use test_machine::{leftovers, skip, until, with_timeout};
 
 use crate::harness::{Host, read_log};
 
-/// Runs a container again.
+/// Starts an exited container again, with its files.
 async fn rerun(host: &Host, id: &str, spec: &RuntimeSpec) -> Container {
     let restarted = host.runtime.restart(id, spec, ContainerSecrets::default());
     let container = with_timeout(restarted).await.unwrap();
@@ -27,8 +27,9 @@ async fn container_runs_again_with_its_files_and_logs() {
         keeps_files: true,
         ..host.sh("echo $0 >> /runs; busybox wc -l < /runs; rm /etc/passwd || exit 9; exit 7")
     };
-    let made = host.runtime.make_files("c", &spec).unwrap();
-    assert_eq!(made.exit_status().unwrap().unwrap().code, 0);
+    // A container that has only its files counts as exited, so even its first run is a restart.
+    let never_run = host.runtime.make_files("c", &spec).unwrap();
+    assert_eq!(never_run.exit_status().unwrap().unwrap().code, 0);
     // Only the first run can remove `/etc/passwd`, because later runs keep its changes.
     for (run, code) in [(1, 7), (2, 9), (3, 9)] {
         let container = rerun(&host, "c", &spec).await;
@@ -47,10 +48,8 @@ async fn container_runs_again_with_its_files_and_logs() {
     let container = with_timeout(restarted).await.unwrap();
     assert!(with_timeout(container.start()).await.is_err());
     with_timeout(container.wait()).await.unwrap();
-    assert_eq!(
-        std::fs::read_to_string(host.runtime.files_dir("c").join("runs")).unwrap().lines().count(),
-        3
-    );
+    let runs = std::fs::read_to_string(host.runtime.files_dir("c").join("runs")).unwrap();
+    assert_eq!(runs.lines().count(), 3);
 }
 
 fn namespace(container: &Container, kind: &str) -> Namespace {
@@ -62,8 +61,8 @@ async fn containers_share_namespaces() {
     let Some(host) = Host::new() else { return };
     let first = host.start("first", &host.sh("echo hello > /dev/shm/file; exec sleep 1000")).await;
     until("its file", async || {
-        let root = PathBuf::from(format!("/proc/{}/root/dev/shm/file", first.pid()));
-        std::fs::read_to_string(root).is_ok_and(|text| text == "hello\n")
+        let file = format!("/proc/{}/root/dev/shm/file", first.pid());
+        std::fs::read_to_string(file).is_ok_and(|text| text == "hello\n")
     })
     .await;
     let second = RuntimeSpec {
@@ -191,9 +190,8 @@ async fn size_of_written_files_is_limited() {
         keeps_files: true,
         ..host.sh("for i in 1 2 3; do busybox head -c 2000000 /dev/zero > /file$i || exit $i; done")
     };
-    let Some(host) = Host::in_memory() else {
-        return;
-    };
+    // A tmpfs has no project quotas.
+    let Some(host) = Host::in_memory() else { return };
     let refused = host.try_run(&limited(&host)).await.unwrap_err().to_string();
     assert!(refused.contains("mounted with the option prjquota"), "{refused}");
     let Some(disk) = QuotaDisk::mount() else {
@@ -202,7 +200,7 @@ async fn size_of_written_files_is_limited() {
     let host = Host::on(&disk.root()).unwrap();
     match host.try_run(&limited(&host)).await {
         Ok(run) => {
-            assert_eq!(run.status.code, 3, "{run:?}");
+            assert_eq!(run.status.code, 3, "the third file exceeds the quota: {run:?}");
             assert!(run.stderr.contains("quota exceeded"), "{run:?}");
         }
         // Kernels before Linux 5.14 cannot set the quota.
@@ -232,6 +230,7 @@ async fn container_has_the_requested_parent_cgroup() {
     container.remove().await.unwrap();
     let (tenant, _) = parent.split_once('/').unwrap();
     assert!(leftovers::cgroups(Path::new(&parent).join("c")).is_empty());
+    // The runtime leaves the requested parents, so the test removes them.
     for cgroup in leftovers::cgroups(Path::new(&parent)) {
         std::fs::remove_dir(cgroup).unwrap();
     }

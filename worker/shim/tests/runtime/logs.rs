@@ -9,7 +9,6 @@ use std::path::Path;
 
 use runtime::log::Stream;
 use runtime::spec::{LogAddress, LogFormat, LogOptions, LogReceiver};
-use runtime::state::{ContainerProcesses, STATE_FILE};
 use test_machine::{until, with_timeout};
 use types::log_driver::SyslogFormat;
 
@@ -27,7 +26,7 @@ fn journald(socket: &Path, fields: &[(&str, &str)]) -> LogOptions {
     }
 }
 
-/// The value of a field without line breaks.
+/// The value of a field of a journald message. The value must not contain line breaks.
 fn field<'m>(message: &'m str, name: &str) -> Option<&'m str> {
     let mut fields = message.lines().filter_map(|line| line.split_once('='));
     fields.find(|(other, _)| *other == name).map(|(_, value)| value)
@@ -53,7 +52,7 @@ async fn files_use_limited_space() {
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 0);
     let files = std::fs::read_dir(container.log_dir()).unwrap();
     let size: u64 = files.map(|file| file.unwrap().metadata().unwrap().len()).sum();
-    assert!(size > 128 << 10 && size <= 192 << 10, "{size} bytes");
+    assert!(size > 128 << 10 && size <= 192 << 10, "two full files and a part: {size} bytes");
     assert!(read_log(&container.log_dir(), Stream::Stdout).ends_with("\n300000\n"));
 }
 
@@ -112,11 +111,11 @@ async fn slow_server_delays_the_container_but_not_the_shim() {
     let container = host.start("c", &spec).await;
     // The first message has arrived, so the server counts as reachable.
     socket.recv(&mut [0; 2000]).unwrap();
-    let done = host.options.state_dir.join("c/upper/done");
+    let done = host.runtime.files_dir("c").join("done");
     // Only a few requests, because a server that accepts nothing for 10 s counts as unreachable.
     for _ in 0..10 {
         with_timeout(container.phase()).await.unwrap();
-        assert!(!done.exists(), "the container does not wait");
+        assert!(!done.exists(), "the container waits for the server");
     }
     let reader = tokio::task::spawn_blocking(move || {
         let mut bytes = [0; 2000];
@@ -139,6 +138,7 @@ async fn non_blocking_mode_drops_and_counts_lines() {
     let path = host.dir.path().join("journal");
     let socket = UnixDatagram::bind(&path).unwrap();
     let mut log = journald(&path, &[]);
+    // A buffer selects the non-blocking mode: lines that do not fit into it are dropped.
     log.buffer_bytes = Some(64 << 10);
     let spec = runtime::RuntimeSpec { log, ..host.sh(&format!("seq 1 {LINES}")) };
     let container = host.start("c", &spec).await;
@@ -160,26 +160,26 @@ async fn non_blocking_files_do_not_wait_for_the_disk() {
     spec.log.file_bytes_max = 64 << 20;
     spec.log.buffer_bytes = Some(1 << 20);
     let container = with_timeout(host.runtime.create("c", &spec)).await.unwrap();
-    let dir = host.options.state_dir.join("c");
-    let state = runtime::state::read::<ContainerProcesses>(&dir, STATE_FILE);
-    let shim = state.unwrap().expect("a state").shim.pid;
+    let shim = host.shim_pid("c");
     let children = format!("/proc/{shim}/task/{shim}/children");
-    let mut writer = 0;
+    // With a buffer, a second child of the shim writes the log files.
+    let mut writer = None;
     until("the process that writes files", async || {
         let children = std::fs::read_to_string(&children).unwrap();
-        let mut children = children.split_whitespace().map(|pid| pid.parse().unwrap());
-        writer = children.find(|pid| *pid != container.pid()).unwrap_or(0);
-        writer != 0
+        let mut children = children.split_whitespace().map(|pid| pid.parse::<i32>().unwrap());
+        writer = children.find(|pid| *pid != container.pid());
+        writer.is_some()
     })
     .await;
     // Stopping the writer imitates a disk that does not respond.
     let signal = |signal| {
-        let pid = rustix::process::Pid::from_raw(writer).unwrap();
+        let pid = rustix::process::Pid::from_raw(writer.unwrap()).unwrap();
         rustix::process::kill_process(pid, signal).unwrap();
     };
     signal(rustix::process::Signal::STOP);
     with_timeout(container.start()).await.unwrap();
-    until("the end of the output", async || dir.join("upper/done").exists()).await;
+    until("the end of the output", async || host.runtime.files_dir("c").join("done").exists())
+        .await;
     signal(rustix::process::Signal::CONT);
     with_timeout(container.kill()).await.unwrap();
     with_timeout(container.wait()).await.unwrap();
@@ -244,7 +244,10 @@ async fn complete_files_are_compressed() {
         let container = host.start(id, &spec).await;
         let dir = container.log_dir();
         let has = |name: &str| dir.join(name).exists();
-        until("a compressed file", async || has("0000000001.gz") && !has("0000000001")).await;
+        until("the first file to be compressed", async || {
+            has("0000000001.gz") && !has("0000000001")
+        })
+        .await;
         until("all output", async || read_log(&dir, Stream::Stdout) == expected).await;
         container.kill().await.unwrap();
     }

@@ -4,11 +4,11 @@
 use std::process::Command;
 
 use runtime::ContentFile;
-use runtime::spec::{MountSource, Propagation, RuntimeMount, RuntimeSpec};
+use runtime::spec::{RuntimeMount, RuntimeSpec};
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
 
-use crate::harness::{Host, rerun_with_mounts};
+use crate::harness::{Host, private_bind, rerun_with_mounts};
 
 /// Makes `mount_setattr` fail with `ENOSYS` in this thread, and in all that the thread starts.
 fn remove_mount_setattr() {
@@ -61,13 +61,7 @@ async fn read_only_bind_keeps_restrictions_and_ignores_covered_mounts() {
         return;
     }
     let Some(host) = Host::new() else { return };
-    let source = MountSource::Bind {
-        path: "/mnt".into(),
-        propagation: Propagation::Private,
-        recursive: true,
-        writable_below: false,
-        relabel: Default::default(),
-    };
+    let source = private_bind("/mnt".into());
     let script = "touch /m/new /m/file '/m/a b/new'; grep ^visible /proc/mounts";
     let spec = RuntimeSpec {
         mounts: vec![RuntimeMount { target: "/m".into(), source, readonly: true }],

@@ -10,7 +10,7 @@ use runtime::spec::{
 use runtime::{RuntimeSpec, Step};
 use test_machine::{skip, until};
 
-use crate::harness::{Host, has_cgroup_v1, rerun_with_mounts};
+use crate::harness::{Host, has_cgroup_v1, private_bind, rerun_with_mounts};
 
 #[tokio::test]
 async fn program_runs_in_its_own_terminal() {
@@ -78,6 +78,7 @@ async fn devices_have_their_permissions() {
     }
     let script = "stat -c '%F %a %g %t:%T' /dev/disks/a; (: < /dev/disks/a) && echo read; \
                   (: >> /dev/disks/a) && echo written; true";
+    // `m` only permits `mknod`.
     for (access, expected) in [("r", "read\n"), ("rw", "read\nwritten\n"), ("m", "")] {
         let (node, rule) = disk(access);
         let spec = RuntimeSpec {
@@ -100,6 +101,7 @@ async fn processors_swap_and_block_devices_are_limited() {
         cpuset_cpus: "0".into(),
         cpuset_mems: "0".into(),
         memory_bytes: Some(64 << 20),
+        // Unlimited swap.
         memory_and_swap_bytes: Some(u64::MAX),
         memory_swappiness: is_v1.then_some(10),
         io_limits: vec![limit(IoKind::ReadBytes, 1 << 20), limit(IoKind::WriteOperations, 50)],
@@ -170,31 +172,25 @@ async fn hooks_prepare_the_file_system() {
     let spec = RuntimeSpec {
         mounts: vec![RuntimeMount {
             target: "/data".into(),
-            source: MountSource::Bind {
-                path: data,
-                propagation: runtime::spec::Propagation::Private,
-                recursive: true,
-                writable_below: false,
-                relabel: Default::default(),
-            },
+            source: private_bind(data),
             readonly: true,
         }],
         hooks: vec![hook(script), hook("exit 0")],
         readonly_rootfs: true,
         ..host.sh("cat /copied; grep -c -e /old -e config.json /proc/self/mountinfo")
     };
+    // The final `0` shows that no mount that was made for the hooks remains in the container.
     assert_eq!(host.run(&spec).await.stdout, "mounted\nhello\n0\n");
     let failing = RuntimeSpec { hooks: vec![hook("echo no driver; exit 5")], ..host.sh("true") };
     let error = host.try_run(&failing).await.unwrap_err();
     assert!(error.to_string().contains("exit code 5: no driver"), "{error}");
-    let mut slow = hook("sleep 60");
-    slow.timeout_seconds = Some(1);
-    let slow = RuntimeSpec { hooks: vec![slow], ..host.sh("true") };
+    let slow_hook = Hook { timeout_seconds: Some(1), ..hook("sleep 60") };
+    let slow = RuntimeSpec { hooks: vec![slow_hook], ..host.sh("true") };
     let error = host.try_run(&slow).await.unwrap_err();
     assert!(error.to_string().contains("did not end in time"), "{error}");
 }
 
-/// Open files of this process, which is the daemon's side of the runtime.
+/// The number of open files of this process, which uses the runtime as the daemon does.
 fn open_files() -> usize {
     std::fs::read_dir("/proc/self/fd").unwrap().count()
 }
@@ -202,7 +198,7 @@ fn open_files() -> usize {
 /// Escapes like CVE-2024-21626 need a leaked descriptor, so even failed starts must close theirs.
 #[test]
 fn no_path_leaks_descriptors() {
-    // In a process of its own, because other tests open files.
+    // In a process of its own, because other tests open files. The command `true` mounts nothing.
     if !rerun_with_mounts("options::no_path_leaks_descriptors", "true") {
         return;
     }
@@ -240,7 +236,7 @@ fn no_path_leaks_descriptors() {
         ];
         // The runtime keeps some descriptors from its first container, so counting starts after it.
         let _ = host.try_run(&specs[0]).await;
-        until("the removal of its files", async || {
+        until("the end of the thread that removes its files", async || {
             let mut threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
             !threads.any(|thread| {
                 std::fs::read(thread.path().join("comm")).is_ok_and(|name| name == b"removal\n")

@@ -1,5 +1,5 @@
-//! Mounts that appear below a bind mount. The test runs itself again in a mount namespace with a
-//! shared mount.
+//! Mounts that appear below a bind mount. Each test runs itself again in a mount namespace of its
+//! own, where it can mount on `/mnt`.
 
 use std::path::Path;
 use std::process::Command;
@@ -18,6 +18,7 @@ fn mount_tmpfs(path: &str) {
 
 fn is_mounted(path: &str) -> bool {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
+    // The fifth field is the mount point.
     mounts.lines().any(|line| line.split(' ').nth(4) == Some(path))
 }
 
@@ -53,6 +54,7 @@ async fn bind_mounts_propagate_as_requested() {
         return;
     }
     let Some(host) = Host::new() else { return };
+    // Whether a new mount of the host appears in the container, and the reverse.
     for (index, propagation, appears_inside, appears_outside) in [
         (0, Propagation::Private, false, false),
         (1, Propagation::Slave, true, false),
@@ -63,8 +65,8 @@ async fn bind_mounts_propagate_as_requested() {
         let inner = format!("inner{index}");
         mount_tmpfs(&outer);
         let script = format!("grep -c /data/outer{index} /proc/self/mountinfo");
-        let found = exec(&container, &script);
-        assert_eq!(found.await.trim() == "1", appears_inside, "{propagation:?}");
+        let count = exec(&container, &script).await;
+        assert_eq!(count.trim() == "1", appears_inside, "{propagation:?}");
         let script = format!("mkdir /data/{inner} && mount -t tmpfs none /data/{inner} && echo ok");
         assert_eq!(exec(&container, &script).await, "ok\n");
         assert_eq!(is_mounted(&format!("/mnt/{inner}")), appears_outside, "{propagation:?}");

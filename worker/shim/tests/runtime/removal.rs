@@ -1,4 +1,5 @@
 //! Removal of what a malicious container creates: deep trees, deep cgroups and busy files.
+//! `ID/upper` in the state directory is the writable layer of a container.
 
 use std::path::Path;
 use std::process::Command;
@@ -22,9 +23,7 @@ fn nest(top: &Path, levels: usize) {
 /// `std::fs::remove_dir_all` would fail here: it needs a file descriptor and stack space per level.
 #[tokio::test]
 async fn deep_tree_is_removed_with_its_container() {
-    let Some(host) = Host::in_memory() else {
-        return;
-    };
+    let Some(host) = Host::in_memory() else { return };
     let container = host.start("deep", &host.sh("mkdir /tree")).await;
     with_timeout(container.wait()).await.unwrap();
     let dir = host.options.state_dir.join("deep");
@@ -53,6 +52,7 @@ async fn deep_cgroups_are_removed_with_their_container() {
 /// daemon.
 #[tokio::test]
 async fn container_that_cannot_be_removed_is_moved_to_trash() {
+    // The test needs a mount namespace of its own. The setup command `true` changes nothing in it.
     if !rerun_with_mounts("removal::container_that_cannot_be_removed_is_moved_to_trash", "true") {
         return;
     }
@@ -74,7 +74,7 @@ async fn container_that_cannot_be_removed_is_moved_to_trash() {
     assert_eq!(trashed.len(), 1, "{trashed:?}");
     let file = trashed[0].join("upper/file");
     until("the removal of the rest", async || !file.exists()).await;
-    // A daemon starts despite the busy mount point. After the unmount, the next empties the trash.
+    // A new runtime starts despite the mount point. After the unmount, the next empties the trash.
     Runtime::new(host.options.clone()).unwrap();
     run_on_path(&["umount"], &trashed[0].join("upper/busy"));
     Runtime::new(host.options.clone()).unwrap();

@@ -24,6 +24,7 @@ fn type_and_level(label: &str) -> (&str, &str) {
     (parts.next().unwrap(), parts.next().unwrap())
 }
 
+/// The label of a program that `exec` starts in the container.
 async fn label_of_program(container: &Container) -> String {
     let args = ["cat", "/proc/self/attr/current"].map(String::from);
     let result = with_timeout(container.exec(&args, TIMEOUT)).await.unwrap();
@@ -31,7 +32,7 @@ async fn label_of_program(container: &Container) -> String {
     result.output.trim_end_matches('\0').to_owned()
 }
 
-/// An environment in which containers have labels.
+/// An environment in which containers have labels; `None` skips the test.
 fn host() -> Option<Host> {
     if !Path::new("/sys/fs/selinux/enforce").exists() {
         skip("the kernel has no SELinux policy");
@@ -92,9 +93,8 @@ async fn files_have_the_label_of_the_container() {
         assert_eq!(type_and_level(&label(&path)), expected, "{}", path.display());
     }
     // A volume has the level `s0` without categories, so that all containers can access it.
-    for path in ["", "file"] {
-        let label = label(volume.join(path));
-        assert_eq!(type_and_level(&label), ("container_file_t", "s0"), "{path}");
+    for path in [volume.clone(), volume.join("file")] {
+        assert_eq!(type_and_level(&label(&path)), ("container_file_t", "s0"), "{}", path.display());
     }
     container.kill().await.unwrap();
 }

@@ -1,7 +1,8 @@
-//! Recovery after the daemon, the shim, or both were killed.
+//! Recovery after the daemon, the shim, or both were killed. A second `Runtime` with the same
+//! options acts as the restarted daemon, and `Runtime::attach` finds an existing container.
 
 use std::fs::Permissions;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -91,8 +92,10 @@ async fn containers_of_earlier_versions_are_controlled() {
         let echo = ["echo".to_owned(), "here".to_owned()];
         let executed = container.exec(&echo, Duration::from_secs(20)).await;
         assert_eq!(executed.unwrap().output, "here\n");
+        // These shims support neither streamed programs nor attached clients.
         let spawned = container.spawn(&ExecSpec::default()).await;
-        for refused in [spawned, container.attach(true).await] {
+        let has_input = true;
+        for refused in [spawned, container.attach(has_input).await] {
             let error = refused.unwrap_err().to_string();
             assert!(error.contains("by an earlier version of swarmd"), "{error}");
         }
@@ -149,7 +152,7 @@ async fn container_ends_with_its_shim() {
     tokio::task::yield_now().await;
     kill_9(shim);
     let mut statuses = with_timeout(waiters.join_all()).await;
-    let status = statuses.pop().expect("three");
+    let status = statuses.pop().expect("a status per waiter");
     assert!(statuses.iter().all(|other| *other == status), "all clients receive the same status");
     assert_eq!(status.code, 128 + libc::SIGKILL);
     assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
@@ -215,19 +218,18 @@ async fn process_that_survives_its_shim_is_killed() {
 async fn flooded_shim_keeps_its_container() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let socket = host.options.state_dir.join("c/shim.sock");
-    // The shim accepts 64 connections. Further requests wait, and it does not count as failed.
+    let socket = host.options.state_dir.join("c").join(SOCKET_FILE);
+    // The shim accepts 64 connections. Further requests wait, but the shim is not considered dead.
     let mut held = Vec::new();
     for _ in 0..80 {
-        held.push(std::os::unix::net::UnixStream::connect(&socket).unwrap());
+        held.push(UnixStream::connect(&socket).unwrap());
     }
     let response = tokio::time::timeout(Duration::from_millis(100), container.phase()).await;
     assert!(response.is_err(), "it has to wait: {response:?}");
     drop(held);
     assert_eq!(with_timeout(container.phase()).await.unwrap(), Phase::Running);
     // Invalid data closes only its own connection.
-    use std::io::{Read, Write};
-    let mut stream = std::os::unix::net::UnixStream::connect(&socket).unwrap();
+    let mut stream = UnixStream::connect(&socket).unwrap();
     stream.write_all(b"{\"op\":\n").unwrap();
     assert_eq!(stream.read(&mut [0; 10]).unwrap(), 0);
     assert_eq!(with_timeout(container.phase()).await.unwrap(), Phase::Running);
@@ -239,11 +241,11 @@ async fn incomplete_container_is_cleaned_up() {
     // A daemon that was killed before it started the shim leaves only a directory and its marker.
     let dir = host.options.state_dir.join("c");
     std::fs::create_dir(&dir).unwrap();
-    std::fs::write(dir.join("made"), "").unwrap();
+    std::fs::write(dir.join(runtime::state::MADE_FILE), "").unwrap();
     let container = with_timeout(host.runtime.attach("c")).await.unwrap().expect("it is there");
     let status = with_timeout(container.wait()).await.unwrap();
     assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
-    assert_eq!(container.pid(), 0);
+    assert_eq!(container.pid(), 0, "it never had a process");
     with_timeout(container.remove()).await.unwrap();
     assert!(!dir.exists());
 }
@@ -256,7 +258,8 @@ async fn output_can_be_followed() {
     spec.log.files_max = 10;
     let container = with_timeout(host.runtime.create("c", &spec)).await.unwrap();
     let log_dir = container.log_dir();
-    let reader = Reader::open(&log_dir, Start::Oldest, 0).unwrap();
+    let since_ns = 0;
+    let reader = Reader::open(&log_dir, Start::Oldest, since_ns).unwrap();
     let mut follower = Follower::new(&log_dir, reader).unwrap();
     with_timeout(container.start()).await.unwrap();
     for number in 1..=400 {

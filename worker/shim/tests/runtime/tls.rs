@@ -23,7 +23,7 @@ fn syslog_with_tls(address: SocketAddr, options: SyslogTls) -> Option<LogReceive
     })
 }
 
-/// Accepts a connection and returns the texts of its first messages.
+/// Accepts a connection and returns the texts of its first `count` messages.
 fn receive(listener: &TcpListener, tls: &Tls, count: usize) -> std::io::Result<Vec<String>> {
     let (socket, _) = listener.accept()?;
     let connection = rustls::ServerConnection::new(tls.config()?).map_err(std::io::Error::other)?;
@@ -45,6 +45,7 @@ fn receive(listener: &TcpListener, tls: &Tls, count: usize) -> std::io::Result<V
     Ok(messages)
 }
 
+/// The settings of a server, which requires a client certificate if it has a `client_ca`.
 fn server(identity: &Identity, client_ca: Option<&Authority>) -> Tls {
     Tls { identity: identity.clone(), client_ca: client_ca.map(Authority::pem) }
 }
@@ -60,24 +61,24 @@ async fn syslog_with_tls_verifies_both_sides() {
         path.to_str().unwrap().to_owned()
     };
     let client = trusted_ca.issue(&["client"]);
-    let ca = SyslogTls { ca: Some(file("ca.pem", &trusted_ca.pem())), ..SyslogTls::default() };
+    let with_ca = SyslogTls { ca: Some(file("ca.pem", &trusted_ca.pem())), ..SyslogTls::default() };
     let with_client = SyslogTls {
         client: Some((file("client.pem", &client.certificate), file("client.key", &client.key))),
-        ..ca.clone()
+        ..with_ca.clone()
     };
     let unverified = SyslogTls { skip_verify: true, ..SyslogTls::default() };
-    let local = server(&trusted_ca.issue(&["localhost"]), None);
-    let mutual = server(&local.identity, Some(&trusted_ca));
+    let trusted = server(&trusted_ca.issue(&["localhost"]), None);
+    let mutual = server(&trusted.identity, Some(&trusted_ca));
     let untrusted = server(&other_ca.issue(&["localhost"]), None);
     let wrong_name = server(&trusted_ca.issue(&["other.example"]), None);
     for (name, options, server, is_accepted) in [
-        ("known CA", &ca, &local, true),
+        ("known CA", &with_ca, &trusted, true),
         ("client certificate", &with_client, &mutual, true),
-        ("no client certificate", &ca, &mutual, false),
-        ("unknown CA", &ca, &untrusted, false),
-        ("CA of the system", &SyslogTls::default(), &local, false),
+        ("no client certificate", &with_ca, &mutual, false),
+        ("unknown CA", &with_ca, &untrusted, false),
+        ("CA of the system", &SyslogTls::default(), &trusted, false),
         ("no verification", &unverified, &untrusted, true),
-        ("another name", &ca, &wrong_name, false),
+        ("another name", &with_ca, &wrong_name, false),
     ] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut spec = host.sh("echo hello");

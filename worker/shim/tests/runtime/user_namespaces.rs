@@ -4,18 +4,16 @@
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::process::Command;
 
-use runtime::spec::{CapabilityChanges, MountSource, Namespace, Propagation, RuntimeMount};
+use runtime::spec::{CapabilityChanges, MountSource, Namespace, RuntimeMount};
 use runtime::volume::{VolumeData, VolumeMount};
 use runtime::{Runtime, RuntimeSpec};
 use test_machine::{TIMEOUT, with_timeout};
 
-use crate::harness::{Host, WITH_USER_NAMESPACES, rerun_with_mounts};
+use crate::harness::{Host, WITH_USER_NAMESPACES, private_bind, rerun_with_mounts};
 
 #[tokio::test]
 async fn root_is_an_unprivileged_user_of_the_host() {
-    let Some(host) = Host::with_user_namespaces() else {
-        return;
-    };
+    let Some(host) = Host::with_user_namespaces() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let root = host.options.userns_remap.unwrap().root();
     let status = std::fs::read_to_string(format!("/proc/{}/status", container.pid())).unwrap();
@@ -26,21 +24,19 @@ async fn root_is_an_unprivileged_user_of_the_host() {
     let namespace = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/user")).unwrap();
     let own = namespace(&container.pid().to_string());
     assert_ne!(own, namespace("self"));
-    // Health checks join the user namespace.
+    // An exec joins the user namespace. Its map shows the range `START:COUNT` as `0 START COUNT`.
     let script = "readlink /proc/self/ns/user; id -u; id -g; cat /proc/self/uid_map | tr -s ' '";
     let args = ["sh", "-c", script].map(String::from);
-    let checked = with_timeout(container.exec(&args, TIMEOUT)).await.unwrap();
+    let executed = with_timeout(container.exec(&args, TIMEOUT)).await.unwrap();
     let map = host.options.userns_remap.unwrap().to_string();
     let expected = format!("{}\n0\n0\n 0 {}\n", own.display(), map.replace(':', " "));
-    assert_eq!(checked.output, expected);
+    assert_eq!(executed.output, expected);
     with_timeout(container.remove()).await.unwrap();
 }
 
 #[tokio::test]
 async fn files_have_the_same_owners_inside_and_on_disk() {
-    let Some(host) = Host::with_user_namespaces() else {
-        return;
-    };
+    let Some(host) = Host::with_user_namespaces() else { return };
     let directory = |name: &str| {
         let path = host.dir.path().join(name);
         std::fs::create_dir(&path).unwrap();
@@ -62,13 +58,7 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
         readonly: false,
         copy: true,
     };
-    let bind = MountSource::Bind {
-        path: shared.clone(),
-        propagation: Propagation::Private,
-        recursive: true,
-        writable_below: false,
-        relabel: Default::default(),
-    };
+    let bind = private_bind(shared.clone());
     let tmpfs = MountSource::Tmpfs { size_bytes: None, mode: None };
     let mount =
         |target: &str, source| RuntimeMount { target: target.into(), source, readonly: false };
@@ -100,9 +90,7 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
 
 #[tokio::test]
 async fn capabilities_apply_to_the_containers_own_namespaces() {
-    let Some(host) = Host::with_user_namespaces() else {
-        return;
-    };
+    let Some(host) = Host::with_user_namespaces() else { return };
     let mut spec = host.sh(
         "busybox ip link set lo down && echo network; hostname other && hostname
          mount -t tmpfs tmpfs /mnt && echo mounted
@@ -118,14 +106,14 @@ async fn capabilities_apply_to_the_containers_own_namespaces() {
     spec.without_apparmor = true;
     std::fs::create_dir(host.image.join("mnt")).unwrap();
     let run = host.run(&spec).await;
+    // The container controls its network, name, mounts and sysctls. It can neither unmount the
+    // protected paths nor create a device.
     assert_eq!(run.stdout, "network\nother\nmounted\n77\n88\nrefused\n", "{run:?}");
 }
 
 #[tokio::test]
 async fn capabilities_do_not_apply_to_the_network_of_the_host() {
-    let Some(host) = Host::with_user_namespaces() else {
-        return;
-    };
+    let Some(host) = Host::with_user_namespaces() else { return };
     let spec = RuntimeSpec {
         network: Namespace::Host,
         capabilities: CapabilityChanges { add: vec!["NET_ADMIN".into()], drop: vec![] },

@@ -13,6 +13,7 @@ use test_machine::with_timeout;
 
 use crate::harness::Host;
 
+/// A writable mount of a whole volume. `copy: true` would fill it with the files of the image.
 pub(crate) fn volume(target: &str, data: VolumeData) -> VolumeMount {
     VolumeMount {
         target: target.into(),
@@ -37,17 +38,17 @@ pub(crate) struct Racer {
 }
 
 impl Racer {
-    pub(crate) fn start(one: PathBuf, other: PathBuf) -> Self {
+    pub(crate) fn start(first: PathBuf, second: PathBuf) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let thread = std::thread::spawn({
             let stop = Arc::clone(&stop);
             move || {
-                let mut turns = 0;
+                let mut swaps = 0;
                 while !stop.load(Ordering::Relaxed) {
-                    renameat_with(CWD, &one, CWD, &other, RenameFlags::EXCHANGE).unwrap();
-                    turns += 1;
+                    renameat_with(CWD, &first, CWD, &second, RenameFlags::EXCHANGE).unwrap();
+                    swaps += 1;
                 }
-                turns
+                swaps
             }
         });
         Self { stop, thread: Some(thread) }
@@ -57,8 +58,8 @@ impl Racer {
 impl Drop for Racer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        let turns = self.thread.take().unwrap().join().unwrap();
-        assert!(std::thread::panicking() || turns > 100, "the race took place");
+        let swaps = self.thread.take().unwrap().join().unwrap();
+        assert!(std::thread::panicking() || swaps > 100, "the race took place");
     }
 }
 
@@ -102,7 +103,7 @@ async fn volumes_provide_directories_file_systems_and_images() {
 async fn volume_on_etc_does_not_hide_generated_files() {
     let Some(host) = Host::new() else { return };
     let data = directory(&host, "data");
-    let spec = RuntimeSpec {
+    let mut spec = RuntimeSpec {
         hostname: "inside".into(),
         volumes: vec![VolumeMount {
             copy: true,
@@ -111,8 +112,8 @@ async fn volume_on_etc_does_not_hide_generated_files() {
         ..host.sh("cat /etc/hostname; grep -c inside /etc/hosts; grep -c web /etc/passwd")
     };
     assert_eq!(host.run(&spec).await.stdout, "inside\n1\n1\n");
-    assert_eq!(std::fs::read(data.join("hostname")).unwrap(), b"");
-    let mut spec = spec;
+    assert_eq!(std::fs::read(data.join("hostname")).unwrap(), b"", "only a mount point");
+    // The same applies to a read-only volume.
     spec.volumes[0].data = VolumeData::Directory(directory(&host, "read-only"));
     spec.volumes[0].readonly = true;
     assert_eq!(host.run(&spec).await.stdout, "inside\n1\n1\n");
@@ -196,6 +197,7 @@ async fn target_in_another_volume_stays_in_the_container() {
     {
         let _racer = Racer::start(shared.join("a"), shared.join("b"));
         for _ in 0..30 {
+            // The container may fail because of the race, but must not change the host.
             let _ = host.try_run(&spec).await;
         }
     }
@@ -217,13 +219,13 @@ async fn working_directory_and_secrets_in_a_volume_stay_in_the_container() {
         volumes: vec![volume("/shared", VolumeData::Directory(shared.clone()))],
         ..host.sh("true")
     };
-    let file = ContentFile { path: "0".into(), uid: 0, gid: 0, mode: 0o400, data: b"secret" };
+    let file = ContentFile { path: "key".into(), uid: 0, gid: 0, mode: 0o400, data: b"secret" };
     let mut created = 0;
     {
         let _racer = Racer::start(shared.join("a"), shared.join("b"));
         for number in 0..30 {
             let mount = host.runtime.content_mount(std::slice::from_ref(&file)).unwrap();
-            let target = MountTarget::Files(vec![("0".into(), "/shared/a/secret".into())]);
+            let target = MountTarget::Files(vec![("key".into(), "/shared/a/secret".into())]);
             let secrets =
                 ContainerSecrets { env: vec![], mounts: vec![SecretMount { mount, target }] };
             let id = format!("race-{number}");
@@ -235,6 +237,6 @@ async fn working_directory_and_secrets_in_a_volume_stay_in_the_container() {
             }
         }
     }
-    assert!(created > 0, "no container was created");
-    assert!(is_empty(&outside), "a file was created outside");
+    assert!(created > 0, "some containers were created");
+    assert!(is_empty(&outside), "no file was created outside");
 }

@@ -1,4 +1,4 @@
-//! Directories of volumes that are being imported. Blocks.
+//! Directories of volumes that are being imported from archives. All functions block.
 
 use std::io;
 use std::path::PathBuf;
@@ -34,8 +34,8 @@ impl Directory {
         sync().map_err(failed_to("sync", &staged))
     }
 
-    /// Turns an import into a volume in one step. An existing volume swaps its directory with the
-    /// import.
+    /// Turns an import into a volume in one step. If the volume already `exists`, its directory is
+    /// swapped with that of the import, where [`Self::end_import`] removes it.
     pub(crate) fn commit_import(&self, volume: &Volume, exists: bool) -> Result<(), FileError> {
         let staged = self.import_dir(&volume.name);
         let volume_dir = self.root.join(&volume.name);

@@ -1,4 +1,5 @@
-//! Directories of volumes that are moving. Blocks.
+//! Directories of volumes that move between nodes. A *fence* is a file that forbids containers to
+//! use such a volume. All functions block.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -36,7 +37,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Creates the trash for the directories that later passes of a move remove from the copy.
+    /// Creates the trash for the directories that a move has copied, and later removes again.
     pub(crate) fn create_replaced(&self, name: &str) -> Result<PathBuf, FileError> {
         let path = self.root.join(name).join(REPLACED);
         files::create_private_dir(&path).map_err(failed_to("create", &path))?;
@@ -44,7 +45,7 @@ impl Directory {
     }
 
     /// Whether a volume has only a part of the files of an image, which its next container would
-    /// discard.
+    /// discard. The marker `COPYING` contains `USED` instead if a program may have written to it.
     pub(crate) fn has_partial_copy(&self, name: &str) -> bool {
         std::fs::read(self.root.join(name).join(COPYING)).is_ok_and(|text| text != USED)
     }

@@ -1,4 +1,5 @@
-//! The target of a move: receives volumes that no container can use yet.
+//! The target node of a move: receives volumes in *passes*, each with the changes since the last.
+//! A *fence* forbids containers to use them until the managers have declared these copies valid.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -37,10 +38,10 @@ impl VolumeStore {
     /// changed, not even an earlier copy of this move: the managers may have made it the valid one.
     pub fn begin_receive(&self, id: u64, names: &BTreeSet<String>) -> Result<Incoming, Error> {
         let reservations = self.reserve_all(names, Purpose::Receive(id), |state, name| {
-            match state.volumes.get(name).map(|volume| volume.fence) {
+            match state.volumes.get(name) {
                 None => state.check_idle(name),
                 // The volume is a copy from an earlier transfer of this move.
-                Some(Some(fence)) if fence.id == id => {
+                Some(volume) if volume.fence.is_some_and(|fence| fence.id == id) => {
                     Err(Error::Transfer(io::Error::other("the target has restarted")))
                 }
                 Some(_) => Err(Error::Occupied(name.to_owned())),
@@ -131,7 +132,7 @@ impl Incoming {
         Ok(())
     }
 
-    /// Creates an empty volume behind its fence.
+    /// Creates an empty volume with a fence. Returns its directory, and the receiver that fills it.
     fn create(&self, name: &str, labels: Labels) -> Result<(PathBuf, Receiver), Error> {
         let shared = &self.store.shared;
         let new = NewVolume { name: name.to_owned(), labels, ..NewVolume::default() };
@@ -152,7 +153,7 @@ impl Incoming {
     }
 }
 
-fn read_header(input: &mut impl Read, volumes: usize) -> io::Result<Header> {
+fn read_header(input: &mut impl Read, volume_count: usize) -> io::Result<Header> {
     let mut length = [0; 4];
     input.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length) as usize;
@@ -162,7 +163,7 @@ fn read_header(input: &mut impl Read, volumes: usize) -> io::Result<Header> {
     let mut text = vec![0; length];
     input.read_exact(&mut text)?;
     let header: Header = serde_json::from_slice(&text)?;
-    if header.labels.len() != volumes {
+    if header.labels.len() != volume_count {
         return Err(invalid("number of volumes"));
     }
     Ok(header)

@@ -1,4 +1,5 @@
-//! The source of a move: sends its volumes until their tasks have stopped.
+//! The source node of a move: sends its volumes until their tasks have stopped. Each *pass* sends
+//! the changes since the previous one, so the last pass, without running tasks, is short.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -96,9 +97,9 @@ impl Outgoing {
         out.write_all(&u32::try_from(header.len()).unwrap_or(u32::MAX).to_le_bytes())?;
         out.write_all(&header)?;
         out.flush()?;
-        let key = OsRandom.bytes();
+        let hash_key = OsRandom.bytes();
         let mut senders =
-            self.volumes.iter().map(|_| Sender::new(&key)).collect::<io::Result<Vec<_>>>()?;
+            self.volumes.iter().map(|_| Sender::new(&hash_key)).collect::<io::Result<Vec<_>>>()?;
         let mut passes = 0;
         while !is_stopping()? {
             let start = Instant::now();
@@ -126,12 +127,13 @@ impl Outgoing {
         out.write_all(&[command])?;
         for (sender, path) in senders.iter_mut().zip(self.paths()) {
             let now_secs = (Timestamp::now().0 / 1_000_000_000).cast_signed();
+            // Only later passes need the time, so the last one has none.
             sender.pass(&path, (command == PASS).then_some(now_secs), out)?;
         }
         out.flush()
     }
 
-    /// Sends the last pass and the fingerprints, which the target computes at the same time.
+    /// Sends the last pass, and a hash of each volume's metadata for the target to compare.
     fn finish(&self, senders: &mut [Sender], out: &mut impl Write) -> io::Result<()> {
         self.pass(senders, LAST_PASS, out)?;
         for path in self.paths() {
@@ -145,7 +147,7 @@ impl Outgoing {
         self.volumes.iter().map(move |volume| directory.data(volume))
     }
 
-    /// Sets durable fences, so that no further container uses the volumes, even after a restart.
+    /// Stores a fence in each volume: it forbids further containers, even after a restart.
     fn set_fences(&self) -> Result<(), Error> {
         let shared = &self.store.shared;
         let fence = Fence { id: self.id, is_incoming: false };

@@ -18,8 +18,8 @@ pub(super) struct Writeback<R> {
 }
 
 impl<R> Writeback<R> {
-    /// Wraps `input`, and starts the thread that syncs `disk`. The thread ends with its first
-    /// error.
+    /// Wraps `input`, and starts the thread that syncs `disk`. `disk` is any open file of
+    /// the file system. The thread ends with its first error.
     pub(super) fn start<'s>(
         scope: &'s Scope<'s, '_>,
         disk: &'s File,

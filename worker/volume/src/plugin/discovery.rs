@@ -16,7 +16,7 @@ use crate::Error;
 const SEARCH_MAX: Duration = Duration::from_secs(3);
 
 impl Plugins {
-    /// The plugins that can take requests.
+    /// The enabled plugins that run in containers (`managed`), and those installed on the machine.
     pub(crate) fn names(&self) -> Vec<String> {
         let mut drivers = self.managed.enabled();
         drivers.extend(installed_names(&self.options));
@@ -49,7 +49,7 @@ impl Plugins {
         .await
     }
 
-    /// Sends a request to all plugins at once, and returns the answers by driver. As in Docker, a
+    /// Sends a request to all plugins at once, and returns the answers by name. As in Docker, a
     /// plugin that fails is left out, because a removed plugin can leave its socket behind.
     async fn request_all<T, F>(&self, request: impl Fn(String) -> F) -> Vec<(String, T)>
     where
@@ -69,12 +69,13 @@ impl Plugins {
 /// The names of all plugins of the machine, including those that are not volume drivers.
 fn installed_names(options: &PluginOptions) -> BTreeSet<String> {
     let dirs = options.spec_dirs.iter().chain([&options.dir]);
-    let entries = dirs.flat_map(std::fs::read_dir).flatten().flatten();
+    let entries = dirs.filter_map(|dir| std::fs::read_dir(dir).ok()).flatten();
     let names = entries.filter_map(|entry| {
-        let file = entry.file_name().into_string().ok()?;
+        let file = entry.ok()?.file_name().into_string().ok()?;
         let name = [".sock", ".spec", ".json"].iter().find_map(|end| file.strip_suffix(end));
         Some(name.unwrap_or(&file).to_owned())
     });
+    // The names of these plugins follow the same rules as those of volumes.
     names.filter(|name| is_valid_volume_name(name) && socket(options, name).is_ok()).collect()
 }
 

@@ -1,4 +1,4 @@
-//! The plugins that run in containers of this node, as far as requests need to know them.
+//! *Managed* volume plugins, which run in containers of this node: their sockets and states.
 //!
 //! Their names always have a tag (`nas:latest`), so unlike the names of plugins that are installed
 //! on the machine, they are never valid volume names. This tells the two kinds of driver apart.
@@ -74,6 +74,7 @@ impl Managed {
             let plugin = all.get(driver);
             plugin.is_none_or(|plugin| plugin.state != PluginState::Starting)
         });
+        // After a timeout, the state is still `Starting`, which is reported below.
         drop(timeout(START_WAIT_MAX, started).await);
         let plugin = self.by_name.borrow().get(driver).cloned();
         let problem = match plugin.as_ref().map(|plugin| &plugin.state) {
@@ -89,14 +90,14 @@ impl Managed {
 impl ManagedPlugin {
     /// Translates a mount point in the plugin's container to its path on the node.
     pub(super) async fn on_node(&self, path: &Path, limit: Duration) -> Result<PathBuf, String> {
-        let outside = || format!("is not in its PropagatedMount {:?}", self.inner_dir);
-        let rest = path.strip_prefix(&self.inner_dir).map_err(|_| outside())?;
+        let outside_error = || format!("is not in its PropagatedMount {:?}", self.inner_dir);
+        let rest = path.strip_prefix(&self.inner_dir).map_err(|_| outside_error())?;
         let path = self.outer_dir.join(rest);
         // A symbolic link could lead to other files of the node, so the path is resolved. That has
         // its own thread and a time limit, because the plugin's file system can hang.
         match timeout(limit, on_thread(move || path.canonicalize())).await {
             Ok(Ok(found)) if found.starts_with(&self.outer_dir) => Ok(found),
-            Ok(Ok(_)) => Err(outside()),
+            Ok(Ok(_)) => Err(outside_error()),
             Ok(Err(error)) => Err(format!("cannot be opened: {error}")),
             Err(_) => Err("does not respond".to_owned()),
         }

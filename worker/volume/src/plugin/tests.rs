@@ -23,11 +23,8 @@ fn start_plugin(response: &'static str, sending: Sending) -> (tempfile::TempDir,
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = [0; 4096];
             let _ = stream.read(&mut request).await;
-            loop {
-                if stream.write_all(response.as_bytes()).await.is_err() || response.is_empty() {
-                    break;
-                }
-                if sending == Sending::Once {
+            while stream.write_all(response.as_bytes()).await.is_ok() {
+                if sending == Sending::Once || response.is_empty() {
                     break;
                 }
             }
@@ -61,6 +58,7 @@ async fn mount(response: &'static str, sending: Sending) -> Result<PathBuf, Stri
     local.run_until(mount).await
 }
 
+/// A successful HTTP response with this body.
 macro_rules! response {
     ($body:literal) => {
         concat!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n", $body)

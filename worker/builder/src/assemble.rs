@@ -13,12 +13,12 @@ use crate::resources::BuildResources;
 use crate::solve::Solved;
 use crate::squash::squash;
 use crate::step::{ImageRequest, Source};
-use crate::view::digests;
+use crate::view::layer_digests;
 
 /// Comment of the entries in the image history, as BuildKit writes it.
 const COMMENT: &str = "buildkit.dockerfile.v0";
 
-/// Adds the image to the store, with squashed layers and an inline cache if requested. Blocks.
+/// Adds the image to the store, with squashed layers and a cache label if requested. Blocks.
 pub(crate) fn assemble(
     resources: &BuildResources,
     request: BuildRequest,
@@ -27,12 +27,13 @@ pub(crate) fn assemble(
     solved: &Solved,
 ) -> Result<Built, Error> {
     let images = resources.images();
-    let new_count = plan.history.iter().filter(|entry| entry.step.is_some()).count();
-    let (base, new) = solved.layers.split_at(solved.layers.len() - new_count);
-    let squashed =
-        (request.squashes && new.len() > 1).then(|| squash(resources, new)).transpose()?;
+    let new_layer_count = plan.history.iter().filter(|entry| entry.step.is_some()).count();
+    let (base, new) = solved.layers.split_at(solved.layers.len() - new_layer_count);
+    // `squashed` protects its layer from removal until the image is in the store.
+    let squashes = request.squashes && new.len() > 1;
+    let squashed = if squashes { Some(squash(resources, new)?) } else { None };
     if let Some(squashed) = &squashed {
-        image.layers = digests(base);
+        image.layers = layer_digests(base);
         image.layers.push(squashed.digest());
         // Of the history entries of the squashed layers, only the last one keeps a layer.
         let entries = image.history.iter_mut().rev().filter(|entry| !entry.empty_layer);
@@ -49,6 +50,7 @@ pub(crate) fn assemble(
 }
 
 /// Returns the configuration, layers and history of the new image. `images` are the base images.
+/// `epoch` is the value of `SOURCE_DATE_EPOCH`, which replaces the times of the steps.
 pub(crate) fn parts(
     plan: &Plan,
     images: &BTreeMap<ImageRequest, ImageParts>,
@@ -69,9 +71,9 @@ pub(crate) fn parts(
     };
     let mut history = base.history;
     // A base image may lack history entries. Empty ones keep the new entries aligned with layers.
-    let described = history.iter().filter(|entry| !entry.empty_layer).count();
-    let new_count = plan.history.iter().filter(|entry| entry.step.is_some()).count();
-    let missing = solved.layers.len().saturating_sub(new_count + described);
+    let described_layers = history.iter().filter(|entry| !entry.empty_layer).count();
+    let new_layer_count = plan.history.iter().filter(|entry| entry.step.is_some()).count();
+    let missing = solved.layers.len().saturating_sub(new_layer_count + described_layers);
     history.extend(vec![History::default(); missing]);
     // Without a new layer, the image is as old as its base, so that the same build has the same ID.
     let mut created = epoch.unwrap_or(base.created);
@@ -90,7 +92,7 @@ pub(crate) fn parts(
         author: plan.author.clone(),
         created,
         config: plan.config.clone(),
-        layers: digests(&solved.layers),
+        layers: layer_digests(&solved.layers),
         history,
     }
 }

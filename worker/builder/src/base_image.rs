@@ -44,24 +44,28 @@ pub(crate) async fn find(
         blocking(move || images.parts(id))
     };
     let mut found = None;
-    if let Some(id) = images.find(&name).filter(|_| !forces_pull) {
-        let parts = read_parts(id).await.ok();
-        let parts = parts.filter(|parts| platform.can_run(&parts.platform));
-        found = parts.map(|parts| (id, None, parts));
+    if let Some(id) = images.find(&name)
+        && !forces_pull
+        && let Ok(parts) = read_parts(id).await
+        && platform.can_run(&parts.platform)
+    {
+        found = Some((id, None, parts));
     }
     let (id, index_digest, parts) = match found {
         Some(found) => found,
         None => {
             let title = format!("[internal] pull {name}");
             let pulling = Box::pin(pull(job, &name, &platform));
-            let (id, index_digest) = job.step(job.next_internal_number(), title, pulling).await?;
+            let (id, index_digest) =
+                job.run_step(job.next_internal_number(), title, pulling).await?;
             (id, index_digest, read_parts(id).await?)
         }
     };
     let puller = &job.resources.puller;
+    // The node may require a signature, even for an image that is already in its store.
     if puller.verifies_local(&image.name) {
-        let login = login(job, &name).await?;
-        let verified = puller.verify_local(&image.name, id, index_digest, login.as_ref());
+        let credentials = credentials_for(job, &name).await?;
+        let verified = puller.verify_local(&image.name, id, index_digest, credentials.as_ref());
         verified.await.map_err(refused)?;
     }
     let pinned = parts.layers.iter().map(|layer| {
@@ -80,31 +84,31 @@ async fn pull(job: &Job<'_>, name: &Reference, platform: &Platform) -> Result<Pu
     if !native.can_run(platform) || !platform.can_run(&native) {
         return Box::pin(pull_unnamed(job, puller.registry(), name, platform)).await;
     }
-    let credentials = login(job, name).await?;
-    let credentials = credentials.as_ref();
-    let pulled = puller.pull(name, credentials, Arc::new(|_| {})).await;
+    let credentials = credentials_for(job, name).await?;
+    let pulled = puller.pull(name, credentials.as_ref(), Arc::new(|_| {})).await;
     Ok((pulled.map_err(refused)?, None))
 }
 
 /// Downloads an image without changing the names on this node.
 pub(crate) async fn pull_unnamed(
     job: &Job<'_>,
-    client: &registry::Client,
+    registry: &registry::Client,
     name: &Reference,
     platform: &Platform,
 ) -> Result<Pulled, Error> {
-    let credentials = login(job, name).await?;
+    let credentials = credentials_for(job, name).await?;
     let credentials = credentials.as_ref();
     let name = name.clone().with_default_tag();
-    let descriptor = client.resolve(&name, credentials).await.map_err(refused)?;
-    let bytes = client.manifest(&name, &descriptor, credentials).await.map_err(refused)?;
-    let digest = match Document::parse(&bytes, "", "the manifest").map_err(refused)? {
+    let descriptor = registry.resolve(&name, credentials).await.map_err(refused)?;
+    let bytes = registry.manifest(&name, &descriptor, credentials).await.map_err(refused)?;
+    let any_media_type = "";
+    let digest = match Document::parse(&bytes, any_media_type, "the manifest").map_err(refused)? {
         Document::Index(index) => index.best(platform).map_err(refused)?.digest,
         Document::Manifest(_) => descriptor.digest,
     };
     let name = name.with_digest(&digest.to_string()).map_err(refused)?;
     let images = job.resources.images().for_platform(platform.clone());
-    let puller = ImagePuller::new(images, client.clone(), None);
+    let puller = ImagePuller::new(images, registry.clone(), None);
     let pulled = puller.pull(&name, credentials, Arc::new(|_| {})).await;
     Ok((pulled.map_err(refused)?, Some(descriptor.digest)))
 }
@@ -113,8 +117,8 @@ fn refused(error: impl std::error::Error + 'static) -> Error {
     Error::Refused(failure::chain(&error))
 }
 
-/// The user's login for the registry of an image.
-async fn login(job: &Job<'_>, name: &Reference) -> Result<Option<Credentials>, Error> {
+/// The user's credentials for the registry of an image.
+async fn credentials_for(job: &Job<'_>, name: &Reference) -> Result<Option<Credentials>, Error> {
     match job.request.credentials.get(name.domain()) {
         Some(credentials) => Ok(Some(credentials.clone())),
         None => job.client.credentials(name.domain()).await.map_err(Error::Client),

@@ -1,4 +1,4 @@
-//! Builds of this node.
+//! The entry point of the crate: plans a build, runs its steps, and manages the build cache.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -62,7 +62,7 @@ impl Builder {
         };
         // The cache is also saved after a failure, so that the completed steps need not run again.
         let resources = Arc::clone(&self.resources);
-        if let Err(error) = blocking(move || resources.cache.save()).await {
+        if let Err(error) = blocking(move || resources.step_cache.save()).await {
             tracing::warn!(error = failure::chain(&error), "failed to save the build cache");
         }
         built
@@ -116,7 +116,7 @@ impl Builder {
     }
 }
 
-/// Builds one platform after the other, and then the image with the cache of all.
+/// Builds one platform after the other, and then the image for `--cache-to` with the steps of all.
 async fn build_platforms(
     resources: &Arc<BuildResources>,
     client: &dyn Client,
@@ -146,7 +146,7 @@ async fn build_platforms(
     let job = Job::new(resources, client, request, platform_index);
     let mut built = Box::pin(build(job, &mut results)).await?;
     built.others = other_images;
-    if let (Some(CacheTarget::Image(_)), Some(_)) = (cache_to, built.image) {
+    if matches!(cache_to, Some(CacheTarget::Image(_))) && built.image.is_some() {
         let images = resources.images().clone();
         built.cache = Some(blocking(move || exchange::export(&images, &results)).await?);
     }
@@ -157,20 +157,20 @@ async fn build_platforms(
 async fn build(mut job: Job<'_>, results: &mut Vec<(Digest, StepResult)>) -> Result<Built, Error> {
     program::check(&job.request)?;
     let mut inputs = Inputs { context: fetch::context(&mut job).await?, ..Inputs::default() };
-    let mut images = BTreeMap::new();
-    let plan = plan_with_base_images(&job, &mut images, &mut inputs).await?;
+    let mut base_images = BTreeMap::new();
+    let plan = plan_with_base_images(&job, &mut base_images, &mut inputs).await?;
     if job.request.only_checks {
         return Ok(Built::default());
     }
     let epoch = parse_epoch(&plan)?;
     inputs.epoch = epoch;
     if job.request.ignores_cache {
-        empty_caches(job.resources, &plan).await?
+        clear_cache_mounts(job.resources, &plan).await?
     } else {
         inputs.imported = exchange::import(&job).await
     }
     let solved = Solver::new(&job, &plan, inputs).run().await?;
-    let image = assemble::parts(&plan, &images, &solved, epoch, job.request.platform.clone());
+    let image = assemble::parts(&plan, &base_images, &solved, epoch, job.request.platform.clone());
     let resources = Arc::clone(job.resources);
     let request = job.request;
     for (key, result) in &solved.results {
@@ -213,7 +213,7 @@ async fn plan_with_base_images(
 }
 
 /// Removes the content of all cache mounts of a plan.
-async fn empty_caches(resources: &Arc<BuildResources>, plan: &Plan) -> Result<(), Error> {
+async fn clear_cache_mounts(resources: &Arc<BuildResources>, plan: &Plan) -> Result<(), Error> {
     for step in &plan.steps {
         let Operation::Run(run) = &step.operation else {
             continue;
@@ -222,7 +222,7 @@ async fn empty_caches(resources: &Arc<BuildResources>, plan: &Plan) -> Result<()
             if mount.kind == MountKind::Cache {
                 let resources = Arc::clone(resources);
                 let mount = mount.clone();
-                blocking(move || resources.caches.remove(&mount)).await?;
+                blocking(move || resources.cache_mounts.remove(&mount)).await?;
             }
         }
     }
@@ -241,8 +241,8 @@ fn plan_options(request: &BuildRequest) -> Result<PlanOptions, Error> {
         network: request.network,
         hosts: request.hosts.clone(),
         ignore: Ignore::parse(&request.ignore).map_err(Error::Refused)?,
-        checks_all: request.only_checks,
-        // A check runs no programs, so it needs no entitlements.
+        checks_all_stages: request.only_checks,
+        // A check runs no programs, so it needs no permission from `--allow`.
         allows_insecure: request.allows_insecure || request.only_checks,
         allows_host_network: request.allows_host_network
             || request.network == Network::Host
@@ -250,15 +250,14 @@ fn plan_options(request: &BuildRequest) -> Result<PlanOptions, Error> {
     })
 }
 
+/// Parses `SOURCE_DATE_EPOCH`, the fixed time of a reproducible build. `None` if unset or empty.
 fn parse_epoch(plan: &Plan) -> Result<Option<Timestamp>, Error> {
-    let text = plan.epoch.as_ref().filter(|text| !text.is_empty());
-    let parse = |text: &String| {
-        let seconds = text.parse::<u64>().ok();
-        // The limit, in the year 2242, keeps the time within the range of a `Timestamp`.
-        let seconds = seconds.filter(|seconds| *seconds < 1 << 33);
-        seconds.map(Timestamp::from_secs).ok_or_else(|| {
-            Error::Refused(format!("{EPOCH}={text} is not a number of seconds since 1970"))
-        })
+    let Some(text) = plan.epoch.as_ref().filter(|text| !text.is_empty()) else {
+        return Ok(None);
     };
-    text.map(parse).transpose()
+    match text.parse::<u64>() {
+        // The limit, in the year 2242, keeps the time within the range of a `Timestamp`.
+        Ok(seconds) if seconds < 1 << 33 => Ok(Some(Timestamp::from_secs(seconds))),
+        _ => Err(Error::Refused(format!("{EPOCH}={text} is not a number of seconds since 1970"))),
+    }
 }

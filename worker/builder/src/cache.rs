@@ -41,16 +41,16 @@ struct CachedStep {
     used: Timestamp,
 }
 
-/// Results by cache key, shared by clones. Their layers are pinned, so they outlive their images.
+/// Results by cache key, shared by clones. Their layers stay even if no image has them.
 #[derive(Clone)]
 pub(crate) struct StepCache {
     path: PathBuf,
     images: ImageStore,
     steps: Arc<Mutex<BTreeMap<Digest, CachedStep>>>,
-    /// A lock for the key of each running step, so that other steps with this key wait for its
-    /// result.
+    /// A lock for the key of each running step. Other steps with this key wait for its result.
     running: Arc<Mutex<BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>>>,
-    /// The content digests of selected files, by the digest of their source and patterns.
+    /// The digest of the files that a `COPY` selects, by the digest of its source and patterns.
+    /// It saves reading the same files again, and is only kept in memory.
     selections: Arc<Mutex<BTreeMap<Digest, Digest>>>,
 }
 
@@ -64,8 +64,7 @@ impl StepCache {
         let steps = records.into_iter().filter_map(|(key, record)| {
             let result =
                 StepResult { layer: images.pin_layer(record.layer)?, created: record.created };
-            let used = record.used;
-            Some((key, CachedStep { result, used }))
+            Some((key, CachedStep { result, used: record.used }))
         });
         Self {
             steps: Arc::new(Mutex::new(steps.collect())),
@@ -80,6 +79,7 @@ impl StepCache {
         &self.images
     }
 
+    /// Returns a result, and marks it as used now.
     pub(crate) fn get(&self, key: Digest) -> Option<StepResult> {
         let mut steps = self.steps.lock();
         let step = steps.get_mut(&key)?;
@@ -127,17 +127,11 @@ impl StepCache {
     /// Writes the results to disk. Blocks.
     pub(crate) fn save(&self) -> Result<(), Error> {
         let steps = self.steps.lock();
-        let records: BTreeMap<Digest, Record> = steps
-            .iter()
-            .map(|(key, step)| {
-                let record = Record {
-                    layer: step.result.layer.digest(),
-                    created: step.result.created,
-                    used: step.used,
-                };
-                (*key, record)
-            })
-            .collect();
+        let mut records = BTreeMap::new();
+        for (key, CachedStep { result, used }) in steps.iter() {
+            let layer = result.layer.digest();
+            records.insert(*key, Record { layer, created: result.created, used: *used });
+        }
         drop(steps);
         let text = serde_json::to_vec(&records).expect("digests and numbers become JSON");
         // The file is not synced, because a crash of the machine loses the layers as well.
@@ -169,12 +163,12 @@ mod tests {
 
     #[test]
     fn steps_of_earlier_versions_are_read() {
-        for (version, dir) in stored::copies(&["manager/state/worker/builds/steps.json"]) {
+        for (release, dir) in stored::copies(&["manager/state/worker/builds/steps.json"]) {
             let text = std::fs::read(dir.path().join(FILE)).unwrap();
-            let records: BTreeMap<Digest, Record> = serde_json::from_slice(&text).expect(&version);
+            let records: BTreeMap<Digest, Record> = serde_json::from_slice(&text).expect(&release);
             let old = serde_json::from_slice(&text).unwrap();
             let lost = stored::lost_fields(&old, &serde_json::to_value(records).unwrap(), &[]);
-            assert!(lost.is_empty(), "{version}: {lost:?}");
+            assert!(lost.is_empty(), "{release}: {lost:?}");
         }
     }
 }

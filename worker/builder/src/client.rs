@@ -12,8 +12,8 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use zeroize::Zeroizing;
 
-/// The user of a build: provides files and secrets, and receives the progress. A build ends when
-/// its future is dropped.
+/// The user of a build: provides files and secrets, and receives the progress. A *context* is a
+/// directory of the user from which the build copies files. Errors are messages for the user.
 #[boxed::future]
 pub trait Client: Send + Sync + 'static {
     /// Lists the files of a context. The main context of the build has an empty name.
@@ -52,7 +52,7 @@ pub trait Client: Send + Sync + 'static {
         false
     }
 
-    /// Connects a program to an SSH agent, until one of them closes the connection.
+    /// Connects the program of a `RUN` step to an SSH agent, until one closes the connection.
     async fn forward_agent(&self, _id: &str, _program: UnixStream) {}
 
     /// Looks for the result of a step on other nodes. Sends the output of their
@@ -61,7 +61,7 @@ pub trait Client: Send + Sync + 'static {
         None
     }
 
-    /// Connects the user to the shell in a failed step, until it ends.
+    /// Connects the user to a debugging shell in the files of a failed step, until the shell ends.
     async fn shell(&self, _shell: ExecProcess) {}
 }
 
@@ -103,7 +103,6 @@ pub enum FileKind {
     Symlink { target: String },
 }
 
-/// A part of a file.
 #[derive(Clone, Debug)]
 pub struct FileChunk {
     /// Index of the file in the listing.
@@ -112,7 +111,7 @@ pub struct FileChunk {
     pub is_last: bool,
 }
 
-/// Reads a single file of a client. Blocks.
+/// Presents the chunks of a single file as a blocking [`io::Read`].
 pub(crate) struct FileReader {
     chunks: mpsc::Receiver<Result<FileChunk, String>>,
     unread: Bytes,

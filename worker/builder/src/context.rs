@@ -1,4 +1,4 @@
-//! Copies of the users' files on this node.
+//! Copies of build contexts on this node. A context is a directory of a user that a build reads.
 //!
 //! The node keeps the copy of a context between builds, with an index of its files. A build locks a
 //! copy, compares the client's listing with the index (see `sync`), and only reads new and changed
@@ -45,8 +45,8 @@ pub(crate) struct Context {
     pub(crate) files: PathBuf,
     /// Digest of everything in it.
     pub(crate) identity: Digest,
-    /// The index of the files. Empty if the context is an archive or a URL.
-    pub(crate) transferred: Index,
+    /// Empty if the context is an archive or a URL.
+    pub(crate) index: Index,
     /// The lock of the copy, or the guard that removes a temporary directory.
     _owner: Box<dyn Any + Send + Sync>,
 }
@@ -54,7 +54,7 @@ pub(crate) struct Context {
 impl Context {
     /// A context in a directory that only exists for this build.
     pub(crate) fn temporary(files: PathBuf, identity: Digest, owner: RemoveOnDrop) -> Self {
-        Self { files, identity, transferred: Index::new(), _owner: Box::new(owner) }
+        Self { files, identity, index: Index::new(), _owner: Box::new(owner) }
     }
 }
 
@@ -92,7 +92,8 @@ pub(crate) fn needed_paths(plan: &Plan, name: &str) -> Option<Vec<String>> {
     paths.into_iter().map(normalize).collect()
 }
 
-/// Transfers the files of a context that have changed since the last build.
+/// Transfers the files of the context `name` that have changed since the last build, to a copy in
+/// `directory`. `paths` are the patterns that the build needs; an empty list means all files.
 pub(crate) async fn receive(
     directory: &Path,
     client: &dyn Client,
@@ -135,14 +136,14 @@ pub(crate) fn remove_unused(directory: &Path) -> Result<(), Error> {
 
 /// Number of copies. Blocks.
 pub(crate) fn count(directory: &Path) -> usize {
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.filter(|entry| entry.path().join(FILES).exists()).count()
+    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
+    entries.flatten().filter(|entry| entry.path().join(FILES).exists()).count()
 }
 
 /// The directory of a copy that this build has locked.
 struct LockedCopy {
     directory: PathBuf,
-    copy: Index,
+    index: Index,
     lock: File,
 }
 
@@ -156,15 +157,15 @@ fn lock_and_compare(directory: &Path, listing: &Listing) -> Result<(LockedCopy, 
         let Some(lock) = files::lock(&directory.join("lock")).map_err(failed)? else {
             continue;
         };
-        let index = std::fs::read(directory.join(INDEX)).unwrap_or_default();
-        let mut copy: Index = serde_json::from_slice(&index).unwrap_or_default();
-        // Without an origin or an index, the files of an earlier build cannot be reused.
-        if listing.origin.is_empty() || copy.is_empty() {
-            copy.clear();
+        let json = std::fs::read(directory.join(INDEX)).unwrap_or_default();
+        let mut index: Index = serde_json::from_slice(&json).unwrap_or_default();
+        // Earlier files are only reused if the client names its directory and an index exists.
+        if listing.origin.is_empty() || index.is_empty() {
+            index.clear();
             remove_tree(&directory.join(FILES)).map_err(failed)?;
         }
-        let changes = sync::compare(&mut copy, listing);
-        let locked = LockedCopy { directory, copy, lock };
+        let changes = sync::compare(&mut index, listing);
+        let locked = LockedCopy { directory, index, lock };
         return Ok((locked, changes));
     }
     Err(Error::Refused(format!(
@@ -173,7 +174,7 @@ fn lock_and_compare(directory: &Path, listing: &Listing) -> Result<(LockedCopy, 
 }
 
 impl LockedCopy {
-    /// Removes the index while the files change, so that a crash leads to an empty copy.
+    /// Makes the copy equal to the listing. `chunks` is `None` if no regular file has changed.
     fn apply_changes(
         mut self,
         listing: &Listing,
@@ -181,13 +182,13 @@ impl LockedCopy {
         chunks: Option<mpsc::Receiver<Result<FileChunk, String>>>,
     ) -> Result<Context, Error> {
         let files = self.directory.join(FILES);
-        let index = self.directory.join(INDEX);
+        let index_path = self.directory.join(INDEX);
         let failed = |error| Error::file("change the copy of the context in", &files, error);
         let mut directory = std::fs::DirBuilder::new();
         directory.recursive(true).mode(0o755).create(&files).map_err(failed)?;
         let has_changes = !changes.changed.is_empty() || !changes.removed.is_empty();
         if has_changes {
-            drop(std::fs::remove_file(&index));
+            drop(std::fs::remove_file(&index_path));
             for path in &changes.removed {
                 remove_tree(&files.join(path)).map_err(failed)?;
             }
@@ -197,11 +198,11 @@ impl LockedCopy {
                 return Err(error);
             }
         }
-        let save = || std::fs::write(&index, serde_json::to_vec(&self.copy)?);
+        let save = || std::fs::write(&index_path, serde_json::to_vec(&self.index)?);
         // The index is saved while the digest is computed, because both are slow for many files.
         let identity = std::thread::scope(|scope| {
             let saving = has_changes.then(|| std::thread::Builder::new().spawn_scoped(scope, save));
-            let identity = identity(&self.copy);
+            let identity = identity(&self.index);
             if let Some(saving) = saving.transpose()? {
                 saving.join().unwrap_or_else(|panic| resume_unwind(panic))?;
             }
@@ -210,7 +211,7 @@ impl LockedCopy {
         Ok(Context {
             identity: identity.map_err(failed)?,
             files,
-            transferred: self.copy,
+            index: self.index,
             _owner: Box::new(self.lock),
         })
     }
@@ -243,16 +244,16 @@ impl LockedCopy {
                 }
             };
             let copied = sync::entry(file, digest, listing.listed_at_ns);
-            self.copy.insert(file.path.clone(), copied);
+            self.index.insert(file.path.clone(), copied);
         }
-        for (name, first_name) in sync::hard_links(&self.copy) {
+        for (name, first_name) in sync::hard_links(&self.index) {
             let path = files.join(name);
             let linked = std::fs::remove_file(&path)
                 .and_then(|()| std::fs::hard_link(files.join(first_name), &path));
             linked.map_err(|error| Error::file("link", &path, error))?;
         }
         // Adding files has changed the times of directories.
-        for copied in self.copy.values().rev() {
+        for copied in self.index.values().rev() {
             let file = &copied.file;
             if file.kind == FileKind::Directory {
                 let path = files.join(&file.path);
@@ -266,18 +267,14 @@ impl LockedCopy {
 }
 
 /// Digest of everything in a copy.
-fn identity(copy: &Index) -> Digest {
-    let content: Vec<_> = copy
-        .values()
-        .map(|copied| {
-            let file = &copied.file;
-            (&file.path, &file.kind, file.mode, copied.digest)
-        })
-        .collect();
+fn identity(index: &Index) -> Digest {
+    let files = index.values().map(|copied| (&copied.file, copied.digest));
+    let content: Vec<_> =
+        files.map(|(file, digest)| (&file.path, &file.kind, file.mode, digest)).collect();
     let mut identity = serde_json::to_vec(&content).expect("texts and numbers become JSON");
     // Hard links are appended instead of being a field, so that a context without any keeps the
     // digest that existing cache keys contain.
-    for (name, first_name) in sync::hard_links(copy) {
+    for (name, first_name) in sync::hard_links(index) {
         identity.extend(format!("\0{name}\0{first_name}").bytes());
     }
     Digest::of(&identity)
@@ -291,7 +288,7 @@ fn too_few_files() -> Error {
 fn receive_file(
     path: &Path,
     number: u32,
-    described: &ContextFile,
+    listed: &ContextFile,
     chunks: &mut mpsc::Receiver<Result<FileChunk, String>>,
 ) -> Result<Digest, Error> {
     let failed = |error| Error::file("write", path, error);
@@ -308,11 +305,11 @@ fn receive_file(
             break;
         }
     }
-    set_attributes(&file, described).map_err(failed)?;
+    set_attributes(&file, listed).map_err(failed)?;
     Ok(hasher.finish().0)
 }
 
-fn set_attributes(file: &File, described: &ContextFile) -> std::io::Result<()> {
-    file.set_permissions(Permissions::from_mode(described.mode))?;
-    file.set_modified(UNIX_EPOCH + Duration::from_nanos(described.modified_ns))
+fn set_attributes(file: &File, listed: &ContextFile) -> std::io::Result<()> {
+    file.set_permissions(Permissions::from_mode(listed.mode))?;
+    file.set_modified(UNIX_EPOCH + Duration::from_nanos(listed.modified_ns))
 }

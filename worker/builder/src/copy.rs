@@ -19,14 +19,13 @@ use crate::error::Error;
 use crate::mode::FileMode;
 use crate::selection::{Selected, copied_xattrs, exclusions, select, select_all};
 use crate::step::CopyStep;
-use crate::walk::Found;
+use crate::walk::AnyFile;
 
 /// Mode of missing parent directories, which have no counterpart in the source.
 const DIRECTORY_MODE: u32 = 0o755;
 /// Mode of files from here-documents.
 const DOCUMENT_MODE: u32 = 0o644;
-/// Size up to which a file is copied through a buffer: a copy in the kernel needs more system
-/// calls.
+/// Size up to which a file is copied through a buffer, which needs fewer system calls.
 const SMALL_BYTES: usize = 32 << 10;
 
 /// Maximum number of symbolic links in a row, as in Linux.
@@ -36,11 +35,12 @@ const LINKS_MAX: usize = 40;
 type Owner = Option<(u32, u32)>;
 
 /// Writes the content of a new file.
-type Write<'a> = dyn Fn(&mut File) -> io::Result<()> + 'a;
+type WriteContent<'a> = dyn Fn(&mut File) -> io::Result<()> + 'a;
 
 /// Copies to the files of an image.
 pub(crate) struct Copier<'a> {
     target: &'a LayerMount,
+    /// Creates the files in `target`.
     tree: Tree,
     owner: Owner,
     mode: Option<FileMode>,
@@ -50,19 +50,19 @@ pub(crate) struct Copier<'a> {
     paths_by_inode: BTreeMap<(u64, u64), Vec<u8>>,
     /// The reverse of `paths_by_inode`, to forget a file when a later one replaces it.
     inodes_by_path: BTreeMap<Vec<u8>, (u64, u64)>,
-    /// Modification time of here-documents and of missing parent directories.
-    now: ModifiedAt,
+    /// Modification time of here-documents and of missing parent directories; 1970 by default.
+    created_at: ModifiedAt,
 }
 
 /// Creates a directory and its parents for `WORKDIR`, owned by a user of the image. Returns whether
-/// the user exists. If a later step only creates the user, root owns the directories.
+/// the user exists. If it does not exist yet, root owns the directories.
 ///
 /// The directories have the time 1970, so that every node produces the same layer. The cache keys
 /// of the following steps contain its digest, and would otherwise differ between nodes.
 pub(crate) fn make_directory(target: &LayerMount, path: &str, user: &str) -> Result<bool, Error> {
     let owner = owner(target, user);
     let has_user = owner.is_ok();
-    let mut copier = Copier::new(target, owner.unwrap_or_default(), "", &[])?;
+    let mut copier = Copier::new(target, owner.unwrap_or_default(), None, &[])?;
     copier.create_directories(path)?;
     copier.tree.finish()?;
     Ok(has_user)
@@ -89,7 +89,7 @@ pub(crate) fn copy_as(
     target: &LayerMount,
     owner: Owner,
 ) -> Result<(), Error> {
-    let mut copier = Copier::of_step(step, target, owner)?;
+    let mut copier = Copier::for_step(step, target, owner)?;
     let selected = select_all(source, step)?;
     let destination = &step.destination;
     let is_into_directory = destination.ends_with('/')
@@ -97,8 +97,7 @@ pub(crate) fn copy_as(
         || target.open(destination, OFlags::PATH | OFlags::DIRECTORY).is_ok();
     if selected.len() + step.documents.len() > 1 && !is_into_directory {
         let is_file = |selection: &Selected| {
-            let node = source.open(&selection.path, OFlags::PATH).map_err(io::Error::from);
-            node.and_then(Node::new).is_ok_and(|node| !node.is_directory())
+            open_node(source, &selection.path, OFlags::PATH).is_ok_and(|node| !node.is_directory())
         };
         if !step.documents.is_empty() || selected.iter().any(is_file) {
             return Err(Error::Refused(format!(
@@ -116,11 +115,16 @@ pub(crate) fn copy_as(
 }
 
 /// Whether a pattern matches a directory. Only its content is copied then, which surprises users.
-pub(crate) fn flattens(step: &CopyStep, source: &LayerMount) -> bool {
+pub(crate) fn matches_directory(step: &CopyStep, source: &LayerMount) -> bool {
     let patterns = step.sources.iter().filter(|text| is_pattern(text));
     let mut selected = patterns.flat_map(|text| select(source, text).unwrap_or_default());
     let flags = OFlags::PATH | OFlags::DIRECTORY;
     !step.keeps_parents && selected.any(|selection| source.open(&selection.path, flags).is_ok())
+}
+
+/// Opens a file of any type. `flags` must contain `O_PATH`.
+fn open_node(files: &LayerMount, path: &str, flags: OFlags) -> io::Result<Node> {
+    Node::new(files.open(path, flags)?)
 }
 
 /// Copies the content of a file that has this size.
@@ -134,33 +138,28 @@ fn copy_bytes(mut source: &File, size: i64, target: &mut File) -> io::Result<()>
 }
 
 impl<'a> Copier<'a> {
-    fn of_step(step: &CopyStep, target: &'a LayerMount, owner: Owner) -> Result<Self, Error> {
-        let mut copier = Self::new(target, owner, &step.mode, &step.excluded)?;
+    fn for_step(step: &CopyStep, target: &'a LayerMount, owner: Owner) -> Result<Self, Error> {
+        let mode = if step.mode.is_empty() { None } else { Some(step.mode.as_str()) };
+        let mut copier = Self::new(target, owner, mode, &step.excluded)?;
         let now = Timestamp::now().since(Timestamp::default());
-        copier.now.secs = now.as_secs().cast_signed();
+        copier.created_at.secs = now.as_secs().cast_signed();
         Ok(copier)
     }
 
     fn new(
         target: &'a LayerMount,
         owner: Owner,
-        mode: &str,
+        mode: Option<&str>,
         excluded: &[String],
     ) -> Result<Self, Error> {
-        let mode = (!mode.is_empty()).then(|| FileMode::parse(mode)).transpose();
+        let mode = mode.map(FileMode::parse).transpose();
         let failed = |error| Error::file("open", Path::new("/"), error);
         let root = target
             .open("", OFlags::RDONLY | OFlags::DIRECTORY)
             .map_err(|errno| failed(errno.into()))?;
         let what = "the image";
         Ok(Self {
-            tree: Tree::at(
-                root,
-                Path::new("the image"),
-                what,
-                Some(Ids::default()),
-                Replaced::Kept,
-            ),
+            tree: Tree::at(root, Path::new(what), what, Some(Ids::default()), Replaced::Kept),
             target,
             owner,
             mode: mode.map_err(Error::Refused)?,
@@ -168,7 +167,7 @@ impl<'a> Copier<'a> {
             descriptors: Descriptors::open().map_err(failed)?,
             paths_by_inode: BTreeMap::new(),
             inodes_by_path: BTreeMap::new(),
-            now: ModifiedAt::default(),
+            created_at: ModifiedAt::default(),
         })
     }
 
@@ -180,8 +179,7 @@ impl<'a> Copier<'a> {
         is_into_directory: bool,
     ) -> Result<(), Error> {
         let failed = |error| Error::file("read", selection.path.as_ref(), error);
-        let node = source.open(&selection.path, OFlags::PATH).map_err(io::Error::from);
-        let node = Found::from(node.and_then(Node::new).map_err(failed)?);
+        let node = AnyFile::from(open_node(source, &selection.path, OFlags::PATH).map_err(failed)?);
         let name = selection.path.rsplit('/').next().unwrap_or_default();
         let destination = step.destination.trim_end_matches('/');
         let destination = self.copy_parents(source, selection, node.is_directory(), destination)?;
@@ -208,22 +206,18 @@ impl<'a> Copier<'a> {
         is_directory: bool,
         destination: &str,
     ) -> Result<String, Error> {
-        let selected_directory = selection
-            .path
-            .split('/')
-            .skip(selection.skipped_parents)
-            .last()
-            .filter(|name| is_directory && !name.is_empty())
-            .map(|name| (selection.path.as_str(), name));
+        // A selected directory is itself created too, after its parents.
+        let last_name = selection.path.split('/').skip(selection.skipped_parents).last();
+        let selected_directory = match last_name {
+            Some(name) if is_directory && !name.is_empty() => Some((selection.path.as_str(), name)),
+            _ => None,
+        };
         let mut path = destination.to_owned();
         for (parent, name) in selection.kept_parents().chain(selected_directory) {
             self.create_directories(&path)?;
             path = format!("{path}/{name}");
             if self.target.open(&path, OFlags::PATH).is_err() {
-                let node = source
-                    .open(parent, OFlags::PATH)
-                    .map_err(io::Error::from)
-                    .and_then(Node::new)
+                let node = open_node(source, parent, OFlags::PATH)
                     .map_err(|error| Error::file("read", parent.as_ref(), error))?;
                 let resolved = self.follow_links(&path)?;
                 self.copy_entry(&node.into(), resolved.as_bytes())?;
@@ -233,7 +227,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies something that is not a directory, with the directories above it.
-    fn copy_file(&mut self, node: &Found, path: &str) -> Result<(), Error> {
+    fn copy_file(&mut self, node: &AnyFile, path: &str) -> Result<(), Error> {
         let existing = self.target.open(path, OFlags::PATH | OFlags::DIRECTORY);
         if existing.is_ok() {
             let problem = format!("cannot replace to directory {path} with file");
@@ -250,12 +244,7 @@ impl<'a> Copier<'a> {
     fn follow_links(&self, path: &str) -> Result<String, Error> {
         let mut path = path.to_owned();
         for _ in 0..LINKS_MAX {
-            let Ok(link) = self
-                .target
-                .open(&path, OFlags::PATH | OFlags::NOFOLLOW)
-                .map_err(io::Error::from)
-                .and_then(Node::new)
-            else {
+            let Ok(link) = open_node(self.target, &path, OFlags::PATH | OFlags::NOFOLLOW) else {
                 return Ok(path);
             };
             if link.kind() != FileType::Symlink {
@@ -278,19 +267,17 @@ impl<'a> Copier<'a> {
             if self.target.open(&current, OFlags::PATH | OFlags::DIRECTORY).is_ok() {
                 continue;
             }
-            let entry = Entry {
-                kind: Kind::Directory,
-                // If the path is a dangling symbolic link, its target is created.
-                path: self.follow_links(&current)?.into_bytes(),
-                mode: DIRECTORY_MODE,
-                uid: 0,
-                gid: 0,
-                modified_at: self.now,
-                xattrs: BTreeMap::new(),
-            };
+            let entry = self.new_entry(Kind::Directory, &current, DIRECTORY_MODE)?;
             self.create(entry, None)?;
         }
         Ok(())
+    }
+
+    /// Describes a file that has no source. If `path` is a symbolic link, its target is created.
+    fn new_entry(&self, kind: Kind, path: &str, mode: u32) -> Result<Entry, Error> {
+        let path = self.follow_links(path)?.into_bytes();
+        let modified_at = self.created_at;
+        Ok(Entry { kind, path, mode, uid: 0, gid: 0, modified_at, xattrs: BTreeMap::new() })
     }
 
     fn write_here_document(
@@ -307,21 +294,13 @@ impl<'a> Copier<'a> {
         };
         let (parent, _) = path.rsplit_once('/').unwrap_or_default();
         self.create_directories(parent)?;
-        let entry = Entry {
-            kind: Kind::File,
-            path: self.follow_links(&path)?.into_bytes(),
-            mode: DOCUMENT_MODE,
-            uid: 0,
-            gid: 0,
-            modified_at: self.now,
-            xattrs: BTreeMap::new(),
-        };
+        let entry = self.new_entry(Kind::File, &path, DOCUMENT_MODE)?;
         let write = |file: &mut File| file.write_all(text.as_bytes());
         self.create(entry, Some(&write))
     }
 
     /// Copies a single file, directory or link.
-    fn copy_entry(&mut self, node: &Found, path: &[u8]) -> Result<(), Error> {
+    fn copy_entry(&mut self, node: &AnyFile, path: &[u8]) -> Result<(), Error> {
         let stat = node.stat();
         let failed = |error: io::Error| {
             let path = String::from_utf8_lossy(path).into_owned();
@@ -339,7 +318,8 @@ impl<'a> Copier<'a> {
                     .map_err(|errno| failed(errno.into()))?
                     .into_bytes(),
             },
-            // An overlayfs whiteout: a source with a single layer is read without an overlay.
+            // A whiteout, which marks a deleted file in overlayfs. It is visible if the source has
+            // a single layer, which is read without an overlay.
             FileType::CharacterDevice if stat.st_rdev == 0 => return Ok(()),
             FileType::CharacterDevice => Kind::CharDevice { major, minor },
             FileType::BlockDevice => Kind::BlockDevice { major, minor },
@@ -386,7 +366,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Creates an entry with the owner and mode of the instruction.
-    fn create(&mut self, mut entry: Entry, write: Option<&Write<'_>>) -> Result<(), Error> {
+    fn create(&mut self, mut entry: Entry, write: Option<&WriteContent<'_>>) -> Result<(), Error> {
         if let Some((uid, gid)) = self.owner {
             entry.uid = uid;
             entry.gid = gid;
@@ -428,12 +408,13 @@ mod tests {
         let [source, target] = dirs.each_ref().map(tempfile::TempDir::path);
         let kind = FileType::CharacterDevice;
         let mode = rustix::fs::Mode::empty();
-        if let Err(error) = rustix::fs::mknodat(rustix::fs::CWD, source.join("a"), kind, mode, 0) {
+        let whiteout = source.join("gone");
+        if let Err(error) = rustix::fs::mknodat(rustix::fs::CWD, &whiteout, kind, mode, 0) {
             return test_machine::skip(&format!("cannot create a whiteout: {error}"));
         }
-        std::fs::write(source.join("b"), "").unwrap();
+        std::fs::write(source.join("kept"), "").unwrap();
         let [from, to] = [source, target].map(|path| LayerMount::directory(path).unwrap());
         copy(&CopyStep::content_of("."), &from, &to).unwrap();
-        assert!(!target.join("a").exists() && target.join("b").exists());
+        assert!(!target.join("gone").exists() && target.join("kept").exists());
     }
 }

@@ -32,8 +32,10 @@ pub enum Error {
     Image(#[from] image::Error),
     #[error(transparent)]
     Archive(#[from] archive::Error),
+    /// A single operation of the container runtime, such as a mount, has failed.
     #[error(transparent)]
     Runtime(#[from] runtime::RuntimeError),
+    /// Creating, running or removing a container has failed.
     #[error(transparent)]
     Container(#[from] runtime::Error),
     #[error("network of the step: {0}")]

@@ -1,7 +1,7 @@
 //! Exports and imports the build cache: results of steps in images, and on other nodes.
 //!
-//! An image lists its results in a label, as JSON. Another node sends the time of a result in
-//! nanoseconds (8 bytes, big-endian), and then the archive of its layer.
+//! A result is the layer that a step has produced. An image lists results in a label, as JSON. A
+//! node sends the time of a result in nanoseconds (8 bytes, big-endian), then the layer's archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write};
@@ -81,7 +81,8 @@ pub(crate) async fn import(job: &Job<'_>) -> BTreeMap<Digest, StepResult> {
             }
             Ok(())
         };
-        drop(job.step(number, title, importing).await);
+        // `importing` cannot fail.
+        drop(job.run_step(number, title, importing).await);
     }
     results
 }
@@ -91,9 +92,9 @@ async fn load(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
     match source {
         CacheSource::Image(name) => {
             // The registry comes first, because other nodes add their results there.
-            let client = job.resources.puller.registry().clone().with_single_attempt();
+            let registry = job.resources.puller.registry().clone().with_single_attempt();
             let platform = Platform::current();
-            let pulled = pull_unnamed(job, &client, name, &platform).await.map(|(id, _)| id);
+            let pulled = pull_unnamed(job, &registry, name, &platform).await.map(|(id, _)| id);
             results_in_image(&images, pulled.or_else(|error| images.find(name).ok_or(error))?)
         }
         CacheSource::Archive(name) => {
@@ -104,7 +105,8 @@ async fn load(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
                 for loaded in images.load(FileReader::new(chunks), &mut |_| {})? {
                     results.extend(results_in_image(&images, loaded.id)?);
                     if loaded.names.is_empty() {
-                        // The results pin their layers. Another build may have removed the image.
+                        // The image is no longer needed, because the results keep their layers. An
+                        // error is ignored: another build may have removed the image already.
                         let force = false;
                         drop(images.remove(&loaded.id.to_string(), force, &|_| false));
                     }
@@ -118,10 +120,8 @@ async fn load(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
 
 fn results_in_image(images: &ImageStore, id: ImageId) -> Result<Vec<(Digest, StepResult)>, Error> {
     let image = images.parts(id)?;
-    let entries = image
-        .config
-        .labels
-        .get(CACHE_LABEL)
+    let label = image.config.labels.get(CACHE_LABEL);
+    let entries = label
         .and_then(|text| serde_json::from_str::<BTreeMap<Digest, Entry>>(text).ok())
         .ok_or_else(|| Error::Refused("the image was not built with --cache-to".to_owned()))?;
     // A label must not give access to the layers of other images.
@@ -139,10 +139,11 @@ pub(crate) fn write_step(
     key: Digest,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let Some(result) = resources.cache.get(key) else {
+    let Some(result) = resources.step_cache.get(key) else {
         return Ok(());
     };
-    let archive = resources.images().open_layer(result.layer.digest(), Duration::ZERO)?;
+    let no_wait = Duration::ZERO;
+    let archive = resources.images().open_layer(result.layer.digest(), no_wait)?;
     let Some(archive) = archive else {
         return Ok(());
     };
@@ -164,7 +165,7 @@ pub(crate) async fn receive_step(job: &Job<'_>, key: Digest) -> Option<StepResul
             .inspect_err(|error| tracing::info!(%error, "failed to receive a step"));
         let result =
             StepResult { layer: layer.ok()?, created: Timestamp(u64::from_be_bytes(time)) };
-        resources.cache.put(key, result.clone());
+        resources.step_cache.put(key, result.clone());
         Some(result)
     });
     receiving.await

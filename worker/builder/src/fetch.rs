@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 use crate::copy::unpack;
 use crate::error::Error;
 use crate::job::Job;
-use crate::layer::Completion;
+use crate::layer::Cleanup;
 use crate::remote::{Remote, RemoteKind};
 use crate::resources::BuildResources;
 pub(crate) use context::context;
@@ -37,15 +37,16 @@ const FILES: &str = "files";
 /// Files in a temporary directory.
 pub(crate) struct Fetched {
     files: PathBuf,
-    /// Newer files get this time, in seconds since the epoch, so that the same source always
-    /// produces the same layer.
+    /// Newer files get this time, in seconds since 1970, so that the same source always produces
+    /// the same layer. `None` keeps all times.
     time_limit: Option<i64>,
+    /// The temporary directory that contains `files`.
     work: RemoveOnDrop,
 }
 
 impl Fetched {
     fn new(resources: &BuildResources) -> Result<Self, Error> {
-        let work = resources.work()?;
+        let work = resources.temp_dir()?;
         let files = work.path().join(FILES);
         let made = std::fs::create_dir(&files)
             .and_then(|()| std::fs::set_permissions(&files, Permissions::from_mode(0o755)));
@@ -60,9 +61,9 @@ impl Fetched {
     }
 
     fn normalize_times(&self, resources: &BuildResources) -> Result<(), Error> {
-        // No layer is below these files, so an empty directory serves as the base.
-        let completion = Completion { epoch: self.time_limit, ..Completion::default() };
-        completion.apply(&self.files, &LayerMount::directory(resources.work()?.path())?)
+        // The cleanup compares a layer with the lower ones. An empty directory stands for none.
+        let cleanup = Cleanup { time_limit: self.time_limit, ..Cleanup::default() };
+        cleanup.apply(&self.files, &LayerMount::directory(resources.temp_dir()?.path())?)
     }
 
     /// Unpacks `content` if it is an archive, and otherwise stores it as the Dockerfile. Blocks.
@@ -80,7 +81,7 @@ impl Fetched {
     }
 }
 
-/// Gets remote files. `number` is the step that shows the progress.
+/// Gets remote files. `number` identifies the step in which the client shows the output of git.
 pub(crate) async fn fetch(job: &Job<'_>, remote: &Remote, number: u32) -> Result<Fetched, Error> {
     let fetched = Fetched::new(job.resources)?;
     let fetched = match &remote.kind {
@@ -104,10 +105,10 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
             bearer.or_else(|| remote.login.as_deref().map(basic_authorization))
         }
     };
-    let client = job.resources.puller.registry();
-    let allows_host = job.request.network == Network::Host;
-    let mut file = client
-        .file(&remote.url, authorization.as_deref().map(String::as_str), allows_host)
+    let registry = job.resources.puller.registry();
+    let allows_internal_addresses = job.request.network == Network::Host;
+    let mut response = registry
+        .file(&remote.url, authorization.as_deref().map(String::as_str), allows_internal_addresses)
         .await
         .map_err(|error| {
             Error::Refused(match error {
@@ -117,7 +118,7 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
                 FileError::Other(reason) => reason,
             })
         })?;
-    let modified = file.last_modified().and_then(http_time).unwrap_or_default();
+    let modified = response.last_modified().and_then(http_time).unwrap_or_default();
     let (chunks, content) = image_transfer::chunk_channel();
     let name = remote.file_name();
     let kind = remote.kind.clone();
@@ -130,12 +131,13 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
         }
         Ok(fetched)
     });
-    while let Some(chunk) = file.chunk().await.map_err(Error::Refused)? {
+    while let Some(chunk) = response.chunk().await.map_err(Error::Refused)? {
         // If the thread has failed and stopped reading, `storing` returns its error.
         if chunks.send(Ok(chunk)).await.is_err() {
             break;
         }
     }
+    // Closing the channel ends the content for the thread.
     drop(chunks);
     storing.await
 }

@@ -1,4 +1,4 @@
-//! A running build, as all its parts see it.
+//! A running build for one platform: its request, its client, and the numbers of its steps.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,8 +12,8 @@ use crate::resources::BuildResources;
 
 /// Offset of the numbers of internal steps, such as pulls, which are not in the plan.
 const FIRST_INTERNAL: u32 = 100_000;
-/// Distance between the step numbers of two platforms. Front ends number their own steps, such as
-/// exports, in the gaps.
+/// Distance between the step numbers of two platforms. Callers of the builder number their own
+/// steps, such as exports, in the gaps.
 const PLATFORM_STEPS: u32 = 2_000_000;
 /// Maximum size of a secret in bytes, as in BuildKit.
 const SECRET_BYTES_MAX: usize = 500 << 10;
@@ -56,20 +56,23 @@ impl<'a> Job<'a> {
         if !self.request.other_platforms.is_empty()
             && let (Some(platform), Some(position)) = (&self.request.platform, &mut title.position)
         {
-            let words = [Some(crate::platform::text(platform)), position.stage.take()];
-            position.stage = Some(words.into_iter().flatten().collect::<Vec<_>>().join(" "));
+            let platform = crate::platform::format_platform(platform);
+            position.stage = Some(match &position.stage {
+                Some(stage) => format!("{platform} {stage}"),
+                None => platform,
+            });
         }
         self.client.report(Event::Step { number, title, state }).await;
     }
 
-    /// Adds a line to the output of a step.
+    /// Adds a line to the standard error of a step.
     pub(crate) async fn note(&self, step: u32, line: &str) {
         let bytes = format!("{line}\n").into_bytes();
         self.client.report(Event::Output { step, is_error: true, bytes }).await;
     }
 
     /// Runs `work`, and reports its start and end as a step.
-    pub(crate) async fn step<T>(
+    pub(crate) async fn run_step<T>(
         &self,
         number: u32,
         title: impl Into<Title>,

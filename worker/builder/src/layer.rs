@@ -1,5 +1,5 @@
 //! Cleans up a new layer before it is stored: removes mount points and unchanged directories, and
-//! clamps modification times.
+//! clamps modification times. The *base* is the files of the lower layers together.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,18 +18,18 @@ const DEPTH_MAX: usize = 256;
 
 /// Settings for the cleanup of a new layer.
 #[derive(Debug, Default)]
-pub(crate) struct Completion {
+pub(crate) struct Cleanup {
     /// Paths on which something was mounted.
     pub(crate) mount_points: BTreeSet<String>,
     /// Whether existing directories keep their time although they have new files.
-    pub(crate) keeps_times: bool,
-    /// Newer files get this modification time, in seconds since the epoch.
-    pub(crate) epoch: Option<i64>,
+    pub(crate) keeps_directory_times: bool,
+    /// Newer files get this modification time, in seconds since 1970.
+    pub(crate) time_limit: Option<i64>,
 }
 
-impl Completion {
+impl Cleanup {
     /// Marks these mount targets, those of the runtime, and all their parents as mount points.
-    pub(crate) fn without_mounts<'a>(mut self, targets: impl IntoIterator<Item = &'a str>) -> Self {
+    pub(crate) fn with_mounts<'a>(mut self, targets: impl IntoIterator<Item = &'a str>) -> Self {
         for target in MOUNT_POINTS.into_iter().chain(targets) {
             let mut path = String::new();
             for name in target.split('/').filter(|name| !name.is_empty()) {
@@ -40,16 +40,16 @@ impl Completion {
         self
     }
 
-    /// Cleans up the layer in the directory `upper`. `base` has the files of the lower layers.
+    /// Cleans up the layer in the directory `upper`. It only has what a step has changed.
     pub(crate) fn apply(&self, upper: &Path, base: &LayerMount) -> Result<(), Error> {
         let clean = || -> io::Result<()> {
             let layer = LayerMount::directory(upper).map_err(io::Error::other)?;
             let layer = Node::new(layer.open("", OFlags::PATH)?)?;
             let base = Node::new(base.open("", OFlags::PATH)?)?;
             self.clean_directory(&layer, Some(&base), "", 0)?;
-            // The time of the root directory has no effect, but it must be fixed, because it is
-            // part of the archive.
-            let time = self.epoch.unwrap_or_default();
+            // The time of the root directory has no effect in a container, but it must be constant,
+            // because the digest of the layer depends on it.
+            let time = self.time_limit.unwrap_or_default();
             Ok(utimensat(rustix::fs::CWD, upper, &times(time, 0), AtFlags::empty())?)
         };
         clean().map_err(|error| Error::file("complete the layer in", upper, error))
@@ -66,8 +66,8 @@ impl Completion {
             let reason = format!("a file lies more than {DEPTH_MAX} directories deep");
             return Err(io::Error::new(io::ErrorKind::InvalidFilename, reason));
         }
-        // A directory that the base lacks needs no work, except for mount points and an epoch.
-        if base.is_none() && self.epoch.is_none() && !self.mount_points.contains(path) {
+        // A directory that the base lacks needs no work, except for mount points and times.
+        if base.is_none() && self.time_limit.is_none() && !self.mount_points.contains(path) {
             return Ok(());
         }
         for name in upper.names()? {
@@ -94,7 +94,10 @@ impl Completion {
             if is_unneeded && unlinkat(upper, name.as_slice(), flags).is_ok() {
                 continue;
             }
-            if let Some(old) = old.filter(|old| self.keeps_times && has_same_access(&node, old)) {
+            if self.keeps_directory_times
+                && let Some(old) = old
+                && has_same_access(&node, &old)
+            {
                 let stat = old.stat();
                 let nanos = i64::try_from(stat.st_mtime_nsec).unwrap_or_default();
                 let times = times(stat.st_mtime, nanos);
@@ -108,11 +111,12 @@ impl Completion {
     }
 
     fn clamp_time(&self, directory: &Node, name: &[u8], node: &Node) -> io::Result<()> {
-        let is_whiteout = node.kind() == FileType::CharacterDevice && node.stat().st_rdev == 0;
-        match self.epoch {
-            Some(epoch) if node.stat().st_mtime >= epoch && !is_whiteout => {
+        let marks_deleted_file =
+            node.kind() == FileType::CharacterDevice && node.stat().st_rdev == 0;
+        match self.time_limit {
+            Some(time_limit) if node.stat().st_mtime >= time_limit && !marks_deleted_file => {
                 let flags = AtFlags::SYMLINK_NOFOLLOW;
-                Ok(utimensat(directory, name, &times(epoch, 0), flags)?)
+                Ok(utimensat(directory, name, &times(time_limit, 0), flags)?)
             }
             Some(_) | None => Ok(()),
         }
@@ -144,12 +148,13 @@ mod tests {
 
     #[test]
     fn mount_points_do_not_stay_in_the_layer() {
-        assert_eq!(time_after_completion(Some(1_000)), 1_000);
-        assert!(time_after_completion(None) > 1_000);
+        assert_eq!(time_after_cleanup(Some(1_000)), 1_000);
+        assert!(time_after_cleanup(None) > 1_000);
     }
 
-    /// Checks that only `own` remains of a layer, and returns the modification time of its file.
-    fn time_after_completion(epoch: Option<i64>) -> i64 {
+    /// Cleans up a layer with mount points, the unchanged directory `var/log`, and `own/file`.
+    /// Checks that only `own` remains, and returns the modification time of its file.
+    fn time_after_cleanup(time_limit: Option<i64>) -> i64 {
         let dir = tempfile::tempdir().unwrap();
         let upper = dir.path().join("upper");
         let base = dir.path().join("base");
@@ -160,10 +165,10 @@ mod tests {
         for path in ["upper/etc/hosts", "upper/run/secrets/a", "upper/own/file"] {
             std::fs::write(dir.path().join(path), "").unwrap();
         }
-        let completion = Completion { epoch, ..Completion::default() };
-        let completion = completion.without_mounts(["/run/secrets/a"]);
+        let cleanup = Cleanup { time_limit, ..Cleanup::default() };
+        let cleanup = cleanup.with_mounts(["/run/secrets/a"]);
         let base = LayerMount::directory(&base).unwrap();
-        completion.apply(&upper, &base).unwrap();
+        cleanup.apply(&upper, &base).unwrap();
         let names = |path: &Path| -> Vec<_> {
             let entries = std::fs::read_dir(path).unwrap();
             entries.map(|entry| entry.unwrap().file_name()).collect()

@@ -1,7 +1,8 @@
 //! Builds images from Dockerfiles.
 //!
 //! [`Builder::build`] is independent of any protocol: a front end implements [`Client`], which
-//! provides the files and secrets of a user and receives the progress. The parts of a build:
+//! provides the files and secrets of a user and receives the progress. A *context* is a directory
+//! of files that a build reads, and a *program* the process of a `RUN` step. The parts of a build:
 //!
 //! | module | content |
 //! |---|---|

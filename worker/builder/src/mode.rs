@@ -12,6 +12,7 @@ pub(crate) enum FileMode {
 pub(crate) struct Clause {
     /// Mask of the mode bits that belong to the selected classes (`u`, `g`, `o`).
     mask: u32,
+    /// `+`, `-` or `=`.
     operator: char,
     /// Any of `rwxXst`.
     permissions: String,
@@ -64,10 +65,10 @@ impl FileMode {
 
 fn parse_clause(text: &str) -> Option<Clause> {
     let at = text.find(['+', '-', '='])?;
-    let (users, rest) = text.split_at(at);
-    let bits = users
+    let (classes, rest) = text.split_at(at);
+    let masks = classes
         .chars()
-        .map(|user| match user {
+        .map(|class| match class {
             // Each class also has one special bit: setuid, setgid or sticky.
             'u' => Some(0o4700),
             'g' => Some(0o2070),
@@ -79,7 +80,7 @@ fn parse_clause(text: &str) -> Option<Clause> {
     let permissions = rest[1..].to_owned();
     let is_valid = permissions.chars().all(|c| "rwxXst".contains(c));
     is_valid.then(|| Clause {
-        mask: if users.is_empty() { 0o7777 } else { bits.iter().fold(0, |all, user| all | user) },
+        mask: if classes.is_empty() { 0o7777 } else { masks.iter().fold(0, |a, b| a | b) },
         operator: rest.chars().next().unwrap_or('='),
         permissions,
     })
@@ -91,6 +92,7 @@ mod tests {
 
     #[test]
     fn modes_are_octal_or_symbolic() {
+        // The new modes of a file that had 644, and of a directory that had 755.
         for (text, file, directory) in [
             ("640", 0o640, 0o640),
             ("4755", 0o4755, 0o4755),

@@ -19,10 +19,10 @@ use crate::step::{HistoryText, ImageRequest, PlanOptions, Source, Step};
 use evaluate::Planner;
 pub(crate) use scope::proxies;
 
-/// Argument with the time of the image and its files, in seconds since the epoch.
+/// Build argument with the time of the image and its files, in seconds since 1970.
 pub(crate) const EPOCH: &str = "SOURCE_DATE_EPOCH";
 
-/// A complete plan.
+/// The steps of a build, and the description of the resulting image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) steps: Vec<Step>,
@@ -58,7 +58,7 @@ pub(crate) fn plan(
     let mut planner = Planner::new(file, options, images);
     let evaluated = target_stage(file, &options.target).and_then(|target| {
         planner.evaluate_global_args()?;
-        if options.checks_all {
+        if options.checks_all_stages {
             for stage in 0..file.stages.len() {
                 planner.evaluate_stage(stage)?;
             }
@@ -78,7 +78,7 @@ pub(crate) fn plan(
     let mut config = stage.config.clone();
     config.labels.extend(options.labels.clone());
     Ok(Planned::Complete(Box::new(Plan {
-        epoch: options.args.get(EPOCH).or(planner.args.get(EPOCH)).cloned(),
+        epoch: options.args.get(EPOCH).or(planner.global_args.get(EPOCH)).cloned(),
         steps: planner.steps,
         result: stage.files.clone(),
         config,
@@ -103,7 +103,7 @@ fn target_stage(file: &Dockerfile, name: &str) -> Result<usize, Error> {
     })
 }
 
-/// Fails if the file says that warnings are errors.
+/// Fails if there are warnings and the directive `# check=error=true` makes them errors.
 fn check_warnings(options: &CheckOptions, warnings: &[Warning]) -> Result<(), Error> {
     if !options.is_error || warnings.is_empty() {
         return Ok(());

@@ -16,7 +16,7 @@ pub(crate) fn shown_variant(platform: &Platform) -> &str {
 }
 
 /// Formats a platform like `linux/arm/v7`.
-pub(crate) fn text(platform: &Platform) -> String {
+pub(crate) fn format_platform(platform: &Platform) -> String {
     let variant = shown_variant(platform);
     let slash = if variant.is_empty() { "" } else { "/" };
     format!("{}/{}{slash}{variant}", platform.os, platform.architecture)

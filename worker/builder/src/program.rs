@@ -31,17 +31,19 @@ use crate::job::Job;
 use crate::request::ShellOptions;
 use crate::step::{RunStep, StepMount};
 use agent::AgentSocket;
-pub(crate) use caches::Caches;
+pub(crate) use caches::CacheMounts;
 use mask::Mask;
-pub(crate) use mounts::{Mounts, make_work_directories};
+pub(crate) use mounts::{Mounts, make_overlay_directories};
 pub(crate) use spec::check;
 
 /// Settings for the containers in which `RUN` instructions execute.
 #[derive(Clone)]
 pub struct ProgramOptions {
+    /// The executable that becomes the parent process of each container.
     pub shim: ProgramSource,
     /// Parent cgroup of the containers, which no other runtime uses.
     pub cgroup_parent: String,
+    /// The host IDs of a user namespace for the containers; `None` runs them without one.
     pub userns_remap: Option<IdRange>,
     pub selinux_enabled: bool,
     /// The networks of the node. With `None`, programs only have a loopback interface.
@@ -72,7 +74,7 @@ pub(crate) struct Ended {
     /// Why the program was not successful; `None` after a success.
     pub(crate) failure: Option<Error>,
     userns_remap: Option<IdRange>,
-    _running: Running,
+    _guard: ContainerGuard,
 }
 
 impl Ended {
@@ -84,8 +86,8 @@ impl Ended {
     }
 }
 
-/// The container of a step.
-struct Running {
+/// The container of a step. Dropping it removes the container, its network and its mounts.
+struct ContainerGuard {
     id: TaskId,
     container: Option<Container>,
     networks: Option<Arc<Networks>>,
@@ -94,7 +96,7 @@ struct Running {
     background_tasks: TaskTracker,
 }
 
-impl Drop for Running {
+impl Drop for ContainerGuard {
     fn drop(&mut self) {
         let id = self.id;
         let container = self.container.take();
@@ -181,10 +183,10 @@ impl Program {
     pub(crate) async fn run(self, job: &Job<'_>, number: u32) -> Result<Ended, Error> {
         let spec = spec::spec(&self.step, &job.request)?;
         let step = self.step.clone();
-        let (running, container, process) = Box::pin(self.start(job, spec)).await?;
+        let (guard, container, process) = Box::pin(self.start(job, spec)).await?;
         tokio::select! {
-            forwarded = forward_output(process, &running.mounts, job.client, number) => forwarded?,
-            never = agent::serve(&running.mounts.agents, job.client) => match never {},
+            forwarded = forward_output(process, &guard.mounts, job.client, number) => forwarded?,
+            never = agent::serve(&guard.mounts.agents, job.client) => match never {},
         }
         let (status, layer) = container.finish_layer().await?;
         let failure = (status.code != 0 || status.oom_killed).then(|| Error::Program {
@@ -199,7 +201,7 @@ impl Program {
             layer,
             failure,
             userns_remap: job.resources.programs.options.userns_remap,
-            _running: running,
+            _guard: guard,
         })
     }
 
@@ -211,10 +213,10 @@ impl Program {
             open_stdin: true,
             ..spec::spec(&self.step, &job.request)?
         };
-        let (running, _, process) = Box::pin(self.start(job, spec)).await?;
+        let (guard, _, process) = Box::pin(self.start(job, spec)).await?;
         tokio::select! {
             () = job.client.shell(process) => Ok(()),
-            never = agent::serve(&running.mounts.agents, job.client) => match never {},
+            never = agent::serve(&guard.mounts.agents, job.client) => match never {},
         }
     }
 
@@ -222,7 +224,7 @@ impl Program {
         self,
         job: &Job<'_>,
         mut spec: RuntimeSpec,
-    ) -> Result<(Running, Container, ExecProcess), Error> {
+    ) -> Result<(ContainerGuard, Container, ExecProcess), Error> {
         let programs = &job.resources.programs;
         let step = self.step;
         if step.is_insecure && programs.has_user_namespace() {
@@ -238,16 +240,18 @@ impl Program {
         spec.env.extend(agent.map(|agent| format!("SSH_AUTH_SOCK={}", agent.target)));
         let id = TaskId::generate(&mut OsRandom);
         let has_input = spec.open_stdin;
-        let has_network = step.network == Network::Default;
-        let mut running = Running {
+        let mut guard = ContainerGuard {
             id,
             container: None,
-            networks: programs.options.networks.clone().filter(|_| has_network),
+            networks: match step.network {
+                Network::Default => programs.options.networks.clone(),
+                Network::None | Network::Host => None,
+            },
             mounts: Arc::new(self.mounts),
             background_tasks: programs.background_tasks.clone(),
         };
         let mut sandbox = None;
-        if let Some(networks) = &running.networks {
+        if let Some(networks) = &guard.networks {
             let names = vec![format!("build-{id}")];
             let definition = ContainerNetworks::new(names, &LocalSpec::default(), &[]);
             networks.set_container(id, definition.map_err(|e| Error::Network(e.to_string()))?);
@@ -264,24 +268,24 @@ impl Program {
         let gateway = sandbox.as_ref().and_then(Sandbox::node_address);
         spec.extra_hosts = spec::hosts(&step, gateway)?;
         // A separate task creates the container, so that a canceled build cannot interrupt that.
-        // The task then drops `running`, which removes the container.
+        // The task then drops `guard`, which removes the container.
         let runtime = runtime.clone();
         let creating = programs.background_tasks.spawn(async move {
             let created = runtime.create_with(id.as_str(), &spec, secrets).await;
-            running.container = created.as_ref().ok().cloned();
-            (running, created)
+            guard.container = created.as_ref().ok().cloned();
+            (guard, created)
         });
         let stopping = || Error::Refused("the daemon is stopping".to_owned());
-        let (running, created) = background::joined(creating.await).ok_or_else(stopping)?;
-        let container = created.map_err(|error| not_executed(&step, &error))?;
-        if let (Some(networks), Some(sandbox)) = (&running.networks, &sandbox) {
+        let (guard, created) = background::joined(creating.await).ok_or_else(stopping)?;
+        let container = created.map_err(|error| not_started(&step, &error))?;
+        if let (Some(networks), Some(sandbox)) = (&guard.networks, &sandbox) {
             let dns = DnsConfig::default();
             let attached = networks.attach(sandbox, container.pid(), &dns).await;
             attached.map_err(|error| Error::Network(error.to_string()))?;
         }
         let process = container.attach(has_input).await?;
-        container.start().await.map_err(|error| not_executed(&step, &error))?;
-        Ok((running, container, process))
+        container.start().await.map_err(|error| not_started(&step, &error))?;
+        Ok((guard, container, process))
     }
 }
 
@@ -294,23 +298,21 @@ async fn forward_output(
 ) -> Result<(), Error> {
     let mask = Mask::new(mounts.secrets.iter().map(|(_, value)| value.as_slice()));
     // Each stream has its own mask, which holds back bytes that may be the start of a secret.
-    let mut masks = [mask.clone(), mask];
+    let mut stdout_mask = mask.clone();
+    let mut stderr_mask = mask;
     loop {
-        let event = process
-            .next()
-            .await
-            .map_err(|e| Error::file("read the output of", "the program".as_ref(), e))?;
-        // A part is `(is_error, bytes)`. At the end, empty parts flush both masks.
-        let (parts, is_last) = match event {
-            ExecEvent::Output(bytes) => (vec![(false, bytes)], false),
-            ExecEvent::Errors(bytes) => (vec![(true, bytes)], false),
+        let failed = |error| Error::file("read the output of", "the program".as_ref(), error);
+        let event = process.next().await.map_err(failed)?;
+        let is_last = matches!(event, ExecEvent::Exited(_) | ExecEvent::Disconnected);
+        let (stdout, stderr) = match event {
+            ExecEvent::Output(bytes) => (stdout_mask.apply(bytes, is_last), Vec::new()),
+            ExecEvent::Errors(bytes) => (Vec::new(), stderr_mask.apply(bytes, is_last)),
             ExecEvent::InputWritten => continue,
             ExecEvent::Exited(_) | ExecEvent::Disconnected => {
-                (vec![(false, vec![]), (true, vec![])], true)
+                (stdout_mask.apply(Vec::new(), is_last), stderr_mask.apply(Vec::new(), is_last))
             }
         };
-        for (is_error, bytes) in parts {
-            let bytes = masks[usize::from(is_error)].apply(bytes, is_last);
+        for (is_error, bytes) in [(false, stdout), (true, stderr)] {
             if !bytes.is_empty() {
                 client.report(Event::Output { step, is_error, bytes }).await;
             }
@@ -321,7 +323,7 @@ async fn forward_output(
     }
 }
 
-fn not_executed(step: &RunStep, error: &runtime::Error) -> Error {
+fn not_started(step: &RunStep, error: &runtime::Error) -> Error {
     let mut reason = error.fault().map_or_else(|| failure::chain(error), ToString::to_string);
     if !Platform::current().can_run(&step.platform) {
         reason.push_str(&format!(

@@ -24,7 +24,7 @@ pub(crate) enum RemoteKind {
     File {
         checksum: Option<Digest>,
     },
-    /// An archive that is unpacked, or else a Dockerfile.
+    /// A build context: an archive that is unpacked, or else a Dockerfile.
     Context,
     Git(Checkout),
 }
@@ -32,8 +32,9 @@ pub(crate) enum RemoteKind {
 /// The files of a repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Checkout {
-    /// Branch, tag or commit.
+    /// Branch, tag or commit; empty for the default branch.
     pub(crate) reference: String,
+    /// The directory to use; empty for the whole repository.
     pub(crate) directory: String,
     /// Prefix of the expected commit hash; empty if any commit is accepted.
     pub(crate) checksum: String,
@@ -42,7 +43,7 @@ pub(crate) struct Checkout {
 }
 
 impl Remote {
-    /// Parses a source of `ADD`. `None` for a path.
+    /// Parses a source of `ADD`; `None` for a path. `checksum` is `--checksum`, or empty.
     pub(crate) fn parse(text: &str, checksum: &str) -> Result<Option<Self>, String> {
         let scheme = text.split_once("://").map(|(scheme, _)| scheme);
         let is_web = matches!(scheme, Some("http" | "https"));
@@ -67,10 +68,10 @@ impl Remote {
             let checkout = Checkout::parse(options, checksum)?;
             (address.to_owned(), RemoteKind::Git(checkout))
         } else {
-            let checksum = (!checksum.is_empty())
-                .then(|| checksum.parse::<Digest>())
-                .transpose()
-                .map_err(|error| format!("invalid checksum: {error}"))?;
+            let checksum = match checksum {
+                "" => None,
+                hash => Some(hash.parse::<Digest>().map_err(|e| format!("invalid checksum: {e}"))?),
+            };
             (url.clone(), RemoteKind::File { checksum })
         };
         let remote = Self { url, login, kind };
@@ -193,16 +194,16 @@ pub(crate) fn without_login(text: &str) -> String {
 
 /// Splits an HTTP or HTTPS URL into the URL without its login, and the login as `user:password`.
 fn split_login(text: &str) -> (String, Option<String>) {
-    let parts = text.split_once("://");
-    let found = parts
-        .filter(|(scheme, _)| scheme.ends_with("http") || scheme.ends_with("https"))
-        .and_then(|(scheme, rest)| {
-            let at = rest.split(['/', '?', '#']).next()?.rfind('@')?;
-            let login = percent_decoded(&rest[..at]);
-            let colon = if login.contains(':') { "" } else { ":" };
-            Some((format!("{scheme}://{}", &rest[at + 1..]), Some(login + colon)))
-        });
-    found.unwrap_or_else(|| (text.to_owned(), None))
+    if let Some((scheme, rest)) = text.split_once("://")
+        && (scheme.ends_with("http") || scheme.ends_with("https"))
+        && let Some(authority) = rest.split(['/', '?', '#']).next()
+        && let Some(at) = authority.rfind('@')
+    {
+        let login = percent_decoded(&rest[..at]);
+        let colon = if login.contains(':') { "" } else { ":" };
+        return (format!("{scheme}://{}", &rest[at + 1..]), Some(login + colon));
+    }
+    (text.to_owned(), None)
 }
 
 /// Decodes percent escapes such as `%20`. Invalid ones stay as they are.

@@ -24,10 +24,11 @@ pub struct BuildRequest {
     /// Path of the Dockerfile in an archive or URL context; empty for `Dockerfile`.
     pub dockerfile_path: String,
     pub context: ContextSource,
-    /// The `.dockerignore` file, which the client has already applied.
+    /// The text of the `.dockerignore` file, which the client has already applied.
     pub ignore: String,
     /// Name of the stage to build; empty for the last stage of the file.
     pub target: String,
+    /// The names that the image gets, as with `--tag`.
     pub names: Vec<Reference>,
     pub args: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
@@ -35,6 +36,7 @@ pub struct BuildRequest {
     pub platform: Option<Platform>,
     /// Further platforms, whose images get no name.
     pub other_platforms: Vec<Platform>,
+    /// Further contexts by name, as with `--build-context`.
     pub contexts: BTreeMap<String, NamedContext>,
     /// Results of other builds, one for each platform, which replace the images with these names.
     pub images: BTreeMap<String, Vec<PinnedImage>>,
@@ -55,7 +57,7 @@ pub struct BuildRequest {
     /// Size of `/dev/shm` in bytes; `None` for the default.
     pub shm_bytes: Option<u64>,
     pub ulimits: Vec<Ulimit>,
-    /// Limits of each program.
+    /// Limits of each `RUN` step.
     pub resources: Resources,
     /// Whether `RUN --security=insecure` is permitted, which gives programs control of the node.
     pub allows_insecure: bool,
@@ -69,7 +71,7 @@ pub struct BuildRequest {
     pub cache_to: Option<CacheTarget>,
     /// Whether [`CacheTarget::Image`] leaves out the stages whose layers the image does not have.
     pub omits_other_stages: bool,
-    /// Whether the client gets a shell if a program fails.
+    /// If set, the client gets a debugging shell when a `RUN` step fails.
     pub shell: Option<ShellOptions>,
 }
 

@@ -16,20 +16,21 @@ use types::id::{OsRandom, RandomSource as _};
 use crate::cache::StepCache;
 use crate::context;
 use crate::error::Error;
-use crate::program::{Caches, ProgramOptions, Programs};
+use crate::program::{CacheMounts, ProgramOptions, Programs};
 
 /// Time between two checks of the free space during a build.
 const DISK_INTERVAL: Duration = Duration::from_millis(200);
 /// Version of the on-disk format of steps, contexts and cache mounts.
 const FORMAT: u32 = 1;
-const CACHES: &str = "caches";
+const CACHE_MOUNTS: &str = "caches";
 
-/// Resources that all builds of a node share.
+/// The *build cache* consists of the results of steps, the directories of `RUN --mount=type=cache`,
+/// and the copies of contexts, which are the files that users have sent.
 pub(crate) struct BuildResources {
     directory: PathBuf,
-    pub(crate) cache: StepCache,
+    pub(crate) step_cache: StepCache,
     pub(crate) programs: Programs,
-    pub(crate) caches: Caches,
+    pub(crate) cache_mounts: CacheMounts,
     pub(crate) puller: ImagePuller,
     /// Hashed into cache keys with secrets, so that a key does not help to guess a secret.
     pub(crate) salt: Vec<u8>,
@@ -71,13 +72,14 @@ impl BuildResources {
         // A daemon that has crashed leaves its layers in progress behind.
         remove_entries(&work).map_err(failed)?;
         let resources = Arc::new(Self {
-            cache: StepCache::open(directory, images),
+            step_cache: StepCache::open(directory, images),
             programs: Programs::new(&directory.join("containers"), programs),
-            caches: Caches::new(directory.join(CACHES)),
+            cache_mounts: CacheMounts::new(directory.join(CACHE_MOUNTS)),
             puller,
             salt: load_salt(&directory.join("salt")),
             directory: directory.to_owned(),
         });
+        // On a full disk, the image store shrinks the build cache before it removes an image.
         let weak = Arc::downgrade(&resources);
         resources.images().set_cache(move |is_enough| {
             if let Some(Err(error)) = weak.upgrade().map(|resources| resources.reclaim(is_enough)) {
@@ -88,7 +90,7 @@ impl BuildResources {
     }
 
     pub(crate) fn images(&self) -> &ImageStore {
-        self.cache.images()
+        self.step_cache.images()
     }
 
     pub(crate) fn contexts(&self) -> PathBuf {
@@ -96,7 +98,7 @@ impl BuildResources {
     }
 
     /// Creates a temporary directory, which is removed when the returned guard is dropped.
-    pub(crate) fn work(&self) -> Result<RemoveOnDrop, Error> {
+    pub(crate) fn temp_dir(&self) -> Result<RemoveOnDrop, Error> {
         let work = self.directory.join("work");
         let made = tempfile::Builder::new()
             .prefix("step-")
@@ -108,10 +110,12 @@ impl BuildResources {
     /// The size of the cache. Blocks.
     pub(crate) fn usage(&self) -> CacheUsage {
         let contexts = self.contexts();
-        let caches = self.directory.join(CACHES);
+        let cache_mounts = self.directory.join(CACHE_MOUNTS);
         CacheUsage {
-            entries: self.cache.count() + context::count(&contexts) + self.caches.list().len(),
-            bytes: self.images().pinned_bytes() + size(&contexts) + size(&caches),
+            entries: self.step_cache.count()
+                + context::count(&contexts)
+                + self.cache_mounts.list().len(),
+            bytes: self.images().pinned_bytes() + size(&contexts) + size(&cache_mounts),
         }
     }
 
@@ -123,8 +127,8 @@ impl BuildResources {
         }
         context::remove_unused(&self.contexts())?;
         // The cache mounts are also removed if the disk is too full to save the list of results.
-        let steps_result = self.cache.reclaim(&|_| is_enough());
-        self.caches.reclaim(&|_| is_enough()).and(steps_result)
+        let steps_result = self.step_cache.reclaim(&|_| is_enough());
+        self.cache_mounts.reclaim(&|_| is_enough()).and(steps_result)
     }
 
     /// Removes the parts of the cache that no build uses, except `kept`. Blocks.
@@ -135,12 +139,12 @@ impl BuildResources {
             return Ok(());
         }
         context::remove_unused(&self.contexts())?;
-        let mount_bytes = size(&self.directory.join(CACHES));
+        let mount_bytes = size(&self.directory.join(CACHE_MOUNTS));
         let step_and_mount_bytes = || self.images().pinned_bytes() + mount_bytes;
         let steps_result =
-            self.cache.reclaim(&|used| is_recent(used) || fits(&step_and_mount_bytes));
+            self.step_cache.reclaim(&|used| is_recent(used) || fits(&step_and_mount_bytes));
         let total_bytes = || self.usage().bytes;
-        self.caches.reclaim(&|used| is_recent(used) || fits(&total_bytes)).and(steps_result)
+        self.cache_mounts.reclaim(&|used| is_recent(used) || fits(&total_bytes)).and(steps_result)
     }
 
     /// Returns when the disk is nearly full even without the cache. A build must not use the rest,
@@ -182,7 +186,8 @@ fn size(directory: &Path) -> u64 {
     let mut bytes = 0;
     let mut directories = vec![directory.to_owned()];
     while let Some(directory) = directories.pop() {
-        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        let Ok(entries) = std::fs::read_dir(directory) else { continue };
+        for entry in entries.flatten() {
             match entry.metadata() {
                 Ok(metadata) if metadata.is_dir() => directories.push(entry.path()),
                 Ok(metadata) => bytes += metadata.blocks() * 512,
@@ -209,6 +214,6 @@ mod tests {
         let opened = std::fs::File::open(dir.path()).unwrap();
         super::remove_entries(dir.path()).unwrap();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
-        assert_ne!(opened.metadata().unwrap().nlink(), 0);
+        assert_ne!(opened.metadata().unwrap().nlink(), 0, "the same directory still exists");
     }
 }

@@ -14,7 +14,7 @@ use types::container_spec::clean_path;
 
 use crate::error::Error;
 use crate::step::CopyStep;
-use crate::walk::{Found, walk};
+use crate::walk::{AnyFile, Next, walk};
 
 const READ_BYTES: usize = 128 << 10;
 /// The extended attribute with the capabilities of a program.
@@ -26,7 +26,7 @@ pub(crate) struct Selected {
     /// Path below the source, without `.` and `..`.
     pub(crate) path: String,
     /// Number of leading directories of the path that the copy does not create. With `--parents`,
-    /// these are the ones before a `/./` in the source; otherwise all of them.
+    /// these are the ones before a `/./` in the source; otherwise `usize::MAX`, for all of them.
     pub(crate) skipped_parents: usize,
 }
 
@@ -122,9 +122,9 @@ fn missing_path_error(source: &LayerMount, path: String) -> Error {
     let mut parent = String::new();
     let mut similar = None;
     for name in path.split('/') {
-        let known = children(source, &parent).unwrap_or_default();
-        if !known.iter().any(|known| known == name) {
-            let found = types::similar::similar(name, known.iter().map(String::as_str));
+        let existing = children(source, &parent).unwrap_or_default();
+        if !existing.iter().any(|child| child == name) {
+            let found = types::similar::similar(name, existing.iter().map(String::as_str));
             similar = found.map(|found| joined(&parent, found));
             break;
         }
@@ -171,22 +171,22 @@ fn add_matches_below(
             && pattern.matches(path)
         {
             found.push(joined(start, path));
-            return Ok(false);
+            return Ok(Next::Skip);
         }
-        Ok(true)
+        Ok(Next::Enter)
     })
 }
 
 /// Whether `--exclude` omits a file, or a directory with its whole content. A directory stays if an
 /// exception (`!`) matches inside it. `path` is relative to the copied directory.
-pub(crate) fn is_excluded(excluded: &Ignore, path: &[u8], node: &Found) -> io::Result<bool> {
+pub(crate) fn is_excluded(excluded: &Ignore, path: &[u8], node: &AnyFile) -> io::Result<bool> {
     let path = String::from_utf8_lossy(path);
     let mut is_needed = excluded.line(&path).is_none();
     if !is_needed && !excluded.skips_below(&path) {
         walk(node, &mut |below, _| {
             let below = joined(&path, &String::from_utf8_lossy(below));
             is_needed |= excluded.line(&below).is_none();
-            Ok(!is_needed)
+            Ok(if is_needed { Next::Skip } else { Next::Enter })
         })?;
     }
     Ok(!is_needed)
@@ -206,8 +206,8 @@ pub(crate) fn copied_xattrs(file: &File) -> BTreeMap<Vec<u8>, Vec<u8>> {
 }
 
 /// Digest of the content and metadata of the selected files, except their times. `known` returns
-/// the content digests from the transfer of a context. Such files have no extended attributes, so
-/// they need not be read again.
+/// the digest of a file's content if it was computed when the client sent the file. Such a file has
+/// no extended attributes, so it need not be read again.
 pub(crate) fn digest(
     source: &LayerMount,
     selected: &[Selected],
@@ -232,12 +232,12 @@ pub(crate) fn digest(
             files.add(file.path.as_bytes(), &start, known(&file.path))?;
             walk(&start, &mut |path, node| {
                 if is_excluded(excluded, path, node)? {
-                    return Ok(false);
+                    return Ok(Next::Skip);
                 }
                 let text = std::str::from_utf8(path).ok();
                 let content = text.and_then(|path| known(&joined(&file.path, path)));
                 files.add(path, node, content)?;
-                Ok(true)
+                Ok(Next::Enter)
             })
         };
         add().map_err(|e| Error::file("read", file.path.as_ref(), e))?;
@@ -255,7 +255,7 @@ struct FilesHasher {
 
 impl FilesHasher {
     /// Adds a file. It is read unless the digest of its `content` is known.
-    fn add(&mut self, path: &[u8], node: &Found, content: Option<Digest>) -> io::Result<()> {
+    fn add(&mut self, path: &[u8], node: &AnyFile, content: Option<Digest>) -> io::Result<()> {
         let stat = node.stat();
         let size = if node.is_directory() { 0 } else { stat.st_size };
         let metadata = format!(
@@ -302,7 +302,7 @@ impl FilesHasher {
     }
 
     /// Adds the extended attributes of a regular file, and returns the digest of its content.
-    fn read(&mut self, node: &Found) -> io::Result<Digest> {
+    fn read(&mut self, node: &AnyFile) -> io::Result<Digest> {
         let mut file = node.open_file(&self.descriptors)?;
         let mut hasher = Hasher::default();
         for (name, value) in copied_xattrs(&file) {
@@ -331,7 +331,7 @@ mod tests {
             let selected = select(&source, text).unwrap();
             let digest_with = |content: Option<&str>| {
                 let content = content.map(|text| Digest::of(text.as_bytes()));
-                let known = |path: &str| content.filter(|_| path == "src/main.c");
+                let known = |path: &str| if path == "src/main.c" { content } else { None };
                 digest(&source, &selected, &Ignore::default(), &known).unwrap()
             };
             assert_eq!(digest_with(Some("one")), digest_with(None), "{text}");

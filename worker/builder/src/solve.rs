@@ -35,8 +35,8 @@ use crate::client::StepState;
 use crate::context::{self, Context};
 use crate::error::Error;
 use crate::job::Job;
-use crate::layer::Completion;
-use crate::program::make_work_directories;
+use crate::layer::Cleanup;
+use crate::program::make_overlay_directories;
 use crate::step::{CopyStep, ImageRequest, Operation, Source, Step};
 use crate::view::Files;
 use crate::{copy, exchange, fetch, plan::Plan};
@@ -44,12 +44,12 @@ use crate::{copy, exchange, fetch, plan::Plan};
 /// Maximum number of steps that run at the same time.
 const PARALLEL_MAX: usize = 8;
 /// Notes for the user, in the output of a step.
-const FLATTENED: &str = "note: of a directory that matches a pattern, only the content is copied: \
-                         COPY --parents keeps the directory";
+const ONLY_CONTENT_COPIED: &str = "note: of a directory that matches a pattern, only the content \
+                                   is copied: COPY --parents keeps the directory";
 const UNKNOWN_USER: &str =
     "warning: the user or group of USER does not exist yet, so new directories belong to root";
 
-/// The inputs of a build besides its plan.
+/// The data that a build needs besides its plan.
 #[derive(Default)]
 pub(crate) struct Inputs {
     /// Layers of the base images.
@@ -68,6 +68,7 @@ pub(crate) struct Solver<'a> {
     job: &'a Job<'a>,
     plan: &'a Plan,
     inputs: Inputs,
+    /// The contexts by name. Each is received when the first step needs it.
     contexts: BTreeMap<String, OnceCell<Arc<Context>>>,
     /// The key and result of each complete step.
     results: Vec<OnceLock<(Digest, StepResult)>>,
@@ -86,7 +87,8 @@ impl<'a> Solver<'a> {
         let used = plan.steps.iter().flat_map(sources).chain([&plan.result]);
         let contexts = used.filter_map(|source| match source {
             Source::Context(name) => {
-                let fetched = inputs.context.clone().filter(|_| name.is_empty());
+                let is_main_context = name.is_empty();
+                let fetched = if is_main_context { inputs.context.clone() } else { None };
                 Some((name.clone(), OnceCell::new_with(fetched)))
             }
             Source::Scratch | Source::Image(_) | Source::Step(_) => None,
@@ -139,14 +141,14 @@ impl<'a> Solver<'a> {
     /// Runs a step, or uses an earlier result.
     async fn solve_step(&self, index: usize) -> Result<(Digest, StepResult), Error> {
         let step = &self.plan.steps[index];
-        let cache = &self.job.resources.cache;
+        let cache = &self.job.resources.step_cache;
         let number = u32::try_from(index).map_or(u32::MAX, |index| self.job.first_step + index);
         let base = self.layers(&step.base).await?;
-        let mut inputs = Vec::new();
+        let mut source_files = Vec::new();
         for source in step.operation.sources() {
-            inputs.push(self.files(source).await?);
+            source_files.push(self.files(source).await?);
         }
-        let key = self.key(step, &base, &inputs).await?;
+        let key = self.key(step, &base, &source_files).await?;
         let _key_lock = cache.lock_key(key).await;
         if !self.always_runs(step)
             && let Some(cached) = self.find_cached(key).await
@@ -154,8 +156,8 @@ impl<'a> Solver<'a> {
             self.job.report(number, &step.title, StepState::Cached).await;
             return Ok((key, cached));
         }
-        let executing = Box::pin(self.execute(step, base, inputs, number));
-        let layer = self.job.step(number, step.title.clone(), executing).await?;
+        let executing = Box::pin(self.execute(step, base, source_files, number));
+        let layer = self.job.run_step(number, step.title.clone(), executing).await?;
         let created = self.inputs.epoch.unwrap_or_else(Timestamp::now);
         let result = StepResult { layer, created };
         cache.put(key, result.clone());
@@ -178,7 +180,7 @@ impl<'a> Solver<'a> {
 
     /// Looks for a result in the cache of this node, in imported caches, and on other nodes.
     async fn find_cached(&self, key: Digest) -> Option<StepResult> {
-        let local = self.job.resources.cache.get(key);
+        let local = self.job.resources.step_cache.get(key);
         match local.or_else(|| self.inputs.imported.get(&key).cloned()) {
             Some(cached) => Some(cached),
             None => exchange::receive_step(self.job, key).await,
@@ -224,6 +226,7 @@ impl<'a> Solver<'a> {
             .ok_or_else(|| Error::Refused(format!("there is no context {name:?}")))?;
         let receive = || async {
             let directory = self.job.resources.contexts();
+            // An empty list requests all files.
             let paths = context::needed_paths(self.plan, name).unwrap_or_default();
             let received = context::receive(&directory, self.job.client, name, &paths).await;
             received.map(Arc::new)
@@ -234,8 +237,8 @@ impl<'a> Solver<'a> {
     /// A layer with all files of a context, for a stage that starts with it.
     async fn context_layer(&self, name: &str) -> Result<LayerPin, Error> {
         let context = self.context(name).await?;
-        let cache = &self.job.resources.cache;
-        let key = crate::view::digest(&("context", context.identity, self.inputs.epoch));
+        let cache = &self.job.resources.step_cache;
+        let key = crate::view::json_digest(&("context", context.identity, self.inputs.epoch));
         let _key_lock = cache.lock_key(key).await;
         if let Some(cached) = cache.get(key) {
             return Ok(cached.layer);
@@ -252,21 +255,22 @@ impl<'a> Solver<'a> {
         &self,
         step: &Step,
         base: Vec<LayerPin>,
-        inputs: Vec<Files>,
+        source_files: Vec<Files>,
         number: u32,
     ) -> Result<LayerPin, Error> {
         if let Some(note) = step.note {
             self.job.note(number, note).await;
         }
         match &step.operation {
-            Operation::Run(run) => self.run_program(run, base, inputs, number).await,
+            Operation::Run(run) => self.run_program(run, base, source_files, number).await,
             Operation::Fetch(remote) => {
                 let fetched = fetch::fetch(self.job, remote, number).await?;
                 let resources = Arc::clone(self.job.resources);
                 blocking(move || fetched.into_layer(&resources)).await
             }
             operation @ (Operation::Copy(_) | Operation::WorkDir { .. }) => {
-                let (layer, note) = self.change_files(operation.clone(), base, inputs).await?;
+                let (layer, note) =
+                    self.change_files(operation.clone(), base, source_files).await?;
                 if let Some(note) = note {
                     self.job.note(number, note).await;
                 }
@@ -280,20 +284,20 @@ impl<'a> Solver<'a> {
         &self,
         operation: Operation,
         base: Vec<LayerPin>,
-        inputs: Vec<Files>,
+        source_files: Vec<Files>,
     ) -> Result<(LayerPin, Option<&'static str>), Error> {
         let resources = Arc::clone(self.job.resources);
         let base = Files::Layers(base);
-        let completion = Completion { keeps_times: true, ..self.completion() };
+        let cleanup = Cleanup { keeps_directory_times: true, ..self.cleanup() };
         blocking(move || {
-            let work = resources.work()?;
-            make_work_directories(work.path())?;
+            let work = resources.temp_dir()?;
+            make_overlay_directories(work.path())?;
             let upper = work.path().join("upper");
             let mut merged = LayerMount::writable(&base.directories(&resources)?, work.path())?;
             let mut note = None;
             match &operation {
                 Operation::Copy(copies) => {
-                    for (step, source) in copies.iter().zip(&inputs) {
+                    for (step, source) in copies.iter().zip(&source_files) {
                         let source = source.open(&resources)?;
                         let owner = copy::owner(&merged, &step.owner)?;
                         if copies.len() == 1 {
@@ -302,7 +306,9 @@ impl<'a> Solver<'a> {
                             merged = direct.unwrap_or(merged);
                         }
                         copy::copy_as(step, &source, &merged, owner)?;
-                        note = note.or(copy::flattens(step, &source).then_some(FLATTENED));
+                        note = note
+                            .or(copy::matches_directory(step, &source)
+                                .then_some(ONLY_CONTENT_COPIED));
                     }
                 }
                 Operation::WorkDir { path, user } => {
@@ -311,20 +317,21 @@ impl<'a> Solver<'a> {
                 }
                 Operation::Run(_) | Operation::Fetch(_) => {}
             }
+            // The overlay must be closed before its upper directory is changed directly.
             drop(merged);
-            completion.apply(&upper, &base.open(&resources)?)?;
+            cleanup.apply(&upper, &base.open(&resources)?)?;
             Ok((resources.images().add_layer(&upper)?, note))
         })
         .await
     }
 
-    fn completion(&self) -> Completion {
+    fn cleanup(&self) -> Cleanup {
         let seconds = |time: Timestamp| i64::try_from(time.0 / 1_000_000_000).unwrap_or(i64::MAX);
-        Completion { epoch: self.inputs.epoch.map(seconds), ..Completion::default() }
+        Cleanup { time_limit: self.inputs.epoch.map(seconds), ..Cleanup::default() }
     }
 }
 
-/// The sources that must be complete before a step starts: its inputs and its base.
+/// The sources that must be complete before a step starts: those that it reads, and its base.
 fn sources(step: &Step) -> impl Iterator<Item = &Source> {
     step.operation.sources().into_iter().chain([&step.base])
 }

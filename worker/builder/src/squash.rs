@@ -1,4 +1,5 @@
-//! Merges layers into one, with hard links to their files.
+//! Merges layers into one, with hard links to their files. In the overlayfs format of layers, a
+//! *whiteout* marks a deleted file, and an *opaque* directory hides its content in lower layers.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,9 +16,10 @@ use crate::resources::BuildResources;
 /// Returns a single layer that is equivalent to `layers`, which start with the lowest. Blocks.
 pub(crate) fn squash(resources: &BuildResources, layers: &[LayerPin]) -> Result<LayerPin, Error> {
     let images = resources.images();
-    let work = resources.work()?;
+    let work = resources.temp_dir()?;
     let merged = work.path().join("merged");
-    for directory in images.layer_directories(&crate::view::digests(layers))? {
+    // The store returns the directories in reverse order, topmost first.
+    for directory in images.layer_directories(&crate::view::layer_digests(layers))? {
         add_below(&directory, &merged).map_err(|error| Error::file("merge", &directory, error))?;
     }
     Ok(images.add_layer(&merged)?)

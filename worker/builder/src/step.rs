@@ -32,7 +32,7 @@ pub(crate) struct PlanOptions {
     /// Files that are not in the context.
     pub(crate) ignore: Ignore,
     /// Whether stages that the target does not need are checked, too.
-    pub(crate) checks_all: bool,
+    pub(crate) checks_all_stages: bool,
     pub(crate) allows_insecure: bool,
     pub(crate) allows_host_network: bool,
 }
@@ -51,7 +51,7 @@ pub enum NamedContext {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct ImageRequest {
     pub(crate) name: String,
-    /// `linux/amd64`
+    /// For example `linux/amd64`.
     pub(crate) platform: String,
 }
 
@@ -60,10 +60,10 @@ pub(crate) struct ImageRequest {
 pub(crate) enum Source {
     #[default]
     Scratch,
-    /// Files of the client. The context of the build has no name.
+    /// Files of the client, by the name of their context. The main context has an empty name.
     Context(String),
     Image(ImageRequest),
-    /// The files after this step.
+    /// The files after the step with this index in the plan.
     Step(usize),
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct Step {
     /// The files before the step.
     pub(crate) base: Source,
     pub(crate) operation: Operation,
-    /// Number of the stage.
+    /// Index of the stage in the Dockerfile.
     pub(crate) stage: usize,
     /// Name of the stage, or `stage-N` if it has none. Empty for a download.
     pub(crate) stage_name: String,
@@ -92,7 +92,7 @@ pub(crate) enum Operation {
     Copy(Vec<CopyStep>),
     /// Downloads files to a layer of their own, which other steps read.
     Fetch(Box<Remote>),
-    /// Creates a directory for a user.
+    /// Creates the directory of `WORKDIR`, owned by the current `USER`.
     WorkDir {
         path: String,
         user: String,
@@ -138,7 +138,7 @@ pub(crate) struct StepMount {
     pub(crate) path: String,
     #[serde(skip)]
     pub(crate) from: Option<Source>,
-    /// Identifies a secret or a cache. The content of a cache does not change the result.
+    /// Identifies a secret, an SSH agent or a cache mount.
     pub(crate) id: String,
     /// The variable that receives a secret; empty for none.
     pub(crate) env: String,
@@ -182,7 +182,7 @@ impl CopyStep {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HistoryText {
     pub(crate) created_by: String,
-    /// The step that has created its layer.
+    /// Index of the step that creates its layer; `None` for an entry without a layer.
     pub(crate) step: Option<usize>,
 }
 

@@ -1,4 +1,4 @@
-//! Compares the files of a context with their copy. No I/O.
+//! Compares the files that a client lists for a build with their copy on this node. No I/O.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -20,7 +20,7 @@ const CLOCK_TICK_NS: u64 = 50_000_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CopiedFile {
     pub(crate) file: ContextFile,
-    /// Digest of the content of a file.
+    /// Digest of the content; `None` unless it is a regular file.
     pub(crate) digest: Option<Digest>,
     /// Whether the ctime was old enough at the listing that any later change alters it.
     pub(crate) is_settled: bool,
@@ -34,7 +34,7 @@ pub(crate) type Index = BTreeMap<String, CopiedFile>;
 pub(crate) struct Changes {
     /// Paths to remove, directories after their files.
     pub(crate) removed: Vec<String>,
-    /// Numbers of new and changed files in the listing.
+    /// Positions of new and changed files in the listing.
     pub(crate) changed: Vec<u32>,
 }
 
@@ -64,8 +64,9 @@ pub(crate) fn compare(copy: &mut Index, listing: &Listing) -> Changes {
 
 /// Whether a file certainly has the same content and metadata.
 fn is_same(old: &CopiedFile, new: &ContextFile) -> bool {
-    let needs_time = matches!(new.kind, FileKind::File { .. });
-    old.file == *new && (!needs_time || old.is_settled && new.changed_ns != 0)
+    let has_content = matches!(new.kind, FileKind::File { .. });
+    let is_ctime_known = new.changed_ns != 0;
+    old.file == *new && (!has_content || old.is_settled && is_ctime_known)
 }
 
 /// The entry for a file that was transferred.
@@ -83,7 +84,8 @@ pub(crate) fn hard_links(copy: &Index) -> Vec<(&str, &str)> {
     let mut first_names = HashMap::with_capacity(copy.len());
     let mut links = Vec::new();
     for (path, CopiedFile { file, digest, .. }) in copy {
-        if digest.is_none() || file.inode == 0 {
+        let is_inode_unknown = file.inode == 0;
+        if digest.is_none() || is_inode_unknown {
             continue;
         }
         let key = (file.inode, *digest, file.mode, file.modified_ns);
@@ -145,23 +147,13 @@ mod tests {
     use super::*;
 
     fn file(path: &str, kind: FileKind, changed_ns: u64) -> ContextFile {
-        ContextFile {
-            path: path.to_owned(),
-            kind,
-            mode: 0o644,
-            modified_ns: 1,
-            changed_ns,
-            inode: 7,
-        }
+        let path = path.to_owned();
+        ContextFile { path, kind, mode: 0o644, modified_ns: 1, changed_ns, inode: 7 }
     }
 
     fn listing(files: Vec<ContextFile>) -> Listing {
-        Listing {
-            origin: "here".to_owned(),
-            listed_at_ns: 10_000_000_000,
-            files,
-            unlisted: Vec::new(),
-        }
+        let origin = "here".to_owned();
+        Listing { origin, listed_at_ns: 10_000_000_000, files, unlisted: Vec::new() }
     }
 
     #[test]
@@ -179,18 +171,19 @@ mod tests {
         let entries =
             old.files.iter().map(|file| (file.path.clone(), entry(file, None, old.listed_at_ns)));
         let mut copy: Index = entries.collect();
-        let mut files = old.files.clone();
-        files.remove(1);
         // `a/gone` was removed, and a regular file replaces the symbolic link.
-        files[3] = file("link", plain(), 6);
+        let mut files = old.files.clone();
+        files.retain(|file| file.path != "a/gone");
+        *files.iter_mut().find(|file| file.path == "link").unwrap() = file("link", plain(), 6);
         let changes = compare(&mut copy, &listing(files));
-        assert_eq!(changes.changed, [1, 3, 4]);
+        assert_eq!(changes.changed, [1, 3, 4], "a/recent, link and unknown are transferred");
         assert_eq!(changes.removed, ["unknown", "link", "a/recent", "a/gone"]);
         assert_eq!(copy.keys().collect::<Vec<_>>(), ["a", "a/same"]);
     }
 
     #[test]
     fn only_equal_files_with_the_same_inode_are_links() {
+        // Path, content and inode. The inode 0 is unknown.
         let files = [
             ("a", "1", 7),
             ("b", "1", 7),

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::error::Error;
-use crate::program::make_work_directories;
+use crate::program::make_overlay_directories;
 use crate::resources::BuildResources;
 
 /// Files that neither change nor are removed while this value exists.
@@ -18,6 +18,7 @@ use crate::resources::BuildResources;
 pub(crate) enum Files {
     /// Starting with the lowest layer.
     Layers(Vec<LayerPin>),
+    /// The copy of a user's directory on this node.
     Context(Arc<Context>),
 }
 
@@ -25,23 +26,23 @@ impl Files {
     /// A digest that changes whenever the files do.
     pub(crate) fn identity(&self) -> Digest {
         match self {
-            Self::Layers(layers) => digest(&digests(layers)),
+            Self::Layers(layers) => json_digest(&layer_digests(layers)),
             Self::Context(context) => context.identity,
         }
     }
 
-    /// The digest of a file's content, if it was computed during the transfer.
+    /// The digest of a file's content, if it was computed when the client sent the file.
     pub(crate) fn known_digest(&self, path: &str) -> Option<Digest> {
         match self {
             Self::Layers(_) => None,
-            Self::Context(context) => context.transferred.get(path)?.digest,
+            Self::Context(context) => context.index.get(path)?.digest,
         }
     }
 
     /// Directories of the layers, topmost first.
     pub(crate) fn directories(&self, resources: &BuildResources) -> Result<Vec<PathBuf>, Error> {
         match self {
-            Self::Layers(layers) => Ok(resources.images().layer_directories(&digests(layers))?),
+            Self::Layers(pins) => Ok(resources.images().layer_directories(&layer_digests(pins))?),
             Self::Context(context) => Ok(vec![context.files.clone()]),
         }
     }
@@ -52,17 +53,17 @@ impl Files {
         if let [only] = &directories[..] {
             return Ok(LayerMount::directory(only)?);
         }
-        let work = resources.work()?;
-        make_work_directories(work.path())?;
+        let work = resources.temp_dir()?;
+        make_overlay_directories(work.path())?;
         Ok(LayerMount::read_only(&directories, work.path())?)
     }
 }
 
-pub(crate) fn digests(layers: &[LayerPin]) -> Vec<Digest> {
+pub(crate) fn layer_digests(layers: &[LayerPin]) -> Vec<Digest> {
     layers.iter().map(LayerPin::digest).collect()
 }
 
 /// The digest of a value's JSON form.
-pub(crate) fn digest(value: &impl Serialize) -> Digest {
+pub(crate) fn json_digest(value: &impl Serialize) -> Digest {
     Digest::of(&serde_json::to_vec(value).expect("texts, lists and numbers become JSON"))
 }

@@ -11,20 +11,20 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, openat, statat};
 const DEPTH_MAX: usize = 256;
 
 /// A file of any type. For a regular file, only its metadata is read in advance, which saves
-/// opening the many files whose content is never needed.
+/// opening the many files whose content is never needed. A `Node` is an `O_PATH` descriptor.
 #[derive(Clone, Debug)]
-pub(crate) enum Found {
+pub(crate) enum AnyFile {
     Regular { directory: Arc<Node>, name: Vec<u8>, stat: Stat },
     Open(Arc<Node>),
 }
 
-impl From<Node> for Found {
+impl From<Node> for AnyFile {
     fn from(node: Node) -> Self {
         Self::Open(Arc::new(node))
     }
 }
 
-impl Found {
+impl AnyFile {
     fn at(directory: &Arc<Node>, name: Vec<u8>) -> io::Result<Self> {
         let stat = statat(directory, name.as_slice(), AtFlags::SYMLINK_NOFOLLOW)?;
         if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
@@ -70,32 +70,38 @@ impl Found {
     }
 }
 
-/// Receives each file with its path relative to the start. Returns whether to enter a directory.
-pub(crate) type Visit<'a> = dyn FnMut(&[u8], &Found) -> io::Result<bool> + 'a;
+/// Whether the walk continues inside the file that was just visited, if that is a directory.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Next {
+    Enter,
+    Skip,
+}
 
-/// Visits everything below a directory in a fixed order, directories before their files. Follows no
-/// links.
-pub(crate) fn walk(directory: &Found, visit: &mut Visit<'_>) -> io::Result<()> {
+/// Receives each file with its path relative to the start.
+pub(crate) type Visit<'a> = dyn FnMut(&[u8], &AnyFile) -> io::Result<Next> + 'a;
+
+/// Visits everything below a directory in a fixed order, parents first. Follows no symbolic links.
+pub(crate) fn walk(directory: &AnyFile, visit: &mut Visit<'_>) -> io::Result<()> {
     enter(directory, &mut Vec::new(), 1, visit)
 }
 
-fn enter(found: &Found, path: &mut Vec<u8>, depth: usize, visit: &mut Visit<'_>) -> io::Result<()> {
-    if !found.is_directory() {
+fn enter(dir: &AnyFile, path: &mut Vec<u8>, depth: usize, visit: &mut Visit<'_>) -> io::Result<()> {
+    if !dir.is_directory() {
         return Ok(());
     }
     if depth > DEPTH_MAX {
         let reason = format!("a file lies more than {DEPTH_MAX} directories deep");
         return Err(io::Error::new(io::ErrorKind::InvalidFilename, reason));
     }
-    let directory = found.node()?;
-    for name in directory.names()? {
+    let node = dir.node()?;
+    for name in node.names()? {
         let parent_length = path.len();
         if parent_length > 0 {
             path.push(b'/');
         }
         path.extend_from_slice(&name);
-        let found = Found::at(&directory, name)?;
-        if visit(path, &found)? {
+        let found = AnyFile::at(&node, name)?;
+        if visit(path, &found)? == Next::Enter {
             enter(&found, path, depth + 1, visit)?;
         }
         path.truncate(parent_length);

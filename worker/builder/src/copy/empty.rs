@@ -25,9 +25,9 @@ pub(crate) fn direct_target(
     upper: &Path,
 ) -> Result<Option<LayerMount>, Error> {
     // A second source could follow a symbolic link from the first one into a lower layer.
-    let ([path], [], false) = (&step.sources[..], &step.documents[..], step.keeps_parents) else {
+    if step.sources.len() != 1 || !step.documents.is_empty() || step.keeps_parents {
         return Ok(None);
-    };
+    }
     let destination = step.destination.as_str();
     let is_empty = match merged.open(destination, DIRECTORY) {
         Ok(found) => {
@@ -35,11 +35,11 @@ pub(crate) fn direct_target(
         }
         Err(errno) => errno == Errno::NOENT,
     };
-    let path = types::container_spec::clean_path(path);
+    let path = types::container_spec::clean_path(&step.sources[0]);
     if !is_empty || is_pattern(&path) || source.open(&path, DIRECTORY).is_err() {
         return Ok(None);
     }
-    let mut copier = Copier::of_step(step, merged, owner)?;
+    let mut copier = Copier::for_step(step, merged, owner)?;
     copier.create_directories(destination)?;
     copier.tree.finish()?;
     // Setting the same mode again makes overlayfs copy an existing directory to the new layer.
@@ -71,7 +71,8 @@ mod tests {
         let open = |name| LayerMount::directory(&dir.path().join(name)).unwrap();
         let source = open("source");
         let image = open("image");
-        // The upper directory `image` has the destination. `other` lacks it, as behind a link.
+        // `image` serves as both the overlay and its new layer. The layer `other` lacks the
+        // destination, as if the path had led through a symbolic link.
         for (sources, destination, upper, is_direct) in [
             (".", "/empty/", "image", true),
             ("a", "/new/below", "image", true),
@@ -91,6 +92,6 @@ mod tests {
             let layer = direct_target(&step, &source, &image, None, &dir.path().join(upper));
             assert_eq!(layer.unwrap().is_some(), is_direct, "{step:?}");
         }
-        assert!(!dir.path().join("image/name").exists());
+        assert!(!dir.path().join("image/name").exists(), "a refusal creates no destination");
     }
 }

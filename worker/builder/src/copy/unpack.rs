@@ -32,7 +32,8 @@ pub(crate) fn is_archive(mut file: &File) -> bool {
     file.rewind().is_ok() && is_archive
 }
 
-/// Unpacks an archive to a directory of the image, which its files and links cannot leave.
+/// Unpacks an archive to a directory of the image, which its files and links cannot leave. `owner`
+/// replaces the user and group of all files. `name` names the archive in errors.
 pub(crate) fn unpack(
     file: File,
     target: &LayerMount,
@@ -59,8 +60,8 @@ pub(crate) fn unpack(
             entry.uid = uid;
             entry.gid = gid;
         }
-        let is_kept = |name: &[u8]| name.starts_with(b"user.") || name == b"security.capability";
-        entry.xattrs.retain(|name, _| is_kept(name));
+        let is_kept = |key: &[u8]| key.starts_with(b"user.") || key == b"security.capability";
+        entry.xattrs.retain(|key, _| is_kept(key));
         let path = entry.path.clone();
         let names = confined(&path).map_err(|error| {
             Error::Refused(format!("the archive {name} has a file that {}", error.reason()))
@@ -79,6 +80,7 @@ pub(crate) fn unpack(
         }
         let mut output = tree.file(file_name)?;
         while tar.left() > 0 {
+            // A hole is a range of zeros that a sparse file does not store.
             let hole = tar.skip_hole();
             if hole > 0 {
                 let end = output.stream_position().map_err(failed)? + hole;
@@ -110,7 +112,7 @@ fn check_size(name: &str, bytes: u64, files: u64) -> Result<(), Error> {
     }
 }
 
-/// Fails if the disk is nearly full. The build's own check cannot interrupt this blocking thread.
+/// Fails if the disk is nearly full. Canceling the build would not stop this blocking thread.
 fn check_disk(file: &File, name: &str) -> Result<(), Error> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     host_check::disk::shortage(path.as_ref()).map_or(Ok(()), |what| {

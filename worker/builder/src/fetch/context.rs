@@ -20,10 +20,10 @@ use crate::remote::{Remote, RemoteKind};
 use crate::request::ContextSource;
 use crate::resources::BuildResources;
 use crate::selection;
-use crate::walk::walk;
+use crate::walk::{Next, walk};
 
 pub(super) const DOCKERFILE: &str = "Dockerfile";
-const IGNORE: &str = ".dockerignore";
+const IGNORE_FILE: &str = ".dockerignore";
 /// Maximum number of bytes that are read of a Dockerfile or `.dockerignore` file. It exceeds the
 /// limits of their parsers, so that these report a file that is too large.
 const TEXT_BYTES_MAX: u64 = 5 << 20;
@@ -58,7 +58,7 @@ async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
                 let fetched = Fetched::new(job.resources)?;
                 on_thread(move || fetched.unpack(FileReader::new(chunks)).map(|()| fetched)).await
             };
-            job.step(number, "[internal] unpack the context".to_owned(), unpacking).await
+            job.run_step(number, "[internal] unpack the context".to_owned(), unpacking).await
         }
         ContextSource::Url(url) => {
             let mut remote = Remote::context(url).map_err(Error::Refused)?;
@@ -68,14 +68,14 @@ async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
                     keeps.is_some_and(|value| value == "1" || value == "true");
             }
             let title = format!("[internal] download {}", remote.url);
-            job.step(number, title, fetch(job, &remote, number)).await
+            job.run_step(number, title, fetch(job, &remote, number)).await
         }
     };
     fetched.map(Some)
 }
 
 /// Returns the context without its ignored files, the Dockerfile at `path` if it is needed, and the
-/// text of the `.dockerignore` file.
+/// text of the `.dockerignore` file. An empty `path` means `Dockerfile`.
 fn open(
     fetched: Fetched,
     resources: &BuildResources,
@@ -84,17 +84,20 @@ fn open(
 ) -> Result<(Context, Option<Vec<u8>>, String), Error> {
     let root = LayerMount::directory(&fetched.files)?;
     let path = if path.is_empty() { DOCKERFILE } else { path };
-    let dockerfile = needs_dockerfile
-        .then(|| {
-            let read_lowercase = || read(&root, "dockerfile").filter(|_| path == DOCKERFILE);
-            let found = read(&root, path).or_else(read_lowercase);
-            found.ok_or_else(|| Error::Refused(format!("the context has no file {path}")))
-        })
-        .transpose()?;
-    let text = read(&root, &format!("{path}{IGNORE}")).or_else(|| read(&root, IGNORE));
+    let mut dockerfile = None;
+    if needs_dockerfile {
+        dockerfile = read(&root, path);
+        if dockerfile.is_none() && path == DOCKERFILE {
+            dockerfile = read(&root, "dockerfile");
+        }
+        if dockerfile.is_none() {
+            return Err(Error::Refused(format!("the context has no file {path}")));
+        }
+    }
+    let text = read(&root, &format!("{path}{IGNORE_FILE}")).or_else(|| read(&root, IGNORE_FILE));
     let text = String::from_utf8_lossy(&text.unwrap_or_default()).into_owned();
-    let ignore =
-        Ignore::parse(&text).map_err(|problem| Error::Refused(format!("{IGNORE}: {problem}")))?;
+    let ignore = Ignore::parse(&text)
+        .map_err(|problem| Error::Refused(format!("{IGNORE_FILE}: {problem}")))?;
     let removed = remove_ignored(&fetched, &ignore);
     removed.map_err(|error| Error::file("remove ignored files in", &fetched.files, error))?;
     fetched.normalize_times(resources)?;
@@ -105,8 +108,10 @@ fn open(
 
 /// Reads a regular file. Symbolic links cannot lead out of the context.
 fn read(root: &LayerMount, path: &str) -> Option<Vec<u8>> {
-    let node = Node::new(root.open(path, OFlags::PATH).ok()?).ok();
-    let node = node.filter(|node| node.kind() == FileType::RegularFile)?;
+    let node = Node::new(root.open(path, OFlags::PATH).ok()?).ok()?;
+    if node.kind() != FileType::RegularFile {
+        return None;
+    }
     let file = node.open_file(&Descriptors::open().ok()?).ok()?;
     let mut bytes = Vec::new();
     file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).ok()?;
@@ -116,10 +121,11 @@ fn read(root: &LayerMount, path: &str) -> Option<Vec<u8>> {
 fn remove_ignored(fetched: &Fetched, ignore: &Ignore) -> io::Result<()> {
     let mut ignored = Vec::new();
     walk(&Node::at(rustix::fs::CWD, &fetched.files)?.into(), &mut |path, node| {
-        if ignore.line(&String::from_utf8_lossy(path)).is_some() {
+        let excluding_line = ignore.line(&String::from_utf8_lossy(path));
+        if excluding_line.is_some() {
             ignored.push((fetched.files.join(OsStr::from_bytes(path)), node.is_directory()));
         }
-        Ok(true)
+        Ok(Next::Enter)
     })?;
     for (path, is_directory) in ignored.into_iter().rev() {
         if is_directory {

@@ -45,6 +45,7 @@ const ENV: [&str; 4] = [
     "GIT_TERMINAL_PROMPT=0",
 ];
 
+/// Fills `fetched` with the files of a repository. The output of git goes to the step `number`.
 pub(super) async fn check_out(
     job: &Job<'_>,
     remote: &Remote,
@@ -72,7 +73,7 @@ async fn git_program(
     checkout: &Checkout,
     work: &Path,
 ) -> Result<Program, Error> {
-    let reference = Some(&*checkout.reference).filter(|name| !name.is_empty());
+    let reference = if checkout.reference.is_empty() { "HEAD" } else { &*checkout.reference };
     // After its name, the script takes URL, reference, "with submodules" and "keep .git".
     let args = [
         "/bin/sh",
@@ -80,7 +81,7 @@ async fn git_program(
         SCRIPT,
         "git",
         &remote.url,
-        reference.unwrap_or("HEAD"),
+        reference,
         &(!checkout.without_submodules).to_string(),
         &checkout.keeps_git_directory.to_string(),
     ]
@@ -98,10 +99,11 @@ async fn git_program(
         platform: Platform::current(),
         ..RunStep::default()
     };
-    let mut mounts = Mounts::new(job.resources.work()?);
+    let mut mounts = Mounts::new(job.resources.temp_dir()?);
     mounts.node_paths.extend(NODE_PATHS.into_iter().filter(|path| Path::new(path).exists()));
     let mount_at = |target: &str| StepMount {
         target: target.to_owned(),
+        // Only the mount of the SSH agent uses the ID.
         id: "default".to_owned(),
         ..StepMount::default()
     };
@@ -123,6 +125,7 @@ async fn git_program(
         // Other URLs may use SSH. The empty target selects the default path of the socket.
         Some(_) | None => mounts.add_agent(job, &mount_at("")).await?,
     }
+    // The container has no image: its programs come from `NODE_PATHS`.
     let layers = job.resources.images().layer_directories(&[])?;
     Ok(Program { step, layers, mounts })
 }
@@ -140,7 +143,7 @@ async fn authorization(job: &Job<'_>, remote: &Remote) -> Result<Option<Zeroizin
     Ok(token.map(|token| basic_authorization(&format!("x-access-token:{}", *token))))
 }
 
-/// The commit that was checked out, with its time in seconds since the epoch.
+/// Reads the file `commit`, to which the script writes the hash and the time in seconds since 1970.
 fn read_commit(work: &Path) -> Result<(String, i64), Error> {
     let failed = |error| Error::file("read the commit in", work, error);
     let file = LayerMount::directory(work)?.open("commit", OFlags::RDONLY | OFlags::NONBLOCK);

@@ -1,4 +1,6 @@
 //! Evaluates stages: their base, their variables and their steps.
+//!
+//! A parameter `at` is the current instruction with its lines, to which errors and warnings refer.
 
 mod files;
 mod limits;
@@ -15,7 +17,7 @@ use types::Platform;
 use types::image::Reference;
 use types::similar::{proposal, similar};
 
-use super::names::{self, Found};
+use super::names::{self, Resolved};
 use super::scope::{self, Scope};
 use crate::client::Position;
 use crate::platform::parse_platform;
@@ -31,21 +33,22 @@ pub(super) struct Planner<'a> {
     options: &'a PlanOptions,
     images: &'a BTreeMap<ImageRequest, ImageParts>,
     /// Arguments before the first stage.
-    pub(super) args: Scope,
+    pub(super) global_args: Scope,
     /// The arguments before the first stage with their default values, ignoring those of the user.
     default_args: Scope,
+    /// The evaluated stages, by their index in the file.
     stages: BTreeMap<usize, Rc<StageState>>,
     pub(super) steps: Vec<Step>,
     /// Images that must be known, with the lines that need them.
     pub(super) missing: Vec<(ImageRequest, Lines)>,
     pub(super) warnings: Vec<Warning>,
-    limits: limits::Limits,
+    usage: limits::Usage,
 }
 
 /// A stage after an instruction.
 #[derive(Clone, Debug)]
 pub(super) struct StageState {
-    number: usize,
+    index: usize,
     platform: Platform,
     pub(super) files: Source,
     pub(super) config: ImageConfig,
@@ -54,6 +57,7 @@ pub(super) struct StageState {
     scope: Scope,
     /// Whether the stage itself has a `CMD` instruction, not only its base.
     has_cmd: bool,
+    /// Whether this stage, or a stage that it is based on, has had a `WORKDIR` instruction.
     has_work_dir: bool,
 }
 
@@ -67,20 +71,20 @@ impl<'a> Planner<'a> {
             file,
             options,
             images,
-            args: Scope::default(),
+            global_args: Scope::default(),
             default_args: Scope::default(),
             stages: BTreeMap::new(),
             steps: Vec::new(),
             missing: Vec::new(),
             warnings: Vec::new(),
-            limits: limits::Limits::default(),
+            usage: limits::Usage::default(),
         }
     }
 
     /// Evaluates the `ARG` instructions before the first stage twice: without the values of the
-    /// user for `default_args`, and then with them for `args`.
+    /// user for `default_args`, and then with them for `global_args`.
     pub(super) fn evaluate_global_args(&mut self) -> Result<(), Error> {
-        let platforms = scope::platforms(self.options, "");
+        let predefined = scope::predefined(self.options, None);
         for user_args in [&BTreeMap::new(), &self.options.args] {
             let mut scope = Scope::default();
             for at in &self.file.args {
@@ -93,32 +97,33 @@ impl<'a> Planner<'a> {
                         (Some(value), _) => Some(value.clone()),
                         (None, Some(default)) => {
                             let lookup = |name: &str| {
-                                scope.get(name).or_else(|| platforms.get(name)).cloned()
+                                scope.get(name).or_else(|| predefined.get(name)).cloned()
                             };
                             let expanded = Expander::new(self.file.escape, &lookup).word(default);
                             Some(expanded.map_err(|problem| Error::new(at.lines, problem))?)
                         }
-                        (None, None) => platforms.get(name).cloned(),
+                        (None, None) => predefined.get(name).cloned(),
                     };
-                    self.limits.add_text(value.as_ref().map_or(0, String::len), at.lines)?;
+                    self.usage.add_text(value.as_ref().map_or(0, String::len), at.lines)?;
                     scope.declare(name, value);
                 }
             }
-            self.default_args = std::mem::replace(&mut self.args, scope);
+            // The second pass moves the result of the first one to `default_args`.
+            self.default_args = std::mem::replace(&mut self.global_args, scope);
         }
         Ok(())
     }
 
-    /// Evaluates a stage after those that it needs.
-    pub(super) fn evaluate_stage(&mut self, number: usize) -> Result<Rc<StageState>, Error> {
-        if let Some(known) = self.stages.get(&number) {
+    /// Evaluates a stage after those that it needs. The `ONBUILD` triggers of its base come first.
+    pub(super) fn evaluate_stage(&mut self, index: usize) -> Result<Rc<StageState>, Error> {
+        if let Some(known) = self.stages.get(&index) {
             return Ok(Rc::clone(known));
         }
-        let stage = &self.file.stages[number];
-        self.limits.enter_stage(stage.from.lines)?;
-        let mut state = self.initial_state(number)?;
+        let stage = &self.file.stages[index];
+        self.usage.enter_stage(stage.from.lines)?;
+        let mut state = self.initial_state(index)?;
         let inherited = state.history.iter().map(|entry| entry.created_by.len());
-        self.limits.add_text(inherited.sum(), stage.from.lines)?;
+        self.usage.add_text(inherited.sum(), stage.from.lines)?;
         for trigger in std::mem::take(&mut state.config.on_build) {
             let trigger = parse_trigger(&trigger, stage.from.lines)?;
             self.apply_instruction(&mut state, &trigger)?;
@@ -126,17 +131,17 @@ impl<'a> Planner<'a> {
         for instruction in &stage.instructions {
             self.apply_instruction(&mut state, instruction)?;
             let bytes = state.history.last().map_or(0, |entry| entry.created_by.len());
-            self.limits.add_text(bytes, instruction.lines)?;
+            self.usage.add_text(bytes, instruction.lines)?;
         }
-        self.limits.leave_stage();
+        self.usage.leave_stage();
         let state = Rc::new(state);
-        self.stages.insert(number, Rc::clone(&state));
+        self.stages.insert(index, Rc::clone(&state));
         Ok(state)
     }
 
     /// The state of a stage before its first instruction.
-    fn initial_state(&mut self, number: usize) -> Result<StageState, Error> {
-        let from = &self.file.stages[number].from;
+    fn initial_state(&mut self, index: usize) -> Result<StageState, Error> {
+        let from = &self.file.stages[index].from;
         let name = self.expand_from_word(&from.value.base, from)?;
         self.check_default_base(from);
         if name.is_empty() {
@@ -148,7 +153,7 @@ impl<'a> Planner<'a> {
             text => parse_platform(text).map_err(|problem| Error::new(from.lines, problem))?,
         };
         let mut state = StageState {
-            number,
+            index,
             platform: platform.clone(),
             files: Source::Scratch,
             config: ImageConfig::default(),
@@ -158,24 +163,24 @@ impl<'a> Planner<'a> {
             has_cmd: false,
             has_work_dir: false,
         };
-        match names::base(self.file, self.options, number, &name) {
-            Found::Stage(base) => {
+        match names::base(self.file, self.options, index, &name) {
+            Resolved::Stage(base) => {
                 return Ok(StageState {
-                    number,
+                    index,
                     has_cmd: false,
                     ..StageState::clone(&*self.evaluate_stage(base)?)
                 });
             }
-            Found::Scratch => "/".clone_into(&mut state.config.working_dir),
-            Found::Context(name) => {
+            Resolved::Scratch => "/".clone_into(&mut state.config.working_dir),
+            Resolved::Context(name) => {
                 "/".clone_into(&mut state.config.working_dir);
                 state.files = Source::Context(name);
             }
-            Found::Url(url) => {
+            Resolved::Url(url) => {
                 "/".clone_into(&mut state.config.working_dir);
                 state.files = self.remote_context(&url, from.lines)?;
             }
-            Found::Image(name) => {
+            Resolved::Image(name) => {
                 let request = self.request_image(name, &platform, from.lines)?;
                 if let Some(parts) = self.images.get(&request) {
                     state.config = parts.config.clone();
@@ -206,7 +211,7 @@ impl<'a> Planner<'a> {
             let message = format!("failed to parse stage name {name:?}: {problem}");
             return Err(Error::new(lines, message));
         }
-        let platform = crate::platform::text(platform);
+        let platform = crate::platform::format_platform(platform);
         let request = ImageRequest { name, platform };
         if !self.images.contains_key(&request) {
             self.missing.push((request.clone(), lines));
@@ -216,13 +221,14 @@ impl<'a> Planner<'a> {
 
     /// Expands a word of a `FROM` instruction.
     fn expand_from_word<T>(&mut self, text: &str, from: &Located<T>) -> Result<String, Error> {
-        let platforms = scope::platforms(self.options, "");
-        let lookup = |name: &str| self.args.get(name).or_else(|| platforms.get(name)).cloned();
+        let predefined = scope::predefined(self.options, None);
+        let lookup =
+            |name: &str| self.global_args.get(name).or_else(|| predefined.get(name)).cloned();
         let mut expander = Expander::new(self.file.escape, &lookup);
         let word = expander.word(text);
         for Unset(name) in expander.unset {
-            if !self.args.is_declared(&name) {
-                let known = self.args.names().chain(platforms.keys().map(String::as_str));
+            if !self.global_args.is_declared(&name) {
+                let known = self.global_args.names().chain(predefined.keys().map(String::as_str));
                 let hint = proposal(&name, known);
                 let message = format!("FROM argument '{name}' is not declared{hint}");
                 self.warn(Rule::UndefinedArgInFrom, from, message);
@@ -234,10 +240,10 @@ impl<'a> Planner<'a> {
     /// Warns if `FROM` only names a valid image when the user passes build arguments.
     fn check_default_base(&mut self, from: &Located<dockerfile::From>) {
         let base = &from.value.base;
-        let platforms = scope::platforms(self.options, "");
+        let predefined = scope::predefined(self.options, None);
         let lookup = |name: &str| {
             let value = self.default_args.get(name);
-            value.or_else(|| platforms.get(name)).cloned()
+            value.or_else(|| predefined.get(name)).cloned()
         };
         let word = Expander::new(self.file.escape, &lookup).word(base);
         if base.contains('$') && word.is_ok_and(|word| word.parse::<Reference>().is_err()) {
@@ -273,7 +279,7 @@ impl<'a> Planner<'a> {
             }
         }
         let result = result.map_err(|problem| Error::new(at.lines, problem))?;
-        self.limits.add_text(result.len(), at.lines)?;
+        self.usage.add_text(result.len(), at.lines)?;
         Ok(result)
     }
 
@@ -303,20 +309,20 @@ impl<'a> Planner<'a> {
         operation: Operation,
         created_by: String,
     ) {
-        let number = self.steps.len();
-        let name = self.file.stages[state.number].from.value.name.clone();
+        let index = self.steps.len();
+        let name = self.file.stages[state.index].from.value.name.clone();
         let title = at.title();
         let words: Vec<String> = title.split(' ').map(without_login).collect();
         self.steps.push(Step {
             title: words.join(" ").into(),
-            note: files::note(&at.value),
+            note: files::missing_set_e_note(&at.value),
             lines: at.lines,
-            base: std::mem::replace(&mut state.files, Source::Step(number)),
+            base: std::mem::replace(&mut state.files, Source::Step(index)),
             operation,
-            stage: state.number,
-            stage_name: name.unwrap_or_else(|| format!("stage-{}", state.number)),
+            stage: state.index,
+            stage_name: name.unwrap_or_else(|| format!("stage-{}", state.index)),
         });
-        state.history.push(HistoryText { created_by, step: Some(number) });
+        state.history.push(HistoryText { created_by, step: Some(index) });
     }
 
     /// Completes the titles of the steps with their numbers, as in `[build 2/3] RUN make`.

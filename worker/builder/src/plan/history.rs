@@ -40,7 +40,7 @@ pub(super) fn copy(keyword: &str, step: &CopyStep, destination: &str) -> String 
     format!("{text} {destination}{SUFFIX}")
 }
 
-/// `ENV a=b c=d`
+/// An entry like `ENV a=b c=d`. A key without a value stands alone, as in `ARG a`.
 pub(super) fn pairs<'a>(
     keyword: &str,
     pairs: impl IntoIterator<Item = (&'a String, Option<&'a str>)>,
@@ -53,13 +53,13 @@ pub(super) fn pairs<'a>(
     text
 }
 
-/// `CMD ["a" "b"]`
+/// An entry like `CMD ["a" "b"]`.
 pub(super) fn quoted(keyword: &str, words: &[String]) -> String {
     let words: Vec<String> = words.iter().map(|word| go_quoted(word)).collect();
     format!("{keyword} [{}]", words.join(" "))
 }
 
-/// `VOLUME [/a /b]`
+/// An entry like `VOLUME [/a /b]`.
 pub(super) fn list(keyword: &str, words: &[String]) -> String {
     format!("{keyword} [{}]", words.join(" "))
 }

@@ -4,10 +4,11 @@ use dockerfile::Dockerfile;
 
 use crate::step::{NamedContext, PlanOptions};
 
-/// The meaning of a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum Resolved {
+    /// A directory of the client, by the name of its context; empty for the main context.
     Context(String),
+    /// A context that `--build-context` defines as a URL.
     Url(String),
     Stage(usize),
     Scratch,
@@ -16,14 +17,14 @@ pub(super) enum Found {
 }
 
 /// Finds the base of a stage. Only earlier stages count.
-pub(super) fn base(file: &Dockerfile, options: &PlanOptions, stage: usize, name: &str) -> Found {
+pub(super) fn base(file: &Dockerfile, options: &PlanOptions, stage: usize, name: &str) -> Resolved {
     if let Some(context) = named_context(options, name) {
         return context;
     }
     match earlier_stage(file, stage, name) {
-        Some(found) => Found::Stage(found),
-        None if name == "scratch" => Found::Scratch,
-        None => Found::Image(name.to_owned()),
+        Some(found) => Resolved::Stage(found),
+        None if name == "scratch" => Resolved::Scratch,
+        None => Resolved::Image(name.to_owned()),
     }
 }
 
@@ -36,19 +37,19 @@ pub(super) fn source(
     options: &PlanOptions,
     stage: usize,
     name: &str,
-) -> Result<Found, String> {
+) -> Result<Resolved, String> {
     if name.is_empty() {
-        return Ok(Found::Context(String::new()));
+        return Ok(Resolved::Context(String::new()));
     }
     if let Some(context) = named_context(options, name) {
         return Ok(context);
     }
     if let Some(found) = earlier_stage(file, stage, name) {
-        return Ok(Found::Stage(found));
+        return Ok(Resolved::Stage(found));
     }
     if let Ok(number) = name.parse::<usize>() {
         return if number < stage {
-            Ok(Found::Stage(number))
+            Ok(Resolved::Stage(number))
         } else {
             Err(format!("invalid stage {number}: it must be an earlier one"))
         };
@@ -65,8 +66,8 @@ pub(super) fn source(
         ));
     }
     Ok(match name {
-        "scratch" => Found::Scratch,
-        name => Found::Image(name.to_owned()),
+        "scratch" => Resolved::Scratch,
+        name => Resolved::Image(name.to_owned()),
     })
 }
 
@@ -76,10 +77,10 @@ fn earlier_stage(file: &Dockerfile, stage: usize, name: &str) -> Option<usize> {
     stages.rposition(|stage| stage.from.value.name.as_deref() == Some(&name))
 }
 
-fn named_context(options: &PlanOptions, name: &str) -> Option<Found> {
+fn named_context(options: &PlanOptions, name: &str) -> Option<Resolved> {
     match options.contexts.get(name)? {
-        NamedContext::Files => Some(Found::Context(name.to_owned())),
-        NamedContext::Url(url) => Some(Found::Url(url.clone())),
-        NamedContext::Image(image) => Some(Found::Image(image.clone())),
+        NamedContext::Files => Some(Resolved::Context(name.to_owned())),
+        NamedContext::Url(url) => Some(Resolved::Url(url.clone())),
+        NamedContext::Image(image) => Some(Resolved::Image(image.clone())),
     }
 }

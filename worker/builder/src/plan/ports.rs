@@ -8,7 +8,7 @@ const PORTS_MAX: usize = 3 * 65535;
 /// Ports with their protocols, and warnings.
 type Exposed = (Vec<String>, Vec<(Rule, String)>);
 
-/// Converts `80`, `443/udp`, `8000-8002` and `8080:80` to single ports with a protocol.
+/// Converts `80`, `443/udp`, `8000-8002` and `8080:80` to single ports such as `80/tcp`.
 pub(super) fn exposed(words: &[String]) -> Result<Exposed, String> {
     let mut ports = Vec::new();
     let mut warnings = Vec::new();

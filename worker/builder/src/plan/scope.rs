@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::platform::{shown_variant, text};
+use crate::platform::{format_platform, shown_variant};
 use crate::step::PlanOptions;
 
-/// Variables that programs receive without a declaration.
+/// Build arguments that the programs of `RUN` receive even without an `ARG` instruction.
 const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
 
 /// The variables of a stage at an instruction.
@@ -65,7 +65,7 @@ impl Scope {
         names.map(|name| format!("{name}={}", self.values[name])).collect()
     }
 
-    /// Declared names with their present values, as the history shows them.
+    /// `NAME=VALUE` for each `ARG`, as the image history shows it.
     pub(super) fn arguments(&self) -> Vec<String> {
         let value = |name: &String| self.values.get(name).map_or("", |value| redacted(name, value));
         let names = self.declared.iter();
@@ -77,14 +77,14 @@ impl Scope {
         let mut proxies = Vec::new();
         for name in PROXIES {
             let upper = name.to_uppercase();
-            let value = args.get(name).or_else(|| args.get(&upper));
-            let spellings =
-                [name, &upper].into_iter().filter(|name| !self.values.contains_key(*name));
-            proxies.extend(
-                value
-                    .into_iter()
-                    .flat_map(|value| spellings.clone().map(move |name| format!("{name}={value}"))),
-            );
+            let Some(value) = args.get(name).or_else(|| args.get(&upper)) else {
+                continue;
+            };
+            for spelling in [name, upper.as_str()] {
+                if !self.values.contains_key(spelling) {
+                    proxies.push(format!("{spelling}={value}"));
+                }
+            }
         }
         proxies
     }
@@ -101,12 +101,13 @@ pub(crate) fn proxies(args: &BTreeMap<String, String>) -> Vec<String> {
 }
 
 /// The predefined arguments, such as `TARGETARCH`. A stage only sees those that it declares.
-pub(super) fn platforms(options: &PlanOptions, stage: &str) -> BTreeMap<String, String> {
-    let mut values = BTreeMap::from([("TARGETSTAGE".to_owned(), stage.to_owned())]);
+pub(super) fn predefined(options: &PlanOptions, stage: Option<&str>) -> BTreeMap<String, String> {
+    let stage = stage.unwrap_or_default().to_owned();
+    let mut values = BTreeMap::from([("TARGETSTAGE".to_owned(), stage)]);
     let all = [("TARGET", &options.platform), ("BUILD", &options.own_platform)];
     for (prefix, platform) in all {
         let parts = [
-            ("PLATFORM", text(platform)),
+            ("PLATFORM", format_platform(platform)),
             ("OS", platform.os.clone()),
             ("ARCH", platform.architecture.clone()),
             ("VARIANT", shown_variant(platform).to_owned()),

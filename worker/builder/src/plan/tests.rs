@@ -18,13 +18,13 @@ fn options() -> PlanOptions {
         network: dockerfile::Network::Default,
         hosts: Vec::new(),
         ignore: dockerfile::Ignore::default(),
-        checks_all: false,
+        checks_all_stages: false,
         allows_insecure: false,
         allows_host_network: false,
     }
 }
 
-/// Plans with base images that only have a command.
+/// Plans a Dockerfile. Each base image only has the command `sh`, like that of the recordings.
 fn planned(text: &[u8], options: &PlanOptions) -> Result<Plan, Error> {
     let mut images = BTreeMap::new();
     let mut warnings = Vec::new();
@@ -67,12 +67,8 @@ fn recorded_configurations_and_histories() {
         }
         assert_eq!(config, expected["config"], "{case}");
         let history = plan.history.iter().map(|entry| entry.created_by.as_str());
-        let recorded: Vec<_> = expected["history"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(|entry| entry["created_by"].as_str().unwrap())
-            .collect();
+        let entries = expected["history"].as_array().into_iter().flatten();
+        let recorded: Vec<_> = entries.map(|entry| entry["created_by"].as_str().unwrap()).collect();
         assert_eq!(history.collect::<Vec<_>>(), recorded, "{case}");
         compared += 1;
     }
@@ -88,12 +84,13 @@ fn only_needed_stages_are_planned() {
         titles,
         ["[one 2/2] RUN 1", "[stage-2 2/3] COPY --from=one x .", "[stage-2 3/3] RUN 3"]
     );
-    let target = PlanOptions { target: "TWO".to_owned(), ..options() };
-    assert_eq!(planned(text, &target).unwrap().steps.len(), 1);
+    let upper_case_target = PlanOptions { target: "TWO".to_owned(), ..options() };
+    assert_eq!(planned(text, &upper_case_target).unwrap().steps.len(), 1);
 }
 
 #[test]
 fn keys_spell_networks_and_mounts_as_the_last_release() {
+    // The JSON of an operation is part of its cache key, so other texts would invalidate caches.
     for (flags, expected) in [
         ("--mount=target=/a", ["", "bind", ""]),
         ("--network=default --mount=type=cache,target=/a", ["", "cache", ""]),
@@ -104,7 +101,7 @@ fn keys_spell_networks_and_mounts_as_the_last_release() {
         let plan = planned(format!("FROM a\nRUN {flags} b").as_bytes(), &options).unwrap();
         let key = serde_json::to_value(&plan.steps[0].operation).unwrap();
         let run = &key["Run"];
-        let mount = &key["Run"]["mounts"][0];
+        let mount = &run["mounts"][0];
         assert_eq!(
             json!([run["network"], mount["kind"], mount["sharing"]]),
             json!(expected),
@@ -117,8 +114,9 @@ fn keys_spell_networks_and_mounts_as_the_last_release() {
 fn options_of_mounts_have_variables_and_a_default_target() {
     let text = b"FROM a\nWORKDIR /src\nARG T=Cache U=5 S=locked\nRUN --mount=type=$T,uid=${U},sharing=$S b";
     let plan = planned(text, &options()).unwrap();
-    let key = serde_json::to_value(&plan.steps[1].operation).unwrap();
-    let mount = &key["Run"]["mounts"][0];
+    let run_step = &plan.steps[1];
+    let operation = serde_json::to_value(&run_step.operation).unwrap();
+    let mount = &operation["Run"]["mounts"][0];
     assert_eq!(
         json!([mount["kind"], mount["target"], mount["uid"], mount["sharing"]]),
         json!(["cache", "/src", 5, "locked"])

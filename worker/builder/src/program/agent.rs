@@ -21,8 +21,8 @@ const SOCKET_MODE: u32 = 0o600;
 /// Maximum number of connections to a socket. Further ones wait.
 const CONNECTIONS_MAX: usize = 32;
 
-/// The socket of an agent.
 pub(super) struct AgentSocket {
+    /// The name of the SSH agent in `--ssh`.
     id: String,
     listener: UnixListener,
     pub(super) path: PathBuf,
@@ -31,7 +31,7 @@ pub(super) struct AgentSocket {
 }
 
 impl AgentSocket {
-    /// Creates the socket with this number in a directory.
+    /// Creates a socket in `directory`. `number` makes its name unique among those of the step.
     pub(super) fn open(
         directory: &Path,
         number: usize,

@@ -25,12 +25,12 @@ const CACHE_MODE: u32 = 0o755;
 pub(crate) type CacheLock = Box<dyn Any + Send + Sync>;
 
 /// The caches, by the hash of their ID, owner and mode.
-pub(crate) struct Caches {
+pub(crate) struct CacheMounts {
     directory: PathBuf,
     locks: Mutex<BTreeMap<PathBuf, Arc<RwLock<()>>>>,
 }
 
-impl Caches {
+impl CacheMounts {
     pub(crate) fn new(directory: PathBuf) -> Self {
         Self { directory, locks: Mutex::default() }
     }
@@ -71,8 +71,8 @@ impl Caches {
         locks
     }
 
-    /// Returns the directory of a cache. A missing one is created in `work`, so that other steps
-    /// only see it after `fill`. Blocks.
+    /// Returns the directory of a cache. A missing one is prepared in the temporary directory
+    /// `work`, so that other steps only see it after `fill` has written its first files. Blocks.
     pub(crate) fn create(
         &self,
         mount: &StepMount,
@@ -104,7 +104,7 @@ impl Caches {
 
     /// The directories of all caches, starting with the one that was unused for longest. Blocks.
     pub(crate) fn list(&self) -> Vec<PathBuf> {
-        let entries = std::fs::read_dir(&self.directory).into_iter().flatten();
+        let Ok(entries) = std::fs::read_dir(&self.directory) else { return Vec::new() };
         let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
         paths.sort_by_cached_key(|path| {
             path.metadata().and_then(|metadata| metadata.modified()).ok()
@@ -112,7 +112,7 @@ impl Caches {
         paths
     }
 
-    /// Empties a cache, unless a step uses it. Blocks.
+    /// Removes a cache, unless a step uses it. Blocks.
     pub(crate) fn remove(&self, mount: &StepMount) -> Result<(), Error> {
         self.remove_unused(&self.path(mount))
     }

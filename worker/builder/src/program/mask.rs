@@ -31,8 +31,7 @@ impl<'a> Mask<'a> {
         mask
     }
 
-    /// Masks the next bytes of the stream. Holds back a possible start of a secret, unless
-    /// `is_last`.
+    /// Masks the next bytes. Holds back a possible start of a secret, unless the stream ends here.
     pub(super) fn apply(&mut self, bytes: Vec<u8>, is_last: bool) -> Vec<u8> {
         if self.lines.is_empty() {
             return bytes;
@@ -79,6 +78,7 @@ mod tests {
             let parts = output.chunks(size).map(|part| mask.apply(part.to_vec(), false));
             let mut shown: Vec<u8> = parts.flatten().collect();
             shown.extend(mask.apply(Vec::new(), true));
+            // `ab` is too short to be masked, and `pass` and `passw` only start a secret.
             assert_eq!(shown, b"a **** pass **** ab passw", "{size}");
         }
     }

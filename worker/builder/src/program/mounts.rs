@@ -1,4 +1,4 @@
-//! Mounts that only the program of a step sees: files of other stages, caches, secrets and agents.
+//! Mounts that only the program of a step sees: other stages, caches, secrets and SSH agents.
 
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -20,10 +20,9 @@ const SECRET_MODE: u32 = 0o400;
 /// Mode of a script from a here-document.
 const SCRIPT_MODE: u32 = 0o755;
 
-/// The mounts of a step.
 pub(crate) struct Mounts {
     /// Bind mounts, each with the directories of its layers, topmost first.
-    pub(crate) files: Vec<(StepMount, Vec<PathBuf>)>,
+    pub(crate) binds: Vec<(StepMount, Vec<PathBuf>)>,
     /// Writable directories such as caches, each with its path on the node.
     pub(crate) directories: Vec<(StepMount, PathBuf)>,
     pub(crate) tmpfs: Vec<StepMount>,
@@ -49,7 +48,7 @@ impl Mounts {
     /// `scratch` is a directory for files that are thrown away.
     pub(crate) fn new(scratch: RemoveOnDrop) -> Self {
         Self {
-            files: Vec::new(),
+            binds: Vec::new(),
             directories: Vec::new(),
             tmpfs: Vec::new(),
             secrets: Vec::new(),
@@ -76,13 +75,13 @@ impl Mounts {
             readonly: mount.is_read_only,
             copy: false,
         };
-        for (number, (mount, layers)) in self.files.iter().enumerate() {
+        for (number, (mount, layers)) in self.binds.iter().enumerate() {
             if mount.is_read_only {
                 spec.volumes.push(volume(mount, VolumeData::Image(layers.clone())));
                 continue;
             }
             let scratch = self.scratch().join(number.to_string());
-            make_work_directories(&scratch)?;
+            make_overlay_directories(&scratch)?;
             let layers = layers.clone();
             spec.volumes.push(volume(mount, VolumeData::Overlay { layers, scratch }));
         }
@@ -98,16 +97,16 @@ impl Mounts {
         }
         if let Some((target, text)) = &self.script {
             // The script is not stored with the secrets, whose file system is mounted `noexec`.
-            spec.mounts.push(bind(self.write_script(text)?, target));
+            spec.mounts.push(bind_mount(self.write_script(text)?, target));
         }
-        let agents = self.agents.iter().map(|agent| bind(agent.path.clone(), &agent.target));
-        let node_paths = self.node_paths.iter().map(|path| bind(path.into(), path));
+        let agents = self.agents.iter().map(|agent| bind_mount(agent.path.clone(), &agent.target));
+        let node_paths = self.node_paths.iter().map(|path| bind_mount(path.into(), path));
         spec.mounts.extend(agents.chain(node_paths));
         self.add_secrets(runtime, &mut secrets)?;
         Ok((secrets, spec))
     }
 
-    /// Adds the secrets as variables and as files.
+    /// Adds each secret as a variable if its mount has `env`, and as a file if it has a `target`.
     fn add_secrets(&self, runtime: &Runtime, secrets: &mut ContainerSecrets) -> Result<(), Error> {
         let mut files = Vec::new();
         let mut targets = Vec::new();
@@ -148,17 +147,17 @@ impl Mounts {
 
     /// Paths that the runtime creates for the mounts.
     pub(crate) fn targets(&self) -> impl Iterator<Item = &str> {
-        let files = self.files.iter().map(|(mount, _)| mount);
-        let caches = self.directories.iter().map(|(mount, _)| mount);
+        let binds = self.binds.iter().map(|(mount, _)| mount);
+        let directories = self.directories.iter().map(|(mount, _)| mount);
         let secrets = self.secrets.iter().map(|(mount, _)| mount);
-        let all = files.chain(caches).chain(secrets).chain(&self.tmpfs);
+        let all = binds.chain(directories).chain(secrets).chain(&self.tmpfs);
         let agents = self.agents.iter().map(|agent| agent.target.as_str());
         all.map(|mount| mount.target.as_str()).chain(agents)
     }
 }
 
-/// A read-only bind mount of a file or directory.
-fn bind(path: PathBuf, target: &str) -> RuntimeMount {
+/// A read-only bind mount of a file or directory of the node.
+fn bind_mount(path: PathBuf, target: &str) -> RuntimeMount {
     RuntimeMount {
         target: target.to_owned(),
         source: MountSource::Bind {
@@ -173,7 +172,7 @@ fn bind(path: PathBuf, target: &str) -> RuntimeMount {
 }
 
 /// Creates the upper directory, work directory and mount point of an overlay.
-pub(crate) fn make_work_directories(directory: &Path) -> Result<(), Error> {
+pub(crate) fn make_overlay_directories(directory: &Path) -> Result<(), Error> {
     for (name, mode) in [("upper", 0o755), ("work", 0o700), ("rootfs", 0o700)] {
         let path = directory.join(name);
         let mut builder = std::fs::DirBuilder::new();

@@ -9,12 +9,12 @@ use rustix::fs::{
     AtFlags, FileType, Gid, Mode, Uid, XattrFlags, chownat, fchmod, fgetxattr, fsetxattr,
 };
 
-use crate::walk::walk;
+use crate::walk::{Next, walk};
 
 /// The extended attribute with the capabilities of a program.
 const CAPABILITY: &str = "security.capability";
-/// Size of the attribute in revision 2. Revision 3 adds the root of the user namespace in which it
-/// is valid.
+/// Size of the attribute in revision 2. Revision 3, which a program in a user namespace writes,
+/// appends the ID of that namespace's root, and is only valid there.
 const CAPABILITY_BYTES: usize = 20;
 
 /// Maps the owners of all files from host IDs back to container IDs, which images store.
@@ -29,13 +29,13 @@ pub(super) fn restore(layer: &Path, ids: Ids) -> io::Result<()> {
         if node.is_directory() || stat.st_nlink < 2 || seen_inodes.insert(stat.st_ino) {
             restore_file(&*node.node()?, ids, &descriptors)?;
         }
-        Ok(true)
+        Ok(Next::Enter)
     })
 }
 
 fn restore_file(node: &Node, ids: Ids, descriptors: &Descriptors) -> io::Result<()> {
     let stat = node.stat();
-    // IDs outside of the range become root: whiteouts, for example, belong to the host's root.
+    // IDs outside of the range become root: the host's root owns the markers of deleted files.
     let unmap = |id: u32| id.checked_sub(ids.first).filter(|id| *id < ids.count).unwrap_or(0);
     let uid = Uid::from_raw(unmap(stat.st_uid));
     let gid = Gid::from_raw(unmap(stat.st_gid));

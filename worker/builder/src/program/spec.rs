@@ -1,4 +1,4 @@
-//! The container of a program. No I/O.
+//! Specifies the container of a `RUN` step. No I/O.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr};
@@ -19,7 +19,7 @@ const HOSTNAME: &str = "buildkitsandbox";
 /// If the node has no memory left, the kernel kills a build before a service.
 const OOM_SCORE_ADJ: i32 = 800;
 
-/// The specification without layers, mounts and hosts.
+/// The specification of the container. The caller adds layers, mounts and `/etc/hosts` entries.
 pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec, Error> {
     let hostname = request.args.get("BUILDKIT_SANDBOX_HOSTNAME");
     let mut spec = RuntimeSpec {
@@ -47,8 +47,7 @@ pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec
     Ok(spec)
 }
 
-/// The further lines of `/etc/hosts`. `gateway` is the address of the node on the program's own
-/// network.
+/// The `--add-host` entries. `gateway` is the address of the node on the program's own network.
 pub(super) fn hosts(step: &RunStep, gateway: Option<IpAddr>) -> Result<Vec<HostEntry>, Error> {
     let loopback = (step.network == Network::Host).then_some(Ipv4Addr::LOCALHOST.into());
     let mut entries = vec![];
@@ -71,6 +70,7 @@ pub(crate) fn check(request: &BuildRequest) -> Result<(), Error> {
     request.ulimits.iter().try_for_each(|limit| rlimit(limit).map(drop))
 }
 
+/// Grants everything that `RUN --security=insecure` permits.
 fn remove_protection(spec: &mut RuntimeSpec) {
     spec.capabilities.add = vec!["ALL".to_owned()];
     spec.seccomp = Seccomp::Unconfined;

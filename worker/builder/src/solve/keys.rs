@@ -11,20 +11,20 @@ use super::Solver;
 use crate::error::Error;
 use crate::selection::{self, exclusions};
 use crate::step::{CopyStep, Operation, RunStep, Source, Step, StepMount};
-use crate::view::{Files, digest, digests};
+use crate::view::{Files, json_digest, layer_digests};
 
 impl Solver<'_> {
-    /// `inputs` has the files of each source of the operation, in the same order.
+    /// `source_files` has the files of each source of the operation, in the same order.
     pub(super) async fn key(
         &self,
         step: &Step,
         base: &[LayerPin],
-        inputs: &[Files],
+        source_files: &[Files],
     ) -> Result<Digest, Error> {
         let mut contents = Vec::new();
         match &step.operation {
             Operation::Copy(copies) => {
-                for (copy, files) in copies.iter().zip(inputs) {
+                for (copy, files) in copies.iter().zip(source_files) {
                     let selected = self.selection_digest(copy, files).await;
                     contents.push(selected.map_err(|error| self.explain_missing(copy, error))?);
                 }
@@ -32,14 +32,14 @@ impl Solver<'_> {
             Operation::Run(run) => {
                 let mounts: Vec<&StepMount> =
                     run.mounts.iter().filter(|mount| mount.from.is_some()).collect();
-                for (mount, files) in mounts.into_iter().zip(inputs) {
+                for (mount, files) in mounts.into_iter().zip(source_files) {
                     contents.push(self.mount_digest(mount, files).await?);
                 }
                 contents.extend(self.keyed_secrets(run).await?);
             }
             Operation::Fetch(_) | Operation::WorkDir { .. } => {}
         }
-        Ok(digest(&(&step.operation, digests(base), contents, self.inputs.epoch)))
+        Ok(json_digest(&(&step.operation, layer_digests(base), contents, self.inputs.epoch)))
     }
 
     /// Digest of the files that a program sees in a mount.
@@ -59,9 +59,9 @@ impl Solver<'_> {
 
     /// Digest of the files that a copy selects. Other files of the same source do not change it.
     async fn selection_digest(&self, copy: &CopyStep, files: &Files) -> Result<Digest, Error> {
-        let cache = &self.job.resources.cache;
+        let cache = &self.job.resources.step_cache;
         let selectors = (&copy.sources, &copy.excluded, copy.keeps_parents);
-        let key = digest(&(files.identity(), selectors));
+        let key = json_digest(&(files.identity(), selectors));
         if let Some(known) = cache.selection(key) {
             return Ok(known);
         }
@@ -79,7 +79,7 @@ impl Solver<'_> {
         Ok(selected)
     }
 
-    /// Adds to the error for a missing file where it was expected, or the `.dockerignore` line.
+    /// Extends the error for a missing file with its source, or the line that ignores the file.
     fn explain_missing(&self, copy: &CopyStep, error: Error) -> Error {
         let Error::Missing { path, proposal } = error else {
             return error;
@@ -92,6 +92,7 @@ impl Solver<'_> {
             },
             Source::Context(name) => format!("the context {name}{proposal}"),
             Source::Image(image) => format!("the image {}{proposal}", image.name),
+            // Only a download has no stage name.
             Source::Step(step) => match self.plan.steps[*step].stage_name.as_str() {
                 "" => format!("the download{proposal}"),
                 name => format!("the stage {name}{proposal}"),
@@ -103,16 +104,16 @@ impl Solver<'_> {
 
     /// Digests of the secrets whose change makes the step run again.
     async fn keyed_secrets(&self, run: &RunStep) -> Result<Vec<Digest>, Error> {
-        let mut digests = Vec::new();
+        let mut secrets = Vec::new();
         for mount in &run.mounts {
             if mount.kind == MountKind::Secret && self.job.request.keyed_secrets.contains(&mount.id)
             {
                 let mut hasher = Hasher::default();
                 hasher.update(&self.job.resources.salt);
                 hasher.update(&self.job.secret(&mount.id).await?.unwrap_or_default());
-                digests.push(hasher.finish().0);
+                secrets.push(hasher.finish().0);
             }
         }
-        Ok(digests)
+        Ok(secrets)
     }
 }

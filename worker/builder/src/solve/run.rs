@@ -20,20 +20,22 @@ pub(super) struct Failed {
     step: RunStep,
     /// The files of the stage when the program ended.
     files: Files,
-    inputs: Vec<Files>,
+    /// The files of each mount that has a source, in the order of the mounts.
+    source_files: Vec<Files>,
 }
 
 impl Solver<'_> {
+    /// Runs a `RUN` step on top of `layers`, and returns its layer. `number` labels its output.
     pub(super) async fn run_program(
         &self,
         step: &RunStep,
         mut layers: Vec<LayerPin>,
-        inputs: Vec<Files>,
+        source_files: Vec<Files>,
         number: u32,
     ) -> Result<LayerPin, Error> {
         let base = Files::Layers(layers.clone());
-        let program = self.prepare_program(step, &base, &inputs).await?;
-        let completion = self.completion().without_mounts(program.mounts.targets());
+        let program = self.prepare_program(step, &base, &source_files).await?;
+        let cleanup = self.cleanup().with_mounts(program.mounts.targets());
         let mut ended = program.run(self.job, number).await?;
         // The layer of a failed program is only stored if the user wants a shell in it.
         let failure = match ended.failure.take() {
@@ -43,10 +45,9 @@ impl Solver<'_> {
         let resources = Arc::clone(self.job.resources);
         let added = blocking(move || {
             ended.restore_owners()?;
-            completion.apply(&ended.layer, &base.open(&resources)?)?;
+            cleanup.apply(&ended.layer, &base.open(&resources)?)?;
             let layer = resources.images().add_layer(&ended.layer)?;
-            // `ended` leaves this thread, because its drop spawns the async removal of the
-            // container.
+            // `ended` is returned, because its drop spawns the async removal of the container.
             Ok::<_, Error>((layer, ended))
         });
         let (layer, _ended) = added.await?;
@@ -57,7 +58,7 @@ impl Solver<'_> {
         self.failed.get_or_init(|| Failed {
             step: step.clone(),
             files: Files::Layers(layers),
-            inputs,
+            source_files,
         });
         Err(error)
     }
@@ -68,27 +69,28 @@ impl Solver<'_> {
             return;
         };
         let shell = async {
-            let program = self.prepare_program(&failed.step, &failed.files, &failed.inputs).await?;
+            let program =
+                self.prepare_program(&failed.step, &failed.files, &failed.source_files).await?;
             program.shell(self.job, options).await
         };
         // An error of the shell is only shown in its step: the build reports the program's error.
         let number = self.job.next_internal_number();
-        drop(self.job.step(number, "[internal] shell".to_owned(), shell).await);
+        drop(self.job.run_step(number, "[internal] shell".to_owned(), shell).await);
     }
 
     async fn prepare_program(
         &self,
         step: &RunStep,
         base: &Files,
-        inputs: &[Files],
+        source_files: &[Files],
     ) -> Result<Program, Error> {
         let resources = self.job.resources;
-        let mut mounts = Mounts::new(resources.work()?);
+        let mut mounts = Mounts::new(resources.temp_dir()?);
         mounts.script.clone_from(&step.script);
-        mounts.locks = resources.caches.lock(&step.mounts).await;
-        let mut inputs = inputs.iter();
+        mounts.locks = resources.cache_mounts.lock(&step.mounts).await;
+        let mut source_files = source_files.iter();
         for mount in &step.mounts {
-            let files = mount.from.as_ref().and_then(|_| inputs.next());
+            let files = if mount.from.is_some() { source_files.next() } else { None };
             match (mount.kind, files) {
                 (MountKind::Bind, Some(files))
                     if !mount.is_read_only && resources.programs.has_user_namespace() =>
@@ -96,7 +98,7 @@ impl Solver<'_> {
                     self.add_copy(&mut mounts, mount, files).await?;
                 }
                 (MountKind::Bind, Some(files)) => {
-                    mounts.files.push((mount.clone(), files.directories(resources)?))
+                    mounts.binds.push((mount.clone(), files.directories(resources)?))
                 }
                 (MountKind::Cache, files) => self.add_cache(&mut mounts, mount, files).await?,
                 (MountKind::Tmpfs, _) => mounts.tmpfs.push(mount.clone()),
@@ -132,7 +134,8 @@ impl Solver<'_> {
                 let target = LayerMount::directory(directory)?;
                 copy::copy(&CopyStep::content_of(&source), &files.open(&resources)?, &target)
             };
-            let path = resources.caches.create(&mount, resources.work()?.path(), &fill)?;
+            let path =
+                resources.cache_mounts.create(&mount, resources.temp_dir()?.path(), &fill)?;
             Ok::<_, Error>((mount, path))
         });
         mounts.directories.push(created.await?);

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use dockerfile::Ignore;
 use serde_json::{Value, json};
-use swarm_builder::{BuildRequest, Built, Error, NamedContext};
+use swarm_builder::{BuildRequest, Built, Error, NamedContext, StepState};
 
 use crate::client::CaseClient;
 use crate::differences::is_intended;
@@ -64,7 +64,8 @@ impl Case {
         };
         check("warnings", self.compare_warnings(&client));
         check("steps", self.compare_steps(&client));
-        match (&built, self.expected["exit"] == json!(0) || self.is_check()) {
+        let expects_success = self.expected["exit"] == json!(0) || self.is_check();
+        match (&built, expects_success) {
             (Ok(built), true) => {
                 if let Some(image) = built.image {
                     check("files", self.compare_files(node, image));
@@ -94,7 +95,7 @@ impl Case {
         }
     }
 
-    fn lines(&self, name: &str) -> Vec<String> {
+    fn read_lines(&self, name: &str) -> Vec<String> {
         let text = std::fs::read_to_string(self.directory.join(name)).unwrap_or_default();
         text.lines().map(str::to_owned).collect()
     }
@@ -103,10 +104,10 @@ impl Case {
         &self,
         node: &Node,
         context: &Path,
-        args: &str,
+        args_file: &str,
     ) -> (CaseClient, Result<Built, Error>) {
         let env: BTreeMap<String, String> = self
-            .lines("env")
+            .read_lines("env")
             .iter()
             .filter_map(|line| line.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned())))
             .collect();
@@ -114,7 +115,7 @@ impl Case {
         let mut client = CaseClient::default();
         client.contexts.insert(String::new(), context.to_owned());
         let mut file = "Dockerfile".to_owned();
-        let lines = self.lines(args);
+        let lines = self.read_lines(args_file);
         let mut args = lines.iter();
         while let Some(flag) = args.next() {
             match flag.as_str() {
@@ -130,10 +131,11 @@ impl Case {
                             request.platform = Some(swarm_builder::parse_platform(value).unwrap());
                         }
                         "--build-arg" => {
-                            let setting = value
-                                .contains('=')
-                                .then(|| rest.to_owned())
-                                .or_else(|| env.get(name).cloned());
+                            let setting = if value.contains('=') {
+                                Some(rest.to_owned())
+                            } else {
+                                env.get(name).cloned()
+                            };
                             request.args.extend(setting.map(|text| (name.to_owned(), text)));
                         }
                         "--build-context" => {
@@ -166,10 +168,9 @@ impl Case {
     }
 
     fn compare_warnings(&self, client: &CaseClient) -> Vec<String> {
+        let warnings = self.expected["warnings"].as_array().into_iter().flatten();
         let mut expected: Vec<String> =
-            { self.expected["warnings"].as_array().into_iter().flatten() }
-                .map(|warning| warning["text"].as_str().unwrap().to_owned())
-                .collect();
+            warnings.map(|warning| warning["text"].as_str().unwrap().to_owned()).collect();
         if let Some(output) = self.expected["output"].as_str() {
             // A printed warning has three lines: the rule, the message, and `FILE:LINE`.
             let parts: Vec<&str> = output.split("\nWARNING: ").skip(1).collect();
@@ -192,6 +193,7 @@ impl Case {
         }
     }
 
+    /// Compares which steps of the second build were cached.
     fn compare_steps(&self, client: &CaseClient) -> Vec<String> {
         let steps = self.expected["second"]["steps"].as_array().into_iter().flatten();
         let found = client.steps.lock();
@@ -201,7 +203,7 @@ impl Case {
             let name = step["name"].as_str().unwrap().replace("[stage-0 ", "[");
             let found = found.get(&name).or_else(|| found.get(&name.replacen('[', "[stage-0 ", 1)));
             let is_cached = step["cached"] == json!(true);
-            if found.is_some_and(|found| *found != is_cached) {
+            if found.is_some_and(|state| (*state == StepState::Cached) != is_cached) {
                 problems.push(format!("{name}: expected cached = {is_cached}"));
             }
         }
@@ -214,21 +216,13 @@ impl Case {
         let has_base = self.expected["config"]["Cmd"] == json!(["sh"])
             || parts.history.first().is_some_and(|entry| entry.created_by.is_empty());
         let new = &parts.layers[if has_base { BASE_LAYERS } else { 0 }..];
-        let directories: Vec<PathBuf> = new
-            .iter()
-            .map(|layer| {
-                let mut directories = node.images.layer_directories(&[*layer]).unwrap();
-                directories.remove(0)
-            })
-            .collect();
+        let directories: Vec<PathBuf> =
+            new.iter().map(|&id| node.images.layer_directories(&[id]).unwrap().remove(0)).collect();
         let mut problems =
             files::compare(&files::recorded(&self.expected["files"]), &files::built(&directories));
-        if self.expected["layers"] != json!(new.len()) {
-            problems.push(format!(
-                "expected {} layers, found {}",
-                self.expected["layers"],
-                new.len()
-            ));
+        let expected_count = &self.expected["layers"];
+        if *expected_count != json!(new.len()) {
+            problems.push(format!("expected {expected_count} layers, found {}", new.len()));
         }
         problems
     }
@@ -244,10 +238,8 @@ impl Case {
         if found != self.expected["config"] {
             problems.push(format!("expected {}, found {found}", self.expected["config"]));
         }
-        let expected: Vec<(&str, bool)> = self.expected["history"]
-            .as_array()
-            .into_iter()
-            .flatten()
+        let entries = self.expected["history"].as_array().into_iter().flatten();
+        let expected: Vec<(&str, bool)> = entries
             .map(|entry| {
                 (entry["created_by"].as_str().unwrap(), entry["empty_layer"] == json!(true))
             })
@@ -255,6 +247,7 @@ impl Case {
         let found: Vec<_> = parts
             .history
             .iter()
+            // The entry of the base image has no comment, and was not recorded.
             .filter(|entry| !entry.comment.is_empty())
             .map(|entry| (entry.created_by.as_str(), entry.empty_layer))
             .collect();
@@ -274,6 +267,7 @@ impl Case {
     fn compare_error(&self, error: &Error) -> Vec<String> {
         let text = self.expected["error"].as_str().unwrap();
         let (_, message) = text.rsplit_once("failed to solve: ").unwrap();
+        // BuildKit prints the Dockerfile, and marks the failed lines like `  3 | >>> RUN false`.
         let marked: Vec<usize> = text
             .lines()
             .filter(|line| line.contains("| >>>"))

@@ -13,11 +13,12 @@ use zeroize::Zeroizing;
 /// The user of a recorded build.
 #[derive(Default)]
 pub(crate) struct CaseClient {
+    /// The directory of each context by its name, which is empty for the main context.
     pub(crate) contexts: BTreeMap<String, PathBuf>,
     pub(crate) ignore: Ignore,
     pub(crate) secrets: BTreeMap<String, Vec<u8>>,
-    /// Titles of the steps that have ended, with whether an earlier result was used.
-    pub(crate) steps: Mutex<BTreeMap<String, bool>>,
+    /// The state of each successful step by its title: `Cached` or `Completed`.
+    pub(crate) steps: Mutex<BTreeMap<String, StepState>>,
     pub(crate) warnings: Mutex<Vec<String>>,
     pub(crate) output: Mutex<Vec<u8>>,
 }
@@ -107,11 +108,8 @@ impl Client for CaseClient {
     async fn report(&self, event: Event) {
         match event {
             Event::Step { title, state, .. } => {
-                let mut steps = self.steps.lock();
-                match state {
-                    StepState::Cached => drop(steps.insert(title.to_string(), true)),
-                    StepState::Completed => drop(steps.insert(title.to_string(), false)),
-                    StepState::Started | StepState::Failed(_) => {}
+                if matches!(state, StepState::Cached | StepState::Completed) {
+                    self.steps.lock().insert(title.to_string(), state);
                 }
             }
             Event::Output { bytes, .. } => self.output.lock().extend(bytes),

@@ -1,4 +1,5 @@
-//! Files of `COPY`, `ADD` and `WORKDIR`, and the files and caches that steps mount.
+//! Files of `COPY`, `ADD` and `WORKDIR`, and the files and caches that steps mount. `Node::files`
+//! lists the files of an image as `PATH MODE UID:GID TEXT`.
 
 use crate::Node;
 use crate::client::CaseClient;
@@ -29,7 +30,7 @@ async fn steps_only_run_again_if_their_mounted_files_change() {
         FROM busybox
         RUN --mount=source=lock,target=/a --mount=from=files,source=/src/lock,target=/b cat /a /b";
     assert_eq!(printed(&node, "echo 1 >lock; echo 1 >other", text).await, "1 1");
-    assert_eq!(printed(&node, "echo 2 >other", text).await, "");
+    assert_eq!(printed(&node, "echo 2 >other", text).await, "", "the step is cached");
     assert_eq!(printed(&node, "echo 2 >lock", text).await, "2 2");
 }
 
@@ -40,6 +41,7 @@ async fn each_owner_has_its_own_cache() {
         RUN --mount=type=cache,target=/c touch /c/kept
         RUN --mount=type=cache,target=/c,uid=1000 stat -c %u /c && ls /c
         RUN --mount=type=cache,target=/c,mode=0755 ls /c";
+    // The cache of user 1000 is empty. 0755 is the default mode, so the last step sees `kept`.
     assert_eq!(printed(&node, ":", text).await, "1000 kept");
 }
 
@@ -74,7 +76,7 @@ async fn parents_keep_their_owner_and_mode() {
             COPY --from=keys --parents /a/b/key /to/
             RUN stat -c '%u %a' /to /to/a"
         );
-        assert_eq!(printed(&node, ":", &text).await, format!("0 755 7 {mode}"));
+        assert_eq!(printed(&node, ":", &text).await, format!("0 755 7 {mode}"), "/to, then /to/a");
     }
 }
 
@@ -108,7 +110,8 @@ async fn large_directories_are_copied_completely_and_share_no_files() {
 async fn any_file_of_a_large_directory_can_fail_the_copy() {
     let Some(node) = Node::new() else { return };
     let client = client(&node, "touch $(seq 100 400)");
-    // `WORKDIR` creates a directory in the way of a file of the first, second or last batch.
+    // The builder copies files in batches of 128, on two threads. `WORKDIR` creates a directory in
+    // the way of a file of the first, second or last batch.
     for name in [100, 250, 400] {
         let text = format!("FROM scratch\nWORKDIR /{name}\nCOPY . /");
         let error = node.build(request(&text), &client).await.unwrap_err();

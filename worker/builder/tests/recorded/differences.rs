@@ -1,4 +1,5 @@
 //! Intended differences from BuildKit. They are rows in the list of all differences from Docker.
+//! A *case* is a recorded build, and a *part* one aspect of its result, such as `files` or `error`.
 
 const ROWS: &str = include_str!("../../../../tests/conformance/differences.txt");
 
@@ -16,6 +17,6 @@ pub(crate) fn is_intended(case: &str, part: &str) -> bool {
 fn differences_name_existing_cases() {
     assert!(differences().next().is_some());
     for (case, _) in differences() {
-        assert!(crate::cases().join(case).exists(), "{case}");
+        assert!(crate::cases_directory().join(case).exists(), "{case}");
     }
 }

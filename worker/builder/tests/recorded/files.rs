@@ -1,4 +1,4 @@
-//! Compares the files of new layers.
+//! Compares the files of the layers that a build has added with those that BuildKit produced.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -9,6 +9,7 @@ use serde_json::Value;
 /// A file as the recording describes it.
 #[derive(Debug)]
 pub(crate) struct Described {
+    /// `file`, `dir` or `symlink`.
     kind: String,
     mode: String,
     owner: String,
@@ -26,7 +27,7 @@ pub(crate) fn recorded(layers: &Value) -> Files {
     {
         let text = |key: &str| entry[key].as_str().map(str::to_owned);
         let path = text("path").unwrap();
-        // A whiteout removes a path of the lower layers.
+        // An entry `.wh.NAME`, called a whiteout, removes `NAME` of the lower layers.
         if let Some((parent, hidden)) = path.rsplit_once("/.wh.") {
             let hidden = format!("{parent}/{hidden}");
             files.retain(|path, _| *path != hidden && !path.starts_with(&format!("{hidden}/")));
@@ -58,15 +59,15 @@ fn add_directory(directory: &Path, parent: &str, files: &mut Files) {
         let entry = entry.unwrap();
         let path = format!("{parent}/{}", entry.file_name().into_string().unwrap());
         let metadata = entry.metadata().unwrap();
-        let kind = metadata.file_type();
+        let file_type = metadata.file_type();
         // In overlayfs, a whiteout is a character device.
-        if kind.is_char_device() {
+        if file_type.is_char_device() {
             files.retain(|old, _| *old != path && !old.starts_with(&format!("{path}/")));
             continue;
         }
-        let (kind, content) = if kind.is_dir() {
+        let (kind, content) = if file_type.is_dir() {
             ("dir", None)
-        } else if kind.is_symlink() {
+        } else if file_type.is_symlink() {
             let target = std::fs::read_link(entry.path()).unwrap();
             ("symlink", Some(target.into_os_string().into_string().unwrap()))
         } else {

@@ -10,20 +10,21 @@ use crate::trial::request;
 #[tokio::test(flavor = "multi_thread")]
 async fn huge_builds_are_refused() {
     let Some(node) = Node::new() else { return };
-    let lines = |count, line: &dyn Fn(usize) -> String| (0..count).map(line).collect::<String>();
-    let large = format!("FROM scratch\nENV A={}\n", "a".repeat(100_000));
+    let concat = |count, part: &dyn Fn(usize) -> String| (0..count).map(part).collect::<String>();
+    let large_variable = format!("FROM scratch\nENV A={}\n", "a".repeat(100_000));
+    // The first Dockerfile has too many bytes, and the second one doubles a value until it has.
     for (text, expected) in [
-        (lines(1_000_000, &|_| "ENV a=b\n".to_owned()), "bytes"),
+        ("ENV a=b\n".repeat(1_000_000), "bytes"),
         (format!("FROM scratch\nENV A=a\n{}", "ENV A=$A$A\n".repeat(50)), "bytes"),
-        (large + &"RUN a\n".repeat(9000), "more than 64 MiB of text"),
+        (large_variable + &"RUN a\n".repeat(9000), "more than 64 MiB of text"),
         (
-            format!("FROM scratch\nARG{}", lines(5000, &|n| format!(" A{n}"))),
+            format!("FROM scratch\nARG{}", concat(5000, &|n| format!(" A{n}"))),
             "more than 4096 variables",
         ),
         (
             format!(
                 "FROM scratch AS s0\n{}",
-                lines(900, &|n| format!("FROM scratch AS s{}\nCOPY --from=s{n} / /\n", n + 1))
+                concat(900, &|n| format!("FROM scratch AS s{}\nCOPY --from=s{n} / /\n", n + 1))
             ),
             "more than 100 stages in a chain",
         ),
@@ -61,6 +62,7 @@ async fn canceled_builds_leave_nothing() {
     }
     let is_clean = || {
         let directory = node.dir.path().join("builds");
+        // Running steps have the directories `step-*`, and their containers `upper`.
         let found = crate::trial::shell(
             &directory,
             "find work containers -name upper -o -name 'step-*' 2>&1 || true",

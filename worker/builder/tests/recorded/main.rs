@@ -32,7 +32,7 @@ const BASE_LAYERS: usize = 1;
 /// Number of recorded builds.
 const CASES: usize = 116;
 
-/// A node that builds images.
+/// A builder with its own image store, which contains the base image `busybox`.
 struct Node {
     dir: tempfile::TempDir,
     images: ImageStore,
@@ -61,7 +61,7 @@ impl Node {
         let images =
             ImageStore::open(&dir.path().join("images"), image::Options::default()).unwrap();
         let base = dir.path().join("base.tar");
-        let script = cases().join("base.sh");
+        let script = cases_directory().join("base.sh");
         let made = Command::new("sh").arg(script).arg(&base).status().unwrap();
         assert!(made.success(), "the base image needs the package busybox-static");
         let mut changes = ImportChanges::default();
@@ -88,7 +88,7 @@ impl Node {
     }
 }
 
-fn cases() -> PathBuf {
+fn cases_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/builds")
 }
 
@@ -106,7 +106,7 @@ fn shim() -> PathBuf {
 async fn recorded_builds_have_the_same_result() {
     let Some(node) = Node::new() else { return };
     let selected = std::env::var("BUILD_CASE").unwrap_or_default();
-    let mut names: Vec<String> = std::fs::read_dir(cases())
+    let mut names: Vec<String> = std::fs::read_dir(cases_directory())
         .unwrap()
         .map(|entry| entry.unwrap())
         .filter(|entry| entry.path().is_dir())
@@ -115,18 +115,13 @@ async fn recorded_builds_have_the_same_result() {
         .collect();
     names.sort_unstable();
     assert!(!names.is_empty(), "no case has a name with {selected}");
-    assert!(!selected.is_empty() || names.len() == CASES);
+    assert!(!selected.is_empty() || names.len() == CASES, "all recorded cases are found");
     let mut problems = Vec::new();
     for name in &names {
-        let case = Case::read(&cases().join(name));
+        let case = Case::read(&cases_directory().join(name));
         let found = case.run(&node).await;
         problems.extend(found.into_iter().map(|problem| format!("{name}: {problem}")));
     }
-    assert!(
-        problems.is_empty(),
-        "{} of {} cases: {}",
-        problems.len(),
-        names.len(),
-        problems.join("\n")
-    );
+    let report = problems.join("\n");
+    assert!(problems.is_empty(), "{} of {} cases: {report}", problems.len(), names.len());
 }

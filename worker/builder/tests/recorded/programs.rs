@@ -16,6 +16,7 @@ async fn secrets_are_in_no_layer_history_log_or_cache_file() {
         ARG API_TOKEN
         RUN --mount=type=secret,id=a --mount=type=secret,id=a,env=A --mount=type=cache,target=/c \\
             cat /run/secrets/a && echo \"$A\" >&2 && echo ${#A} | tr -d x >/c/length && cp /c/length /";
+    // `keyed` are the IDs of the secrets whose values are part of the cache key.
     let build = async |value: &str, keyed: &[&str]| {
         let mut client = CaseClient::default();
         client.secrets.insert("a".to_owned(), value.into());
@@ -28,7 +29,7 @@ async fn secrets_are_in_no_layer_history_log_or_cache_file() {
         (node.files(image), client.output_text())
     };
     let (files, log) = build(SECRET, &["a"]).await;
-    assert_eq!(files, ["length 644 0:0 18"]);
+    assert_eq!(files, ["length 644 0:0 18"], "the file has the length of the secret");
     // Standard output and standard error each show the secret as `****`, in any order.
     assert_eq!(log.replace('\n', ""), "********");
     // The files of the container contain the build argument until it is removed in the background.
@@ -54,7 +55,7 @@ async fn user_namespaces_do_not_change_the_image() {
         RUN echo a >/a && chown app:staff /a && chmod 4750 /a && ln /a /linked
         USER app
         RUN echo own >/tmp/own";
-    let mut images = Vec::new();
+    let mut layers_by_node = Vec::new();
     for node in [plain, Node::with_userns_remap(Some(IdRange::default()))] {
         let request = BuildRequest {
             args: [("SOURCE_DATE_EPOCH".to_owned(), "1000".to_owned())].into(),
@@ -68,9 +69,9 @@ async fn user_namespaces_do_not_change_the_image() {
             "tmp/own 644 1000:1001 own",
         ];
         assert_eq!(node.files(image), expected);
-        images.push(node.images.parts(image).unwrap().layers);
+        layers_by_node.push(node.images.parts(image).unwrap().layers);
     }
-    assert_eq!(images[0], images[1]);
+    assert_eq!(layers_by_node[0], layers_by_node[1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,6 +86,7 @@ async fn writable_mounts_hide_no_others_and_can_be_files() {
             echo 2 >>out/lock && echo 3 >>lock && cat out/lock lock >out/kept
         RUN --mount=type=cache,id=out,target=/c --mount=from=seed,source=/s,target=/s cat /c/kept /s/lock >/result";
     let image = node.build(request(text), &CaseClient::default()).await;
+    // Each writable mount had its own copy (1 2, and 1 3), and the source is unchanged (1).
     assert_eq!(node.files(image.unwrap()), ["result 644 0:0 1\n2\n1\n3\n1"]);
 }
 
@@ -114,8 +116,9 @@ async fn options_reach_programs_and_layers() {
     let error = node.build(request(text), &client).await.unwrap_err();
     assert!(error.contains("--allow security.insecure"), "{error}");
 
-    assert!(node.builder.usage().bytes > 0, "only the cache has the merged layers");
+    assert!(node.builder.usage().bytes > 0, "the cache keeps the layers from before the squash");
     let has_enough_space = || false;
+    // No image may be removed, so only the cache can give up space.
     node.images.reclaim(&[], &|_| true, &has_enough_space).unwrap();
     assert_eq!(node.images.pinned_bytes(), 0, "a full disk removes the cache first");
     assert_eq!(node.files(image), expected);

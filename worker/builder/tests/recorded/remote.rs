@@ -15,7 +15,7 @@ use crate::client::CaseClient;
 use crate::trial::{request, shell};
 
 /// Serves files on loopback, and redirects `/moved` to `/a.txt`. Files below `/private` need the
-/// login `user:hidden`.
+/// login `user:hidden`, which is `dXNlcjpoaWRkZW4=` in base64.
 struct Server {
     url: String,
     files: tempfile::TempDir,
@@ -40,15 +40,17 @@ async fn serve(listener: TcpListener, root: PathBuf) {
         connections.spawn(async move {
             let mut stream = BufReader::new(stream);
             let mut head = String::new();
+            // The head ends with an empty line, which only has the two bytes CR and LF.
             while stream.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
             let path = head.split([' ', '?']).nth(1).unwrap_or_default();
             let is_permitted =
                 !path.starts_with("/private") || head.contains("Basic dXNlcjpoaWRkZW4=");
-            let content = std::fs::read(root.join(path.trim_start_matches('/'))).ok();
-            let (status, body) = match content.filter(|_| is_permitted) {
+            let (status, body) = match std::fs::read(root.join(path.trim_start_matches('/'))) {
                 _ if path == "/moved" => ("302 Found\r\nLocation: /a.txt", Vec::new()),
-                Some(body) => ("200 OK\r\nLast-Modified: Wed, 21 Oct 2015 07:28:00 GMT", body),
-                None => ("404 Not Found", Vec::new()),
+                Ok(body) if is_permitted => {
+                    ("200 OK\r\nLast-Modified: Wed, 21 Oct 2015 07:28:00 GMT", body)
+                }
+                _ => ("404 Not Found", Vec::new()),
             };
             let head = format!(
                 "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
@@ -87,10 +89,10 @@ async fn downloads_are_added_and_used_as_contexts() {
     let expected = ["d/moved 644 7:7 a", "d/p 644 7:7 p", "named 644 0:0 f", "pinned 600 0:0 a"];
     assert_eq!(node.files(image), expected);
     let shown = format!("{:?} {:?}", node.images.parts(image), client.steps.lock());
-    assert!(!shown.contains("hidden"), "{shown}");
+    assert!(!shown.contains("hidden"), "the password is not shown: {shown}");
     let layer = node.images.layers(&image).unwrap().pop().unwrap();
     assert_eq!(shell(&layer, "stat -c %Y pinned"), "1445412480", "the time of Last-Modified");
-    assert_eq!(node.build(downloads.clone(), &client).await, Ok(image));
+    assert_eq!(node.build(downloads.clone(), &client).await, Ok(image), "the ID is the same");
     // After a change on the server, only the download with a checksum stays cached.
     shell(server.files.path(), "echo b >a.txt");
     let files = node.files(node.build(downloads, &client).await.unwrap());

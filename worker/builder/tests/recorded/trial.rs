@@ -9,7 +9,6 @@ use swarm_builder::BuildRequest;
 use crate::Node;
 use crate::client::CaseClient;
 
-/// A request with a Dockerfile.
 pub(crate) fn request(dockerfile: &str) -> BuildRequest {
     BuildRequest { dockerfile: dockerfile.into(), ..BuildRequest::default() }
 }
@@ -33,8 +32,8 @@ impl Node {
         }
     }
 
-    /// The regular files of an image as `PATH MODE UID:GID TEXT`, except those in `/bin` and
-    /// `/etc`.
+    /// The regular files of an image as `PATH MODE UID:GID TEXT`, with up to 100 bytes of text.
+    /// Omits `/bin` and `/etc`, which have the files of the base image.
     pub(crate) fn files(&self, image: ImageId) -> Vec<String> {
         let mut archive = Vec::new();
         let mut files = Vec::new();
@@ -42,20 +41,14 @@ impl Node {
         let mut tar = TarReader::new(&archive[..], "the image");
         while let Some(entry) = tar.next_entry().unwrap() {
             let path = String::from_utf8(entry.path).unwrap();
-            if entry.kind == Kind::File && !path.starts_with("bin/") {
+            if entry.kind == Kind::File && !path.starts_with("bin/") && !path.starts_with("etc/") {
                 let mut text = [0; 100];
                 let length = tar.read_part(&mut text).unwrap();
                 let text = String::from_utf8_lossy(&text[..length]);
-                files.push(format!(
-                    "{path} {:o} {}:{} {}",
-                    entry.mode,
-                    entry.uid,
-                    entry.gid,
-                    text.trim()
-                ));
+                let access = format!("{:o} {}:{}", entry.mode, entry.uid, entry.gid);
+                files.push(format!("{path} {access} {}", text.trim()));
             }
         }
-        files.retain(|file| !file.starts_with("etc/"));
         files.sort_unstable();
         files
     }

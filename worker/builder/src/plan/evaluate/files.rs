@@ -1,4 +1,5 @@
-//! Instructions that change the files of the image.
+//! Instructions that change the files of the image. A parameter `at` is the current
+//! instruction with its lines, to which errors and warnings refer.
 
 use dockerfile::{
     Copy, Error, Instruction, Lines, Located, MountKind, MountOptions, Network, Rule, Run,
@@ -8,7 +9,7 @@ use types::container_spec::clean_path;
 use super::{Planner, StageState};
 use crate::mode::FileMode;
 use crate::plan::history;
-use crate::plan::names::{self, Found};
+use crate::plan::names::{self, Resolved};
 use crate::remote::{Remote, RemoteKind};
 use crate::step::{CopyStep, Operation, RunStep, Source, Step, StepMount};
 
@@ -23,13 +24,13 @@ impl Planner<'_> {
         at: &Located<Instruction>,
         name: &str,
     ) -> Result<Source, Error> {
-        let found = names::source(self.file, self.options, state.number, name);
+        let found = names::source(self.file, self.options, state.index, name);
         Ok(match found.map_err(|problem| Error::new(at.lines, problem))? {
-            Found::Context(name) => Source::Context(name),
-            Found::Url(url) => self.remote_context(&url, at.lines)?,
-            Found::Stage(stage) => self.evaluate_stage(stage)?.files.clone(),
-            Found::Scratch => Source::Scratch,
-            Found::Image(name) => {
+            Resolved::Context(name) => Source::Context(name),
+            Resolved::Url(url) => self.remote_context(&url, at.lines)?,
+            Resolved::Stage(stage) => self.evaluate_stage(stage)?.files.clone(),
+            Resolved::Scratch => Source::Scratch,
+            Resolved::Image(name) => {
                 let platform = self.options.platform.clone();
                 Source::Image(self.request_image(name, &platform, at.lines)?)
             }
@@ -45,7 +46,8 @@ impl Planner<'_> {
     ) -> Result<(), Error> {
         let from = self.resolve_source(state, at, &copy.from)?;
         let sources = self.expand_words(state, at, &copy.sources)?;
-        if from == Source::Context(String::new()) {
+        let is_main_context = from == Source::Context(String::new());
+        if is_main_context {
             self.check_ignored(at, &sources);
         }
         let mut documents = Vec::new();
@@ -63,7 +65,7 @@ impl Planner<'_> {
         if !mode.is_empty() {
             FileMode::parse(&mode).map_err(|problem| Error::new(at.lines, problem))?;
         }
-        let step = CopyStep {
+        let mut local = CopyStep {
             from,
             sources,
             documents,
@@ -74,17 +76,17 @@ impl Planner<'_> {
             keeps_parents: copy.keeps_parents,
             unpacks: keyword == "ADD" && copy.unpacks.unwrap_or(true),
         };
-        let created_by = history::copy(keyword, &step, &destination);
-        let mut copies = vec![step];
+        let created_by = history::copy(keyword, &local, &destination);
+        let mut copies = Vec::new();
         if keyword == "ADD" {
             let checksum = self.expand_word(state, at, &copy.checksum)?;
-            let remote = self.remote_copies(&mut copies[0], copy, &checksum, at.lines)?;
-            copies.extend(remote);
+            copies = self.remote_copies(&mut local, copy, &checksum, at.lines)?;
         }
-        if copies[0].sources.is_empty() {
+        if local.sources.is_empty() {
             // Without local sources, the context need not be transferred for this step.
-            copies[0].from = Source::Scratch;
+            local.from = Source::Scratch;
         }
+        copies.insert(0, local);
         self.add_step(state, at, Operation::Copy(copies), created_by);
         Ok(())
     }
@@ -146,12 +148,13 @@ impl Planner<'_> {
         if let Some(known) = self.steps.iter().position(|step| step.operation == operation) {
             return Ok(Source::Step(known));
         }
-        self.limits.add_download(lines)?;
+        self.usage.add_download(lines)?;
         self.steps.push(Step {
             title: title.into(),
             lines,
             base: Source::Scratch,
             operation,
+            // A download belongs to no stage, so these two values are placeholders.
             stage: 0,
             stage_name: String::new(),
             note: None,
@@ -162,7 +165,7 @@ impl Planner<'_> {
     /// Warns about sources that `.dockerignore` excludes.
     fn check_ignored(&mut self, at: &Located<Instruction>, sources: &[String]) {
         for source in sources {
-            let path = joined("", source);
+            let path = absolute_path("", source);
             let path = path.trim_start_matches('/');
             if !path.is_empty() && self.options.ignore.line(path).is_some() {
                 let message =
@@ -211,7 +214,7 @@ impl Planner<'_> {
             platform: state.platform.clone(),
             is_insecure: run.is_insecure,
         };
-        self.limits.add_text(state.scope.bytes(), at.lines)?;
+        self.usage.add_text(state.scope.bytes(), at.lines)?;
         let created_by = history::run(&step, &state.scope.arguments());
         self.add_step(state, at, Operation::Run(Box::new(step)), created_by);
         Ok(())
@@ -234,7 +237,7 @@ impl Planner<'_> {
         let base_name = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
         let mut target = match mount.kind {
             MountKind::Secret | MountKind::Ssh if mount.target.is_empty() => String::new(),
-            _ => joined(&state.config.working_dir, &mount.target),
+            _ => absolute_path(&state.config.working_dir, &mount.target),
         };
         if target == "/" {
             return Err(fail(
@@ -247,10 +250,8 @@ impl Planner<'_> {
             MountKind::Secret => {
                 if id.is_empty() {
                     // The option `source` is an old name of `id`.
-                    let target_name = base_name(&target);
-                    id = Some(std::mem::take(&mut path))
-                        .filter(|name| !name.is_empty())
-                        .unwrap_or(target_name);
+                    let source = std::mem::take(&mut path);
+                    id = if source.is_empty() { base_name(&target) } else { source };
                 }
                 if target.is_empty() && mount.env.is_empty() {
                     target = format!("{SECRETS}/{}", base_name(&id));
@@ -264,12 +265,13 @@ impl Planner<'_> {
             MountKind::Cache => !mount.from.is_empty(),
             MountKind::Tmpfs | MountKind::Secret | MountKind::Ssh => false,
         };
-        let from = has_files.then(|| self.resolve_source(state, at, &mount.from));
+        let from =
+            if has_files { Some(self.resolve_source(state, at, &mount.from)?) } else { None };
         Ok(StepMount {
             kind: mount.kind,
             target,
             path,
-            from: from.transpose()?,
+            from,
             id,
             env: mount.env.clone(),
             is_read_only,
@@ -284,7 +286,7 @@ impl Planner<'_> {
 }
 
 /// Returns advice for a `RUN` with a here-document of several lines that lacks `set -e`.
-pub(super) fn note(instruction: &Instruction) -> Option<&'static str> {
+pub(super) fn missing_set_e_note(instruction: &Instruction) -> Option<&'static str> {
     let Instruction::Run(run) = instruction else {
         return None;
     };
@@ -298,14 +300,14 @@ pub(super) fn note(instruction: &Instruction) -> Option<&'static str> {
 }
 
 /// Resolves a path from a directory, without `.` and `..`.
-pub(super) fn joined(directory: &str, path: &str) -> String {
+pub(super) fn absolute_path(directory: &str, path: &str) -> String {
     let start = if path.starts_with('/') { "" } else { directory };
     clean_path(&format!("{start}/{path}"))
 }
 
 /// The destination of a copy. A slash at its end stays, because it marks a directory.
 fn copy_target(directory: &str, path: &str) -> String {
-    let target = joined(directory, path);
+    let target = absolute_path(directory, path);
     let is_directory = path.ends_with('/') || matches!(path.rsplit('/').next(), Some("." | ".."));
     if is_directory && target != "/" { target + "/" } else { target }
 }

@@ -13,15 +13,15 @@ const DEPTH_MAX: usize = 100;
 /// Maximum number of different URLs.
 const DOWNLOADS_MAX: usize = 1000;
 
-/// The amounts that a plan has used.
+/// The amounts that a plan has used. Adding to one fails if it exceeds its limit.
 #[derive(Default)]
-pub(super) struct Limits {
+pub(super) struct Usage {
     text_bytes: usize,
     depth: usize,
     downloads: usize,
 }
 
-impl Limits {
+impl Usage {
     pub(super) fn add_text(&mut self, bytes: usize, lines: Lines) -> Result<(), Error> {
         self.text_bytes += bytes;
         let what = "MiB of text after the replacement of variables";

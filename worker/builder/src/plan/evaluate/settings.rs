@@ -1,6 +1,7 @@
-//! Instructions that change the configuration of the image.
+//! Instructions that change the configuration of the image. A parameter `at` is the current
+//! instruction with its lines, to which errors and warnings refer.
 
-use dockerfile::{Command, Error, Expander, Instruction, Located, Rule};
+use dockerfile::{Command, Error, Instruction, Located, Rule};
 use types::container_spec::Signal;
 
 use super::{Planner, StageState, limits};
@@ -38,7 +39,6 @@ impl StageState {
 }
 
 impl Planner<'_> {
-    /// Applies an instruction to a stage.
     pub(super) fn apply_instruction(
         &mut self,
         state: &mut StageState,
@@ -111,8 +111,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// The arguments of `CMD` or `ENTRYPOINT`. Warns if the default shell would receive the
-    /// program's signals.
+    /// The arguments of `CMD` or `ENTRYPOINT`. Warns about the shell form with the default shell,
+    /// which would receive the signals that are meant for the program.
     fn command_args(
         &mut self,
         state: &StageState,
@@ -151,8 +151,8 @@ impl Planner<'_> {
         at: &Located<Instruction>,
         definitions: &[(String, Option<String>)],
     ) -> Result<(), Error> {
-        let stage_name = self.file.stages[state.number].from.value.name.clone();
-        let platforms = scope::platforms(self.options, stage_name.as_deref().unwrap_or_default());
+        let stage_name = self.file.stages[state.index].from.value.name.clone();
+        let predefined = scope::predefined(self.options, stage_name.as_deref());
         limits::check_variables(state.scope.count() + definitions.len(), at.lines)?;
         let mut values = Vec::new();
         for (name, default) in definitions {
@@ -160,8 +160,7 @@ impl Planner<'_> {
                 (Some(value), _) => Some(value.clone()),
                 (None, Some(default)) => Some(self.expand_word(state, at, default)?),
                 (None, None) => {
-                    let global = self.args.get(name).filter(|_| self.args.is_declared(name));
-                    global.or_else(|| platforms.get(name)).cloned()
+                    self.global_args.get(name).or_else(|| predefined.get(name)).cloned()
                 }
             };
             values.push((name.clone(), value));
@@ -186,8 +185,7 @@ impl Planner<'_> {
         texts.sort_unstable();
         let mut words = Vec::new();
         for text in &texts {
-            let expanded =
-                self.expand(state, at, |expander: &mut Expander<'_>| expander.word(text))?;
+            let expanded = self.expand_word(state, at, text)?;
             // A variable can contain several ports.
             words.extend(expanded.split_whitespace().map(str::to_owned));
         }
@@ -217,7 +215,7 @@ impl Planner<'_> {
                 );
                 self.warn(Rule::WorkdirRelativePath, at, message);
             }
-            super::files::joined(&state.config.working_dir, &path)
+            super::files::absolute_path(&state.config.working_dir, &path)
         };
         state.has_work_dir = true;
         state.config.working_dir.clone_from(&path);

@@ -18,6 +18,7 @@ use types::{Timestamp, escape};
 use crate::record::{Directories, Record};
 use crate::{Error, mounts, spec};
 
+/// Time that a plugin has to open its socket, if its record has the timeout 0.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// Interval between attempts to connect to a plugin that is starting.
 const CONNECT_PAUSE: Duration = Duration::from_millis(25);
@@ -54,14 +55,11 @@ impl Containers {
 
     pub(crate) fn socket(&self, record: &Record) -> PathBuf {
         let plugin = &record.plugin;
-        let dir = self.dirs.sockets(&plugin.id);
-        dir.join(&plugin.config.interface.socket)
+        self.dirs.sockets(&plugin.id).join(&plugin.config.interface.socket)
     }
 
-    /// Starts a plugin unless it runs, and waits until it accepts connections.
-    ///
-    /// # Errors
-    /// The reason, in which the output of the plugin is escaped.
+    /// Starts a plugin unless it runs, and waits until it accepts connections. The error is the
+    /// reason for the user, in which the output of the plugin is escaped.
     pub(crate) async fn start(&self, record: &Record) -> Result<Container, String> {
         let started_at = Timestamp::now();
         let container =
@@ -90,7 +88,9 @@ impl Containers {
         Err(format!("it did not open its socket {name} within {seconds} s{output}"))
     }
 
+    /// Returns the running container of a plugin, which is created or started first if necessary.
     async fn launch(&self, record: &Record) -> Result<Container, String> {
+        // A fault is an error from the shim or the init process, and needs no further context.
         let describe = |error: runtime::Error| match error.fault() {
             Some(fault) => fault.to_string(),
             None => chain(&error),
@@ -145,7 +145,7 @@ impl Containers {
 }
 
 /// Redirects bind mounts from `/var/lib/docker/plugins`, which only Docker creates, to
-/// `state_dir`. An existing source is kept, unless an earlier start has already redirected it.
+/// `state_dir`. A source that exists is kept, unless its replacement in `state_dir` exists too.
 fn replace_docker_dir(
     spec: &mut RuntimeSpec,
     state_dir: &std::path::Path,
@@ -163,7 +163,7 @@ fn replace_docker_dir(
     Ok(())
 }
 
-/// Prepares the node for the container of a plugin, and plans it. Blocks.
+/// Prepares the node for the container of a plugin, and returns its spec. Blocks.
 fn prepare(record: &Record, dirs: &Directories, socket: PathBuf) -> Result<RuntimeSpec, String> {
     let uname = rustix::system::uname();
     let mut spec = spec::plan(record, dirs, uname.nodename().to_string_lossy().into());
@@ -199,11 +199,13 @@ pub(crate) async fn wait_for_exit(container: &Container, since: Timestamp) -> St
 async fn last_output(container: &Container, since: Timestamp) -> String {
     let dir = container.log_dir();
     blocking(move || {
-        let mut reader = Reader::open(&dir, Start::Tail(LINES_MAX), since.0).ok();
-        let records = std::iter::from_fn(|| reader.as_mut()?.next().ok()?);
+        let Ok(mut reader) = Reader::open(&dir, Start::Tail(LINES_MAX), since.0) else {
+            return String::new();
+        };
+        let entries = std::iter::from_fn(|| reader.next().ok()?);
         let mut output = String::new();
-        for record in records.take(LINES_MAX) {
-            let line = String::from_utf8_lossy(&record.text);
+        for entry in entries.take(LINES_MAX) {
+            let line = String::from_utf8_lossy(&entry.text);
             let line: String = line.trim().chars().take(LINE_LEN_MAX).collect();
             output += if output.is_empty() { ": " } else { "; " };
             output += &escape::value(&line);

@@ -21,7 +21,7 @@ pub(crate) fn share(dir: &Path) -> Result<(), FileError> {
     for (path, _) in mounts.iter().filter(|(path, fs_type)| path != dir && is_fuse(fs_type)) {
         detach(path);
     }
-    let share = || -> io::Result<()> {
+    let make_shared = || -> io::Result<()> {
         if !mounts.iter().any(|(path, _)| path == dir) {
             if !dir.exists() {
                 std::fs::create_dir(dir)?;
@@ -29,12 +29,13 @@ pub(crate) fn share(dir: &Path) -> Result<(), FileError> {
                 std::fs::set_permissions(dir, Permissions::from_mode(0o755))?;
             }
             mount_bind(dir, dir)?;
-            // Leaves the parent's peer group, or each mount would also appear in the covered `dir`.
+            // The bind mount inherits the propagation of its parent. Unless it is made private
+            // first, each new mount would also appear in the directory that it covers.
             mount_change(dir, MountPropagationFlags::PRIVATE)?;
         }
         Ok(mount_change(dir, MountPropagationFlags::SHARED)?)
     };
-    share().map_err(failed_to("mount", dir))
+    make_shared().map_err(failed_to("mount", dir))
 }
 
 /// Detaches everything at and below `dir`. Containers keep their own mounts.
@@ -64,6 +65,7 @@ fn mounts_below(dir: &Path) -> Result<Vec<(PathBuf, String)>, FileError> {
     Ok(parse_mounts_below(&list, dir))
 }
 
+/// Parses lines of the form `SOURCE PATH TYPE OPTIONS 0 0`.
 fn parse_mounts_below(list: &[u8], dir: &Path) -> Vec<(PathBuf, String)> {
     let mut mounts: Vec<_> = list
         .split(|byte| *byte == b'\n')

@@ -22,12 +22,12 @@ use crate::supervisor::{Command, Handle, Supervisor};
 
 const TIMEOUT_SECONDS_MAX: u32 = 600;
 
-/// Options of [`Plugins`].
 pub struct Options {
-    /// Directory for all files of plugins, in an existing one.
+    /// Directory for all files of plugins. Its parent must exist.
     pub dir: PathBuf,
     /// Directory for their sockets, on a tmpfs.
     pub run_dir: PathBuf,
+    /// The program that runs as the parent process of each container.
     pub shim: ProgramSource,
     /// Parent cgroup of the containers, which no other runtime uses.
     pub cgroup_parent: String,
@@ -54,7 +54,7 @@ pub struct Installed {
     pub digest: String,
 }
 
-/// The plugins of a node. A `key` is a name, an ID, or a unique prefix of one. Clones share all
+/// The plugins of a node. A `key` is a name, an ID, or a unique ID prefix. Clones share all
 /// state.
 #[derive(Clone)]
 pub struct Plugins {
@@ -201,12 +201,12 @@ impl Plugins {
         let this = self.clone();
         // The installation is completed even if the client disconnects.
         let added = blocking(move || {
-            let _removed_after_an_error = dir;
+            // Dropping this removes the temporary directory, unless `add` has renamed it.
+            let _temporary_dir = dir;
             this.add(Record { plugin, layers: layers?, ..Record::default() })
         });
         added.await?;
-        let digest = found.digest.to_string();
-        Ok(Installed { name, digest })
+        Ok(Installed { name, digest: found.digest.to_string() })
     }
 
     /// Adds a plugin that is in its temporary directory. Blocks.
@@ -293,6 +293,7 @@ mod tests {
     #[test]
     fn names_have_a_tag_and_no_digest() {
         let pinned = format!("team/nas@sha256:{}", "a".repeat(64));
+        // An empty alias means none, and `None` that the name is rejected.
         for (remote, alias, expected) in [
             ("docker.io/team/nas", "", Some("team/nas:latest")),
             (&pinned, "", Some("team/nas:latest")),

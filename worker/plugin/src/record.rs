@@ -52,6 +52,7 @@ impl Record {
 pub(crate) struct Directories {
     /// Has no symbolic links, so that it can be compared with the paths in `/proc/self/mounts`.
     root: PathBuf,
+    /// Directory on a tmpfs, for sockets.
     run_dir: PathBuf,
 }
 
@@ -99,7 +100,7 @@ impl Directories {
         self.installed().join(id)
     }
 
-    /// The `PropagatedMount` of a plugin.
+    /// The directory on the node in which the volumes that a plugin mounts appear.
     pub(crate) fn mounts(&self, id: &str) -> PathBuf {
         self.plugin_dir(id).join("mounts")
     }
@@ -169,7 +170,7 @@ fn remove_or_warn(dir: &Path) {
 mod tests {
     use super::*;
 
-    /// A record in the first format, which later versions must still read.
+    /// A record in the first format, which newer daemons must still read.
     const FIRST_FORMAT: &str = r#"{"version": 1, "layers": ["layer-0"], "timeout_seconds": 5,
         "plugin": {"Id": "a", "Name": "nas:1", "Enabled": true, "Settings": {"Env": ["A=1"]},
             "Config": {"Interface": {"Socket": "nas.sock"}, "PropagatedMount": "/mnt"}}}"#;
@@ -179,13 +180,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let open = || Directories::open(&dir.path().join("plugins"), dir.path().join("run"));
         let dirs = open().unwrap();
-        let newer = FIRST_FORMAT.replace("\"version\": 1", "\"version\": 2");
+        let with_id_d = FIRST_FORMAT.replace(r#""Id": "a""#, r#""Id": "d""#);
+        let newer = with_id_d.replace(r#""version": 1"#, r#""version": 2"#);
         // `a` is valid, `b` is damaged, `c` contains the ID of `a`, and `d` has a newer format.
         for (id, text) in [("a", FIRST_FORMAT), ("b", "{"), ("c", FIRST_FORMAT), ("d", &newer)] {
-            let text = text.replace("\"a\"", if id == "d" { "\"d\"" } else { "\"a\"" });
             fs::write(dirs.create_temporary(id).unwrap().join(FILE), text).unwrap();
             dirs.commit(id).unwrap();
         }
+        // The installation of `e` is never committed, so the next `open` removes its files.
         let interrupted = dirs.create_temporary("e").unwrap();
         let [record] = &open().unwrap().read().unwrap()[..] else {
             panic!("only the first one is valid");

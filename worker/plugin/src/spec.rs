@@ -1,4 +1,4 @@
-//! Plans the container of a plugin.
+//! Derives the runtime's spec for the container of a plugin.
 
 use std::borrow::Cow;
 use std::path::PathBuf;
@@ -17,14 +17,12 @@ const SOCKETS: &str = "/run/docker/plugins";
 /// Size of each of the two files with the latest output.
 const LOG_FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Plans a container, without its device nodes.
+/// The spec of a plugin's container, without its device files, which the caller adds.
 pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> RuntimeSpec {
     let plugin = &record.plugin;
     let config = &plugin.config;
     let settings = &plugin.settings;
-    let namespace = |is_host| {
-        if is_host { Namespace::Host } else { Namespace::Own }
-    };
+    let namespace = |is_host| if is_host { Namespace::Host } else { Namespace::Own };
     let plugin_dir = dirs.plugin_dir(&plugin.id);
     let mut spec = RuntimeSpec {
         layers: record.layers.iter().map(|name| plugin_dir.join(name)).collect(),
@@ -33,6 +31,7 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
         cwd: config.work_dir.clone(),
         // Plugins identify their node by the hostname.
         hostname,
+        // The files of the container survive a crash of the machine.
         keeps_files: true,
         mounts: settings.mounts.iter().filter_map(convert_mount).collect(),
         network: namespace(config.has_host_network()),
@@ -87,7 +86,10 @@ fn convert_mount(mount: &Mount) -> Option<RuntimeMount> {
         } else {
             Propagation::Private
         };
-        (!source.is_empty()).then(|| bind(source.into(), propagation, has(&["rbind"])))?
+        if source.is_empty() {
+            return None;
+        }
+        bind(source.into(), propagation, has(&["rbind"]))
     } else {
         let mut options = mount.options.clone();
         // The runtime applies these options itself, and a file system would reject them.
@@ -126,7 +128,7 @@ mod tests {
         config.linux.capabilities = vec!["CAP_SYS_ADMIN".to_owned()];
         let spec = plan(&record, &dirs, String::new());
         assert!(spec.pid == Namespace::Host && spec.without_apparmor);
-        assert_eq!(spec.resources.devices.len(), 2);
+        assert_eq!(spec.resources.devices.len(), 2, "all character and all block devices");
     }
 
     #[test]
@@ -139,10 +141,13 @@ mod tests {
             });
             converted.map(|mount| (mount.source, mount.readonly))
         };
-        let shared = bind("/a".into(), Propagation::Shared, true);
-        assert_eq!(convert("/a", "rbind,rshared"), Some((shared, false)));
-        let private = bind("/a".into(), Propagation::Private, false);
-        assert_eq!(convert("/a", "bind,ro"), Some((private, true)));
-        assert_eq!(convert("", "rbind"), None);
+        for (options, propagation, recursive, readonly) in [
+            ("rbind,rshared", Propagation::Shared, true, false),
+            ("bind,ro", Propagation::Private, false, true),
+        ] {
+            let source = bind("/a".into(), propagation, recursive);
+            assert_eq!(convert("/a", options), Some((source, readonly)));
+        }
+        assert_eq!(convert("", "rbind"), None, "a bind mount without a source is omitted");
     }
 }

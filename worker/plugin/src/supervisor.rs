@@ -35,10 +35,17 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 const COMMANDS_MAX: usize = 8;
 
 pub(crate) enum Command {
-    Enable { timeout_seconds: u32 },
-    Disable { force: bool },
+    Enable {
+        timeout_seconds: u32,
+    },
+    Disable {
+        force: bool,
+    },
+    /// Changes settings, each given as `KEY=VALUE`.
     Set(Vec<String>),
-    Remove { force: bool },
+    Remove {
+        force: bool,
+    },
 }
 
 type Request = (Command, oneshot::Sender<Result<(), Error>>);
@@ -56,7 +63,7 @@ impl Handle {
         self.plugin.borrow().clone()
     }
 
-    /// Executes a command, which is completed even if the caller leaves.
+    /// Executes a command, which is completed even if the caller drops this future.
     pub(crate) async fn execute(&self, key: &str, command: Command) -> Result<(), Error> {
         let (respond, response) = oneshot::channel();
         // If the supervisor has ended, this drops `respond`, and the next line reports the error.
@@ -82,8 +89,8 @@ enum State {
 pub(crate) struct Supervisor {
     record: Record,
     state: State,
-    /// Why an enabled plugin does not run.
-    problem: String,
+    /// Why the plugin last exited or failed to start; `None` before the first failure.
+    problem: Option<String>,
     backoff: Backoff,
     containers: Arc<Containers>,
     volumes: VolumeStore,
@@ -107,7 +114,7 @@ impl Supervisor {
                 State::Disabled
             },
             record,
-            problem: String::new(),
+            problem: None,
             backoff: Backoff::new(DELAY_MIN, DELAY_MAX),
             containers,
             volumes,
@@ -128,12 +135,10 @@ impl Supervisor {
             tokio::select! {
                 biased;
                 request = self.commands.recv() => {
-                    let Some((command, respond)) = request else {
-                        return;
-                    };
+                    let Some((command, respond)) = request else { return };
                     let result = Box::pin(self.execute(command)).await;
                     self.publish();
-                    // The client may have left.
+                    // The caller may no longer wait for the response.
                     drop(respond.send(result));
                 }
                 exit_reason = wait_for_exit_or_restart(&self.state) => {
@@ -157,8 +162,7 @@ impl Supervisor {
             State::Removed => None,
         };
         let error = match self.state {
-            State::Waiting(_) if self.problem.is_empty() => "it is starting".to_owned(),
-            State::Waiting(_) => self.problem.clone(),
+            State::Waiting(_) => self.problem.as_deref().unwrap_or("it is starting").to_owned(),
             State::Disabled | State::Running { .. } | State::Removed => String::new(),
         };
         let managed = state.map(|state| ManagedPlugin {
@@ -183,8 +187,7 @@ impl Supervisor {
 
     fn note_running(&mut self, container: Container) {
         tracing::info!(plugin = self.record.plugin.name, "plugin is running");
-        let since = Instant::now();
-        self.state = State::Running { container, since };
+        self.state = State::Running { container, since: Instant::now() };
     }
 
     fn retry_later(&mut self, reason: String) {
@@ -195,7 +198,7 @@ impl Supervisor {
         let delay = self.backoff.next_delay(failure::random());
         tracing::warn!(plugin, reason, ?delay, "plugin does not run, starting it again");
         self.state = State::Waiting(Instant::now() + delay);
-        self.problem = reason;
+        self.problem = Some(reason);
     }
 
     async fn execute(&mut self, command: Command) -> Result<(), Error> {
@@ -224,10 +227,7 @@ impl Supervisor {
         record.timeout_seconds = timeout_seconds;
         let enabled = match self.containers.start(&record).await {
             Ok(container) => self.save(record).await.map(|()| container),
-            Err(reason) => {
-                let name = record.plugin.name;
-                Err(Error::Start { name, reason })
-            }
+            Err(reason) => Err(Error::Start { name: record.plugin.name, reason }),
         };
         if enabled.is_err() {
             self.clean_up().await;
@@ -237,6 +237,7 @@ impl Supervisor {
     }
 
     async fn disable(&mut self, force: bool) -> Result<(), Error> {
+        // This fails if a container that may run has mounted a volume of the plugin.
         if !force && let Err(error) = self.volumes.disable_unused_plugin(&self.record.plugin.name) {
             return Err(self.conflict(&format!("is in use: {error}")));
         }
@@ -291,7 +292,8 @@ impl Supervisor {
 async fn wait_for_exit_or_restart(state: &State) -> Option<String> {
     match state {
         State::Running { container, .. } => {
-            Some(wait_for_exit(container, Timestamp::default()).await)
+            let since_epoch = Timestamp::default();
+            Some(wait_for_exit(container, since_epoch).await)
         }
         State::Waiting(until) => {
             tokio::time::sleep_until(*until).await;

@@ -39,6 +39,8 @@ const UDP_HEADER_BYTES: usize = 8;
 /// Size of the largest packets if the MTU is unknown: that of Ethernet.
 const PACKET_BYTES_DEFAULT: u32 = 1500;
 const PACKET_BYTES_MAX: usize = 1 << 16;
+/// Value of `BlockedPath::packet_bytes` for a path on which no packets arrive at all.
+const ANY_SIZE: u32 = 0;
 
 /// The paths between this node and the other nodes that a check probes.
 #[derive(Clone, Debug)]
@@ -46,7 +48,7 @@ pub(crate) struct Connections {
     node: NodeId,
     peers: Vec<PeerPath>,
     vxlan_port: u16,
-    /// The ports on which this node serves routes.
+    /// The ports on which this node serves HTTP routes, such as `80/tcp`.
     route_ports: Vec<String>,
 }
 
@@ -79,7 +81,7 @@ impl PeerPath {
     }
 }
 
-/// The MTU of the route between two addresses.
+/// The MTU of the path between two addresses.
 fn mtu(own: IpAddr, address: IpAddr) -> Option<u32> {
     let socket = UdpSocket::bind((own, 0)).ok()?;
     socket.connect((address, GOSSIP_PORT)).ok()?;
@@ -87,8 +89,14 @@ fn mtu(own: IpAddr, address: IpAddr) -> Option<u32> {
     mtu.ok()
 }
 
-/// An expected probe: its sender, its port, and its minimum size, which is 0 for a short probe.
-type Probe = (NodeId, u16, u32);
+/// A probe that this node expects.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Probe {
+    from: NodeId,
+    port: u16,
+    /// Minimum size of a probe of the full MTU; `None` for a short probe.
+    min_bytes: Option<u32>,
+}
 
 impl Connections {
     pub(crate) fn new(
@@ -108,9 +116,9 @@ impl Connections {
     }
 
     pub(crate) async fn check(self) -> HostCheck {
-        let machine = self.clone();
-        let machine = blocking(move || machine.check_machine());
-        let (mut check, blocked) = tokio::join!(machine, self.blocked_paths());
+        let this = self.clone();
+        let machine_check = blocking(move || this.check_machine());
+        let (mut check, blocked) = tokio::join!(machine_check, self.blocked_paths());
         match blocked {
             Ok(blocked) => check.blocked = blocked,
             Err(error) => check.findings.push(Finding::warning(
@@ -148,10 +156,10 @@ impl Connections {
 
     /// Returns the ports on which packets do not arrive.
     async fn blocked_paths(self) -> std::io::Result<Vec<BlockedPath>> {
-        let is_v4 = self.peers.iter().any(|peer| peer.own.is_ipv4());
-        let is_v6 = self.peers.iter().any(|peer| peer.own.is_ipv6());
+        let uses_v4 = self.peers.iter().any(|peer| peer.own.is_ipv4());
+        let uses_v6 = self.peers.iter().any(|peer| peer.own.is_ipv6());
         // The sockets are opened before anything is sent, so that no probe is missed.
-        let sockets = [(AddressFamily::INET, is_v4), (AddressFamily::INET6, is_v6)]
+        let sockets = [(AddressFamily::INET, uses_v4), (AddressFamily::INET6, uses_v6)]
             .into_iter()
             .filter(|(_, is_used)| *is_used)
             .map(|(family, _)| raw_socket(family).map(|socket| (socket, family)))
@@ -165,18 +173,18 @@ impl Connections {
             let receiver = self.clone();
             blocking(move || receiver.missing_probes(&socket, family, deadline))
         });
-        let (missing, blocked_tcp) =
+        let (missing_by_family, mut blocked) =
             tokio::join!(future::join_all(receivers), self.blocked_tcp_paths());
-        let missing: BTreeSet<Probe> = missing.into_iter().flatten().collect();
-        let mut blocked = blocked_tcp;
-        for (from, port, packet_bytes) in &missing {
+        let missing: BTreeSet<Probe> = missing_by_family.into_iter().flatten().collect();
+        for probe in &missing {
             // A missing full-size probe is only reported if short probes arrive at its port.
-            if *packet_bytes == 0 || !missing.contains(&(*from, *port, 0)) {
+            let short = Probe { min_bytes: None, ..*probe };
+            if *probe == short || !missing.contains(&short) {
                 blocked.push(BlockedPath {
-                    from: *from,
+                    from: probe.from,
                     to: self.node,
-                    port: format!("{port}/udp"),
-                    packet_bytes: *packet_bytes,
+                    port: format!("{}/udp", probe.port),
+                    packet_bytes: probe.min_bytes.unwrap_or(ANY_SIZE),
                 });
             }
         }
@@ -202,7 +210,7 @@ impl Connections {
             from: self.node,
             to,
             port: format!("{port}/tcp"),
-            packet_bytes: 0,
+            packet_bytes: ANY_SIZE,
         });
         blocked.collect()
     }
@@ -217,16 +225,16 @@ impl Connections {
             .filter_map(|peer| {
                 let socket = UdpSocket::bind((peer.own, 0)).ok()?;
                 let headers = headers_bytes(peer.own.is_ipv4());
-                let long_bytes = (peer.packet_bytes as usize).saturating_sub(headers);
-                Some((socket, peer.address, long_bytes))
+                let full_size_bytes = (peer.packet_bytes as usize).saturating_sub(headers);
+                Some((socket, peer.address, full_size_bytes))
             })
             .collect();
         while Instant::now() < deadline {
-            for (socket, address, long_bytes) in &sockets {
+            for (socket, address, full_size_bytes) in &sockets {
                 for port in self.udp_ports() {
                     let _ = socket.send_to(&probe[..short_bytes], (*address, port));
                 }
-                probe.resize(short_bytes.max(*long_bytes), 0);
+                probe.resize(short_bytes.max(*full_size_bytes), 0);
                 let _ = socket.send_to(&probe, (*address, self.vxlan_port));
             }
             std::thread::sleep(INTERVAL);
@@ -244,9 +252,9 @@ impl Connections {
         let peers = self.peers.iter().filter(|peer| peer.own.is_ipv4() == is_v4);
         let mut missing: BTreeSet<Probe> = peers
             .flat_map(|peer| {
-                let ports = self.udp_ports().map(|port| (peer.node, port, 0));
-                let large = (peer.node, self.vxlan_port, peer.packet_bytes);
-                ports.into_iter().chain([large])
+                let probe = |port, min_bytes| Probe { from: peer.node, port, min_bytes };
+                let short = self.udp_ports().map(|port| probe(port, None));
+                short.into_iter().chain([probe(self.vxlan_port, Some(peer.packet_bytes))])
             })
             .collect();
         let mut packet = vec![0; PACKET_BYTES_MAX];
@@ -255,8 +263,9 @@ impl Connections {
             let Ok((length, _)) = recv(socket, &mut packet[..], RecvFlags::empty()) else {
                 continue;
             };
-            if let Some((node, port, bytes)) = parse_probe(&packet[..length], is_v4) {
-                missing.retain(|&(from, to, size)| (from, to) != (node, port) || size > bytes);
+            if let Some((node, port, bytes)) = parse_probe(&packet[..length], family) {
+                let same_path = |probe: &Probe| (probe.from, probe.port) == (node, port);
+                missing.retain(|probe| !same_path(probe) || probe.min_bytes > Some(bytes));
             }
         }
         missing
@@ -277,7 +286,8 @@ fn raw_socket(family: AddressFamily) -> std::io::Result<OwnedFd> {
 }
 
 /// Sender, port and size of a probe. Raw sockets return the IP header only for IPv4.
-fn parse_probe(packet: &[u8], is_v4: bool) -> Option<(NodeId, u16, u32)> {
+fn parse_probe(packet: &[u8], family: AddressFamily) -> Option<(NodeId, u16, u32)> {
+    let is_v4 = family == AddressFamily::INET;
     let header = if is_v4 { usize::from(packet.first()? & 0xf) * 4 } else { 0 };
     let udp = packet.get(header..)?;
     let port = u16::from_be_bytes(udp.get(2..4)?.try_into().ok()?);
@@ -301,11 +311,12 @@ mod tests {
         let udp = [&[0, 1, 0x12, 0xb5, 0, 0, 0, 0][..], &payload].concat();
         let ipv4 = [&[0x45; 20][..], &udp].concat();
         let size = u32::try_from(payload.len()).unwrap();
-        assert_eq!(parse_probe(&ipv4, true), Some((node, 4789, size + 28)));
-        assert_eq!(parse_probe(&udp, false), Some((node, 4789, size + 48)));
+        assert_eq!(parse_probe(&ipv4, AddressFamily::INET), Some((node, 4789, size + 28)));
+        assert_eq!(parse_probe(&udp, AddressFamily::INET6), Some((node, 4789, size + 48)));
+        // A packet that ends before the node ID is not a probe.
         for length in 0..20 + UDP_HEADER_BYTES + MAGIC.len() + 1 {
-            assert_eq!(parse_probe(&ipv4[..length], true), None, "{length}");
+            assert_eq!(parse_probe(&ipv4[..length], AddressFamily::INET), None, "{length}");
         }
-        assert_eq!(parse_probe(&[0x45; 100], true), None);
+        assert_eq!(parse_probe(&[0x45; 100], AddressFamily::INET), None);
     }
 }

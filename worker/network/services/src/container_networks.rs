@@ -14,13 +14,13 @@ use types::network::{
     Mac, NetworkAttachmentSpec, NetworkTarget, Protocol, PublishMode, PublishedPort,
 };
 
-/// Name of the default bridge, and its name in Docker's API.
+/// The names that select the default bridge: its own, and the alias in Docker's API.
 pub(crate) const DEFAULT_BRIDGE_NAMES: [&str; 2] = ["bridge", "default"];
 
 /// Maximum number of published ports, each of which the daemon binds.
 const PORTS_MAX: usize = 1024;
 /// Maximum number of networks, links, and aliases on a network.
-const NAMES_MAX: usize = 64;
+const LIST_LEN_MAX: usize = 64;
 /// Longest name in DNS.
 const NAME_BYTES_MAX: usize = 253;
 
@@ -52,7 +52,7 @@ pub struct ContainerNetworks {
     /// Published ports. For the number 0, the node selects a free port.
     pub(crate) ports: Vec<PublishedPort>,
     pub(crate) port_ranges: Vec<PortRange>,
-    /// Whether it keeps its ports even if a service was published there since its last run.
+    /// Whether it keeps its host ports even if a service has published them since its last run.
     pub(crate) keeps_ports: bool,
     pub(crate) bandwidth: Bandwidth,
 }
@@ -70,10 +70,10 @@ pub(crate) enum Namespace {
     Container(String),
 }
 
-/// A network with checked addresses.
+/// The validated settings of a container for one network, which Docker calls an endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CheckedEndpoint {
-    /// Name or ID.
+    /// Name or ID of the network.
     pub(crate) network: String,
     pub(crate) aliases: Vec<String>,
     pub(crate) ips: Vec<IpAddr>,
@@ -109,10 +109,8 @@ impl ContainerNetworks {
     /// first, and `image_ports` those that its image exposes.
     pub fn new(names: Vec<String>, spec: &LocalSpec, image_ports: &[String]) -> Result<Self> {
         let mode = &spec.network_mode;
-        let mut endpoints = Vec::new();
-        for endpoint in &spec.networks {
-            endpoints.push(checked_endpoint(endpoint)?);
-        }
+        let mut endpoints =
+            spec.networks.iter().map(checked_endpoint).collect::<Result<Vec<_>>>()?;
         let namespace = match mode {
             NetworkMode::Container(key) => Namespace::Container(key.clone()),
             NetworkMode::Host => Namespace::Host,
@@ -121,13 +119,13 @@ impl ContainerNetworks {
             | NetworkMode::None
             | NetworkMode::Named(_) => Namespace::Own,
         };
-        let is_exclusive = mode.is_exclusive();
-        if is_exclusive && !endpoints.is_empty() {
+        let excludes_networks = mode.is_exclusive();
+        if excludes_networks && !endpoints.is_empty() {
             return invalid(format!(
                 "network mode {mode} excludes other networks: omit one of them"
             ));
         }
-        if !is_exclusive {
+        if !excludes_networks {
             let network = if let NetworkMode::Named(network) = mode {
                 network.as_str()
             } else {
@@ -141,8 +139,8 @@ impl ContainerNetworks {
                 endpoints.insert(0, first);
             }
         }
-        if endpoints.len().max(spec.links.len()) > NAMES_MAX {
-            return invalid(format!("more than {NAMES_MAX} networks or links"));
+        if endpoints.len().max(spec.links.len()) > LIST_LEN_MAX {
+            return invalid(format!("more than {LIST_LEN_MAX} networks or links"));
         }
         let ports = published_ports(spec, image_ports)?;
         let mut port_ranges = spec.port_ranges.clone();
@@ -164,8 +162,8 @@ impl ContainerNetworks {
             endpoints,
             links: spec.links.iter().map(|text| parse_link(text)).collect::<Result<_>>()?,
             // Without interfaces of its own, the program binds its ports itself.
-            ports: if is_exclusive { Vec::new() } else { ports },
-            port_ranges: if is_exclusive { Vec::new() } else { port_ranges },
+            ports: if excludes_networks { Vec::new() } else { ports },
+            port_ranges: if excludes_networks { Vec::new() } else { port_ranges },
             keeps_ports: false,
             bandwidth: Bandwidth::of(&spec.task.container.labels).unwrap_or_default(),
             namespace,
@@ -212,7 +210,7 @@ impl ContainerNetworks {
 
     /// Whether `id` is the full ID of this container. Only the short ID in `names` is compared.
     pub(crate) fn has_id(&self, id: &str) -> bool {
-        self.names.get(1).is_some_and(|start| id.starts_with(start.as_str()))
+        self.names.get(1).is_some_and(|short_id| id.starts_with(short_id.as_str()))
     }
 
     /// Its name, for messages.
@@ -235,8 +233,8 @@ fn checked_endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
         driver_options,
         gateway_priority,
     } = requested;
-    let is_exclusive = ["host", "none"].contains(&network.as_str());
-    if is_exclusive || network.is_empty() || network.starts_with("container:") {
+    let is_mode = ["host", "none"].contains(&network.as_str());
+    if is_mode || network.is_empty() || network.starts_with("container:") {
         return invalid(format!(
             "{network:?} is not a network to which a container can be connected"
         ));
@@ -247,8 +245,8 @@ fn checked_endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
             "the default bridge supports neither aliases nor requested addresses: create a network",
         );
     }
-    if aliases.len() > NAMES_MAX {
-        return invalid(format!("more than {NAMES_MAX} aliases on network {network}"));
+    if aliases.len() > LIST_LEN_MAX {
+        return invalid(format!("more than {LIST_LEN_MAX} aliases on network {network}"));
     }
     aliases.iter().try_for_each(|alias| check_name(alias))?;
     for (index, ip) in ips.iter().enumerate() {
@@ -293,10 +291,7 @@ fn check_name(name: &str) -> Result<()> {
 fn parse_mac(text: &str) -> Result<Mac> {
     let bytes: Option<Vec<u8>> = text
         .split([':', '-'])
-        .map(|byte| match byte.len() {
-            2 => u8::from_str_radix(byte, 16).ok(),
-            _ => None,
-        })
+        .map(|byte| if byte.len() == 2 { u8::from_str_radix(byte, 16).ok() } else { None })
         .collect();
     let mac = bytes.and_then(|bytes| Mac::try_from(bytes).ok());
     // The lowest bit of the first byte marks multicast addresses.
@@ -342,17 +337,14 @@ fn checked_port(port: &PublishedPort) -> Result<PublishedPort> {
 
 /// The ports of the spec, and with `--publish-all` also the remaining exposed ports.
 fn published_ports(spec: &LocalSpec, image_ports: &[String]) -> Result<Vec<PublishedPort>> {
-    let mut ports = Vec::new();
-    for port in &spec.ports {
-        ports.push(checked_port(port)?);
-    }
+    let mut ports = spec.ports.iter().map(checked_port).collect::<Result<Vec<_>>>()?;
     if spec.publish_all {
         let ranges = spec.port_ranges.iter().map(|range| &range.port);
-        let mut known: BTreeSet<_> =
+        let mut published: BTreeSet<_> =
             ports.iter().chain(ranges).map(|port| (port.protocol, port.target_port)).collect();
         for text in spec.exposed_ports.iter().chain(image_ports) {
             let (protocol, numbers) = exposed_ports(text)?;
-            let new = numbers.filter(|number| known.insert((protocol, *number)));
+            let new = numbers.filter(|number| published.insert((protocol, *number)));
             ports.extend(new.map(|target_port| PublishedPort {
                 protocol,
                 target_port,

@@ -1,4 +1,5 @@
-//! Configures DNS in containers through the datapath process.
+//! Configures DNS in containers through the datapath process, which runs their DNS server.
+//! A *sandbox* is the network namespace of a container with its interfaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
@@ -49,7 +50,7 @@ pub(crate) struct Discovery {
     datapath: Datapath,
     endpoints: watch::Sender<Arc<EndpointTable>>,
     requests: mpsc::Sender<Request>,
-    /// Differences found by checks.
+    /// Number of differences that checks have found.
     repairs: AtomicU64,
     /// Containers for which DNS was configured.
     configured: Mutex<BTreeSet<TaskId>>,
@@ -58,9 +59,9 @@ pub(crate) struct Discovery {
 impl Discovery {
     /// Starts configuring the process. Requires an async runtime.
     pub(crate) fn start(datapath: Datapath, local: LocalRecords, tasks: &TaskGroup) -> Self {
-        let (endpoints, received) = watch::channel(Arc::default());
-        let (requests, requested) = mpsc::channel(REQUESTS_MAX);
-        let sync = run_sync(datapath.clone(), received, local, requested);
+        let (endpoints, endpoints_rx) = watch::channel(Arc::default());
+        let (requests, requests_rx) = mpsc::channel(REQUESTS_MAX);
+        let sync = run_sync(datapath.clone(), endpoints_rx, local, requests_rx);
         tasks.spawn_endless("DNS configuration", sync);
         Self {
             datapath,
@@ -82,20 +83,18 @@ impl Discovery {
         if !sandbox.has_dns() {
             return;
         }
-        let is_outward = sandbox.interfaces.iter().any(|interface| !interface.gateways.is_empty());
+        let has_gateway = sandbox.interfaces.iter().any(|interface| !interface.gateways.is_empty());
         let view = SandboxView {
             networks: sandbox.named_networks(),
             forwarding: ResolvConf::forwarding(
                 &host_resolv_conf(),
                 &user_resolv_conf(dns),
-                is_outward,
+                has_gateway,
             ),
             dns_port: NAMES_PORT,
         };
         let namespace = std::fs::File::open(format!("/proc/{pid}/ns/net")).map(OwnedFd::from);
-        let (Ok(id), Ok(namespace)) = (sandbox.task.as_str().parse(), namespace) else {
-            return;
-        };
+        let (Ok(id), Ok(namespace)) = (sandbox.task.as_str().parse(), namespace) else { return };
         self.configured.lock().insert(sandbox.task);
         let added = self.datapath.set_sandbox(id, Arc::new(namespace), view);
         match tokio::time::timeout(TIMEOUT, added).await {
@@ -111,9 +110,7 @@ impl Discovery {
 
     /// Disables DNS in a container.
     pub(crate) async fn remove(&self, task: TaskId) {
-        let Ok(id) = task.as_str().parse() else {
-            return;
-        };
+        let Ok(id) = task.as_str().parse() else { return };
         self.configured.lock().remove(&task);
         let removed = tokio::time::timeout(TIMEOUT, self.datapath.remove_sandbox(id)).await;
         if let Ok(Err(error)) = removed {
@@ -150,7 +147,7 @@ impl Discovery {
     pub(crate) async fn flush(&self) {
         let (reply, response) = oneshot::channel();
         if self.requests.send(Request::Flush { reply }).await.is_ok() {
-            // Without a process, the records are sent later.
+            // If the process does not respond in time, the records are sent later.
             let _ = tokio::time::timeout(TIMEOUT, response).await;
         }
     }
@@ -190,7 +187,7 @@ async fn run_sync(
             },
             Some(request) = requests.recv() => Some(request),
         };
-        // The callers may have dropped the receivers.
+        // A request only needs a reply, whose receiver may be gone. `None` means changed records.
         match request {
             None => {}
             Some(Request::Check { sandboxes, reply }) => {
@@ -236,11 +233,9 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
         let set = service_set(network.id, service);
         sets.insert(set.owner.clone(), set);
     }
-    let switched_services = trials::switched(network.id, endpoints);
+    let resolving_to_candidates = trials::resolving_to_candidates(network.id, endpoints);
     for task in endpoints.tasks.values() {
-        let Some(mut record) = task_record(network.id, task) else {
-            continue;
-        };
+        let Some(mut record) = task_record(network.id, task) else { continue };
         let owner = task.service.to_string();
         let service = endpoints.services.get(&task.service);
         if service.is_none_or(|service| !has_record_on(network.id, service)) {
@@ -253,11 +248,14 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
                 }
             }
         }
-        if let Some(service) = service.filter(|_| task.is_candidate) {
+        // In a canary or blue-green deployment, the tasks of the new version are the candidates.
+        if task.is_candidate
+            && let Some(service) = service
+        {
             trials::add_candidate(&mut sets, service_set(network.id, service), &record);
         }
-        let is_on_listed_side = task.is_candidate == switched_services.contains(&task.service);
-        if !is_on_listed_side {
+        // The names of a service resolve either to its candidates or to its other tasks.
+        if task.is_candidate != resolving_to_candidates.contains(&task.service) {
             trials::hide(&mut record, task);
         }
         // A `dnsrr` service has no virtual IP, so it gets its record wherever it has a task.

@@ -16,17 +16,17 @@ use types::Timestamp;
 
 use crate::wireguard_keys::{KeyTiming, WireguardKeyFile, WireguardKeys};
 
-/// Time limit for a change in the process.
+/// Time limit for a change in the datapath process.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a task waits for the tunnels of its networks: long enough for several retries.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay before a failed change is repeated.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Interval for comparing the kernel's WireGuard device, which other programs can change.
-const KERNEL_PERIOD: Duration = Duration::from_secs(30);
+const KERNEL_CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 type PublicKeys = Vec<[u8; 32]>;
 
@@ -47,7 +47,7 @@ pub(crate) struct Encryption {
     described: Mutex<PublicKeys>,
     /// Public keys that the managers know.
     known: watch::Sender<PublicKeys>,
-    /// Number of swarms that the node has left.
+    /// Increases when the node leaves a swarm, which makes [`TunnelSync`] replace all keys.
     leave_count: watch::Sender<u64>,
     state: watch::Receiver<TunnelState>,
 }
@@ -72,7 +72,7 @@ impl Encryption {
         let (known, known_keys) = watch::channel(PublicKeys::new());
         let (leave_count, leave_count_rx) = watch::channel(0);
         let (state_tx, state) = watch::channel(TunnelState::default());
-        let sync = DatapathSync {
+        let sync = TunnelSync {
             tunnels: network.encryption(),
             connections: datapath.connections(),
             network,
@@ -85,7 +85,7 @@ impl Encryption {
             known: known_keys,
             leave_count: leave_count_rx,
             state: state_tx,
-            connection: 0,
+            handled_connections: 0,
             sent: None,
             has_failed: false,
         };
@@ -150,29 +150,31 @@ fn save_keys(file: &WireguardKeyFile, key_ring: &WireguardKeys) {
     }
 }
 
-/// The background task that rotates the keys and applies the desired tunnels.
-struct DatapathSync {
+/// The background task that rotates the keys and applies the desired tunnels. It has the other
+/// ends of the channels of [`Encryption`]; `published` sends to its `keys`.
+struct TunnelSync {
     network: NetworkHandle,
     datapath: Datapath,
     wireguard: Wireguard,
     file: WireguardKeyFile,
     key_ring: WireguardKeys,
     timing: KeyTiming,
+    /// The desired tunnels, without this node's keys; `None` until they are known.
     tunnels: watch::Receiver<Option<Arc<DesiredTunnels>>>,
     published: watch::Sender<PublicKeys>,
     known: watch::Receiver<PublicKeys>,
     leave_count: watch::Receiver<u64>,
     state: watch::Sender<TunnelState>,
+    /// Number of connections to the datapath process so far, and its value when last handled.
     connections: watch::Receiver<u64>,
-    /// Number of the last connection to the process.
-    connection: u64,
+    handled_connections: u64,
     /// Applied tunnels; `None` if unknown.
     sent: Option<DesiredTunnels>,
     /// Whether the last change failed.
     has_failed: bool,
 }
 
-impl DatapathSync {
+impl TunnelSync {
     async fn run(mut self) {
         if self.wireguard == Wireguard::UserSpace {
             // A WireGuard device that an earlier daemon left in the kernel would occupy the port.
@@ -193,8 +195,8 @@ impl DatapathSync {
                 self.save_and_publish_keys();
                 tracing::info!(keys = ?self.key_ring.public(), "WireGuard keys rotated");
             }
-            let connection = *self.connections.borrow_and_update();
-            if std::mem::replace(&mut self.connection, connection) != connection {
+            let connections = *self.connections.borrow_and_update();
+            if std::mem::replace(&mut self.handled_connections, connections) != connections {
                 // The connection may lead to a new process with other devices.
                 self.sent = None;
                 if self.wireguard == Wireguard::Kernel {
@@ -209,8 +211,8 @@ impl DatapathSync {
                 self.apply(&tunnels).await;
             }
             let due = self.key_ring.due_at(self.timing).map(|at| at.since(Timestamp::now()));
-            let retry = self.has_failed.then_some(RETRY);
-            let check = (self.wireguard == Wireguard::Kernel).then_some(KERNEL_PERIOD);
+            let retry = self.has_failed.then_some(RETRY_PAUSE);
+            let check = (self.wireguard == Wireguard::Kernel).then_some(KERNEL_CHECK_PERIOD);
             let next = due.into_iter().chain(retry).chain(check).min();
             tokio::select! {
                 changed = self.tunnels.changed() => if changed.is_err() {
@@ -243,10 +245,11 @@ impl DatapathSync {
     async fn apply(&mut self, tunnels: &DesiredTunnels) {
         let desired = DesiredTunnels { keys: self.key_ring.secrets(), ..tunnels.clone() };
         let is_same = self.sent.as_ref() == Some(&desired);
-        // `Ok(true)` means that the WireGuard device in the kernel was created again.
         let applied = match self.wireguard {
             Wireguard::UserSpace if is_same => return,
-            Wireguard::UserSpace => self.apply_in_process(desired.clone()).await.map(|()| false),
+            Wireguard::UserSpace => {
+                self.apply_in_process(desired.clone()).await.map(|()| KernelDevice::Kept)
+            }
             Wireguard::Kernel => apply_in_kernel(desired.clone()).await,
         };
         if let Err(problem) = &applied
@@ -255,8 +258,8 @@ impl DatapathSync {
             tracing::warn!(reason = problem, "encrypted networks have no tunnel to other nodes");
         }
         self.has_failed = applied.is_err();
-        let is_recreated = match applied {
-            Ok(is_recreated) => is_recreated,
+        let device = match applied {
+            Ok(device) => device,
             Err(problem) => return self.state.send_modify(|state| state.problem = Some(problem)),
         };
         let vnis_of = |tunnels: &DesiredTunnels| -> Vec<u32> {
@@ -264,7 +267,7 @@ impl DatapathSync {
         };
         let previous = self.sent.replace(desired.clone());
         let vnis_changed = Some(vnis_of(&desired)) != previous.as_ref().map(vnis_of);
-        if (vnis_changed || is_recreated)
+        if (vnis_changed || device == KernelDevice::Created)
             && let Err(error) = self.network.reconcile_now().await
         {
             tracing::warn!(%error, "failed to attach tunnel devices, retrying");
@@ -284,11 +287,16 @@ impl DatapathSync {
     }
 }
 
-/// Returns whether the WireGuard device was created.
-async fn apply_in_kernel(desired: DesiredTunnels) -> Result<bool, String> {
+/// The effect of a change on the WireGuard device in the kernel.
+#[derive(PartialEq, Eq)]
+enum KernelDevice {
+    Created,
+    Kept,
+}
+
+async fn apply_in_kernel(desired: DesiredTunnels) -> Result<KernelDevice, String> {
     let apply = tokio::task::spawn_blocking(move || wireguard::apply(&desired));
-    match apply.await {
-        Ok(applied) => applied.map_err(|error| failure::chain(&error)),
-        Err(error) => Err(error.to_string()),
-    }
+    let applied = apply.await.map_err(|error| error.to_string())?;
+    let is_created = applied.map_err(|error| failure::chain(&error))?;
+    Ok(if is_created { KernelDevice::Created } else { KernelDevice::Kept })
 }

@@ -18,20 +18,18 @@ use zeroize::Zeroizing;
 /// not exist yet.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Desired state of gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DesiredGossip {
     /// Unchanged, because no configuration is known yet.
     Unchanged,
     /// Off: the node is in no cluster.
     Off,
-    /// On, with this configuration.
     On(GossipView),
 }
 
 /// Passes the gossip configuration to the datapath process, and publishes the states of peers.
 pub(crate) struct Gossip {
-    wanted: watch::Sender<DesiredGossip>,
+    desired: watch::Sender<DesiredGossip>,
     /// `None` while gossip is off.
     dead_peers: watch::Receiver<DeadPeers>,
     peers: watch::Receiver<PeerStates>,
@@ -44,23 +42,23 @@ impl Gossip {
         tasks: &TaskGroup,
         on_change: impl Fn(Arc<BTreeSet<NodeId>>) + Send + Sync + 'static,
     ) -> Self {
-        let (wanted, desired) = watch::channel(DesiredGossip::Unchanged);
+        let (desired, desired_rx) = watch::channel(DesiredGossip::Unchanged);
         let (dead_peers, dead_peers_rx) = watch::channel(None);
         let peers = datapath.peers();
         tasks.spawn_endless("gossip", async move {
-            let sender = send_configuration(&datapath, desired, &dead_peers);
+            let sender = send_configuration(&datapath, desired_rx, &dead_peers);
             let publisher = publish_dead_peers(&datapath, &dead_peers, on_change);
             tokio::join!(sender, publisher);
         });
-        Self { wanted, dead_peers: dead_peers_rx, peers }
+        Self { desired, dead_peers: dead_peers_rx, peers }
     }
 
     /// Sets the desired state. `Unchanged` keeps the previous state.
-    pub(crate) fn set(&self, wanted: DesiredGossip) {
-        self.wanted.send_if_modified(|known| {
-            let is_new = wanted != DesiredGossip::Unchanged && wanted != *known;
+    pub(crate) fn set(&self, desired: DesiredGossip) {
+        self.desired.send_if_modified(|current| {
+            let is_new = desired != DesiredGossip::Unchanged && desired != *current;
             if is_new {
-                *known = wanted;
+                *current = desired;
             }
             is_new
         });
@@ -80,8 +78,8 @@ impl Gossip {
     }
 }
 
-/// Derives the desired state from the endpoint table. Without keys, as after a restart, gossip
-/// continues unchanged.
+/// Derives the desired state from the endpoint table and `data_path`, this node's addresses for
+/// traffic between nodes. Without keys, as after a restart, gossip continues unchanged.
 ///
 /// Uses one socket with one address family: IPv4 if the node has it, as for all other traffic
 /// between nodes. Peers without an address of that family are omitted.
@@ -98,8 +96,7 @@ pub(crate) fn desired(
         return DesiredGossip::Unchanged;
     };
     let address_in_own_family = |addresses: &[IpAddr]| {
-        let mut matching = addresses.iter().filter(|address| address.is_ipv4() == own.is_ipv4());
-        matching.next().copied()
+        addresses.iter().copied().find(|address| address.is_ipv4() == own.is_ipv4())
     };
     let peers: Vec<Peer> = endpoints
         .peers
@@ -127,13 +124,13 @@ pub(crate) fn desired(
 /// Sends the desired state until the process accepts it.
 async fn send_configuration(
     datapath: &Datapath,
-    mut wanted: watch::Receiver<DesiredGossip>,
+    mut desired_rx: watch::Receiver<DesiredGossip>,
     dead_peers: &watch::Sender<DeadPeers>,
 ) {
     let mut is_running = false;
-    while wanted.changed().await.is_ok() {
+    while desired_rx.changed().await.is_ok() {
         loop {
-            let desired = wanted.borrow_and_update().clone();
+            let desired = desired_rx.borrow_and_update().clone();
             let result = match desired {
                 DesiredGossip::Unchanged => Ok(()),
                 DesiredGossip::Off => {
@@ -206,8 +203,6 @@ fn dead_nodes(states: &PeerStates) -> Arc<BTreeSet<NodeId>> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use types::SecretBytes;
     use types::endpoint_table::{NetworkSettings, Peer as PeerRecord};
 
@@ -233,7 +228,7 @@ mod tests {
                 proxy: None,
                 gossip_keys: keys,
             }),
-            peers: peers.iter().map(peer).collect::<BTreeMap<_, _>>(),
+            peers: peers.iter().map(peer).collect(),
             ..EndpointTable::default()
         }
     }
@@ -246,17 +241,18 @@ mod tests {
         let peers = [(1, "192.0.2.1"), (2, "2001:db8::2 192.0.2.2"), (3, "2001:db8::3")];
         let table = endpoints(keys.clone(), &peers);
         let DesiredGossip::On(view) = desired(node, &dual_stack, &table) else {
-            panic!("it has keys");
+            panic!("gossip must be on, because the table has keys");
         };
         assert_eq!(view.listen, "192.0.2.1:7946".parse().unwrap());
-        assert_eq!(view.peers.len(), 1, "without itself and other address families");
+        assert_eq!(view.peers.len(), 1, "only peer 2 is another node with IPv4");
         assert_eq!(view.peers[0].address, "192.0.2.2:7946".parse().unwrap());
-        let first: &[u8] = &view.keys[0].0;
-        assert_eq!((first, view.keys.len()), (keys[0].bytes(), 2));
-        let DesiredGossip::On(view) = desired(node, &dual_stack[..1], &table) else {
-            panic!("it has keys");
+        let first_key: &[u8] = &view.keys[0].0;
+        assert_eq!((first_key, view.keys.len()), (keys[0].bytes(), 2));
+        let only_ipv6 = &dual_stack[..1];
+        let DesiredGossip::On(view) = desired(node, only_ipv6, &table) else {
+            panic!("gossip must be on, because the table has keys");
         };
-        assert_eq!(view.peers.len(), 2, "those with IPv6");
+        assert_eq!(view.peers.len(), 2, "the peers 2 and 3 have IPv6");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use types::{NetworkId, TaskId};
 use crate::container_networks::{ContainerMap, ContainerNetworks, Link};
 use crate::networks::local::find_local;
 
-/// Everything from which the records are derived.
+/// The sources of the records. A sandbox has the interfaces of a running container.
 pub(crate) struct LocalRecords {
     pub(crate) networks: watch::Receiver<Arc<NodeOnlyNetworks>>,
     pub(crate) sandboxes: watch::Receiver<Arc<RunningSandboxes>>,
@@ -48,13 +48,9 @@ fn records(
         .map(|network| (network.id, empty_records(network.id, &network.spec.name)))
         .collect();
     for (id, container) in containers.iter() {
-        let Some(sandbox) = sandboxes.get(id) else {
-            continue;
-        };
+        let Some(sandbox) = sandboxes.get(id) else { continue };
         for interface in &sandbox.interfaces {
-            let Some(network) = interface.network else {
-                continue;
-            };
+            let Some(network) = interface.network else { continue };
             if let Some(records) = all.get_mut(&network) {
                 let names = names(container, networks, network);
                 records.sets.push(record_set(*id, names, addresses(interface, networks)));
@@ -107,7 +103,8 @@ fn addresses(interface: &Interface, networks: &NodeOnlyNetworks) -> Vec<IpAddr> 
     interface.named_addresses(interface.network.is_some_and(has_ipv6))
 }
 
-/// The record of a link; `None` while its container does not run or is on other networks.
+/// The record for a `--link` of the container in `linking`; `None` while the linked container does
+/// not run or shares no network with it.
 fn link_record(
     link: &Link,
     linking: &Sandbox,
@@ -115,13 +112,13 @@ fn link_record(
     sandboxes: &RunningSandboxes,
     containers: &ContainerMap,
 ) -> Option<RecordSet> {
-    let mut all = containers.iter();
-    let (id, container) = all.find(|(_, container)| container.names.contains(&link.container))?;
+    let (id, container) =
+        containers.iter().find(|(_, container)| container.names.contains(&link.container))?;
     let target = match container.shared_with() {
-        // With the network mode `container:`, the addresses are those of the namespace's owner.
+        // With the network mode `container:`, the addresses are those of the shared container.
         Some(key) => {
-            let (owner_id, _) = containers.iter().find(|(_, owner)| owner.has_id(key))?;
-            sandboxes.get(owner_id)?
+            let (shared_id, _) = containers.iter().find(|(_, shared)| shared.has_id(key))?;
+            sandboxes.get(shared_id)?
         }
         None => sandboxes.get(id)?,
     };
@@ -132,10 +129,12 @@ fn link_record(
     let interface = target.interfaces.iter().find(is_common)?;
     let mut names = vec![link.alias.clone()];
     // On the default bridge, no other record has the linked container's own name.
-    names.extend((interface.network == Some(DEFAULT_BRIDGE)).then(|| link.container.clone()));
+    if interface.network == Some(DEFAULT_BRIDGE) {
+        names.push(link.container.clone());
+    }
     names.dedup();
     let mut set = record_set(*id, names, addresses(interface, networks));
-    // Owners must be unique in a zone, but two links can lead to the same container.
+    // `owner` identifies a record set in its zone, but two links can lead to the same container.
     set.owner = format!("{}.{}", link.alias, set.owner);
     Some(set)
 }

@@ -1,4 +1,5 @@
-//! Networks of the node's tasks: attachments, DNS, gossip and encryption.
+//! Networks of the node's tasks: attachments, DNS, gossip and encryption. A [`Sandbox`] has the
+//! interfaces of one container: `reserve` plans them, `attach` creates them, `release` ends them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -43,7 +44,6 @@ pub(crate) mod containers;
 pub(crate) mod local;
 mod swarm;
 
-/// Networks of the node's tasks.
 pub struct Networks {
     network: NetworkHandle,
     received: Arc<Mutex<ReceivedState>>,
@@ -52,14 +52,13 @@ pub struct Networks {
     /// The attachments of those containers to networks of the swarm.
     swarm: SwarmAttachments,
     /// `None` if the node has no program for the datapath process.
-    process: Option<DatapathServices>,
+    services: Option<DatapathServices>,
     bridge_defaults: local::BridgeDefaults,
     events: Journal,
     /// Users see it as the creation time of the predefined networks.
     opened_at: Timestamp,
 }
 
-/// Options of [`Networks`].
 pub struct Options {
     /// Directory for reservations.
     pub state_dir: PathBuf,
@@ -90,12 +89,13 @@ struct DatapathServices {
 #[derive(Default)]
 struct ReceivedState {
     node: Option<NodeId>,
+    /// The addresses of this node for traffic between nodes.
     data_path: Vec<IpAddr>,
     manager_port: u16,
     /// `None` until the endpoint table was received, even if it is empty.
     endpoints: Option<Arc<EndpointTable>>,
     /// Nodes that gossip considers dead.
-    lost: Arc<BTreeSet<NodeId>>,
+    dead_nodes: Arc<BTreeSet<NodeId>>,
     /// Subnets of the machine in the latest description of the node.
     described_subnets: Vec<IpNet>,
     /// Problem of the proxy in that description; empty if it had none.
@@ -135,13 +135,13 @@ impl Networks {
         });
         let received = Arc::new(Mutex::new(ReceivedState::default()));
         let containers = watch::Sender::default();
-        let process = datapath.map(|program| {
+        let services = datapath.map(|program| {
             let datapath = connect_datapath(datapath_client::Options { program, socket }, tasks);
             let handle = network.clone();
             let received = Arc::clone(&received);
-            let on_change = move |lost| {
+            let on_change = move |dead_nodes| {
                 let mut received = received.lock();
-                received.lost = lost;
+                received.dead_nodes = dead_nodes;
                 received.apply(&handle);
             };
             let local = LocalRecords {
@@ -169,7 +169,7 @@ impl Networks {
             received,
             containers,
             swarm: SwarmAttachments::default(),
-            process,
+            services,
             bridge_defaults,
             events,
             opened_at: Timestamp::now(),
@@ -177,18 +177,18 @@ impl Networks {
     }
 
     fn discovery(&self) -> Option<&Discovery> {
-        self.process.as_ref().map(|process| &process.discovery)
+        self.services.as_ref().map(|services| &services.discovery)
     }
 
     fn routes(&self) -> Option<&Routes> {
-        self.process.as_ref().map(|process| &process.routes)
+        self.services.as_ref().map(|services| &services.routes)
     }
 
     fn apply(&self, received: &ReceivedState) {
         received.apply(&self.network);
-        if let (Some(process), Some(endpoints)) = (&self.process, &received.endpoints) {
+        if let (Some(services), Some(endpoints)) = (&self.services, &received.endpoints) {
             let wanted = gossip::desired(received.node, &received.data_path, endpoints);
-            process.gossip.set(wanted);
+            services.gossip.set(wanted);
         }
     }
 
@@ -199,8 +199,7 @@ impl Networks {
             return self.reserve_container(task.id, &container).await;
         }
         // With the host network, the program itself binds its ports.
-        let mut requested = task.spec.networks.iter();
-        if requested.any(|spec| spec.target.is_exclusive()) {
+        if task.spec.networks.iter().any(|spec| spec.target.is_exclusive()) {
             return Ok(None);
         }
         let mut attachments = attachments(task);
@@ -210,30 +209,28 @@ impl Networks {
         }
         let request = NetworkRequest::new(task.name(), attachments, task.host_ports.clone());
         let request = request.limited(&task.spec.container.labels);
-        let reserved = self.reserve_named(task.id, request).await;
-        reserved.map(Some).map_err(executor_error)
+        self.reserve_sandbox(task.id, request).await.map(Some).map_err(executor_error)
     }
 
     /// Attaches a task's container to its networks, and enables DNS with the upstream servers of
     /// `dns`.
     pub async fn attach(&self, sandbox: &Sandbox, pid: i32, dns: &DnsConfig) -> Result<(), Error> {
         let unsigned_pid = u32::try_from(pid).unwrap_or_default();
-        let attached = self.network.attach(sandbox.task, unsigned_pid).await;
-        attached.map_err(executor_error)?;
+        self.network.attach(sandbox.task, unsigned_pid).await.map_err(executor_error)?;
         let encrypted = self.received.lock().encrypted_vnis(sandbox);
-        if let (Some(process), false) = (&self.process, encrypted.is_empty()) {
-            let ready = process.encryption.ready(&encrypted).await;
+        if !encrypted.is_empty()
+            && let Some(services) = &self.services
+        {
+            let ready = services.encryption.ready(&encrypted).await;
             ready.map_err(|problem| Error::Fatal(format!("encrypted network: {problem}")))?;
         }
         self.enable_dns(sandbox, pid, dns).await;
         Ok(())
     }
 
-    /// Enables DNS in a container. For a local one, waits until other containers can resolve it.
+    /// Enables DNS in a container. For one without a service, waits until others can resolve it.
     async fn enable_dns(&self, sandbox: &Sandbox, pid: i32, dns: &DnsConfig) {
-        let Some(discovery) = self.discovery() else {
-            return;
-        };
+        let Some(discovery) = self.discovery() else { return };
         discovery.add(sandbox, pid, dns).await;
         if self.container(sandbox.task).is_some() {
             discovery.flush().await;
@@ -250,9 +247,10 @@ impl Networks {
         let dns = &task.spec.container.dns;
         match self.network.adjust(task.id, request.clone()).await {
             Ok(AttachmentChange::Same) => Ok(()),
+            // `Unknown` means that nothing was reserved for the task so far.
             Ok(AttachmentChange::Unknown) if request.attachments.is_empty() => Ok(()),
             Ok(AttachmentChange::Unknown) => {
-                let reserved = self.reserve_named(task.id, request).await;
+                let reserved = self.reserve_sandbox(task.id, request).await;
                 self.attach(&reserved.map_err(executor_error)?, pid, dns).await
             }
             Ok(AttachmentChange::Changed(sandbox)) => {
@@ -270,8 +268,7 @@ impl Networks {
             discovery.remove(task).await;
         }
         self.swarm.detach(task);
-        let released = self.network.release(task).await;
-        released.map_err(|error| Error::temporary(&error))
+        self.network.release(task).await.map_err(|error| Error::temporary(&error))
     }
 
     /// Releases all tasks except `known`, and configures DNS in running containers again.
@@ -311,7 +308,7 @@ impl Networks {
     }
 
     /// The addresses to which a container resolves its own hostname: those on all networks for a
-    /// local container, and those of the main interface for a task.
+    /// container without a service, and those of the main interface for a task.
     pub fn hostname_addresses(&self, sandbox: &Sandbox) -> Vec<IpAddr> {
         let interfaces: Vec<&Interface> = if self.container(sandbox.task).is_some() {
             let all = sandbox.interfaces.iter();
@@ -319,11 +316,10 @@ impl Networks {
         } else {
             sandbox.own_interface().into_iter().collect()
         };
-        let addresses =
-            interfaces.into_iter().flat_map(|interface| self.named_addresses(interface));
-        addresses.collect()
+        interfaces.into_iter().flat_map(|interface| self.named_addresses(interface)).collect()
     }
 
+    /// The addresses of an interface that DNS returns.
     fn named_addresses(&self, interface: &Interface) -> Vec<IpAddr> {
         let own = self.network.networks();
         let cluster = self.endpoints();
@@ -346,7 +342,7 @@ impl Networks {
 #[boxed::future]
 impl NodeNetworks for Networks {
     fn describe(&self) -> NodeNetwork {
-        let encryption = self.process.as_ref().map(|process| &process.encryption);
+        let encryption = self.services.as_ref().map(|services| &services.encryption);
         let machine_subnets = self.network.machine_subnets();
         let mut received = self.received.lock();
         received.described_subnets.clone_from(&machine_subnets);
@@ -364,20 +360,16 @@ impl NodeNetworks for Networks {
     async fn description_changed(&self) {
         let described = self.received.lock().described_subnets.clone();
         let keys = async {
-            match &self.process {
-                Some(process) => process.encryption.description_changed().await,
+            match &self.services {
+                Some(services) => services.encryption.description_changed().await,
                 None => std::future::pending().await,
             }
         };
         let problem = self.received.lock().described_proxy_problem.clone();
         let proxy = async {
-            self.routes()?
-                .problem
-                .clone()
-                .wait_for(|current| *current != problem)
-                .await
-                .ok()
-                .map(drop)
+            let mut problems = self.routes()?.problem.clone();
+            let has_changed = problems.wait_for(|current| *current != problem).await.is_ok();
+            has_changed.then_some(())
         };
         tokio::select! {
             () = keys => {}
@@ -395,20 +387,20 @@ impl NodeNetworks for Networks {
     }
 
     fn set_known_keys(&self, keys: Vec<[u8; 32]>) {
-        if let Some(process) = &self.process {
-            process.encryption.set_known(keys);
+        if let Some(services) = &self.services {
+            services.encryption.set_known(keys);
         }
     }
 
     fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
         let mut received = self.received.lock();
-        if let Some(process) = &self.process {
-            process.discovery.set_endpoints(Arc::clone(&endpoints));
-            process.routes.set_endpoints(Arc::clone(&endpoints));
+        if let Some(services) = &self.services {
+            services.discovery.set_endpoints(Arc::clone(&endpoints));
+            services.routes.set_endpoints(Arc::clone(&endpoints));
         }
         // The endpoint table contains settings unless the node has left the swarm.
-        if let (Some(process), None) = (&self.process, &endpoints.settings) {
-            process.encryption.leave();
+        if let (Some(services), None) = (&self.services, &endpoints.settings) {
+            services.encryption.leave();
         }
         received.endpoints = Some(endpoints);
         self.apply(&received);
@@ -417,20 +409,20 @@ impl NodeNetworks for Networks {
     async fn endpoints_applied(&self) {
         // This only fails if the network thread has stopped, which ends the whole worker anyway.
         drop(self.network.flush().await);
-        if let Some(process) = &self.process {
-            process.discovery.flush().await;
-            process.routes.flush().await;
+        if let Some(services) = &self.services {
+            services.discovery.flush().await;
+            services.routes.flush().await;
         }
     }
 
     fn dead_peers(&self) -> watch::Receiver<DeadPeers> {
         let without_gossip = || watch::channel(None).1;
-        let gossip = self.process.as_ref().map(|process| &process.gossip);
+        let gossip = self.services.as_ref().map(|services| &services.gossip);
         gossip.map_or_else(without_gossip, Gossip::dead_peers)
     }
 
     fn answers(&self, node: NodeId) -> Option<bool> {
-        self.process.as_ref()?.gossip.answers(node)
+        self.services.as_ref()?.gossip.answers(node)
     }
 
     fn connected_containers(&self) -> watch::Receiver<ConnectedContainers> {
@@ -490,8 +482,7 @@ impl NodeNetworks for Networks {
             let dns_check = discovery.check().await;
             check.differences.extend(dns_check.differences);
             check.unrepaired.extend(dns_check.unrepaired);
-            let counted = ("dns".to_owned(), discovery.repairs());
-            check.repairs.extend([counted]);
+            check.repairs.extend([("dns".to_owned(), discovery.repairs())]);
         }
         Ok(check)
     }
@@ -515,18 +506,16 @@ impl ReceivedState {
     /// restarted daemon would first remove all networks.
     fn apply(&self, network: &NetworkHandle) {
         if let (Some(node), Some(endpoints)) = (self.node, &self.endpoints) {
-            let view = NetworkInputs::new(node, self.data_path.clone(), Arc::clone(endpoints))
-                .with_dead_nodes(Arc::clone(&self.lost))
+            let inputs = NetworkInputs::new(node, self.data_path.clone(), Arc::clone(endpoints))
+                .with_dead_nodes(Arc::clone(&self.dead_nodes))
                 .with_manager_port(self.manager_port);
-            network.set_view(Arc::new(view));
+            network.set_view(Arc::new(inputs));
         }
     }
 
-    /// Identifiers of a container's encrypted networks.
+    /// VXLAN network identifiers of a container's encrypted networks.
     fn encrypted_vnis(&self, sandbox: &Sandbox) -> BTreeSet<u32> {
-        let Some(endpoints) = &self.endpoints else {
-            return BTreeSet::new();
-        };
+        let Some(endpoints) = &self.endpoints else { return BTreeSet::new() };
         let attached = sandbox.interfaces.iter().filter_map(|interface| interface.network);
         attached
             .filter_map(|id| endpoints.networks.get(&id))
@@ -554,7 +543,7 @@ pub fn attachments(task: &Task) -> Vec<NetworkAttachment> {
     let bridge = [NetworkTarget::Bridge, NetworkTarget::Id(DEFAULT_BRIDGE)];
     let requested = task.spec.networks.iter().find(|spec| bridge.contains(&spec.target));
     let is_attached = attachments.iter().any(|attachment| attachment.network == DEFAULT_BRIDGE);
-    if let (Some(requested), false) = (requested, is_attached) {
+    if !is_attached && let Some(requested) = requested {
         attachments.push(default_bridge(requested.aliases.clone()));
     }
     attachments

@@ -56,7 +56,6 @@ mod tests {
 
     #[test]
     fn containers_reach_the_servers_of_a_node_with_its_own_resolver() {
-        let conf = |text: &str| ResolvConf::parse(text);
         let loopback = "nameserver 127.0.0.1\n";
         let public = "nameserver 9.9.9.9\n";
         // 127.0.0.11 is the embedded DNS server.
@@ -66,7 +65,7 @@ mod tests {
             (loopback.to_owned(), loopback, "127.0.0.11"),
             ("nameserver ::1".to_owned(), "", "127.0.0.11"),
         ] {
-            let servers = reachable(conf(&node), &conf(upstream)).servers;
+            let servers = reachable(ResolvConf::parse(&node), &ResolvConf::parse(upstream)).servers;
             assert_eq!(servers, [expected.parse::<IpAddr>().unwrap()], "{node}");
         }
     }

@@ -1,4 +1,5 @@
-//! Configures the proxy from the endpoint table, and reports its problems.
+//! Configures the proxy, the process that serves HTTP routes, and reports its problems. Its
+//! [`Table`] is derived from the [`EndpointTable`]: the services and tasks that the managers send.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,7 +18,7 @@ use types::endpoint_table::{EndpointTable, ServiceEndpoint};
 use types::network::Affinity;
 use types::route::{Route, Tls};
 
-/// Interval at which the problem of a proxy is read.
+/// Interval at which the proxy's status is checked for problems.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
 
 /// The daemon's side of the proxy. A proxy that an earlier daemon has started keeps its table and
@@ -25,9 +26,10 @@ const CHECK_PERIOD: Duration = Duration::from_secs(2);
 pub(crate) struct Routes {
     proxy: Proxy,
     /// The latest endpoint table with its serial number.
-    table: watch::Sender<(u64, Arc<EndpointTable>)>,
-    /// Serial number of the last table that was passed to the proxy.
+    endpoints: watch::Sender<(u64, Arc<EndpointTable>)>,
+    /// Serial number of the last endpoint table that was applied to the proxy.
     applied: watch::Receiver<u64>,
+    /// The TLS certificates of the routes with their private keys.
     keys: watch::Sender<RouteKeys>,
     /// Why the proxy does not serve all its ports; empty if it does.
     pub(crate) problem: watch::Receiver<String>,
@@ -36,7 +38,7 @@ pub(crate) struct Routes {
 impl Routes {
     pub(crate) fn start(
         options: proxy_client::Options,
-        lost: watch::Receiver<DeadPeers>,
+        dead_peers: watch::Receiver<DeadPeers>,
         tasks: &TaskGroup,
     ) -> Self {
         let (proxy, service) = Proxy::new(options);
@@ -45,20 +47,20 @@ impl Routes {
             supervising.await;
             Ok(())
         });
-        let table = watch::Sender::default();
+        let endpoints = watch::Sender::default();
         let keys = watch::Sender::default();
         let sync = ProxySync {
             proxy: proxy.clone(),
-            table: table.subscribe(),
+            endpoints: endpoints.subscribe(),
             keys: keys.subscribe(),
-            lost,
+            dead_peers,
             applied: watch::Sender::default(),
             problem: watch::Sender::default(),
         };
         let applied = sync.applied.subscribe();
         let problem = sync.problem.subscribe();
         tasks.spawn_endless("routes", sync.run());
-        Self { proxy, table, applied, keys, problem }
+        Self { proxy, endpoints, applied, keys, problem }
     }
 
     pub(crate) fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
@@ -66,9 +68,9 @@ impl Routes {
         if endpoints.settings.is_none() {
             self.set_keys(RouteKeys::default());
         }
-        self.table.send_modify(|(serial, table)| {
+        self.endpoints.send_modify(|(serial, latest)| {
             *serial += 1;
-            *table = endpoints;
+            *latest = endpoints;
         });
     }
 
@@ -78,7 +80,7 @@ impl Routes {
 
     /// Waits until the proxy uses the last table, or has failed.
     pub(crate) async fn flush(&self) {
-        let (latest_serial, _) = *self.table.borrow();
+        let (latest_serial, _) = *self.endpoints.borrow();
         drop(self.applied.clone().wait_for(|serial| *serial >= latest_serial).await);
     }
 
@@ -109,12 +111,12 @@ impl Routes {
     }
 }
 
-/// Sends the latest table, keys and lost nodes to the proxy, and watches its status.
+/// Sends the latest table, keys and dead nodes to the proxy, and watches its status.
 struct ProxySync {
     proxy: Proxy,
-    table: watch::Receiver<(u64, Arc<EndpointTable>)>,
+    endpoints: watch::Receiver<(u64, Arc<EndpointTable>)>,
     keys: watch::Receiver<RouteKeys>,
-    lost: watch::Receiver<DeadPeers>,
+    dead_peers: watch::Receiver<DeadPeers>,
     applied: watch::Sender<u64>,
     problem: watch::Sender<String>,
 }
@@ -132,16 +134,16 @@ impl ProxySync {
             tokio::select! {
                 biased;
                 Ok(()) = self.keys.changed() => {
-                    let keys = keys(&self.keys.borrow_and_update());
+                    let keys = proxy_keys(&self.keys.borrow_and_update());
                     self.proxy.set_keys(keys).await;
                 }
-                Ok(()) = self.lost.changed() => {
-                    let lost = self.lost.borrow_and_update().clone().unwrap_or_default();
-                    self.proxy.set_lost(lost.iter().map(ToString::to_string).collect()).await;
+                Ok(()) = self.dead_peers.changed() => {
+                    let dead = self.dead_peers.borrow_and_update().clone().unwrap_or_default();
+                    self.proxy.set_lost(dead.iter().map(ToString::to_string).collect()).await;
                 }
-                Ok(()) = self.table.changed() => {
-                    let (serial, endpoints) = self.table.borrow_and_update().clone();
-                    let table = table(&endpoints);
+                Ok(()) = self.endpoints.changed() => {
+                    let (serial, endpoints) = self.endpoints.borrow_and_update().clone();
+                    let table = proxy_table(&endpoints);
                     if sent.as_ref() != Some(&table) {
                         // After an error, `Proxy` retries and reports it in its status.
                         drop(self.proxy.set_table(table.clone()).await);
@@ -172,7 +174,7 @@ fn describe(taken_ports: &[u32], error: String) -> String {
     taken.chain(Some(error).filter(|error| !error.is_empty())).collect::<Vec<_>>().join("; ")
 }
 
-fn keys(keys: &RouteKeys) -> Keys {
+fn proxy_keys(keys: &RouteKeys) -> Keys {
     let certificates = keys
         .certificates
         .iter()
@@ -182,27 +184,25 @@ fn keys(keys: &RouteKeys) -> Keys {
 
 /// The ports on which this node serves routes, such as `80/tcp`.
 pub(crate) fn ports(endpoints: &EndpointTable) -> Vec<String> {
-    let Some(table) = table(endpoints) else {
-        return vec![];
-    };
+    let Some(table) = proxy_table(endpoints) else { return vec![] };
     let mut routes = table.services.iter().flat_map(|service| &service.routes);
     let https = routes.any(|route| route.tls).then_some(table.https_port);
     let ports = [table.http_port].into_iter().chain(https);
+    // The number 0 disables a port.
     let open = ports.filter(|port| *port != 0);
     open.map(|port| format!("{port}/tcp")).collect()
 }
 
 /// Derives the configuration of the proxy; `None` if this node needs no proxy.
-fn table(endpoints: &EndpointTable) -> Option<Table> {
+fn proxy_table(endpoints: &EndpointTable) -> Option<Table> {
     let settings = endpoints.settings.as_ref()?.proxy.as_ref()?;
     let ingress = endpoints.networks.values().find(|network| network.spec.ingress)?.id;
     let routed = endpoints.services.values().filter(|service| !service.routing.routes.is_empty());
     let mut services: BTreeMap<_, _> =
         routed.map(|entry| (entry.service, (entry, vec![]))).collect();
     for task in endpoints.tasks.values().filter(|task| task.serving) {
-        let attachments =
-            task.attachments.iter().filter(|attachment| attachment.network == ingress);
-        let address = attachments
+        let on_ingress = task.attachments.iter().filter(|attached| attached.network == ingress);
+        let address = on_ingress
             .flat_map(|attachment| &attachment.addresses)
             .map(|address| address.addr())
             .find(IpAddr::is_ipv4);
@@ -214,19 +214,23 @@ fn table(endpoints: &EndpointTable) -> Option<Table> {
                 task: task.task.to_string(),
                 node: task.node.to_string(),
                 is_candidate: task.is_candidate,
-                other_routes: task.other_routes.iter().map(route).collect(),
+                other_routes: task.other_routes.iter().map(proxy_route).collect(),
             });
         }
     }
-    (!services.is_empty()).then(|| Table {
+    if services.is_empty() {
+        return None;
+    }
+    let services = services.into_values().map(|(entry, tasks)| routed_service(entry, tasks));
+    Some(Table {
         http_port: settings.http_port.into(),
         https_port: settings.https_port.into(),
         trusted_proxies: settings.trusted_proxies.iter().map(ToString::to_string).collect(),
-        services: services.into_values().map(|(entry, tasks)| service(entry, tasks)).collect(),
+        services: services.collect(),
     })
 }
 
-fn route(route: &Route) -> proxy_client::Route {
+fn proxy_route(route: &Route) -> proxy_client::Route {
     proxy_client::Route {
         host: route.host.clone(),
         path: route.path.clone(),
@@ -239,7 +243,7 @@ fn route(route: &Route) -> proxy_client::Route {
     }
 }
 
-fn service(service: &ServiceEndpoint, tasks: Vec<Backend>) -> RoutedService {
+fn routed_service(service: &ServiceEndpoint, tasks: Vec<Backend>) -> RoutedService {
     let routing = &service.routing;
     let matches = routing.matches.iter().map(|rule| proxy_client::Match {
         is_cookie: rule.is_cookie,
@@ -249,8 +253,10 @@ fn service(service: &ServiceEndpoint, tasks: Vec<Backend>) -> RoutedService {
     RoutedService {
         id: service.service.to_string(),
         name: service.name.clone(),
-        routes: routing.routes.iter().map(route).collect(),
+        routes: routing.routes.iter().map(proxy_route).collect(),
         hashes_source: service.affinity == Affinity::SourceIp,
+        // During a canary or blue-green deployment, candidates are the tasks of the new version.
+        // A shadow share is the percentage of requests of which they receive a copy.
         trial: tasks.iter().any(|task| task.is_candidate).then(|| Trial {
             share: service.candidate_share.max(routing.shadow_share).into(),
             is_shadow: routing.shadow_share > 0,

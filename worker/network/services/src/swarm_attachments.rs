@@ -50,6 +50,7 @@ impl SwarmAttachments {
                 requested.entry(container.id).or_insert(container);
             }
         });
+        // This enables `publish`, which does nothing while the value is `None`.
         self.sent.send_replace(Some(Arc::default()));
         self.publish();
     }
@@ -138,6 +139,7 @@ mod tests {
 
     use super::*;
 
+    /// The request of one container, always the same, for this network.
     fn container(network: &str) -> ConnectedContainer {
         ConnectedContainer {
             id: TaskId::from_number(1),
@@ -151,11 +153,8 @@ mod tests {
 
     /// An empty `problem` means success.
     fn response(problem: &str) -> Vec<ContainerAttachments> {
-        vec![ContainerAttachments {
-            id: TaskId::from_number(1),
-            attachments: vec![],
-            problem: problem.to_owned(),
-        }]
+        let id = TaskId::from_number(1);
+        vec![ContainerAttachments { id, attachments: vec![], problem: problem.to_owned() }]
     }
 
     #[tokio::test]
@@ -166,23 +165,23 @@ mod tests {
             // Nothing is sent before the containers of the earlier daemon are known.
             assert!(!sent.has_changed().unwrap());
             attachments.resume(std::iter::empty());
-            let first = sent.borrow_and_update().clone();
-            assert_eq!(first.as_ref().unwrap()[&TaskId::from_number(1)], container("a"));
+            let request_a = sent.borrow_and_update().clone();
+            assert_eq!(request_a.as_ref().unwrap()[&TaskId::from_number(1)], container("a"));
             // A refusal for another network is ignored, so the following success counts.
             let other = BTreeMap::from([(TaskId::from_number(1), container("b"))]);
             attachments.respond(&Some(Arc::new(other)), response("of another request"));
-            attachments.respond(&first, response(""));
+            attachments.respond(&request_a, response(""));
         };
         let (attached, ()) = tokio::join!(attachments.attach(container("a")), managers);
         assert_eq!(attached, Ok(vec![]));
 
         let managers = async {
             sent.changed().await.unwrap();
-            let second = sent.borrow_and_update().clone();
-            attachments.respond(&second, response("not attachable"));
+            let request_b = sent.borrow_and_update().clone();
+            attachments.respond(&request_b, response("not attachable"));
         };
         let (refused, ()) = tokio::join!(attachments.attach(container("b")), managers);
         assert_eq!(refused, Err(Error::Fatal("not attachable".to_owned())));
-        assert!(sent.borrow().as_ref().unwrap().is_empty(), "it is forgotten");
+        assert!(sent.borrow().as_ref().unwrap().is_empty(), "a refused request is withdrawn");
     }
 }

@@ -23,7 +23,6 @@ use tunnel::{PrivateKey, PublicKey};
 use types::Timestamp;
 use zeroize::{Zeroize as _, Zeroizing};
 
-/// Timing of key rotations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyTiming {
     /// Time between two rotations.
@@ -51,10 +50,10 @@ impl Default for KeyTiming {
     }
 }
 
-/// A key with the time at which it became the current key, or for the next key was generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Key {
     secret: PrivateKey,
+    /// When the key became the current one. For the next key, when it was generated.
     since: Timestamp,
 }
 
@@ -116,8 +115,8 @@ impl WireguardKeys {
         if now.since(*self.known_since.get_or_insert(now)) < timing.settle {
             return false;
         }
-        let next = Key::new(next.secret.clone(), now);
-        self.previous = Some(std::mem::replace(&mut self.current, next));
+        let promoted = Key::new(next.secret.clone(), now);
+        self.previous = Some(std::mem::replace(&mut self.current, promoted));
         self.next = None;
         self.known_since = None;
         true
@@ -143,7 +142,7 @@ struct StoredKey {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredKeys {
     current: StoredKey,
     next: Option<StoredKey>,
     previous: Option<StoredKey>,
@@ -168,7 +167,7 @@ impl WireguardKeyFile {
             read => read.map(Zeroizing::new),
         };
         let stored = text
-            .and_then(|text| Ok(serde_json::from_slice::<Stored>(&text)?))
+            .and_then(|text| Ok(serde_json::from_slice::<StoredKeys>(&text)?))
             .inspect_err(|error| {
                 let path = self.0.display();
                 tracing::warn!(%path, %error, "failed to read WireGuard keys, generating new keys");
@@ -187,7 +186,7 @@ impl WireguardKeyFile {
     /// Saves the keys for the next daemon.
     pub(crate) fn write(&self, ring: &WireguardKeys) -> io::Result<()> {
         let stored = |key: &Key| StoredKey { secret: *key.secret.to_bytes(), since: key.since.0 };
-        let text = Zeroizing::new(serde_json::to_vec(&Stored {
+        let text = Zeroizing::new(serde_json::to_vec(&StoredKeys {
             current: stored(&ring.current),
             next: ring.next.as_ref().map(stored),
             previous: ring.previous.as_ref().map(stored),
@@ -213,7 +212,7 @@ mod tests {
         Timestamp::from_secs(1000 + secs)
     }
 
-    fn public(numbers: &[u8]) -> Vec<[u8; 32]> {
+    fn public_keys(numbers: &[u8]) -> Vec<[u8; 32]> {
         numbers.iter().map(|number| key(*number).public().0).collect()
     }
 
@@ -245,9 +244,9 @@ mod tests {
                 last_key_number += 1;
                 key(last_key_number)
             };
-            let has_changed = ring.advance(at(secs), &public(known), TIMING, generate);
+            let has_changed = ring.advance(at(secs), &public_keys(known), TIMING, generate);
             assert_eq!(has_changed, changes, "at {secs}");
-            assert_eq!(keys_in_order(&ring), public(expected), "at {secs}");
+            assert_eq!(keys_in_order(&ring), public_keys(expected), "at {secs}");
         }
     }
 
@@ -257,10 +256,10 @@ mod tests {
         assert_eq!(ring.due_at(TIMING), Some(at(100)));
         assert!(ring.advance(at(100), &[], TIMING, || key(2)));
         assert_eq!(ring.due_at(TIMING), None, "the new key must be published first");
-        assert!(!ring.advance(at(120), &public(&[2]), TIMING, || key(3)));
+        assert!(!ring.advance(at(120), &public_keys(&[2]), TIMING, || key(3)));
         assert_eq!(ring.due_at(TIMING), Some(at(130)));
         // If the managers lose the next key, the rotation waits for a new confirmation.
-        assert!(!ring.advance(at(131), &public(&[1]), TIMING, || key(3)));
+        assert!(!ring.advance(at(131), &public_keys(&[1]), TIMING, || key(3)));
         assert_eq!(ring.due_at(TIMING), None);
     }
 
@@ -277,7 +276,7 @@ mod tests {
         assert_eq!(file.read().as_ref(), Some(&ring));
         let mode = std::fs::metadata(&file.0).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        std::fs::write(&file.0, "half").unwrap();
+        std::fs::write(&file.0, "not JSON").unwrap();
         assert_eq!(file.read(), None);
     }
 

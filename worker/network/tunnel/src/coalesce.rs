@@ -1,10 +1,13 @@
-//! Coalesces packets of a TCP flow, so that the kernel receives many at once.
+//! Coalesces packets of a TCP flow, so that the kernel receives many at once: they are written
+//! to the TAP device as one large frame, whose TAP header ([`VnetHeader`]) has their size.
 
 use crate::frame::{ETHERNET_LEN, Family, TcpOffsets};
 use crate::segment::{VNET_HEADER_LEN, VnetHeader};
 
 /// Longest coalesced frame in bytes, limited by IP's 16-bit length.
 const COALESCED_MAX: usize = 65_000;
+/// Additional capacity of the buffer: more than one packet of a usual MTU.
+const SPARE_BYTES: usize = 2000;
 
 const TCP_ACK: u8 = 0x10;
 const TCP_PSH: u8 = 0x08;
@@ -14,20 +17,20 @@ const TCP_PSH: u8 = 0x08;
 pub(crate) struct Coalescer {
     /// Room for the TAP header, followed by the frame; empty if no frame waits.
     pending: Vec<u8>,
-    /// Offsets in the waiting frame; `None` if it is not TCP.
+    /// Offsets in the waiting frame; `None` if it is not TCP, or no frame waits.
     tcp: Option<TcpOffsets>,
-    /// Payload size of the first packet; all but the last have the same.
+    /// Payload size of the first packet. All others except the last have the same size.
     segment_size: usize,
-    packets: usize,
+    packet_count: usize,
 }
 
 impl Coalescer {
     pub(crate) fn new() -> Self {
         Self {
-            pending: Vec::with_capacity(VNET_HEADER_LEN + COALESCED_MAX + 2000),
+            pending: Vec::with_capacity(VNET_HEADER_LEN + COALESCED_MAX + SPARE_BYTES),
             tcp: None,
             segment_size: 0,
-            packets: 0,
+            packet_count: 0,
         }
     }
 
@@ -38,14 +41,14 @@ impl Coalescer {
             self.pending.extend_from_slice(&frame[tcp.data..]);
             // Byte 13 of the TCP header has the flags.
             self.pending[VNET_HEADER_LEN + tcp.header + 13] |= tcp.flags(frame) & TCP_PSH;
-            self.packets += 1;
+            self.packet_count += 1;
         } else {
             self.flush(&mut write);
             self.pending.resize(VNET_HEADER_LEN, 0);
             self.pending.extend_from_slice(frame);
             self.tcp = TcpOffsets::find(frame);
             self.segment_size = self.tcp.map_or(0, |tcp| packet_end(frame, tcp) - tcp.data);
-            self.packets = 1;
+            self.packet_count = 1;
         }
         if !self.may_grow() {
             self.flush(write);
@@ -57,11 +60,13 @@ impl Coalescer {
         if self.pending.is_empty() {
             return;
         }
-        if let (Some(tcp), true) = (self.tcp, self.packets > 1) {
+        if self.packet_count > 1
+            && let Some(tcp) = self.tcp
+        {
             let frame = &mut self.pending[VNET_HEADER_LEN..];
             tcp.set_lengths(frame);
             let pseudo = tcp.pseudo_sum(frame, frame.len() - tcp.header);
-            // The kernel completes the checksum from the sum of the pseudo header.
+            // The kernel completes the checksum (bytes 16 and 17) from the pseudo header's sum.
             let partial = crate::frame::fold(pseudo);
             frame[tcp.header + 16..tcp.header + 18].copy_from_slice(&partial.to_be_bytes());
             let segment_size =
@@ -83,15 +88,13 @@ impl Coalescer {
                 && payload_len.is_multiple_of(self.segment_size)
                 && tcp.flags(frame) == TCP_ACK
                 // Padding after the first packet would become part of the payload.
-                && (self.packets > 1 || packet_end(frame, tcp) == frame.len())
+                && (self.packet_count > 1 || packet_end(frame, tcp) == frame.len())
         })
     }
 
     /// Whether `frame` continues the waiting frame.
     fn continues_pending(&self, frame: &[u8]) -> bool {
-        let (Some(tcp), false) = (self.tcp, self.pending.is_empty()) else {
-            return false;
-        };
+        let Some(tcp) = self.tcp else { return false };
         let pending = &self.pending[VNET_HEADER_LEN..];
         if TcpOffsets::find(frame) != Some(tcp) || packet_end(frame, tcp) != frame.len() {
             return false;
@@ -144,8 +147,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::segment::for_each_packet;
     use crate::segment::tests::{has_valid_checksum, tcp_frame};
-    use crate::segment::{VnetHeader, for_each_packet};
 
     fn coalesce(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let mut coalescer = Coalescer::new();
@@ -157,8 +160,10 @@ mod tests {
         written
     }
 
-    fn segments(v6: bool, data: &[u8], size: u16) -> Vec<Vec<u8>> {
-        let mut frame = tcp_frame(v6, 7, TCP_ACK | TCP_PSH, data);
+    /// Splits `data` into the packets of one flow, each with `size` bytes of payload.
+    fn segments(family: Family, data: &[u8], size: u16) -> Vec<Vec<u8>> {
+        let sequence = 7;
+        let mut frame = tcp_frame(family, sequence, TCP_ACK | TCP_PSH, data);
         let header = VnetHeader::coalesced(TcpOffsets::find(&frame).unwrap(), size);
         let mut segments = vec![];
         for_each_packet(header, &mut frame, &mut vec![], |packet| segments.push(packet.to_vec()))
@@ -169,11 +174,11 @@ mod tests {
     proptest! {
         #[test]
         fn segments_are_coalesced(
-            v6: bool,
+            family in proptest::sample::select(vec![Family::V4, Family::V6]),
             data in proptest::collection::vec(any::<u8>(), 1..9000),
             size in 100u16..1500,
         ) {
-            let written = coalesce(&segments(v6, &data, size));
+            let written = coalesce(&segments(family, &data, size));
             prop_assert_eq!(written.len(), 1);
             let frame = &written[0][VNET_HEADER_LEN..];
             let tcp = TcpOffsets::find(frame).unwrap();
@@ -199,12 +204,12 @@ mod tests {
 
     #[test]
     fn other_flows_and_gaps_are_not_coalesced() {
-        let first = segments(false, &[1; 1000], 500)[0].clone();
-        let mut other = segments(false, &[1; 1000], 500)[1].clone();
+        let first = segments(Family::V4, &[1; 1000], 500)[0].clone();
+        let mut other = segments(Family::V4, &[1; 1000], 500)[1].clone();
         let source_port_offset = ETHERNET_LEN + 20;
         other[source_port_offset] ^= 1;
         assert_eq!(coalesce(&[first.clone(), other]).len(), 2, "another port");
-        let gap = segments(false, &[1; 1500], 500)[2].clone();
+        let gap = segments(Family::V4, &[1; 1500], 500)[2].clone();
         assert_eq!(coalesce(&[first, gap]).len(), 2, "a gap in the sequence");
     }
 }

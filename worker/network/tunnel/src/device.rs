@@ -51,13 +51,13 @@ impl Device {
         let file = open_control(Path::new(CONTROL))?;
         let fd = file.as_raw_fd();
         // SAFETY: the request is a `struct ifreq` of 40 bytes that outlives the call.
-        check(unsafe { libc::ioctl(fd, TUNSETIFF as _, request.as_mut_ptr()) })?;
-        let header_len = libc::c_int::try_from(VNET_HEADER_LEN).expect("ten");
+        check_ioctl(unsafe { libc::ioctl(fd, TUNSETIFF as _, request.as_mut_ptr()) })?;
+        let header_len = libc::c_int::try_from(VNET_HEADER_LEN).expect("the header has ten bytes");
         // SAFETY: the argument is a pointer to an int that outlives the call.
-        check(unsafe { libc::ioctl(fd, TUNSETVNETHDRSZ as _, &raw const header_len) })?;
+        check_ioctl(unsafe { libc::ioctl(fd, TUNSETVNETHDRSZ as _, &raw const header_len) })?;
         let offloads = TUN_F_CSUM | TUN_F_TSO4 | TUN_F_TSO6;
         // SAFETY: the argument is a number, not a pointer.
-        if let Err(error) = check(unsafe { libc::ioctl(fd, TUNSETOFFLOAD as _, offloads) }) {
+        if let Err(error) = check_ioctl(unsafe { libc::ioctl(fd, TUNSETOFFLOAD as _, offloads) }) {
             // Without offload the kernel sends complete packets one at a time.
             tracing::warn!(%error, device = name, "segmentation offload not available: encrypted networks are slower");
         }
@@ -92,7 +92,7 @@ impl AsFd for Device {
     }
 }
 
-/// Opens the control device. Its node is normally created at boot by udev or kmod; without them it
+/// Opens the control device. Its file is normally created at boot by udev or kmod; without them it
 /// is created here. Opening it makes the kernel load the module `tun`.
 fn open_control(path: &Path) -> io::Result<File> {
     let open = || {
@@ -114,7 +114,7 @@ fn open_control(path: &Path) -> io::Result<File> {
     })
 }
 
-/// Creates the device node with the permissions that the kernel gives it.
+/// Creates the device file with the permissions that the kernel gives it.
 fn create_control(path: &Path) -> io::Result<()> {
     if let Some(directory) = path.parent() {
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
@@ -129,11 +129,8 @@ fn create_control(path: &Path) -> io::Result<()> {
     }
 }
 
-fn check(result: libc::c_int) -> io::Result<()> {
-    if result < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(())
+fn check_ioctl(result: libc::c_int) -> io::Result<()> {
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -149,7 +146,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("net/tun");
         open_control(&path).unwrap();
-        let missing = open_control(Path::new("/proc/tun")).unwrap_err();
-        assert!(missing.to_string().contains("modprobe tun"), "{missing}");
+        // No file can be created in `/proc`.
+        let error = open_control(Path::new("/proc/tun")).unwrap_err();
+        assert!(error.to_string().contains("modprobe tun"), "{error}");
     }
 }

@@ -1,4 +1,5 @@
-//! Tunnel threads and their handle.
+//! Tunnel threads and their handle. A *peer* is another node, identified by its *index* (its number
+//! in the cluster). A *link* has the WireGuard sessions between one key of each of the two nodes.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -60,6 +61,7 @@ fn count(counter: &AtomicU64) {
 }
 
 struct Shared {
+    /// The current keys, peers, links and devices.
     table: ArcSwap<Table>,
     /// Serializes updates and holds adopted devices that no table uses yet.
     adopted_devices: Mutex<Devices>,
@@ -112,16 +114,16 @@ impl Tunnel {
             wake_timers: wake()?,
         });
         let mut tunnel = Self { shared, threads: vec![] };
-        let bodies: [(&str, ThreadMain); 3] = [
+        let threads: [(&str, ThreadMain); 3] = [
             ("tunnel-out", transmit::run),
             ("tunnel-in", receive::run),
             ("tunnel-timers", run_timers),
         ];
-        for (name, body) in bodies {
+        for (name, thread_main) in threads {
             let shared = tunnel.shared.clone();
             let thread = std::thread::Builder::new()
                 .name(name.to_owned())
-                .spawn(move || body(&shared))
+                .spawn(move || thread_main(&shared))
                 .map_err(Error::Start)?;
             tunnel.threads.push(thread);
         }
@@ -157,10 +159,8 @@ impl Tunnel {
         self.shared.adopted_devices.lock().insert(name, device);
     }
 
-    /// Stops the threads and returns the devices with their queued frames.
-    ///
-    /// # Errors
-    /// If there are too many open files. The devices are deleted then.
+    /// Stops the threads and returns the devices with their queued frames. Fails if there are too
+    /// many open files; the devices are deleted then.
     pub fn into_devices(self) -> io::Result<Vec<(String, OwnedFd)>> {
         let table = self.shared.table.load_full();
         let share =
@@ -213,13 +213,13 @@ impl Shared {
         }
     }
 
-    fn send(&self, packets: &[u8], size: usize, to: SocketAddr) {
+    fn send(&self, packets: &[u8], packet_size: usize, to: SocketAddr) {
         let socket = match (to, &self.v6) {
             (SocketAddr::V4(_), _) => &self.v4,
             (SocketAddr::V6(_), Some(socket)) => socket,
             (SocketAddr::V6(_), None) => return count(&self.counters.failed),
         };
-        if let Err(error) = socket.send(packets, size, to) {
+        if let Err(error) = socket.send(packets, packet_size, to) {
             tracing::debug!(%error, %to, "failed to send encrypted packets");
             count(&self.counters.failed);
         }
@@ -270,25 +270,26 @@ fn run_timers(shared: &Shared) {
         for peer in table.peers.values() {
             for (position, link) in peer.links.iter().enumerate() {
                 // The side with the lower index keeps the first link alive; other links may expire.
-                tick(shared, link, position == 0 && table.index < link.peer);
+                let keep_ready = position == 0 && table.index < link.peer;
+                run_link_timers(shared, link, keep_ready);
             }
         }
     }
 }
 
 /// Runs the timers of a link. With `keep_ready`, an expired session starts a new handshake.
-fn tick(shared: &Shared, link: &Link, keep_ready: bool) {
+fn run_link_timers(shared: &Shared, link: &Link, keep_ready: bool) {
     let mut out = [0; HANDSHAKE_BYTES];
-    let mut tunn = link.lock();
-    let result = match tunn.update_timers(&mut out) {
+    let mut sessions = link.lock();
+    let result = match sessions.update_timers(&mut out) {
         TunnResult::Err(_) if keep_ready => {
             // The session gave up, or its keys were wiped after a long idle time.
             let force_resend = true;
-            tunn.format_handshake_initiation(&mut out, force_resend)
+            sessions.format_handshake_initiation(&mut out, force_resend)
         }
         result => result,
     };
-    drop(tunn);
+    drop(sessions);
     if let TunnResult::WriteToNetwork(packet) = result {
         shared.send(packet, packet.len(), **link.endpoint.load());
     }

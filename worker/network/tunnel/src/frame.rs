@@ -72,21 +72,24 @@ impl TcpOffsets {
     pub(crate) fn find(frame: &[u8]) -> Option<Self> {
         let ether_type: [u8; 2] = frame.get(12..ETHERNET_LEN)?.try_into().ok()?;
         let ip = &frame[ETHERNET_LEN..];
-        let (family, ip_len) = match ether_type {
+        let (is_plain_tcp, family, ip_len) = match ether_type {
             TYPE_IPV4 => {
                 // Version 4 with a header of 20 bytes; no "more fragments" flag or fragment offset.
                 let is_plain_tcp = *ip.first()? == 0x45
                     && *ip.get(9)? == PROTOCOL_TCP
                     && ip[6] & 0x3f == 0
                     && ip[7] == 0;
-                (is_plain_tcp.then_some(Family::V4)?, 20)
+                (is_plain_tcp, Family::V4, 20)
             }
             TYPE_IPV6 => {
                 let is_plain_tcp = ip.first()? >> 4 == 6 && *ip.get(6)? == PROTOCOL_TCP;
-                (is_plain_tcp.then_some(Family::V6)?, 40)
+                (is_plain_tcp, Family::V6, 40)
             }
             _ => return None,
         };
+        if !is_plain_tcp {
+            return None;
+        }
         let header = ETHERNET_LEN + ip_len;
         let header_len = usize::from(frame.get(header + 12)? >> 4) * 4;
         let data = header + header_len;
@@ -138,8 +141,8 @@ impl TcpOffsets {
     }
 }
 
-/// Flow hash for the source port of the outer header. It covers the 32 bytes from the IPv4 source
-/// address on, which in IPv6 end with the ports.
+/// Flow hash for the source port of the VXLAN packet. It covers bytes 12 to 43 of the IP packet,
+/// which contain the ports and (in IPv6, most of) the addresses.
 pub(crate) fn flow_hash(frame: &[u8]) -> u16 {
     let end = frame.len().min(ETHERNET_LEN + 40 + 4);
     let start = (ETHERNET_LEN + 12).min(end);

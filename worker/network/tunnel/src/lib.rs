@@ -1,7 +1,7 @@
 //! Encrypted overlay networks: WireGuard between nodes in user space, with one TAP device per
 //! network.
 //!
-//! The bridge of an encrypted network has a TAP device as port instead of the kernel's VXLAN
+//! The bridge of an encrypted network has a TAP device attached instead of the kernel's VXLAN
 //! device. Frames for other nodes are read from it, encapsulated in VXLAN (compatible with nodes
 //! that use kernel WireGuard and kernel VXLAN), encrypted for the node that owns the destination
 //! MAC address, and sent. There is no other path out of the node, so packets are dropped while
@@ -85,7 +85,6 @@ pub struct NeighborEntry {
     pub peer: Option<u32>,
 }
 
-/// Errors of the tunnel.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("failed to create device {name} of an encrypted network")]
@@ -105,8 +104,8 @@ pub enum Error {
     Start(#[source] std::io::Error),
 }
 
-/// Address of a node inside the tunnels. Class E addresses are never routed, so they conflict with
-/// no network.
+/// Address of the node with this index inside the tunnels. It is in 240.0.0.0/4, which is reserved
+/// and never routed, so it conflicts with no network.
 #[must_use]
 pub fn tunnel_address(index: u32) -> Ipv4Addr {
     Ipv4Addr::from(0xf000_0000_u32.wrapping_add(index & 0x0fff_ffff))

@@ -6,6 +6,7 @@ use types::network::Mac;
 
 use crate::frame::{ETHERNET_LEN, checksum_of, sum};
 
+/// Lengths of a frame with an ARP message, and of one with an IPv6 neighbor advertisement.
 const ARP_LEN: usize = ETHERNET_LEN + 28;
 const ND_LEN: usize = ETHERNET_LEN + 40 + 32;
 const ICMPV6: u8 = 58;
@@ -14,7 +15,7 @@ const ADVERTISEMENT: u8 = 136;
 /// Solicited and override flags.
 const ADVERTISEMENT_FLAGS: u8 = 0x60;
 
-/// Returns the address that a frame resolves, if it is a request.
+/// Returns the IP address whose MAC address a frame requests; `None` for other frames.
 pub(crate) fn requested_address(frame: &[u8]) -> Option<IpAddr> {
     match frame.get(12..14)? {
         // The EtherType of ARP.
@@ -32,7 +33,7 @@ pub(crate) fn requested_address(frame: &[u8]) -> Option<IpAddr> {
         // The EtherType of IPv6.
         [0x86, 0xdd] => {
             let ip = frame.get(ETHERNET_LEN..ETHERNET_LEN + 40 + 24)?;
-            // Hop limit 255 proves that no router forwarded the packet.
+            // Next header, hop limit (255 proves that no router forwarded it), ICMP type and code.
             if ip[6] != ICMPV6 || ip[7] != 255 || ip[40] != SOLICITATION || ip[41] != 0 {
                 return None;
             }
@@ -94,10 +95,10 @@ mod tests {
         assert_eq!(address, IpAddr::from([10, 0, 0, 2]));
         let reply = answer(&request, address, [2, 0x42, 10, 0, 0, 2]);
         assert_eq!(reply[..6], [2, 0x42, 10, 0, 0, 1], "to the requester");
-        assert_eq!(reply[20..22], [0, 2], "an answer");
-        assert_eq!(reply[22..32], [2, 0x42, 10, 0, 0, 2, 10, 0, 0, 2]);
-        assert_eq!(reply[32..42], [2, 0x42, 10, 0, 0, 1, 10, 0, 0, 1]);
-        // A probe for the sender's own address gets no response.
+        assert_eq!(reply[20..22], [0, 2], "the operation is a reply");
+        assert_eq!(reply[22..32], [2, 0x42, 10, 0, 0, 2, 10, 0, 0, 2], "sender's MAC and IP");
+        assert_eq!(reply[32..42], [2, 0x42, 10, 0, 0, 1, 10, 0, 0, 1], "target's MAC and IP");
+        // Bytes 28 to 31 are the sender's IP address. A request for that address gets no response.
         request[28..32].copy_from_slice(&[10, 0, 0, 2]);
         assert_eq!(requested_address(&request), None);
     }

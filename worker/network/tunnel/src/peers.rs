@@ -1,8 +1,8 @@
 //! WireGuard keys and sessions.
 //!
-//! Each pair of keys has a session, and packets use the first one that is ready. Handshakes start
-//! on both sides, because a restarted node could otherwise wait 15 s until its peer gives up the
-//! old session.
+//! A *link* has the sessions between one own key and one key of a peer. Packets use the first link
+//! that is ready. Handshakes start on both sides, because a restarted node could otherwise wait
+//! 15 s until its peer gives up the old session.
 //!
 //! While this node changes from key A to key B, it has two links to a peer with key P:
 //!
@@ -68,7 +68,6 @@ impl fmt::Debug for PrivateKey {
     }
 }
 
-/// A node's public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicKey(pub [u8; 32]);
 
@@ -101,17 +100,17 @@ impl OwnKey {
         let public = x25519::PublicKey::from(self.public.0);
         boringtun::noise::handshake::parse_handshake_anon(&self.secret.0, &public, packet)
             .ok()
-            .map(|half| PublicKey(half.peer_static_public))
+            .map(|handshake| PublicKey(handshake.peer_static_public))
     }
 }
 
 /// Sessions between one local and one remote key.
 pub(crate) struct Link {
-    /// 24-bit identifier that the peer writes into its packets.
+    /// 24-bit identifier of this link, which the peer writes into its packets.
     pub(crate) slot: u32,
     pub(crate) ours: PublicKey,
     pub(crate) theirs: PublicKey,
-    /// Index of the peer.
+    /// The number of the peer in the cluster.
     pub(crate) peer: u32,
     pub(crate) endpoint: ArcSwap<SocketAddr>,
     tunn: Mutex<Tunn>,

@@ -1,11 +1,12 @@
 //! Segments large frames from the kernel into packets of the network's MTU.
 
-use crate::frame::{TcpOffsets, checksum_of, sum};
+use crate::frame::{Family, TcpOffsets, checksum_of, sum};
 
 /// Length of the header before each frame of a TAP device with `IFF_VNET_HDR` (`struct
 /// virtio_net_hdr`).
 pub(crate) const VNET_HEADER_LEN: usize = 10;
 
+// Values of `linux/virtio_net.h`. GSO is generic segmentation offload.
 const NEEDS_CHECKSUM: u8 = 1;
 const GSO_NONE: u8 = 0;
 const GSO_TCPV4: u8 = 1;
@@ -16,13 +17,15 @@ const TCP_FIN: u8 = 0x01;
 const TCP_PSH: u8 = 0x08;
 const TCP_CWR: u8 = 0x80;
 
-/// Offload work that the kernel left for a frame.
+/// A `struct virtio_net_hdr`: how to segment a frame, and which checksum is still incomplete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VnetHeader {
     pub(crate) flags: u8,
     pub(crate) gso: u8,
     pub(crate) header_len: u16,
+    /// Payload size of each packet.
     pub(crate) gso_size: u16,
+    /// The checksum covers the frame from here on, and is stored `checksum_offset` bytes later.
     pub(crate) checksum_start: u16,
     pub(crate) checksum_offset: u16,
 }
@@ -55,8 +58,8 @@ impl VnetHeader {
         Self {
             flags: NEEDS_CHECKSUM,
             gso: match tcp.family {
-                crate::frame::Family::V4 => GSO_TCPV4,
-                crate::frame::Family::V6 => GSO_TCPV6,
+                Family::V4 => GSO_TCPV4,
+                Family::V6 => GSO_TCPV6,
             },
             header_len: at(tcp.data),
             gso_size: size,
@@ -124,31 +127,29 @@ fn segment_tcp(
     let flags = tcp.flags(frame);
     // Bytes 18 and 19 of the frame are IPv4's identification, which increases with each packet.
     let first_id = u16::from_be_bytes([frame[18], frame[19]]);
-    let pieces = data.len().div_ceil(size).max(1);
-    for piece in 0..pieces {
-        let from = piece * size;
+    let packet_count = data.len().div_ceil(size).max(1);
+    for index in 0..packet_count {
+        let from = index * size;
         let to = (from + size).min(data.len());
         scratch.clear();
         scratch.extend_from_slice(&frame[..tcp.data]);
         scratch.extend_from_slice(&data[from..to]);
-        tcp.set_lengths(scratch);
-        if tcp.family == crate::frame::Family::V4 {
-            let id = first_id.wrapping_add(u16::try_from(piece).unwrap_or(u16::MAX));
+        if tcp.family == Family::V4 {
+            let id = first_id.wrapping_add(u16::try_from(index).unwrap_or(u16::MAX));
             scratch[18..20].copy_from_slice(&id.to_be_bytes());
-            // The identification is part of IPv4's checksum.
-            tcp.set_lengths(scratch);
         }
+        tcp.set_lengths(scratch);
         let sequence = first_sequence.wrapping_add(u32::try_from(from).map_err(|_| Malformed)?);
         scratch[tcp.header + 4..tcp.header + 8].copy_from_slice(&sequence.to_be_bytes());
         // As in the kernel, only the last packet keeps FIN and PSH, and only the first keeps CWR.
-        let mut piece_flags = flags;
-        if piece + 1 < pieces {
-            piece_flags &= !(TCP_FIN | TCP_PSH);
+        let mut packet_flags = flags;
+        if index + 1 < packet_count {
+            packet_flags &= !(TCP_FIN | TCP_PSH);
         }
-        if piece > 0 {
-            piece_flags &= !TCP_CWR;
+        if index > 0 {
+            packet_flags &= !TCP_CWR;
         }
-        scratch[tcp.header + 13] = piece_flags;
+        scratch[tcp.header + 13] = packet_flags;
         tcp.set_checksum(scratch);
         on_packet(scratch);
     }
@@ -164,10 +165,11 @@ pub(crate) mod tests {
     const TCP_ACK: u8 = 0x10;
 
     /// Creates a TCP frame from port 12345 to port 80, over IPv4 or IPv6, without checksums.
-    pub(crate) fn tcp_frame(v6: bool, sequence: u32, flags: u8, data: &[u8]) -> Vec<u8> {
+    pub(crate) fn tcp_frame(family: Family, sequence: u32, flags: u8, data: &[u8]) -> Vec<u8> {
         let mut frame = vec![2, 0x42, 10, 0, 0, 2, 2, 0x42, 10, 0, 0, 1];
         let tcp_len = 20 + data.len();
-        if v6 {
+        // Each branch appends the EtherType and the IP header to the two MAC addresses.
+        if family == Family::V6 {
             frame.extend([0x86, 0xdd, 0x60, 0, 0, 0]);
             frame.extend(u16::try_from(tcp_len).unwrap().to_be_bytes());
             frame.extend([6, 64]);
@@ -178,6 +180,7 @@ pub(crate) mod tests {
             frame.extend(u16::try_from(20 + tcp_len).unwrap().to_be_bytes());
             frame.extend([0, 9, 0x40, 0, 64, 6, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2]);
         }
+        // The TCP header: ports, sequence, acknowledgment, length, flags, window and zeros.
         frame.extend([0x30, 0x39, 0, 80]);
         frame.extend(sequence.to_be_bytes());
         frame.extend([0, 0, 0, 1, 0x50, flags, 0xff, 0xff, 0, 0, 0, 0]);
@@ -194,27 +197,27 @@ pub(crate) mod tests {
     proptest! {
         #[test]
         fn segments_are_valid_packets_with_all_data(
-            v6: bool,
+            family in proptest::sample::select(vec![Family::V4, Family::V6]),
             data in proptest::collection::vec(any::<u8>(), 0..9000),
             size in 1u16..1500,
         ) {
             // The sequence number wraps around within the data.
-            let mut frame = tcp_frame(v6, u32::MAX - 100, TCP_ACK | TCP_PSH | TCP_FIN, &data);
+            let mut frame = tcp_frame(family, u32::MAX - 100, TCP_ACK | TCP_PSH | TCP_FIN, &data);
             let tcp = TcpOffsets::find(&frame).unwrap();
             let header = VnetHeader::coalesced(tcp, size);
-            let mut pieces = vec![];
-            let collect = |piece: &[u8]| pieces.push(piece.to_vec());
+            let mut packets = vec![];
+            let collect = |packet: &[u8]| packets.push(packet.to_vec());
             for_each_packet(header, &mut frame, &mut vec![], collect).unwrap();
             let mut joined = vec![];
-            for (n, piece) in pieces.iter().enumerate() {
-                prop_assert!(has_valid_checksum(piece));
-                let tcp = TcpOffsets::find(piece).unwrap();
+            for (n, packet) in packets.iter().enumerate() {
+                prop_assert!(has_valid_checksum(packet));
+                let tcp = TcpOffsets::find(packet).unwrap();
                 let at = u32::try_from(joined.len()).unwrap();
-                prop_assert_eq!(tcp.sequence(piece), (u32::MAX - 100).wrapping_add(at));
-                let last = n + 1 == pieces.len();
-                let ends_data = tcp.flags(piece) & (TCP_FIN | TCP_PSH) != 0;
+                prop_assert_eq!(tcp.sequence(packet), (u32::MAX - 100).wrapping_add(at));
+                let last = n + 1 == packets.len();
+                let ends_data = tcp.flags(packet) & (TCP_FIN | TCP_PSH) != 0;
                 prop_assert_eq!(ends_data, last, "FIN and PSH end the data");
-                joined.extend_from_slice(&piece[tcp.data..]);
+                joined.extend_from_slice(&packet[tcp.data..]);
             }
             prop_assert_eq!(joined, data);
         }

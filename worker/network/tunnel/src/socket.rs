@@ -1,4 +1,5 @@
-//! UDP socket that sends and receives many packets of equal size per call.
+//! UDP socket that sends and receives many packets of equal size per call. The kernel splits them
+//! (generic segmentation offload, GSO) and joins them (generic receive offload, GRO).
 #![allow(
     unsafe_code,
     reason = "segmentation sizes travel in control messages no safe wrapper knows"
@@ -35,7 +36,7 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Binds the port on all addresses of a family.
+    /// Binds the port on all addresses of the family of `family`, whose value is otherwise ignored.
     pub(crate) fn bind(family: IpAddr, port: u16) -> io::Result<Self> {
         let (domain, wildcard): (_, SocketAddr) = match family {
             IpAddr::V4(_) => (libc::AF_INET, (Ipv4Addr::UNSPECIFIED, port).into()),
@@ -100,6 +101,7 @@ impl Socket {
         Ok(())
     }
 
+    /// Makes one system call. With a `size`, the kernel splits `bytes` into packets of that size.
     fn send_once(&self, bytes: &[u8], size: Option<usize>, to: SocketAddr) -> io::Result<()> {
         let (mut raw, len) = raw_address(to);
         let mut iovec =
@@ -127,10 +129,7 @@ impl Socket {
         }
         // SAFETY: everything the header points to outlives the call.
         let sent = unsafe { libc::sendmsg(self.udp.as_raw_fd(), &raw const message, 0) };
-        if sent < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        Ok(())
+        if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
     }
 
     /// Receives packets: the total length, the size of each packet but the last, and the sender.
@@ -179,7 +178,7 @@ fn refuses_segments(error: &io::Error) -> bool {
 }
 
 /// Whether the packets are larger than the MTU of their path. The kernel only fragments packets
-/// that are sent one by one. Older versions report this as `EINVAL`.
+/// that are sent one by one. Older kernels report this as `EINVAL`.
 fn exceeds_mtu(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMSGSIZE | libc::EINVAL))
 }
@@ -188,10 +187,7 @@ fn set_option(fd: i32, level: i32, option: i32, value: libc::c_int) -> io::Resul
     let len = size_of::<libc::c_int>() as libc::socklen_t;
     // SAFETY: the value is an int that outlives the call.
     let result = unsafe { libc::setsockopt(fd, level, option, (&raw const value).cast(), len) };
-    if result < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(())
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 fn raw_address(address: SocketAddr) -> (libc::sockaddr_storage, libc::socklen_t) {

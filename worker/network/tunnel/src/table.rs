@@ -1,4 +1,6 @@
-//! Immutable lookup table of the tunnel threads, replaced on each change.
+//! Immutable lookup table of the tunnel threads, replaced on each change. A node's *index* is its
+//! number in the cluster. A [`Link`] has the sessions for one pair of keys, and its *slot* is the
+//! number by which received packets identify it.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -11,7 +13,7 @@ use crate::device::Device;
 use crate::peers::{Link, OwnKey, Peer, PrivateKey, PublicKey};
 use crate::{DesiredTunnels, EncryptedNetwork, Error, PeerNode};
 
-/// Maximum number of links: WireGuard's indexes have 32 bits, and the last 8 identify sessions.
+/// Maximum number of links: packets have 32 bits for the slot and the session, which needs 8.
 const SLOTS: u32 = 1 << 24;
 
 #[derive(Default)]
@@ -23,6 +25,7 @@ pub(crate) struct Table {
     pub(crate) peers: HashMap<u32, Peer>,
     /// By [`Link::slot`].
     pub(crate) links: HashMap<u32, Arc<Link>>,
+    /// The same links by this node's key and the peer's key.
     by_keys: HashMap<(PublicKey, PublicKey), Arc<Link>>,
     /// By VXLAN network identifier.
     pub(crate) segments: HashMap<u32, Arc<Segment>>,
@@ -37,7 +40,7 @@ pub(crate) struct Segment {
     pub(crate) vni: u32,
     pub(crate) device_name: String,
     pub(crate) device: Arc<Device>,
-    /// Node of each MAC address; `None` for this node.
+    /// Index of the node that owns each MAC address; `None` for this node.
     neighbors: HashMap<Mac, Option<u32>>,
     /// MAC addresses for IP addresses on other nodes.
     remote: HashMap<IpAddr, Mac>,

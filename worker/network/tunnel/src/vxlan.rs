@@ -17,9 +17,10 @@ const DONT_FRAGMENT: u8 = 0x40;
 const TTL: u8 = 64;
 const PROTOCOL_UDP: u8 = 17;
 
-/// Writes the header before a frame; `packet` starts with room for it.
+/// Writes the header before a frame; `packet` starts with room for it. `flow` is a hash that is
+/// equal for the frames of one connection.
 pub(crate) fn write(packet: &mut [u8], from: Ipv4Addr, to: Ipv4Addr, vni: u32, flow: u16) {
-    let total = u16::try_from(packet.len()).expect("a segment is shorter than its MTU of 16 bits");
+    let total = u16::try_from(packet.len()).expect("the caller has checked the length");
     let (ip, rest) = packet.split_at_mut(20);
     ip.fill(0);
     ip[0] = VERSION_AND_HEADER_LEN;
@@ -59,6 +60,7 @@ pub(crate) fn read(packet: &[u8]) -> Option<VxlanPacket> {
         return None;
     }
     // Fragments are rejected: nodes send none, because packets fit the measured path MTU.
+    // These bits are the flag "more fragments" and the fragment offset.
     if ip[6] & 0x3f != 0 || ip[7] != 0 {
         return None;
     }
@@ -87,7 +89,8 @@ mod tests {
         let from = crate::tunnel_address(1);
         let to = crate::tunnel_address(2);
         let mut packet = vec![0; HEADER_LEN + 60];
-        write(&mut packet, from, to, 4097, 7);
+        let flow = 7;
+        write(&mut packet, from, to, 4097, flow);
         let expected = VxlanPacket { from, to, vni: 4097, offset: HEADER_LEN };
         assert_eq!(read(&packet), Some(expected));
         assert_eq!(checksum_of(sum(0, &packet[..20])), 0, "the checksum sums to zero");

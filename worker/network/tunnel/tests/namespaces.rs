@@ -16,6 +16,11 @@ use tunnel::PrivateKey;
 use machines::{Family, Machine, Machines, is_link_control, is_underlay, overlay_address};
 
 const MIB: usize = 1 << 20;
+/// The node indexes of the machines `a` and `b`, from which their addresses are derived.
+const A: u32 = 1;
+const B: u32 = 2;
+const TCP_PORT: u16 = 7000;
+const UDP_PORT: u16 = 9;
 
 /// Bytes that depend on their position.
 fn pattern(len: usize) -> Vec<u8> {
@@ -41,19 +46,16 @@ fn transfer(from: &Machine, to: &Machine, address: SocketAddr, len: usize) {
 fn streams_are_intact_for_all_address_families() {
     let bytes = short_or_long(2, 16) * MIB;
     for underlay in [Family::V4, Family::V6] {
-        let Some(mut machines) = Machines::new() else {
-            return;
-        };
+        let Some(mut machines) = Machines::new() else { return };
         machines.connect(underlay);
-        for (n, family) in [Family::V4, Family::V6].into_iter().enumerate() {
-            let port = 7000 + u16::try_from(n).unwrap();
+        for (family, port) in [(Family::V4, TCP_PORT), (Family::V6, TCP_PORT + 1)] {
             let a = &machines.a;
             let b = &machines.b;
-            transfer(a, b, SocketAddr::new(overlay_address(2, family), port), bytes);
-            transfer(b, a, SocketAddr::new(overlay_address(1, family), port), bytes);
+            transfer(a, b, SocketAddr::new(overlay_address(B, family), port), bytes);
+            transfer(b, a, SocketAddr::new(overlay_address(A, family), port), bytes);
         }
         let counters = machines.a.tunnel().counters();
-        assert!(counters.sealed.load(Ordering::Relaxed) > 1000);
+        assert!(counters.sealed.load(Ordering::Relaxed) > 1000, "the data uses the tunnel");
         assert_eq!(counters.spoofed.load(Ordering::Relaxed), 0);
     }
 }
@@ -61,15 +63,13 @@ fn streams_are_intact_for_all_address_families() {
 #[test]
 fn no_plaintext_is_sent() {
     const MARK: &[u8] = b"plaintext that must not appear";
-    let Some(mut machines) = Machines::new() else {
-        return;
-    };
+    let Some(mut machines) = Machines::new() else { return };
     let capture = machines.b.namespace.inside(Capture::start).unwrap();
     let send = |machines: &Machines| {
         machines.a.run(|| {
             let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
             // Without a tunnel there may be no route or no neighbor entry.
-            let _ = socket.send_to(MARK, (overlay_address(2, Family::V4), 9));
+            let _ = socket.send_to(MARK, (overlay_address(B, Family::V4), UDP_PORT));
         });
     };
     // The text is sent before the tunnels exist, while they run, and after each has stopped.
@@ -77,7 +77,7 @@ fn no_plaintext_is_sent() {
     machines.connect(Family::V4);
     send(&machines);
     let receiver = machines.b.run(|| {
-        let socket = UdpSocket::bind((overlay_address(2, Family::V4), 9)).unwrap();
+        let socket = UdpSocket::bind((overlay_address(B, Family::V4), UDP_PORT)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         socket
     });
@@ -94,22 +94,20 @@ fn no_plaintext_is_sent() {
     send(&machines);
     let frames = capture.frames();
     let frames: Vec<_> = frames.iter().filter(|frame| is_underlay(frame)).collect();
-    let port = tunnel::PORT.to_be_bytes();
-    let sealed = frames.iter().filter(|frame| frame.holds(&port)).count();
-    assert!(sealed > 2, "handshake and data were seen: {} frames", frames.len());
+    let wireguard_port = tunnel::PORT.to_be_bytes();
+    let encrypted = frames.iter().filter(|frame| frame.holds(&wireguard_port)).count();
+    assert!(encrypted > 2, "expected a handshake and data: {} frames", frames.len());
     for frame in frames {
         assert!(!frame.holds(MARK), "plaintext: {frame:?}");
-        assert!(is_link_control(frame) || frame.holds(&port), "{frame:?}");
+        assert!(is_link_control(frame) || frame.holds(&wireguard_port), "{frame:?}");
     }
 }
 
 #[test]
 fn key_rotation_does_not_interrupt_streams() {
-    let Some(mut machines) = Machines::new() else {
-        return;
-    };
+    let Some(mut machines) = Machines::new() else { return };
     machines.connect(Family::V4);
-    let address = SocketAddr::new(overlay_address(2, Family::V4), 7000);
+    let address = SocketAddr::new(overlay_address(B, Family::V4), TCP_PORT);
     let listener = machines.b.run(move || TcpListener::bind(address).unwrap());
     let sender = machines.a.namespace.spawn(move || {
         let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(20)).unwrap();
@@ -138,7 +136,7 @@ fn key_rotation_does_not_interrupt_streams() {
         machines.a.keys.rotate_left(1);
         machines.b.keys.rotate_left(1);
         machines.update();
-        eventually("the new keys to be in use", || Ok(machines.a.tunnel().is_established(2)))
+        eventually("the new keys to be in use", || Ok(machines.a.tunnel().is_established(B)))
             .unwrap();
         machines.a.keys.truncate(1);
         machines.b.keys.truncate(1);
@@ -149,19 +147,20 @@ fn key_rotation_does_not_interrupt_streams() {
 
 #[test]
 fn node_cannot_use_addresses_of_other_nodes() {
-    let Some(mut machines) = Machines::new() else {
-        return;
-    };
+    let Some(mut machines) = Machines::new() else { return };
     machines.connect(Family::V4);
     // For node b, the address of node a belongs to a third node.
     machines.b.owner_of_peer_address = Some(3);
     machines.update();
     machines.a.run(|| {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        socket.connect((overlay_address(2, Family::V4), 9)).unwrap();
+        socket.connect((overlay_address(B, Family::V4), UDP_PORT)).unwrap();
         socket.send(b"x").unwrap();
     });
     let counters = machines.b.tunnel().counters();
-    eventually("a count", || Ok(counters.spoofed.load(Ordering::Relaxed) > 0)).unwrap();
-    assert_eq!(counters.opened.load(Ordering::Relaxed), 0);
+    eventually("b to drop the packet as spoofed", || {
+        Ok(counters.spoofed.load(Ordering::Relaxed) > 0)
+    })
+    .unwrap();
+    assert_eq!(counters.opened.load(Ordering::Relaxed), 0, "nothing is delivered");
 }

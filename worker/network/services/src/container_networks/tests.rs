@@ -6,17 +6,19 @@ fn endpoint(network: &str) -> NetworkEndpoint {
     NetworkEndpoint { network: network.to_owned(), ..NetworkEndpoint::default() }
 }
 
-fn port(published_port: u16, target_port: u16, address: &str) -> PublishedPort {
+/// Publishes `target_port` of the container on the node. An empty `host_ip` stands for none.
+fn port(published_port: u16, target_port: u16, host_ip: &str) -> PublishedPort {
     PublishedPort {
         published_port,
         target_port,
-        host_ip: address.parse().ok(),
+        host_ip: host_ip.parse().ok(),
         ..PublishedPort::default()
     }
 }
 
 /// The error, or the networks, `target=MODE`, `shares=CONTAINER` and the ports, which are written
 /// as `[IP:]HOST_PORT:CONTAINER_PORT/PROTOCOL`. The host port 0 lets the node select one.
+/// The image exposes the ports 80 and 81.
 fn show(spec: &LocalSpec) -> String {
     let image_ports = ["80-81".to_owned()];
     let networks = match ContainerNetworks::new(vec!["c1".to_owned()], spec, &image_ports) {
@@ -40,6 +42,7 @@ fn show(spec: &LocalSpec) -> String {
 
 #[test]
 fn network_modes_follow_docker() {
+    // The empty mode is that of a user who has not specified any.
     for (mode, networks, expected) in [
         ("", &[][..], "bridge"),
         ("default", &[], "default"),
@@ -116,6 +119,7 @@ fn addresses_and_names_are_checked() {
             }) as fn(&mut NetworkEndpoint),
             "10.1.0.6 on network front: use at most one address",
         ),
+        // Bytes with one digit, a multicast address, and five bytes.
         (|endpoint| endpoint.mac_address = "1:2:3:4:5:6".to_owned(), "is not a valid MAC"),
         (|endpoint| endpoint.mac_address = "01:00:00:00:00:01".to_owned(), "is not a valid MAC"),
         (|endpoint| endpoint.mac_address = "02:42:ac:11:00".to_owned(), "is not a valid MAC"),
@@ -133,12 +137,12 @@ fn addresses_and_names_are_checked() {
         assert!(error.contains(expected), "{expected}: {error}");
     }
     let link = |text| parse_link(text).map(|link| (link.container, link.alias));
-    let pair = |a: &str, b: &str| Ok((a.to_owned(), b.to_owned()));
+    let pair = |container: &str, alias: &str| Ok((container.to_owned(), alias.to_owned()));
     assert_eq!(link("db"), pair("db", "db"));
     assert_eq!(link("/c1:db"), pair("c1", "db"));
     link("c1:").unwrap_err();
-    for text in ["", "0", "9-8", "80/icmp", "70000", "a-b/tcp"] {
-        exposed_ports(text).unwrap_err();
+    for invalid_ports in ["", "0", "9-8", "80/icmp", "70000", "a-b/tcp"] {
+        exposed_ports(invalid_ports).unwrap_err();
     }
 }
 

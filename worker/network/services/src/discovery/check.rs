@@ -18,6 +18,7 @@ pub(crate) struct Checked {
 }
 
 /// Compares the records, sends everything again if they differ, and compares once more.
+/// `sandboxes` are the tasks whose containers must have DNS.
 pub(crate) async fn check(
     datapath: &Datapath,
     sent: &BTreeMap<NetworkId, NetworkRecords>,
@@ -26,9 +27,7 @@ pub(crate) async fn check(
     let found = match differences(datapath, sent, sandboxes).await {
         Ok(found) if found.is_empty() => return Checked::default(),
         Ok(found) => found,
-        Err(problem) => {
-            return Checked { unrepaired: vec![problem], ..Checked::default() };
-        }
+        Err(problem) => return Checked { unrepaired: vec![problem], ..Checked::default() },
     };
     for difference in &found {
         tracing::warn!(what = difference.description, "repairing DNS records");
@@ -62,33 +61,33 @@ fn compare(
     sandboxes: &BTreeSet<TaskId>,
 ) -> Vec<NetworkDifference> {
     let mut found = Vec::new();
-    let mut note = |network, description| {
+    let mut report = |network, description| {
         found.push(NetworkDifference { kind: KIND.to_owned(), network, description });
     };
     let configured: BTreeSet<&str> = status.sandboxes.iter().map(|id| id.as_str()).collect();
     let wanted: BTreeSet<&str> = sandboxes.iter().map(TaskId::as_str).collect();
     for task in wanted.difference(&configured) {
-        note(None, format!("start DNS in task {task}"));
+        report(None, format!("start DNS in task {task}"));
     }
     for task in configured.difference(&wanted) {
-        note(None, format!("stop DNS in task {task}"));
+        report(None, format!("stop DNS in task {task}"));
     }
+    // For each network, the process reports a hash of the records of each service or container.
     let known = &status.networks;
     for network in known.keys().filter(|id| !sent.contains_key(id)) {
-        note(Some(*network), format!("remove DNS records of network {network}"));
+        report(Some(*network), format!("remove DNS records of network {network}"));
     }
     for (id, records) in sent {
+        let name = &records.name;
         let mut fingerprints = known.get(id).cloned().unwrap_or_default();
         for set in &records.sets {
             if fingerprints.remove(&set.owner) != Some(set.fingerprint()) {
                 let owner = &set.owner;
-                let name = &records.name;
-                note(Some(*id), format!("send DNS records of {owner} on {name}"));
+                report(Some(*id), format!("send DNS records of {owner} on {name}"));
             }
         }
         for owner in fingerprints.into_keys() {
-            let name = &records.name;
-            note(Some(*id), format!("remove DNS records of {owner} on {name}"));
+            report(Some(*id), format!("remove DNS records of {owner} on {name}"));
         }
     }
     found
@@ -116,13 +115,13 @@ mod tests {
     }
 
     fn status_of(networks: &[NetworkRecords], sandboxes: &[TaskId]) -> Status {
-        let status = |records: &NetworkRecords| {
+        let fingerprints = |records: &NetworkRecords| {
             let sets = records.sets.iter().map(|set| (set.owner.clone(), set.fingerprint()));
             (records.network, sets.collect())
         };
         Status {
             sandboxes: sandboxes.iter().map(|task| task.as_str().parse().unwrap()).collect(),
-            networks: networks.iter().map(status).collect(),
+            networks: networks.iter().map(fingerprints).collect(),
             ..Status::default()
         }
     }

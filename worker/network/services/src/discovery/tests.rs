@@ -14,6 +14,20 @@ fn network(number: u128, name: &str) -> Network {
     }
 }
 
+fn shop_service(network: NetworkId) -> ServiceEndpoint {
+    ServiceEndpoint {
+        service: ServiceId::from_number(7),
+        name: "shop".to_owned(),
+        mode: EndpointMode::Vip,
+        affinity: Affinity::None,
+        candidate_share: 0,
+        routing: types::endpoint_table::Routing::default(),
+        ports: vec![],
+        virtual_ips: vec![VirtualIp { network, address: "10.0.1.2/24".parse().unwrap() }],
+        aliases: vec![],
+    }
+}
+
 fn shop_task(network: NetworkId, service: ServiceId) -> TaskEndpoint {
     TaskEndpoint {
         task: TaskId::from_number(9),
@@ -40,17 +54,8 @@ fn records_are_derived_per_network() {
     let other = network(2, "other");
     let mut ingress = network(3, "ingress");
     ingress.spec.ingress = true;
-    let service = ServiceEndpoint {
-        service: ServiceId::from_number(7),
-        name: "shop".to_owned(),
-        mode: EndpointMode::Vip,
-        affinity: Affinity::None,
-        candidate_share: 0,
-        routing: types::endpoint_table::Routing::default(),
-        ports: vec![],
-        virtual_ips: vec![VirtualIp { network: web.id, address: "10.0.1.2/24".parse().unwrap() }],
-        aliases: vec![(web.id, "store".to_owned()), (other.id, "elsewhere".to_owned())],
-    };
+    let aliases = vec![(web.id, "store".to_owned()), (other.id, "elsewhere".to_owned())];
+    let service = ServiceEndpoint { aliases, ..shop_service(web.id) };
     let task = shop_task(web.id, service.service);
     let networks = [web.clone(), other.clone(), ingress];
     let endpoints = EndpointTable {
@@ -60,7 +65,7 @@ fn records_are_derived_per_network() {
         ..EndpointTable::default()
     };
     let found = records(&endpoints);
-    assert_eq!(found.keys().copied().collect::<Vec<_>>(), [web.id, other.id]);
+    assert_eq!(found.keys().copied().collect::<Vec<_>>(), [web.id, other.id], "ingress has none");
     let [shop] = &found[&web.id].sets[..] else { panic!("{found:?}") };
     assert_eq!(shop.names, ["shop", "store"]);
     assert_eq!(shop.virtual_ips, ["10.0.1.2".parse::<std::net::IpAddr>().unwrap()]);
@@ -75,35 +80,24 @@ fn records_are_derived_per_network() {
 fn name_is_hidden_on_networks_without_its_service() {
     let web = network(1, "web");
     let side = network(2, "side");
-    let service = ServiceEndpoint {
-        service: ServiceId::from_number(7),
-        name: "shop".to_owned(),
-        mode: EndpointMode::Vip,
-        affinity: Affinity::None,
-        candidate_share: 0,
-        routing: types::endpoint_table::Routing::default(),
-        ports: vec![],
-        virtual_ips: vec![VirtualIp { network: web.id, address: "10.0.1.2/24".parse().unwrap() }],
-        aliases: vec![],
-    };
+    let service = shop_service(web.id);
     let mut task = shop_task(web.id, service.service);
     let id = task.task;
     let records_with = |task: TaskEndpoint, service: Option<ServiceEndpoint>| {
+        let services = service.into_iter().map(|service| (service.service, Arc::new(service)));
         let networks = [web.clone(), side.clone()].into_iter();
         let endpoints = EndpointTable {
             networks: networks.map(|network| (network.id, Arc::new(network))).collect(),
             tasks: [(task.task, Arc::new(task))].into(),
-            services: service
-                .map(|service| (service.service, Arc::new(service)))
-                .into_iter()
-                .collect(),
+            services: services.collect(),
             ..EndpointTable::default()
         };
         records(&endpoints)
     };
     let found = records_with(task.clone(), Some(service.clone()));
-    assert_eq!(found[&side.id].sets, [], "the first record is that of web");
-    // A task that a user attached has its names and aliases on every node.
+    assert_eq!(found[&side.id].sets, [], "neither the service nor its task is on `side`");
+    // A user attaches only the task to `side`. It has its names and aliases there, whether or not
+    // the endpoint table of this node contains its service.
     task.attachments.push(NetworkAttachment {
         network: side.id,
         addresses: vec!["10.0.2.5/24".parse().unwrap()],
@@ -115,9 +109,11 @@ fn name_is_hidden_on_networks_without_its_service() {
         assert!(set.names.is_empty() && set.virtual_ips.is_empty());
         let names = [format!("shop.1.{id}"), "shop.1".to_owned()];
         assert_eq!(set.tasks[0].names[..2], names);
+        // The name at index 2 is the short ID.
         assert_eq!(set.tasks[0].names[3..], ["till", "probe"]);
     }
+    // With DNS round robin, a service has its name on a network even without a virtual IP.
     let dnsrr = ServiceEndpoint { mode: EndpointMode::Dnsrr, virtual_ips: vec![], ..service };
     let found = records_with(task, Some(dnsrr));
-    assert_eq!(found[&web.id].sets[0].names, ["shop"], "its tasks have the addresses");
+    assert_eq!(found[&web.id].sets[0].names, ["shop"]);
 }

@@ -1,5 +1,6 @@
-//! DNS names during a trial. DNS cannot divide traffic by percentage, so the names of a service
-//! resolve to the tasks of only one side, and `next.NAME` resolves to the candidate tasks.
+//! DNS names during a canary or blue-green deployment, in which a service has *stable* tasks (the
+//! old side) and *candidate* tasks (the new side). DNS cannot divide traffic by percentage, so the
+//! names of the service resolve to only one side, and `next.NAME` resolves to the candidates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,9 +8,12 @@ use datapath_client::{RecordSet, TaskRecord};
 use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::{NetworkId, ServiceId};
 
-/// The services whose names resolve to their candidate tasks: the candidate has a share and serves
-/// on this network, and either its share is 100 % or no stable task serves there.
-pub(super) fn switched(network: NetworkId, endpoints: &EndpointTable) -> BTreeSet<ServiceId> {
+/// The services whose names resolve to their candidates: these have a share of the traffic and
+/// serve on this network, and either the share is 100 % or no stable task serves there.
+pub(super) fn resolving_to_candidates(
+    network: NetworkId,
+    endpoints: &EndpointTable,
+) -> BTreeSet<ServiceId> {
     let serves = |service: ServiceId, is_candidate: bool| {
         endpoints.tasks.values().any(|task| {
             (task.service, task.is_candidate) == (service, is_candidate)
@@ -31,15 +35,15 @@ pub(super) fn switched(network: NetworkId, endpoints: &EndpointTable) -> BTreeSe
 /// Lists a task under `next.NAME`, for each name in the set of its service.
 pub(super) fn add_candidate(
     sets: &mut BTreeMap<String, RecordSet>,
-    service: RecordSet,
+    service_set: RecordSet,
     task: &TaskRecord,
 ) {
     let next = |name: &String| format!("next.{name}");
-    let set = sets.entry(next(&service.owner)).or_insert_with_key(|owner| RecordSet {
+    let set = sets.entry(next(&service_set.owner)).or_insert_with_key(|owner| RecordSet {
         owner: owner.clone(),
-        names: service.names.iter().map(next).collect(),
+        names: service_set.names.iter().map(next).collect(),
         virtual_ips: vec![],
-        ..service
+        ..service_set
     });
     set.tasks.push(TaskRecord { names: vec![], ..task.clone() });
 }

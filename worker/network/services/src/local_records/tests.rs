@@ -7,6 +7,7 @@ use types::{Meta, Network, NetworkSpec};
 
 use super::*;
 
+/// Number of the ID of the user-defined network `front`.
 const FRONT: u128 = 50;
 
 fn front() -> NodeOnlyNetworks {
@@ -69,6 +70,7 @@ fn container(number: u8, name: &str, network: &str, link: &str) -> (ContainerNet
     let task = TaskId::from_number(number.into());
     let interface = interface(id, &format!("172.18.0.{number}/16"));
     let mut sandbox = Sandbox::new(task, vec![interface]);
+    // The private DNS zone in which the container resolves the aliases of its links.
     sandbox.own_names = Sandbox::zone_of(task);
     (networks, sandbox)
 }

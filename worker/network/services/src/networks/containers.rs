@@ -1,4 +1,5 @@
-//! Containers without a service: their definitions determine what the node reserves.
+//! Local containers, which have no service: their networks, and the interfaces and ports that the
+//! node reserves for them. A [`Sandbox`] is such a reservation.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -114,10 +115,7 @@ impl Networks {
         Ok(())
     }
 
-    /// The spec of a container without this network.
-    ///
-    /// # Errors
-    /// If the container is not connected to it.
+    /// The spec of a container without this network. Fails if it is not connected to it.
     pub fn disconnected(
         &self,
         spec: &LocalSpec,
@@ -151,13 +149,12 @@ impl Networks {
     }
 
     /// Reserves interfaces and ports. Errors name containers instead of their IDs.
-    pub(super) async fn reserve_named(
+    pub(super) async fn reserve_sandbox(
         &self,
         id: TaskId,
         request: NetworkRequest,
     ) -> Result<Sandbox, network::Error> {
-        let reserved = self.network.reserve(id, request).await;
-        reserved.map_err(|error| self.with_container_names(error))
+        self.network.reserve(id, request).await.map_err(|error| self.with_container_names(error))
     }
 
     /// Replaces container IDs in an error by names. Errors contain IDs after a restart of the
@@ -179,8 +176,7 @@ impl Networks {
     }
 
     pub(crate) fn container_ids(&self) -> impl Iterator<Item = TaskId> + use<> {
-        let all = Arc::clone(&self.containers.borrow());
-        let ids: Vec<TaskId> = all.keys().copied().collect();
+        let ids: Vec<TaskId> = self.containers.borrow().keys().copied().collect();
         ids.into_iter()
     }
 
@@ -193,7 +189,7 @@ impl Networks {
         }
     }
 
-    /// Reserves what a container needs; `None` without interfaces of its own.
+    /// Reserves the interfaces and ports of a container; `None` if it has no interfaces of its own.
     pub(crate) async fn reserve_container(
         &self,
         id: TaskId,
@@ -206,8 +202,7 @@ impl Networks {
         if !container.keeps_ports {
             self.check_ports(&request.host_ports)?;
         }
-        let reserved = self.reserve_current(id, request).await;
-        reserved.map(Some).map_err(executor_error)
+        self.reserve_current(id, request).await.map(Some).map_err(executor_error)
     }
 
     /// Converts the networks of a container to IDs, and has the managers allocate addresses on
@@ -222,6 +217,7 @@ impl Networks {
             name: container.name().to_owned(),
             host_ports: container.ports.clone(),
             port_ranges: container.port_ranges.clone(),
+            // The aliases of links are DNS names that only this container resolves.
             has_own_names: !container.links.is_empty(),
             bandwidth: container.bandwidth,
             ..NetworkRequest::default()
@@ -229,7 +225,7 @@ impl Networks {
         for endpoint in &container.endpoints {
             let attachment =
                 if self.is_swarm_network(&endpoint.network) { allocated.next() } else { None };
-            let is_allocated = attachment.is_some();
+            let is_from_managers = attachment.is_some();
             let attachment = match attachment {
                 Some(attachment) => attachment,
                 None => NetworkAttachment {
@@ -252,7 +248,7 @@ impl Networks {
                 ..ChosenAddresses::default()
             };
             // On a network of the swarm, the managers have already handled requested addresses.
-            if !is_allocated {
+            if !is_from_managers {
                 chosen.ips.clone_from(&endpoint.ips);
                 chosen.mac = endpoint.mac;
                 chosen.link_local.clone_from(&endpoint.link_local);
@@ -270,17 +266,18 @@ impl Networks {
         let first = request.attachments.first();
         let options =
             first.and_then(|attachment| Some(&networks.get(&attachment.network)?.spec.options));
-        let address = options.and_then(|options| options.get(HOST_ADDRESS_OPTION)?.parse().ok());
-        let is_default =
-            first.is_none_or(|attachment| attachment.network == network::DEFAULT_BRIDGE);
-        let address = address.or(self.bridge_defaults.address.filter(|_| is_default));
+        let option_address =
+            options.and_then(|options| options.get(HOST_ADDRESS_OPTION)?.parse().ok());
+        let is_default_bridge = first.is_none_or(|attachment| attachment.network == DEFAULT_BRIDGE);
+        let daemon_address = if is_default_bridge { self.bridge_defaults.address } else { None };
+        let address = option_address.or(daemon_address);
         let ranges = request.port_ranges.iter_mut().map(|range| &mut range.port);
         for port in request.host_ports.iter_mut().chain(ranges) {
             port.host_ip = port.host_ip.or(address);
         }
     }
 
-    /// Rejects ports that services publish on each node.
+    /// Rejects ports that a service publishes on all nodes, through the routing mesh.
     fn check_ports(&self, ports: &[PublishedPort]) -> Result<(), Error> {
         let endpoints = self.endpoints();
         for port in ports {

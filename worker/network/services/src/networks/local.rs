@@ -1,4 +1,4 @@
-//! Networks that belong to this node only.
+//! Networks that belong to this node only. A [`Sandbox`] has the interfaces of one container.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -28,6 +28,9 @@ const LABELS_MAX: usize = 1000;
 /// Permitted prefix lengths: with space for the gateway and a container.
 const PREFIXES_V4: std::ops::RangeInclusive<u8> = 8..=30;
 const PREFIXES_V6: std::ops::RangeInclusive<u8> = 32..=126;
+/// Every node has one predefined network for each of these drivers, with the name of the driver.
+const PREDEFINED_DRIVERS: [NetworkDriver; 3] =
+    [NetworkDriver::Bridge, NetworkDriver::Host, NetworkDriver::None];
 
 /// A network of this node with its running containers.
 #[derive(Clone, Debug)]
@@ -69,9 +72,7 @@ type Result<T> = std::result::Result<T, LocalNetworkError>;
 
 impl Networks {
     /// Creates a network that belongs to this node only. Missing subnets are chosen.
-    ///
-    /// # Errors
-    /// If the spec is invalid, or the name or a subnet is in use.
+    /// Fails if the spec is invalid, or the name or a subnet is in use.
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<NetworkId> {
         let mut spec = with_copied_config(spec, &self.network.networks())?;
         self.bridge_defaults.apply(&mut spec);
@@ -94,11 +95,11 @@ impl Networks {
     /// The driver of a network that a container uses.
     pub fn driver(&self, id: NetworkId) -> NetworkDriver {
         let own = self.network.networks();
-        let cluster = self.endpoints();
-        match own.get(&id).or_else(|| cluster.networks.get(&id)) {
+        let swarm = self.endpoints();
+        match own.get(&id).or_else(|| swarm.networks.get(&id)) {
             Some(network) => network.spec.driver,
             None if id == DEFAULT_BRIDGE => NetworkDriver::Bridge,
-            // This is a network of the cluster that is no longer in the endpoint table.
+            // This is a network of the swarm that is no longer in the endpoint table.
             None => NetworkDriver::Overlay,
         }
     }
@@ -115,9 +116,8 @@ impl Networks {
         let all = self.network.networks();
         let mut networks: Vec<_> = all.values().cloned().collect();
         networks.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-        let drivers = [NetworkDriver::Bridge, NetworkDriver::Host, NetworkDriver::None];
         let next_pool = || self.next_pool(&running);
-        let predefined = drivers
+        let predefined = PREDEFINED_DRIVERS
             .map(|driver| (predefined_network(driver, &running, next_pool, self.opened_at), true));
         let own = networks.into_iter().map(|network| (network, false));
         let all = predefined.into_iter().chain(own);
@@ -133,9 +133,9 @@ impl Networks {
     /// takes it before.
     fn next_pool(&self, running: &RunningSandboxes) -> Option<AddressPool> {
         let own = self.network.networks();
-        let cluster = self.endpoints();
+        let swarm = self.endpoints();
         let mut taken = self.network.machine_subnets();
-        let networks = own.values().chain(cluster.networks.values());
+        let networks = own.values().chain(swarm.networks.values());
         for network in networks.filter(|network| !network.spec.config_only) {
             taken.extend(network.spec.pools.iter().map(|pool| pool.subnet));
             taken.extend(network.subnets.iter().map(|subnet| subnet.subnet));
@@ -176,7 +176,7 @@ impl Networks {
         let endpoint = |sandbox: &Sandbox| {
             let mut interfaces = sandbox.interfaces.iter();
             let interface = interfaces.find(|interface| interface.network == Some(network.id))?;
-            // Sandboxes have no names after a restart of the daemon.
+            // The container's name is preferred: a sandbox loses its own when the daemon restarts.
             let container = self.container(sandbox.task);
             let name = container.map(|container| container.name().to_owned());
             Some(LocalEndpoint {
@@ -190,9 +190,7 @@ impl Networks {
     }
 
     /// Removes a network that belongs to this node only. Returns its name.
-    ///
-    /// # Errors
-    /// If there is none, or a running container uses it.
+    /// Fails if there is none, or a running container uses it.
     pub async fn remove_network(&self, key: &str) -> Result<String> {
         if predefined_driver(key).is_some() {
             return Err(LocalNetworkError::Predefined(key.to_owned()));
@@ -222,7 +220,7 @@ impl Networks {
             .map_err(|error| LocalNetworkError::Invalid(error.to_string()))?;
         let mut removed = Vec::new();
         for network in self.network.networks().values() {
-            // As in Docker, configurations remain, because no container ever uses them.
+            // As in Docker, `--config-only` networks remain, although no container ever uses them.
             if network.spec.config_only
                 || !selection.matches(&network.spec.labels, network.meta.created_at)
             {
@@ -274,8 +272,7 @@ pub(super) fn select<'a>(
 
 /// The driver of the predefined network with this name.
 fn predefined_driver(name: &str) -> Option<NetworkDriver> {
-    let drivers = [NetworkDriver::Bridge, NetworkDriver::Host, NetworkDriver::None];
-    drivers.into_iter().find(|driver| driver.to_string() == name)
+    PREDEFINED_DRIVERS.into_iter().find(|driver| driver.to_string() == name)
 }
 
 /// A predefined network. The default bridge has the subnet of its containers, or without any the
@@ -289,8 +286,8 @@ fn predefined_network(
     let mut pools: Vec<AddressPool> = Vec::new();
     let interfaces = running.values().flat_map(|sandbox| &sandbox.interfaces);
     let on_bridge = interfaces.filter(|interface| interface.network == Some(DEFAULT_BRIDGE));
-    for interface in on_bridge.filter(|_| driver == NetworkDriver::Bridge) {
-        for address in &interface.addresses {
+    if driver == NetworkDriver::Bridge {
+        for address in on_bridge.flat_map(|interface| &interface.addresses) {
             let subnet = address.trunc();
             if pools.iter().all(|pool| pool.subnet != subnet) {
                 pools.push(AddressPool {
@@ -301,11 +298,12 @@ fn predefined_network(
                 });
             }
         }
-    }
-    if driver == NetworkDriver::Bridge && pools.is_empty() {
-        pools.extend(next_pool());
+        if pools.is_empty() {
+            pools.extend(next_pool());
+        }
     }
     Arc::new(Network {
+        // All predefined networks have this ID, so only name and driver distinguish them.
         id: DEFAULT_BRIDGE,
         meta: Meta { created_at, updated_at: created_at, ..Meta::default() },
         spec: NetworkSpec {
@@ -323,8 +321,8 @@ fn predefined_network(
     })
 }
 
-/// Copies the settings of the network that `config_from` names. A configuration itself has no
-/// driver, so that no container can be connected to it.
+/// Copies the settings of the network that `config_from` names. Such a *configuration*, created
+/// with `--config-only`, has no driver, so that no container can be connected to it.
 fn with_copied_config(mut spec: NetworkSpec, networks: &NodeOnlyNetworks) -> Result<NetworkSpec> {
     if spec.config_only {
         spec.driver = NetworkDriver::None;
@@ -419,8 +417,7 @@ fn check_pool(pool: &AddressPool) -> Result<()> {
         return invalid(format!("{subnet} is a host address: did you mean {network}?"));
     }
     if !prefixes.contains(&subnet.prefix_len()) {
-        let min = prefixes.start();
-        let max = prefixes.end();
+        let (min, max) = prefixes.into_inner();
         return invalid(format!("invalid subnet {subnet}: use a prefix of /{min} to /{max}"));
     }
     let address = subnet.network();

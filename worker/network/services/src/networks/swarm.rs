@@ -17,15 +17,14 @@ impl Networks {
     /// network matches. The network does not have to exist.
     pub(crate) fn is_swarm_network(&self, network: &str) -> bool {
         let found = find_local(&self.network.networks(), network);
+        // The endpoint table only has settings while the node is in a swarm.
         matches!(found, Err(LocalNetworkError::NotFound(_)))
             && !DEFAULT_BRIDGE_NAMES.contains(&network)
             && self.endpoints().settings.is_some()
     }
 
     /// The spec of a container without the networks of the swarm; `None` if it has none.
-    ///
-    /// # Errors
-    /// If the rest of the spec is invalid.
+    /// Fails if the rest of the spec is invalid.
     pub fn without_swarm(&self, spec: &LocalSpec) -> Result<Option<LocalSpec>, LocalNetworkError> {
         let Ok(mut listed) = with_listed_networks(spec) else {
             // The container has no networks of its own.
@@ -49,11 +48,7 @@ impl Networks {
         id: TaskId,
         container: &ContainerNetworks,
     ) -> Result<Vec<NetworkAttachment>, Error> {
-        let endpoints: Vec<&CheckedEndpoint> = container
-            .endpoints
-            .iter()
-            .filter(|endpoint| self.is_swarm_network(&endpoint.network))
-            .collect();
+        let endpoints = self.swarm_endpoints(container);
         if let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.mac.is_some()) {
             return Err(Error::Fatal(format!(
                 "a MAC address cannot be selected on network {} of the swarm",
@@ -69,7 +64,13 @@ impl Networks {
         self.swarm.attach(container).await
     }
 
-    /// Describes a container for the managers. A running one keeps its addresses.
+    /// The settings of a container for each of its networks that belongs to the swarm.
+    fn swarm_endpoints<'a>(&self, container: &'a ContainerNetworks) -> Vec<&'a CheckedEndpoint> {
+        let all = container.endpoints.iter();
+        all.filter(|endpoint| self.is_swarm_network(&endpoint.network)).collect()
+    }
+
+    /// Describes a container for the managers. If it runs, it keeps the addresses of `running`.
     fn connected_container(
         &self,
         id: TaskId,
@@ -77,7 +78,7 @@ impl Networks {
         endpoints: &[&CheckedEndpoint],
         running: Option<&Sandbox>,
     ) -> ConnectedContainer {
-        let endpoint = |endpoint: &&CheckedEndpoint| {
+        let describe = |endpoint: &&CheckedEndpoint| {
             let interfaces = running.into_iter().flat_map(|sandbox| &sandbox.interfaces);
             let network_id = self.swarm_network(&endpoint.network);
             let mut interfaces = interfaces.filter(|interface| interface.network.is_some());
@@ -98,22 +99,19 @@ impl Networks {
         ConnectedContainer {
             id,
             name: container.name().to_owned(),
-            networks: endpoints.iter().map(endpoint).collect(),
+            networks: endpoints.iter().map(describe).collect(),
         }
     }
 
     /// Has the managers keep the attachments of containers that have continued without the daemon.
     pub(super) fn resume_on_swarm(&self, running: &[(Sandbox, u32)]) {
-        let running = running.iter().filter_map(|(sandbox, _)| {
+        let running = running.iter().filter_map(|(sandbox, _pid)| {
             let container = self.container(sandbox.task)?;
-            let endpoints: Vec<&CheckedEndpoint> = container
-                .endpoints
-                .iter()
-                .filter(|endpoint| self.is_swarm_network(&endpoint.network))
-                .collect();
-            let id = sandbox.task;
-            (!endpoints.is_empty())
-                .then(|| self.connected_container(id, &container, &endpoints, Some(sandbox)))
+            let endpoints = self.swarm_endpoints(&container);
+            if endpoints.is_empty() {
+                return None;
+            }
+            Some(self.connected_container(sandbox.task, &container, &endpoints, Some(sandbox)))
         });
         self.swarm.resume(running);
     }
@@ -133,7 +131,7 @@ impl Networks {
         id: TaskId,
         request: NetworkRequest,
     ) -> Result<Sandbox, network::Error> {
-        let reserved = self.reserve_named(id, request.clone()).await?;
+        let reserved = self.reserve_sandbox(id, request.clone()).await?;
         let is_current = |attachment: &NetworkAttachment| {
             let mut interfaces = reserved.interfaces.iter();
             attachment.addresses.is_empty()
@@ -146,6 +144,6 @@ impl Networks {
             return Ok(reserved);
         }
         self.network.release(id).await?;
-        self.reserve_named(id, request).await
+        self.reserve_sandbox(id, request).await
     }
 }

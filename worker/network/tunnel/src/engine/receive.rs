@@ -1,4 +1,5 @@
-//! Decrypts packets of other nodes and delivers their frames.
+//! Decrypts packets of other nodes and delivers their frames. A [`Link`] has the WireGuard
+//! sessions for one pair of keys, and a [`Segment`] is an encrypted network with its TAP device.
 
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
@@ -47,7 +48,6 @@ pub(super) fn run(shared: &Shared) {
     }
 }
 
-/// Decrypts packets and delivers their frames.
 struct RxWorker<'a> {
     shared: &'a Shared,
     plaintext: Vec<u8>,
@@ -64,9 +64,9 @@ impl RxWorker<'_> {
         let mut plaintext = std::mem::take(&mut self.plaintext);
         let mut input = datagram;
         loop {
-            let mut tunn = link.lock();
-            let result = tunn.decapsulate(Some(from.ip()), input, &mut plaintext);
-            drop(tunn);
+            let mut sessions = link.lock();
+            let result = sessions.decapsulate(Some(from.ip()), input, &mut plaintext);
+            drop(sessions);
             match result {
                 TunnResult::WriteToNetwork(packet) => {
                     self.shared.send(packet, packet.len(), **link.endpoint.load());
@@ -88,13 +88,14 @@ impl RxWorker<'_> {
     /// Finds the link of a datagram. Handshakes with an invalid `mac1` field are dropped before
     /// any expensive cryptography.
     fn link_of(&self, table: &Table, datagram: &[u8], from: SocketAddr) -> Option<Arc<Link>> {
-        // The receiver's index consists of the link's slot and eight bits for the session.
-        let slot = match Tunn::parse_incoming_packet(datagram).ok()? {
+        let receiver_index = match Tunn::parse_incoming_packet(datagram).ok()? {
             Packet::HandshakeInit(_) => return self.link_of_handshake(table, datagram, from),
             Packet::HandshakeResponse(packet) => packet.receiver_idx,
             Packet::PacketCookieReply(packet) => packet.receiver_idx,
             Packet::PacketData(packet) => packet.receiver_idx,
-        } >> 8;
+        };
+        // The upper 24 bits, the slot, identify the link; the lower eight identify its session.
+        let slot = receiver_index >> 8;
         table.links.get(&slot).cloned()
     }
 
@@ -135,14 +136,15 @@ impl RxWorker<'_> {
             return count(&counters.unknown);
         };
         let frame = &packet[outer.offset..];
-        let Some((to, source)) = macs(frame) else {
+        let Some((destination, source)) = macs(frame) else {
             return count(&counters.failed);
         };
+        // The source must be a container on the peer, or the peer's bridge of the ingress network.
         if segment.peer_of(source) != Some(link.peer) && source != node_mac(link.peer) {
             return count(&counters.spoofed);
         }
-        // Broadcast and multicast frames never cross the tunnel.
-        if to[0] & 1 != 0 {
+        // The lowest bit marks broadcast and multicast frames, which never cross the tunnel.
+        if destination[0] & 1 != 0 {
             return count(&counters.unknown);
         }
         if self.pending_segment.as_ref().is_none_or(|pending| !Arc::ptr_eq(pending, segment)) {

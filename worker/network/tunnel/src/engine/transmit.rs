@@ -1,4 +1,5 @@
-//! Encrypts the frames of the devices and sends them to other nodes.
+//! Encrypts the frames of the devices and sends them to other nodes. A [`Segment`] is an encrypted
+//! network with its TAP device, and a [`Link`] has the WireGuard sessions for one pair of keys.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -42,12 +43,11 @@ pub(super) fn run(shared: &Shared) {
     }
 }
 
-/// Encrypts frames and sends them in batches.
 struct TxWorker<'a> {
     shared: &'a Shared,
     /// Buffers for one packet of a frame, and for that packet with its VXLAN header.
     scratch: Vec<u8>,
-    plain: Vec<u8>,
+    plaintext: Vec<u8>,
     batch: Batch,
 }
 
@@ -64,7 +64,7 @@ impl<'a> TxWorker<'a> {
         Self {
             shared,
             scratch: Vec::with_capacity(READ_BYTES),
-            plain: Vec::with_capacity(READ_BYTES),
+            plaintext: Vec::with_capacity(READ_BYTES),
             batch: Batch { bytes: vec![0; BATCH_BYTES + READ_BYTES], len: 0, packet_size: 0 },
         }
     }
@@ -82,11 +82,11 @@ impl<'a> TxWorker<'a> {
         if to[0] & 1 != 0 {
             return self.answer_neighbor_request(segment, frame);
         }
-        let peer = segment.peer_of(to).or_else(|| node_of(table, to));
+        let peer = segment.peer_of(to).or_else(|| peer_with_bridge_mac(table, to));
         let link =
             peer.and_then(|peer| table.peers.get(&peer)).and_then(|peer| peer.sending_link());
         match link {
-            Some(link) => self.seal(table.index, segment.vni, link, header, frame),
+            Some(link) => self.send(table, segment.vni, link, header, frame),
             None => count(&counters.unknown),
         }
     }
@@ -107,29 +107,29 @@ impl<'a> TxWorker<'a> {
         }
     }
 
-    /// Segments, encapsulates, encrypts and sends a frame. `index` is the index of this node.
-    fn seal(&mut self, index: u32, vni: u32, link: &Link, header: VnetHeader, frame: &mut [u8]) {
-        let Self { shared, scratch, plain, batch } = self;
-        let to = **link.endpoint.load();
+    /// Splits a frame into packets, wraps each in VXLAN, and encrypts and sends them.
+    fn send(&mut self, table: &Table, vni: u32, link: &Link, header: VnetHeader, frame: &mut [u8]) {
+        let Self { shared, scratch, plaintext, batch } = self;
+        let endpoint = **link.endpoint.load();
         let source_port = flow_hash(frame);
-        let from = tunnel_address(index);
-        let peer = tunnel_address(link.peer);
-        let mut tunn = link.lock();
-        let segmented = for_each_packet(header, frame, scratch, |packet| {
-            plain.clear();
-            plain.resize(vxlan::HEADER_LEN, 0);
-            plain.extend_from_slice(packet);
-            if plain.len() > usize::from(u16::MAX) {
+        let from = tunnel_address(table.index);
+        let to = tunnel_address(link.peer);
+        let mut sessions = link.lock();
+        let split = for_each_packet(header, frame, scratch, |packet| {
+            plaintext.clear();
+            plaintext.resize(vxlan::HEADER_LEN, 0);
+            plaintext.extend_from_slice(packet);
+            if plaintext.len() > usize::from(u16::MAX) {
                 return count(&shared.counters.failed);
             }
-            vxlan::write(plain, from, peer, vni, source_port);
-            batch.make_room(plain.len() + WIREGUARD_OVERHEAD_BYTES, |bytes, packet_size| {
-                shared.send(bytes, packet_size, to)
+            vxlan::write(plaintext, from, to, vni, source_port);
+            batch.make_room(plaintext.len() + WIREGUARD_OVERHEAD_BYTES, |bytes, packet_size| {
+                shared.send(bytes, packet_size, endpoint)
             });
-            match tunn.encapsulate(plain, batch.room()) {
+            match sessions.encapsulate(plaintext, batch.room()) {
                 TunnResult::WriteToNetwork(sealed) => {
                     let len = sealed.len();
-                    batch.add(len, |bytes, packet_size| shared.send(bytes, packet_size, to));
+                    batch.add(len, |bytes, packet_size| shared.send(bytes, packet_size, endpoint));
                     count(&shared.counters.sealed);
                 }
                 // The session keeps the packet until its handshake completes.
@@ -139,16 +139,16 @@ impl<'a> TxWorker<'a> {
                 | TunnResult::WriteToTunnelV6(..) => count(&shared.counters.failed),
             }
         });
-        drop(tunn);
-        if segmented.is_err() {
+        drop(sessions);
+        if split.is_err() {
             count(&shared.counters.failed);
         }
-        batch.flush(|bytes, packet_size| shared.send(bytes, packet_size, to));
+        batch.flush(|bytes, packet_size| shared.send(bytes, packet_size, endpoint));
     }
 }
 
-/// The peer whose ingress bridge has a MAC address.
-fn node_of(table: &Table, mac: Mac) -> Option<u32> {
+/// The index of the peer whose ingress bridge has this MAC address, which ends with that index.
+fn peer_with_bridge_mac(table: &Table, mac: Mac) -> Option<u32> {
     let index = u32::from_be_bytes([mac[2], mac[3], mac[4], mac[5]]);
     (mac == node_mac(index) && table.peers.contains_key(&index)).then_some(index)
 }

@@ -30,6 +30,7 @@ pub(crate) fn overlay_address(index: u32, family: Family) -> IpAddr {
     }
 }
 
+/// The address of a machine on the cable.
 fn underlay_address(index: u32, family: Family) -> IpAddr {
     let number = u8::try_from(index).unwrap();
     if family == Family::V6 {
@@ -42,6 +43,7 @@ fn underlay_address(index: u32, family: Family) -> IpAddr {
 pub(crate) struct Machines {
     pub(crate) a: Machine,
     pub(crate) b: Machine,
+    /// The address family on the cable.
     family: Family,
     _network: Network,
 }
@@ -50,7 +52,7 @@ pub(crate) struct Machine {
     index: u32,
     pub(crate) namespace: Namespace,
     pub(crate) keys: Vec<PrivateKey>,
-    /// If set, the index of a node to which this machine attributes the other machine's address.
+    /// Misconfigures this machine: the other machine's address belongs to the node with this index.
     pub(crate) owner_of_peer_address: Option<u32>,
     tunnel: Option<Tunnel>,
 }
@@ -73,7 +75,7 @@ impl Machines {
         Some(Self { a: machine(1), b: machine(2), family: Family::V4, _network: network })
     }
 
-    /// Starts both tunnels and assigns addresses.
+    /// Starts both tunnels, which use `family` on the cable, and assigns the overlay addresses.
     pub(crate) fn connect(&mut self, family: Family) {
         self.family = family;
         for machine in [&mut self.a, &mut self.b] {
@@ -97,7 +99,7 @@ impl Machines {
         }
     }
 
-    /// Applies the current state to both tunnels.
+    /// Applies the current keys and address owners to both tunnels.
     pub(crate) fn update(&self) {
         for (machine, other) in [(&self.a, &self.b), (&self.b, &self.a)] {
             let desired = machine.desired(other, self.family);
@@ -157,7 +159,7 @@ pub(crate) fn is_underlay(frame: &Frame) -> bool {
 /// Whether a frame is ARP, ICMPv6 or multicast that machines send automatically.
 pub(crate) fn is_link_control(frame: &Frame) -> bool {
     let ether_type = &frame.bytes[12..14];
-    let is_igmp = ether_type == [0x08, 0x00] && frame.bytes[23] == 2;
+    let is_igmp = ether_type == [0x08, 0x00] && frame.bytes[23] == 2; // IPv4's protocol field
     let is_arp = ether_type == [0x08, 0x06];
     // The next header is ICMPv6 (58), or the hop-by-hop options (0) of a multicast report.
     let is_icmpv6 = ether_type == [0x86, 0xdd] && matches!(frame.bytes[20], 58 | 0);

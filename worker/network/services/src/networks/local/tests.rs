@@ -24,6 +24,10 @@ fn with_pool(subnet: &str, change: impl FnOnce(&mut AddressPool)) -> NetworkSpec
     })
 }
 
+fn with_subnet(subnet: &str) -> NetworkSpec {
+    with_pool(subnet, |_| {})
+}
+
 fn with_option(driver: NetworkDriver, key: &str, value: &str) -> NetworkSpec {
     spec(|spec| {
         spec.driver = driver;
@@ -37,8 +41,8 @@ fn valid_networks_are_accepted() {
     let valid = [
         spec(|_| {}),
         spec(|spec| spec.name = "my_net-1.2".to_owned()),
-        with_pool("10.1.0.0/24", |_| {}),
-        with_pool("fd00:1::/64", |_| {}),
+        with_subnet("10.1.0.0/24"),
+        with_subnet("fd00:1::/64"),
         with_option(Bridge, ISOLATION_OPTION, "false"),
         with_option(Bridge, "mtu", "1400"),
         with_option(Bridge, MASQUERADE_OPTION, "true"),
@@ -64,10 +68,10 @@ fn unusable_networks_are_rejected() {
         (spec(|spec| spec.ipv4 = false), "IPv4 cannot be disabled"),
         (with_option(Bridge, "parent", "eth0"), "does not support option \"parent\""),
         (with_option(Bridge, "mtu", "9"), "\"9\" is not a valid value of option mtu"),
-        (with_pool("10.1.0.1/24", |_| {}), "did you mean 10.1.0.0/24?"),
-        (with_pool("10.1.0.0/31", |_| {}), "use a prefix of /8 to /30"),
-        (with_pool("127.1.0.0/24", |_| {}), "has a special purpose"),
-        (with_pool("240.1.0.0/24", |_| {}), "has a special purpose"),
+        (with_subnet("10.1.0.1/24"), "did you mean 10.1.0.0/24?"),
+        (with_subnet("10.1.0.0/31"), "use a prefix of /8 to /30"),
+        (with_subnet("127.1.0.0/24"), "has a special purpose"),
+        (with_subnet("240.1.0.0/24"), "has a special purpose"),
         (
             with_pool("10.1.0.0/24", |pool| pool.gateway = "10.2.0.1".parse().ok()),
             "10.2.0.1 is not a host address of 10.1.0.0/24",
@@ -78,8 +82,8 @@ fn unusable_networks_are_rejected() {
         ),
         (
             spec(|spec| {
-                spec.pools = with_pool("10.1.0.0/24", |_| {}).pools;
-                spec.pools.extend(with_pool("10.1.0.128/25", |_| {}).pools);
+                spec.pools = with_subnet("10.1.0.0/24").pools;
+                spec.pools.extend(with_subnet("10.1.0.128/25").pools);
             }),
             "subnet 10.1.0.128/25 overlaps with 10.1.0.0/24",
         ),
@@ -108,6 +112,7 @@ fn networks_are_found_by_name_and_id() {
         ("front", "front"),
         ("0000000000000000000000010", "front"),
         ("0000000000000000000000011", "00000"),
+        // Only the ID of `back` starts with 24 zeros.
         ("000000000000000000000000", "back"),
         // A name takes precedence over an ID prefix.
         ("00000", "00000"),
@@ -123,6 +128,7 @@ fn networks_are_found_by_name_and_id() {
 
 #[test]
 fn bridge_cannot_have_the_name_of_other_links_of_the_daemon() {
+    // Names of the daemon's interfaces, followed by names that the kernel rejects.
     for name in ["sw-out", "swarm-wg", "", "all", "a/b", "a-name-of-16-bytes"] {
         let spec = with_option(NetworkDriver::Bridge, BRIDGE_NAME_OPTION, name);
         let error = check(&spec).unwrap_err().to_string();

@@ -32,9 +32,12 @@ volumes: {data: {}}
 configs: {settings: {content: a}}
 ";
 
-/// A manager and a worker with a stack and a job.
+/// Starts the manager `n1` and the worker `n2`, with the stack `shop` and the job `backup`.
 fn shop() -> Option<(Lab, Browser)> {
-    let mut lab = (Browser::is_installed() && harness::has_containers()).then(harness::lab)??;
+    if !Browser::is_installed() || !harness::has_containers() {
+        return None;
+    }
+    let mut lab = harness::lab()?;
     lab.form_swarm(1, 1).unwrap();
     lab.load_example("1").unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
@@ -69,17 +72,18 @@ fn check_page(browser: &Browser, name: &str, text: &str) {
 /// The verb of an action, its fields as (CSS selector, text to enter), and a part of its plan.
 type Form<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str);
 
-fn open_plan(browser: &Browser, (verb, fields, text): Form<'_>) {
+/// Fills in the dialog of an action. Its plan shows the equivalent command of the client `ada`.
+fn open_plan(browser: &Browser, (verb, fields, plan_text): Form<'_>) {
     browser.click(&format!("[data-plan^='verb={verb}&']")).unwrap();
     for (field, text) in fields {
         browser.enter(&format!("dialog {field}"), text).unwrap();
     }
     browser.wait_text("swarmctl --context ada").unwrap();
-    check_page(browser, verb, text);
+    check_page(browser, verb, plan_text);
 }
 
 /// Confirms an action. `swarmctl LINE` must print `effect` after the confirmation, but not before.
-fn act(browser: &Browser, manager: &Node, form: Form<'_>, (line, effect): (&str, &str)) {
+fn confirm(browser: &Browser, manager: &Node, form: Form<'_>, (line, effect): (&str, &str)) {
     open_plan(browser, form);
     assert!(!manager.finish(line, "").output.contains(effect), "{form:?}");
     browser.click("#confirm:enabled").unwrap();
@@ -92,12 +96,10 @@ mod slow {
 
     #[test]
     fn every_page_follows_the_swarm_and_shows_markup_as_text() {
-        let Some((mut lab, browser)) = shop() else {
-            return;
-        };
+        let Some((mut lab, browser)) = shop() else { return };
         lab.node(1).run("run -d --name solo web:1");
         let dashboard = Dashboard::of_socket(&lab, &browser, &lab.node(0).socket()).unwrap();
-        let worker = format!("nodes/{}", lab.node(0).run("node inspect -f {{.ID}} n2").trim());
+        let worker_page = format!("nodes/{}", lab.node(0).run("node inspect -f {{.ID}} n2").trim());
         for (path, text) in [
             ("", "iB"), // The end of a memory size such as "MiB".
             ("stacks", "3 of 3"),
@@ -112,7 +114,7 @@ mod slow {
             ("jobs", "@yearly"),
             ("routes", "10.0.0.1 (n1)"),
             ("nodes", "leader"),
-            (&worker, "solo"),
+            (&worker_page, "solo"),
             ("containers", "solo"),
             ("volumes", "shop_db"),
             ("secrets", "shop_settings"),
@@ -150,7 +152,7 @@ mod slow {
         check_page(&browser, "lost-daemon", "The connection is lost");
         lab.node(0).start_daemon().unwrap();
         browser.wait("!document.querySelector('.banner:not(:empty)') && totals").unwrap();
-        drop(dashboard);
+        drop(dashboard); // Ends the dashboard's server.
         browser.wait_text("this page is old").unwrap();
     }
 
@@ -159,17 +161,18 @@ mod slow {
         let Some((lab, browser)) = shop() else { return };
         let manager = lab.node(0);
         let dashboard = Dashboard::of_client(&lab, &browser, "ada", "operator").unwrap();
-        let act =
-            |verb, fields: &[_], text, effect| act(&browser, manager, (verb, fields, text), effect);
-        let web = "service inspect shop_web";
+        let act = |verb, fields: &[_], text, effect| {
+            confirm(&browser, manager, (verb, fields, text), effect)
+        };
+        let inspect = "service inspect shop_web";
         dashboard.open("services/shop_web").unwrap();
-        act("scale", &[("[type=number]", "3")], "1 start, 0 stop", (web, "\"Replicas\": 3"));
-        act("restart", &[], "service update --force shop_web", (web, "\"ForceUpdate\": 1"));
+        act("scale", &[("[type=number]", "3")], "1 start, 0 stop", (inspect, "\"Replicas\": 3"));
+        act("restart", &[], "service update --force shop_web", (inspect, "\"ForceUpdate\": 1"));
         browser.wait_text("update completed").unwrap();
         manager.run("service update -q --env-add VERSION=2 --update-steps 10%,50% shop_web");
         check_page(&browser, "trial", "10 % candidates, 90 % stable");
-        act("promote", &[], "+ Trial: step 2/2: 50%", (web, "step 2/2"));
-        act("rollback", &[], "VERSION", (web, "rollback_"));
+        act("promote", &[], "+ Trial: step 2/2: 50%", (inspect, "step 2/2"));
+        act("rollback", &[], "VERSION", (inspect, "rollback_"));
 
         // A plan is refused if the service changes before the confirmation.
         open_plan(&browser, ("rollback", &[], "VERSION"));
@@ -185,9 +188,9 @@ mod slow {
         act("stack-rollback", &[], MARKUP, ("stack history shop", "rollback to"));
         dashboard.open("nodes?q=10.0.0.3").unwrap();
         browser.click("td a").unwrap();
-        let node = "node inspect -f {{.Spec.Availability}} n2";
-        act("drain", &[], "Drain n2", (node, "drain"));
-        act("activate", &[], "--availability active", (node, "active"));
+        let availability = "node inspect -f {{.Spec.Availability}} n2";
+        act("drain", &[], "Drain n2", (availability, "drain"));
+        act("activate", &[], "--availability active", (availability, "active"));
         dashboard.open("audit?q=UpdateNode").unwrap();
         browser.wait_text("client ada").unwrap();
 
@@ -198,7 +201,7 @@ mod slow {
 
 fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashboard<'_>) {
     let act =
-        |verb, fields: &[_], text, effect| act(browser, manager, (verb, fields, text), effect);
+        |verb, fields: &[_], text, effect| confirm(browser, manager, (verb, fields, text), effect);
     dashboard.open("jobs").unwrap();
     act("run", &[], "job run backup", ("job ls", "completed"));
     dashboard.open("secrets").unwrap();
@@ -231,6 +234,7 @@ fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashb
     browser.click("[data-plan^='verb=config-create&']").unwrap();
     browser.enter("dialog [name=name]", "a").unwrap();
     browser.wait_text("config a already exists").unwrap();
+    // The page contains none of the contents entered above, which all have this letter.
     assert_eq!(browser.evaluate("document.body.innerHTML.includes('ü')").unwrap(), false);
 }
 
@@ -258,10 +262,11 @@ fn reader_cannot_act(lab: &Lab, browser: &Browser) {
 fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
     let settings = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&settings, r#"{"log-levle": "warn"}"#).unwrap();
-    let lab = || harness::lab_with(&["--config-file", settings.path().to_str().unwrap()]);
-    let Some(mut lab) = Browser::is_installed().then(lab).flatten() else {
+    let daemon_args = ["--config-file", settings.path().to_str().unwrap()];
+    if !Browser::is_installed() {
         return;
-    };
+    }
+    let Some(mut lab) = harness::lab_with(&daemon_args) else { return };
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
     lab.load_example("1").unwrap();
@@ -293,6 +298,7 @@ fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
         curl.args(words("-s --noproxy * -o /dev/null -w %{http_code}")).args(words(&request));
         assert_eq!(lab.outside(|| run(&mut curl)).unwrap(), status, "{request}");
     }
+    // The content security policy must block a script that is injected into the page.
     let runs_inline_script = "(document.body.append(Object.assign(document.createElement('script'), {text: 'ran = 1'})), 'ran' in window)";
     assert_eq!(browser.evaluate(runs_inline_script).unwrap(), false);
 }

@@ -48,42 +48,28 @@ fn bundle_contains_the_state_but_no_secrets() {
     let Some(mut lab) = harness::lab_with(&["--log", "debug"]) else {
         return;
     };
-    lab.form_swarm(1, 1).unwrap();
+    lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     lab.wait_nodes_ready(2);
     lab.load_examples().unwrap();
-    ctl_with_input(&lab, "secret create key -", SECRETS[0]);
-    ctl_with_input(&lab, "config create settings -", SECRETS[1]);
-    let environment = format!("PASSWORD={}", SECRETS[2]);
-    let label = format!("token={}", SECRETS[3]);
+    let [secret, config, password, argument] = SECRETS;
+    ctl_with_input(&lab, "secret create key -", secret);
+    ctl_with_input(&lab, "config create settings -", config);
     let node = lab.node(0);
-    node.ctl(&[
-        "service",
-        "create",
-        "-d",
-        "--name",
-        "web",
-        "--secret",
-        "key",
-        "--config",
-        "settings",
-        "--env",
-        &environment,
-        "--label",
-        &label,
-        "web:1",
-        "/bin/web",
-        SECRETS[3],
-    ])
-    .unwrap();
+    node.run(&format!(
+        "service create -d --name web --secret key --config settings --env PASSWORD={password} \
+         --label token={argument} web:1 /bin/web {argument}"
+    ));
     node.ctl(&["swarm", "update", "--autolock"]).unwrap();
 
     let mut secrets = SECRETS.map(str::to_owned).to_vec();
     for line in ["join-token -q worker", "join-token -q manager", "unlock-key -q"] {
         secrets.push(node.run(line).trim().to_owned());
     }
-    let count = secrets.len();
-    lab.nodes().iter().for_each(|node| collect_private_keys(&node.state_dir(), &mut secrets));
-    assert!(secrets.len() > count, "the worker's key is a file");
+    let count_without_keys = secrets.len();
+    for node in lab.nodes() {
+        collect_private_keys(&node.state_dir(), &mut secrets);
+    }
+    assert!(secrets.len() > count_without_keys, "at least the worker's key must be found");
 
     let file = lab.dir().join("bundle.json");
     let command = ["debug", "bundle", file.to_str().unwrap()];
@@ -99,7 +85,7 @@ fn bundle_contains_the_state_but_no_secrets() {
     assert_eq!(bundle["Cluster"]["Services"][0]["Name"], "web");
     assert_eq!(bundle["Cluster"]["Nodes"].as_array().unwrap().len(), 2);
     assert_eq!(bundle["Daemon"]["Raft"]["State"], "leader");
-    assert!(text.contains("became leader"), "the log is missing");
+    assert!(text.contains("became leader"), "the bundle must contain the log");
     // A second bundle does not overwrite the existing file.
     assert!(node.ctl(&command).is_err());
 }
@@ -110,45 +96,43 @@ fn topics_are_shown_and_the_log_level_changes() {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
-    let ctl = |node: usize, line: &str| {
-        let words: Vec<&str> = line.split(' ').collect();
-        lab.node(node).ctl(&words)
-    };
+    let manager = lab.node(0);
+    let worker = lab.node(1);
     for (topic, expected) in [
         ("raft", "State: leader"),
         ("loops", "dispatcher"),
         ("store", "Nodes: 2"),
         ("network", "ingress"),
     ] {
-        let page = ctl(0, &format!("debug {topic}")).unwrap();
+        let page = manager.try_run(&format!("debug {topic}")).unwrap();
         assert!(page.contains(expected), "{page}");
     }
-    let error = ctl(1, "debug raft").unwrap_err().to_string();
+    let error = worker.try_run("debug raft").unwrap_err().to_string();
     assert!(error.contains("run the command on a manager"), "{error}");
-    assert!(ctl(1, "debug network").unwrap().contains("Failed changes: 0"));
+    assert!(worker.try_run("debug network").unwrap().contains("Failed changes: 0"));
 
-    assert_eq!(ctl(0, "debug log").unwrap(), "info\n");
-    ctl(0, "debug log trace").unwrap();
+    assert_eq!(manager.try_run("debug log").unwrap(), "info\n");
+    manager.try_run("debug log trace").unwrap();
     wait_ok("detailed log lines", || {
-        let log = lab.node(0).log_tail(1000);
+        let log = manager.log_tail(1000);
         ensure!(log.lines().any(|line| line.contains("\"level\":\"TRACE\"")), log);
         Ok(())
     });
-    let error = ctl(0, "debug log loud=yes").unwrap_err().to_string();
+    let error = manager.try_run("debug log loud=yes").unwrap_err().to_string();
     assert!(error.contains("invalid log filter"), "{error}");
-    assert_eq!(ctl(0, "debug log").unwrap(), "trace\n");
-    for line in lab.node(0).log_tail(1000).lines() {
+    assert_eq!(manager.try_run("debug log").unwrap(), "trace\n");
+    for line in manager.log_tail(1000).lines() {
         serde_json::from_str::<Value>(line).unwrap();
     }
 }
 
 /// A lab with one daemon, which sends its `sd_notify` messages to this test instead of systemd.
-struct Notified {
+struct FakeSystemd {
     lab: Lab,
     messages: UnixDatagram,
 }
 
-impl Notified {
+impl FakeSystemd {
     fn new(watchdog: Duration) -> Option<Self> {
         let mut lab = harness::lab()?;
         let socket = lab.dir().join("notify");
@@ -190,26 +174,26 @@ impl Notified {
 
 #[test]
 fn systemd_is_notified() {
-    let Some(notified) = Notified::new(Duration::from_millis(200)) else {
+    let Some(systemd) = FakeSystemd::new(Duration::from_millis(200)) else {
         return;
     };
-    let next = || notified.next();
+    let next = || systemd.next();
     assert_eq!(next(), "READY=1");
     // The daemon feeds the watchdog repeatedly, not only once after its start.
     assert_eq!([next(), next(), next()], ["WATCHDOG=1"; 3]);
-    notified.lab.node(0).stop_daemon(Signal::TERM).unwrap();
+    systemd.lab.node(0).stop_daemon(Signal::TERM).unwrap();
     while next() != "STOPPING=1" {}
 }
 
 #[test]
 fn systemd_is_not_notified_while_the_node_hangs() {
     let watchdog = Duration::from_millis(400);
-    let Some(notified) = Notified::new(watchdog) else {
+    let Some(systemd) = FakeSystemd::new(watchdog) else {
         return;
     };
-    let node = notified.lab.node(0);
+    let node = systemd.lab.node(0);
     let key = node.dir().join("state/certificates/swarm-node.key");
-    notified.discard_during(|node| {
+    systemd.discard_during(|node| {
         let address = node.address().to_string();
         node.ctl(&["init", "--advertise-addr", &address]).unwrap();
         // The main loop of the node waits until it has saved its next certificate. That needs the
@@ -219,8 +203,8 @@ fn systemd_is_not_notified_while_the_node_hangs() {
         node.ctl(&["swarm", "ca", "--rotate", "--detach"]).unwrap();
     });
     let silence = 10 * watchdog;
-    let is_silent = (0..10_000).any(|_| notified.next_within(silence).is_none());
-    assert!(is_silent, "the daemon notifies systemd although it hangs");
+    let is_silent = (0..10_000).any(|_| systemd.next_within(silence).is_none());
+    assert!(is_silent, "a daemon that hangs must stop notifying systemd");
     let log = node.log_tail(1000);
     let expected = "the daemon hangs, systemd will restart it loops=[\"node\"]";
     assert!(log.contains(expected), "{log}");
@@ -229,5 +213,5 @@ fn systemd_is_not_notified_while_the_node_hangs() {
     let writer = OpenOptions::new().write(true).open(&key).unwrap();
     std::fs::remove_file(&key).unwrap();
     drop(writer);
-    assert_eq!(notified.next(), "WATCHDOG=1");
+    assert_eq!(systemd.next(), "WATCHDOG=1");
 }

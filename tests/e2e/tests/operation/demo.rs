@@ -1,4 +1,4 @@
-//! Runs the steps of `cargo xtask demo`.
+//! Runs the steps of `cargo xtask demo` without output, and with its default image.
 
 use harness::demo::{Demo, Silent};
 

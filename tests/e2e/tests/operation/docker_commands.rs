@@ -107,11 +107,11 @@ impl<'a> Line<'a> {
                 }
                 stdin_pipe.write_all(format!("{typed}\nexit\n").as_bytes())?;
             } else {
-                stdin_pipe = None;
+                stdin_pipe = None; // Closes the input.
             }
             output.read_to_end(&mut text)?;
             let status = child.wait()?;
-            drop(stdin_pipe);
+            drop(stdin_pipe); // Only now, because `script` passes a closed input on as Ctrl-D.
             Ok((status.code(), String::from_utf8_lossy(&text).into_owned()))
         });
         let (code, text) = finished.unwrap();
@@ -151,8 +151,10 @@ fn prepare(node: &Node, dir: &Path) {
 
 #[test]
 fn docker_commands_have_the_same_effect() {
-    let lab = has_containers().then(|| harness::lab_with(&[])).flatten();
-    let Some(mut lab) = lab else { return };
+    if !has_containers() {
+        return;
+    }
+    let Some(mut lab) = harness::lab_with(&[]) else { return };
     if !has_terminals() {
         return;
     }
@@ -180,6 +182,7 @@ fn docker_commands_have_the_same_effect() {
         }
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+    // Without a swarm, a service is refused with a hint at both alternatives.
     let error = node.ctl(&["service", "create", "nginx"]).unwrap_err().to_string();
     assert!(error.contains("swarmctl init") && error.contains("swarmctl run"), "{error}");
 }

@@ -18,7 +18,7 @@ const IMAGES: [(&str, &str); 5] = [
     ("node-exporter", "EXPORTER_IMAGE"),
 ];
 
-/// The short run deploys the example with the smallest images.
+/// The examples to deploy: all in a long test run, otherwise the one with the smallest images.
 fn stacks() -> &'static [&'static str] {
     short_or_long(&["reverse-proxy"][..], &STACKS)
 }
@@ -78,13 +78,13 @@ impl<'l> Examples<'l> {
         std::fs::write(path, text.replace(old, new)).unwrap();
     }
 
-    /// Waits until the response of the last node contains a text. `curl` has extra options.
-    fn wait_page(&self, curl: &[&str], port: u16, path: &str, text: &str) {
+    /// Waits until the response of the last node contains a text.
+    fn wait_page(&self, curl_options: &[&str], port: u16, path: &str, text: &str) {
         let node = self.lab.nodes().last().unwrap();
         let url = format!("http://{}:{port}{path}", node.address());
         wait_ok(text, || {
             let mut command = Command::new("curl");
-            command.args(["-gs", "--max-time", "5"]).args(curl).arg(&url);
+            command.args(["-gs", "--max-time", "5"]).args(curl_options).arg(&url);
             let page =
                 self.lab.outside(|| run(&mut command)).unwrap_or_else(|error| format!("{error:#}"));
             ensure!(page.contains(text), page);
@@ -116,6 +116,7 @@ fn check_application(examples: &Examples<'_>, name: &str) {
     }
 }
 
+/// Checks that the data that [`check_application`] has stored is still served.
 fn check_data(examples: &Examples<'_>) {
     for (name, port, path, text) in
         [("wiki", 8080, "/home", "Hello!"), ("voting", 8082, "/", "cats: ")]
@@ -186,12 +187,14 @@ fn check_update_and_rollback(examples: &Examples<'_>) {
         let line = format!("service {name}_{service}: {result}");
         assert!(plan.contains(&line), "{plan}");
     }
-    for (command, shown_index) in [("deploy", 1), ("rollback", 0)] {
+    for command in ["deploy", "rollback"] {
         examples.all_stacks(&[command, "--wait"]);
         for change in changes.clone() {
             // The reverse proxy needs this header, and the other examples ignore it.
             let host = ["-H", "Host: blog.example"];
-            examples.wait_page(&host, change.port, change.path, change.shown[shown_index]);
+            let [before, after] = change.shown;
+            let expected = if command == "deploy" { after } else { before };
+            examples.wait_page(&host, change.port, change.path, expected);
         }
     }
 }
@@ -211,7 +214,8 @@ mod slow {
         let Some(mut lab) = harness::lab_with(&["--metrics-addr", "0.0.0.0:9323"]) else {
             return;
         };
-        lab.form_swarm(1, short_or_long(1, 4)).unwrap();
+        let workers = short_or_long(1, 4);
+        lab.form_swarm(1, workers).unwrap();
         let web = lab.dir().join("web.tar");
         write_example_image(&lab.programs().web, "1", &web).unwrap();
         let images = packages.write_images(lab.dir()).unwrap().into_iter();
@@ -231,7 +235,7 @@ mod slow {
         check_data(&examples);
 
         let remove = [&["rm", "--wait"][..], stacks()].concat();
-        examples.stack("wiki", &remove);
+        examples.stack("wiki", &remove); // Any directory will do for `rm`.
         for list in [
             &["service", "ls", "-q"][..],
             &["secret", "ls", "-q"],

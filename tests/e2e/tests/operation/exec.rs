@@ -11,25 +11,29 @@ use super::terminal::{Terminal, has_terminals};
 
 const BUSYBOX: &str = "/bin/busybox";
 
+/// The exit code, standard output and standard error of a command.
+pub(super) type Outcome = (i32, String, String);
+const SILENT_SUCCESS: Outcome = (0, String::new(), String::new());
+
 /// A lab whose only node runs the service `web`.
 fn lab() -> Option<Lab> {
     let lab = harness::lab_with_busybox(HostOptions::default(), &[])?;
-    let create = "service create --name web --env LEVEL=info busybox:1";
-    lab.node(0).run(create);
+    lab.node(0).run("service create --name web --env LEVEL=info busybox:1");
     Some(lab)
 }
 
-/// Runs `swarmctl exec`, and returns its exit code, standard output and standard error.
-fn exec(node: &Node, args: &[&str], input: &str) -> (i32, String, String) {
-    run(node, &[&["exec"], args].concat(), input)
+/// Runs `swarmctl exec` with `input` on its standard input.
+fn exec(node: &Node, args: &[&str], input: &str) -> Outcome {
+    run_command(node.ctl_command(&[&["exec"], args].concat()), input)
 }
 
-pub(super) fn run(node: &Node, args: &[&str], input: &str) -> (i32, String, String) {
-    run_command(node.ctl_command(args), input)
+/// Whether a command can be executed in this container.
+fn can_exec(node: &Node, container: &str) -> bool {
+    let (code, _, _) = exec(node, &[container, BUSYBOX, "true"], "");
+    code == 0
 }
 
-/// Runs a command with this input, and returns its exit code, standard output and standard error.
-pub(super) fn run_command(mut command: Command, input: &str) -> (i32, String, String) {
+pub(super) fn run_command(mut command: Command, input: &str) -> Outcome {
     let finished = Finished::run(&mut command, input);
     (finished.code, finished.output, finished.errors)
 }
@@ -64,7 +68,7 @@ fn command_runs_in_a_container_of_the_node() {
     harness::run(Command::new("kill").args(["-INT", &pid])).unwrap();
     assert_eq!(idle.wait().unwrap().code(), Some(130));
     let background = ["-d", "web.1", BUSYBOX, "sleep", "999"];
-    assert_eq!(exec(node, &background, ""), Default::default());
+    assert_eq!(exec(node, &background, ""), SILENT_SUCCESS);
     wait_process(node, "sleep 999");
     check_starting_task(node);
 
@@ -80,12 +84,8 @@ fn command_runs_in_a_container_of_the_node() {
 
 /// A task whose health check has not passed yet is the one that users want to look into.
 fn check_starting_task(node: &Node) {
-    let create =
-        "service create -d --name sick --health-cmd false --health-start-period 1h busybox:1";
-    node.run(create);
-    wait_until("a command in a task that is not healthy", || {
-        Ok(exec(node, &["sick.1", BUSYBOX, "true"], "").0 == 0)
-    });
+    node.run("service create -d --name sick --health-cmd false --health-start-period 1h busybox:1");
+    wait_until("a command in a task that is not healthy", || Ok(can_exec(node, "sick.1")));
     for (args, expected) in [
         (&["service", "ps", "sick"][..], "Starting"),
         (&["top", "sick.1"], "sleep 1000"),
@@ -136,12 +136,12 @@ fn check_terminal(node: &Node) {
 
 /// Files move between the tasks of two other nodes.
 fn check_copy_between_nodes(node: &Node) {
-    let create =
-        "service create --name db --constraint node.hostname==n3 --restart-delay 0s busybox:1";
-    node.run(create);
+    node.run(
+        "service create --name db --constraint node.hostname==n3 --restart-delay 0s busybox:1",
+    );
     node.ctl(&["cp", "web.1:/bin/busybox", "db.1:/busybox"]).unwrap();
     let compare = ["db.1", "/busybox", "cmp", "/busybox", BUSYBOX];
-    assert_eq!(exec(node, &compare, ""), Default::default());
+    assert_eq!(exec(node, &compare, ""), SILENT_SUCCESS);
 }
 
 /// Users can stop or kill the container of `db.1` on another node, but not remove or pause it.
@@ -151,20 +151,20 @@ fn check_changes_of_a_task(node: &Node) {
         (&["pause", "db.1"], "managed as service db"),
         (&["stop", "db"], "managed as service db"),
     ] {
-        let (code, _, errors) = run(node, args, "");
+        let (code, _, errors) = run_command(node.ctl_command(args), "");
         assert!(code == 1 && errors.contains(problem), "{args:?}: {errors}");
     }
     for command in [&["stop", "-t", "0"][..], &["kill"]] {
         let id = wait_ok("a running task", || {
             let format =
                 r#"{{.State.Running}} {{index .Config.Labels "com.docker.swarm.task.id"}}"#;
-            let (_, found, _) = run(node, &["container", "inspect", "-f", format, "db.1"], "");
+            let inspect = node.ctl_command(&["container", "inspect", "-f", format, "db.1"]);
+            let (_, found, _) = run_command(inspect, "");
             let id = found.trim().strip_prefix("true ").map(str::to_owned);
-            let runs = |id: &String| exec(node, &[id, BUSYBOX, "true"], "").0 == 0;
-            id.filter(runs).context(found)
+            id.filter(|id| can_exec(node, id)).context(found)
         });
         assert_eq!(node.ctl(&[command, &["db.1"]].concat()).unwrap(), "db.1\n");
-        assert_eq!(node.ctl(&["wait", &id]).unwrap(), "137\n");
+        assert_eq!(node.ctl(&["wait", &id]).unwrap(), "137\n"); // 128 + SIGKILL.
     }
 }
 
@@ -193,10 +193,10 @@ pub(super) fn remote_client(
     let addr = format!("{}:2377", node.address());
     let create = ["client", "create", name, "--role", role, "--manager", &addr];
     node.ctl(&[&create[..], &["-o", file]].concat()).unwrap();
-    let inside = node.command(&swarmctl).unwrap();
+    let on_node = node.command(&swarmctl).unwrap();
     let command = move |home: &Path, args: &[&str]| {
-        let mut command = Command::new(inside.get_program());
-        command.args(inside.get_args()).args(args).env("HOME", home);
+        let mut command = Command::new(on_node.get_program());
+        command.args(on_node.get_args()).args(args).env("HOME", home);
         command
     };
     let import = command(&home, &["context", "import", name, file]);
@@ -210,13 +210,10 @@ fn command_reaches_every_node_through_every_manager() {
     if !has_terminals() || !has_containers() {
         return;
     }
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
-    lab.form_swarm(3, 1).unwrap();
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(3, 1).unwrap(); // Three managers and one worker.
     lab.load_image(&ImageRecipe::busybox()).unwrap();
-    let create = "service create --name web --constraint node.role==worker busybox:1";
-    lab.node(0).run(create);
+    lab.node(0).run("service create --name web --constraint node.role==worker busybox:1");
     let follower = lab.node(1);
     let worker = lab.node(3);
     let failing_command = ["web", BUSYBOX, "sh", "-c", "echo out; exit 7"];
@@ -290,12 +287,12 @@ fn check_killed_clients(follower: &Node, worker: &Node) {
     wait_until("closed connections", || {
         let after = [follower, worker].map(open_files);
         // Connections between nodes vary, so allow some growth, but far less than one per client.
-        Ok((0..2).all(|node| after[node] < before[node] + CLIENTS / 3))
+        Ok(after.into_iter().zip(before).all(|(after, before)| after < before + CLIENTS / 3))
     });
 }
 
-/// Operators may execute commands, readers may not.
-fn check_remote_clients(lab: &Lab, expected: &(i32, String, String)) {
+/// Operators may execute commands, readers may not. `expected` is the outcome of `failing_command`.
+fn check_remote_clients(lab: &Lab, expected: &Outcome) {
     let follower = lab.node(1);
     let failing_command = ["exec", "web.1", BUSYBOX, "sh", "-c", "echo out; exit 7"];
     let operator = remote_client(lab, follower, "operator", "operator");
@@ -311,17 +308,18 @@ fn check_remote_clients(lab: &Lab, expected: &(i32, String, String)) {
     let (_, events, _) = run_command(reader(&events), "");
     assert!(events.contains("container exec_die") && !events.contains(" audit "));
     assert!(!events.contains("echo out"), "{events}");
-    let audit = ["events", "--filter", audit];
-    let (code, _, errors) = run_command(reader(&audit), "");
+    let audit_events = ["events", "--filter", audit];
+    let (code, _, errors) = run_command(reader(&audit_events), "");
     assert!(code == 1 && errors.contains("may not call"), "{errors}");
 
     let all = ["service", "exec", "--all", "web", "--"];
-    let all = run_command(operator(&[&all[..], &failing_command[2..]].concat()), "");
-    assert_eq!(all, (7, "web.1 | out\n".to_owned(), String::new()));
+    let [_exec, _task, program @ ..] = failing_command;
+    let outcome = run_command(operator(&[&all[..], &program[..]].concat()), "");
+    assert_eq!(outcome, (7, "web.1 | out\n".to_owned(), String::new()));
     // Containers without a service belong to the users of their node.
     let local = ["run", "-d", "--name", "local", "busybox:1"];
     follower.ctl(&local).unwrap();
-    assert_eq!(exec(follower, &["local", BUSYBOX, "true"], "").0, 0);
+    assert!(can_exec(follower, "local"));
     let (code, _, errors) = run_command(operator(&["exec", "local", BUSYBOX, "true"]), "");
     assert!(code == 1 && errors.contains("No such container"), "{errors}");
     // The removal of the container kills a running command (128 + SIGKILL).

@@ -24,8 +24,7 @@ fn files_are_copied_from_and_to_containers() {
         return;
     };
     let node = lab.node(0);
-    let create = "service create --name web --replicas 2 busybox:1";
-    node.run(create);
+    node.run("service create --name web --replicas 2 busybox:1");
     let dir = tempfile::tempdir().unwrap();
     let local_path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     std::fs::create_dir_all(local_path("conf/sub")).unwrap();
@@ -94,6 +93,7 @@ fn links_stay_in_the_destination(node: &Node, dir: &Path) {
     let refused = error_of(node, &["cp", "web.1:/evil", &local_path("")]);
     assert!(refused.contains("cannot overwrite a non-directory"), "{refused}");
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
+    // Within the container, a link into `/proc` is not followed either.
     symlink("/proc/1/root", local_path("conf/magic")).unwrap();
     node.ctl(&["cp", &local_path("conf/magic"), "web.1:/srv"]).unwrap();
     let refused = error_of(node, &["cp", &local_path("conf/sub"), "web.1:/srv/magic/"]);
@@ -104,6 +104,7 @@ fn killed_client_leaves_the_previous_file(node: &Node) {
     let mut killed =
         node.ctl_command(&["cp", "-", "web.1:/srv"]).stdin(Stdio::piped()).spawn().unwrap();
     let mut input = killed.stdin.take().unwrap();
+    // The archive announces 1 GiB for the existing file `renamed`, but ends after 4 MiB.
     let mut header = tar::Header::new_gnu();
     header.set_path("renamed").unwrap();
     header.set_size(1 << 30);

@@ -22,17 +22,17 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     if !harness::has_package("iptables", "iptables") || !harness::has_package("nft", "nftables") {
         return;
     }
-    lab.form_swarm(1, 0).unwrap();
-    let second = lab.add_node().unwrap();
+    lab.form_swarm(1, 0).unwrap(); // One manager and no workers.
+    let worker_index = lab.add_node().unwrap();
     let manager = lab.node(0);
-    let worker = lab.node(second);
+    let worker = lab.node(worker_index);
     worker.start_daemon().unwrap();
-    let close = "iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT
+    let close_all_ports = "iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT
                  iptables -A INPUT -i lo -j ACCEPT
                  iptables -A INPUT -p icmp -j ACCEPT
                  iptables -P INPUT DROP
                  iptables -P FORWARD DROP";
-    shell(worker, close);
+    shell(worker, close_all_ports);
     let token = manager.run("join-token -q worker");
     let join = format!("join --token {} {}", token.trim(), manager.address());
     // If the manager rejects the connection as firewalld does, the error suggests a firewalld rule.
@@ -55,13 +55,14 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     manager.run("service create --name web --publish 8080:8080 --route web.test,tls=off web:1");
     let answers = |port| lab.fetch(worker.address(), port, "/").is_ok();
     wait_until("the published port", || Ok(answers(8080)));
+    // Still closed are the port of the route, and the last one of the warning.
     let expected = [
         "iptables -I INPUT -p tcp --dport 80 -j ACCEPT",
         "iptables -I INPUT -s 10.0.0.1 -p udp --dport 51820 -j ACCEPT",
     ];
     assert_eq!(recommended_commands(manager), expected);
     shell(worker, &expected.join("\n"));
-    assert_eq!(recommended_commands(manager), [""; 0]);
+    assert_eq!(recommended_commands(manager), Vec::<String>::new());
 
     // Many firewalls flush all rules when they reload. The node restores its own, and warns once.
     let warnings = || worker.log_tail(1000).matches("repairing").count();

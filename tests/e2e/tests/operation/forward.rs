@@ -11,8 +11,7 @@ use harness::{HostOptions, Lab, Node, Signal, TIMEOUT, uninterrupted, wait_ok};
 /// A lab whose only node runs the service `web`.
 fn lab() -> Option<Lab> {
     let lab = harness::lab_with_busybox(HostOptions::default(), &[])?;
-    let create = "service create --name web --limit-memory 64m busybox:1";
-    lab.node(0).run(create);
+    lab.node(0).run("service create --name web --limit-memory 64m busybox:1");
     Some(lab)
 }
 
@@ -87,7 +86,7 @@ fn local_ports_lead_to_programs_in_a_container() {
     check_half_close(&listener, tcp);
     check_half_close(&listener_v6, tcp_v6);
     check_resets(&listener, tcp);
-    assert_reset(TcpStream::connect(closed).unwrap());
+    assert_reset(TcpStream::connect(closed).unwrap()); // No program listens on port 82.
     check_datagrams(&datagrams, udp);
 
     let occupied = format!("{}:80", tcp.port());
@@ -120,14 +119,14 @@ fn commands_end_with_their_daemon() {
         "wait web.1",
     ];
     let start = |command: &str| {
-        let words: Vec<&str> = command.split(' ').collect();
-        let mut command = node.ctl_command(&words);
+        let mut command = node.ctl_command(&harness::words(command));
         let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped());
         pipes.stderr(Stdio::piped()).spawn().unwrap()
     };
     let mut running = commands.map(start);
     // `stats` is the last command to get going, so its first output shows that all have started.
-    let stats_output = running[4].stdout.as_mut().unwrap();
+    let stats = commands.iter().position(|command| *command == "stats web").unwrap();
+    let stats_output = running[stats].stdout.as_mut().unwrap();
     stats_output.read_exact(&mut [0]).unwrap();
     for (child, command) in running.iter_mut().zip(commands) {
         assert!(child.try_wait().unwrap().is_none(), "{command}");
@@ -165,19 +164,20 @@ fn check_resets(listener: &TcpListener, address: SocketAddr) {
         let client = TcpStream::connect(address).unwrap();
         (client, listener.accept().unwrap().0)
     };
+    // Dropping a socket whose linger time is zero sends a reset.
     let reset = |stream: TcpStream| {
         let linger = Some(Duration::ZERO);
         rustix::net::sockopt::set_socket_linger(&stream, linger).unwrap();
     };
-    let (mut other, mut other_program) = connect();
+    let (mut bystander, mut bystander_program) = connect();
     let (client, program) = connect();
     reset(program);
     assert_reset(client);
     let (client, program) = connect();
     reset(client);
     assert_reset(program);
-    other.write_all(b"x").unwrap();
-    other_program.read_exact(&mut [0]).unwrap();
+    bystander.write_all(b"x").unwrap();
+    bystander_program.read_exact(&mut [0]).unwrap();
 }
 
 fn assert_reset(mut stream: TcpStream) {
@@ -210,8 +210,7 @@ fn check_datagrams(program: &UdpSocket, address: SocketAddr) {
 fn usage_and_processes_of_a_container_are_shown() {
     let Some(lab) = lab() else { return };
     let node = lab.node(0);
-    let run = |words: &str| node.try_run(words);
-    let stats = run("stats --no-stream").unwrap();
+    let stats = node.try_run("stats --no-stream").unwrap();
     let lines: Vec<&str> = stats.lines().collect();
     let titles = "CONTAINER ID   NAME      CPU %     MEM USAGE / LIMIT";
     assert!(lines.len() == 2 && lines[0].starts_with(titles), "{stats}");
@@ -220,19 +219,19 @@ fn usage_and_processes_of_a_container_are_shown() {
     let args = ["stats", "--no-stream", "--format", format, "web"];
     let stats = node.ctl(&args).unwrap();
     assert!(stats.starts_with("web.1 1 "), "{stats}");
-    let error = run("stats --no-stream web.2").unwrap_err();
+    let error = node.try_run("stats --no-stream web.2").unwrap_err();
     assert!(error.to_string().contains("No such container"), "{error}");
 
     let pid = node.container_pids().unwrap()[0].to_string();
-    let top = run("top web.1").unwrap();
+    let top = node.try_run("top web.1").unwrap();
     let rows: Vec<Vec<&str>> =
         top.lines().map(|line| line.split_ascii_whitespace().collect()).collect();
     assert_eq!(rows[0].join(" "), "UID PID PPID C STIME TTY TIME CMD");
     assert_eq!(rows[1][..2], ["root", &pid], "{top}");
     assert!(rows[1].ends_with(&["/bin/busybox", "sleep", "1000"]), "{top}");
-    let top = run("top web.1 -o pid,comm").unwrap();
+    let top = node.try_run("top web.1 -o pid,comm").unwrap();
     let rows: Vec<&str> = top.split_ascii_whitespace().collect();
     assert_eq!(rows, ["PID", "COMMAND", &pid, "busybox"]);
-    let error = run("top web.1 --forest").unwrap_err();
+    let error = node.try_run("top web.1 --forest").unwrap_err();
     assert!(error.to_string().contains("use -ef, aux, or -o"), "{error}");
 }

@@ -8,7 +8,7 @@ use anyhow::ensure;
 use harness::image::WEB_PORT;
 use harness::{Lab, Node, Probe, Signal, run, wait_ok, wait_until};
 
-/// Creates a swarm with the image of the example service.
+/// Creates a swarm with the example image `web:1`. Its nodes 0, 1, ... are named `n1`, `n2`, ...
 fn start(lab: &mut Lab, managers: usize, workers: usize) {
     lab.form_swarm(managers, workers).unwrap();
     lab.wait_nodes_ready(managers + workers);
@@ -35,6 +35,7 @@ fn changed_addresses_are_used_by_all_nodes() {
     start(&mut lab, 3, 1);
     lab.node(0).run("network create -d overlay --subnet 10.50.0.0/24 net");
     lab.node(0).run("service create -d --name web --mode global --network net web:1");
+    // Node 0 waits for four tasks. Their probes send requests from within the containers.
     let tasks = Probe::of_service(&lab, 0, "web", 4).unwrap();
 
     // A manager, which also changes its address in the Raft group, and a worker.
@@ -62,7 +63,7 @@ fn changed_addresses_are_used_by_all_nodes() {
         ids.sort();
         ids
     };
-    assert_eq!(ids(&tasks), ids(&tasks_after), "the tasks were replaced");
+    assert_eq!(ids(&tasks), ids(&tasks_after), "the tasks must be kept");
 }
 
 /// Problems that `swarmctl doctor` finds, except those of the machine on which the test runs.
@@ -114,15 +115,15 @@ mod slow {
             return;
         };
         start(&mut lab, 1, 2);
-        assert_eq!(doctor(&lab), [""; 0]);
+        assert_eq!(doctor(&lab), Vec::<String>::new());
 
         // n2 drops VXLAN from n1, large VXLAN packets from n3, and TCP gossip from all nodes.
-        let [first, third] = [0, 2].map(|index| lab.node(index).address());
+        let [n1, n3] = [0, 2].map(|index| lab.node(index).address());
         let rules = format!(
             "add table inet test; \
          add chain inet test input {{ type filter hook input priority -10; }}; \
-         add rule inet test input ip saddr {first} udp dport 4789 drop; \
-         add rule inet test input ip saddr {third} udp dport 4789 meta length > 1400 drop; \
+         add rule inet test input ip saddr {n1} udp dport 4789 drop; \
+         add rule inet test input ip saddr {n3} udp dport 4789 meta length > 1400 drop; \
          add rule inet test input tcp dport 7946 drop"
         );
         let mut nft = lab.node(1).command("nft").unwrap();
@@ -131,7 +132,7 @@ mod slow {
         let found = doctor(&lab);
         // Another program takes the gossip port of n3 before its daemon starts again.
         let bind = || Ok(TcpListener::bind("0.0.0.0:7946")?);
-        let _program = lab.node(2).inside(bind).unwrap();
+        let _port_holder = lab.node(2).inside(bind).unwrap();
         lab.node(2).start_daemon().unwrap();
         let udp = "packets from n1 to 4789/udp do not arrive, only those in the other direction";
         assert!(found.contains(&format!("n2 ports {udp}")), "{found:#?}");
@@ -169,21 +170,21 @@ fn overloaded_node_keeps_its_tasks() {
     let before = Probe::of_service(&lab, 0, "web", 2).unwrap();
     let node = lab.node(1);
     let daemon = node.pids_of("swarmd").unwrap()[0];
-    let start = Instant::now();
-    while start.elapsed() < OVERLOAD {
+    let started_at = Instant::now();
+    while started_at.elapsed() < OVERLOAD {
         for (signal, time) in [(Signal::STOP, STOPPED), (Signal::CONT, RUNNING)] {
             node.signal(daemon, signal).unwrap();
             std::thread::sleep(time);
         }
         let state = lab.node(0).run("node inspect --format {{.Status.State}} n2");
-        assert_eq!(state.trim(), "ready", "after {:?}", start.elapsed());
+        assert_eq!(state.trim(), "ready", "after {:?}", started_at.elapsed());
     }
     let tasks = lab.node(0).run("service ps -q --no-trunc web");
     let mut tasks: Vec<&str> = tasks.lines().collect();
     let mut expected: Vec<&str> = before.iter().map(|probe| probe.task.as_str()).collect();
     tasks.sort_unstable();
     expected.sort_unstable();
-    assert_eq!(tasks, expected, "tasks were replaced");
+    assert_eq!(tasks, expected, "the tasks must be kept");
 }
 
 #[test]
@@ -201,6 +202,7 @@ fn copied_node_does_not_start() {
         println!("skipped: this machine has no IDs for its system and hardware");
         return;
     }
+    // With other stored IDs, the state directory looks as if it came from another machine.
     settings["machine"] = serde_json::json!({ "system": "another", "hardware": "another" });
     std::fs::write(&path, settings.to_string()).unwrap();
     node.start_daemon().unwrap();
@@ -217,5 +219,5 @@ fn copied_node_does_not_start() {
     assert!(error.to_string().contains("failed to resolve nowhere"), "{error}");
     node.ctl(&["join", "--token", token.trim(), "boss"]).unwrap();
     let nodes = lab.node(0).run("node ls --format {{.Status}}");
-    assert_eq!(nodes.lines().count(), 3, "{nodes}");
+    assert_eq!(nodes.lines().count(), 3, "{nodes}"); // The manager, the original and the copy.
 }

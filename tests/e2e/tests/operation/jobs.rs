@@ -44,7 +44,7 @@ fn assert_status(node: &Node, expected: &str) {
 fn job_is_listed_with_its_completions(node: &Node) {
     run_job_to_completion(node, "count");
     let replicas = node.run("service ls --filter name=count --format {{.Replicas}}");
-    assert_eq!(replicas, "0/2 (3/3 completed)\n");
+    assert_eq!(replicas, "0/2 (3/3 completed)\n"); // None of two concurrent tasks still runs.
     assert_status(node, "count:completed");
 }
 

@@ -37,6 +37,7 @@ fn create_service(node: &Node, name: &str, script: &str) {
     node.ctl(&command).unwrap();
 }
 
+/// The state and error of each task of a service, the current task first.
 fn tasks(node: &Node, service: &str) -> String {
     let columns = "{{.CurrentState}} {{.Error}}";
     node.ctl(&["service", "ps", "--no-trunc", "--format", columns, service]).unwrap()
@@ -100,7 +101,8 @@ fn full_disk_is_recovered_by_removing_the_service() {
     write_for(node, Duration::from_secs(1));
 
     node.ctl(&["service", "rm", "filler", "late"]).unwrap();
-    wait_until("free space", || Ok(free_bytes(node) + (8 << 20) > before));
+    let tolerance_bytes = 8 << 20;
+    wait_until("free space", || Ok(free_bytes(node) + tolerance_bytes > before));
     create_service(node, "next", "busybox sleep 1000");
     wait_running(node, "next");
 }
@@ -127,10 +129,11 @@ mod slow {
         create_service(node, "next", "busybox sleep 1000");
         wait_running(node, "next");
         node.ctl(&["service", "rm", "forks", "memory", "output"]).unwrap();
+        // Only the containers of `calm` and `next` remain.
         wait_until("the end of the attack", || Ok(node.container_pids()?.len() == 2));
         let log = std::fs::read_to_string(node.dir().join("swarmd.log")).unwrap();
         let sessions = log.matches("node registered").count();
-        assert_eq!(sessions, 1, "heartbeats were missed: {log}");
+        assert_eq!(sessions, 1, "the node must keep its first session: {log}");
         assert!(log.len() < 100_000, "{} bytes of log", log.len());
     }
 }
@@ -161,23 +164,10 @@ fn health_check_cannot_leave_its_container() {
     write_archive(&recipe, &archive).unwrap();
     let archive = archive.to_str().unwrap();
     node.ctl(&["image", "load", archive]).unwrap();
-    let command = [
-        "service",
-        "create",
-        "-d",
-        "--name",
-        "escape",
-        "--restart-condition",
-        "none",
-        "--workdir",
-        "/work",
-        "--health-interval",
-        "50ms",
-        "--health-retries",
-        "40",
-        "escape:1",
-    ];
-    node.ctl(&command).unwrap();
+    node.run(
+        "service create -d --name escape --restart-condition none --workdir /work \
+         --health-interval 50ms --health-retries 40 escape:1",
+    );
     // The task only becomes Running if its check escapes and finds the file on the node.
     let ended = wait_ok("the checks to fail", || {
         let tasks = tasks(node, "escape");

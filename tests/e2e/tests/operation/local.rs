@@ -20,7 +20,10 @@ const BUSYBOX: &str = "/bin/busybox";
 
 /// A machine that is in no swarm.
 fn lab(host: HostOptions) -> Option<Lab> {
-    let mut lab = has_containers().then(|| harness::lab_on(host, &[]))??;
+    if !has_containers() {
+        return None;
+    }
+    let mut lab = harness::lab_on(host, &[])?;
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
@@ -41,9 +44,7 @@ fn names(node: &Node) -> Vec<String> {
 
 #[test]
 fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
-    let Some(mut lab) = lab(HostOptions::default()) else {
-        return;
-    };
+    let Some(mut lab) = lab(HostOptions::default()) else { return };
     let node = lab.node(0);
     let sleep = "run -d --restart unless-stopped -v data:/data busybox:1 /bin/busybox sleep 1000";
     node.run(&sleep.replace("run", "run --name db"));
@@ -71,7 +72,7 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     node.run(&format!("init --advertise-addr {}", node.address()));
     assert_unchanged(node, "a new swarm");
     node.run("service create --name web busybox:1");
-    assert_eq!(names(node).len(), 4);
+    assert_eq!(names(node).len(), 4); // The three local containers and the task.
     node.run("leave --force");
     assert_unchanged(node, "without the swarm");
     node.run("image prune --all --force");
@@ -97,9 +98,10 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
 
 #[test]
 fn developer_works_for_a_day_without_a_swarm() {
-    let Some(mut lab) = has_terminals().then(|| lab(HostOptions::default())).flatten() else {
+    if !has_terminals() {
         return;
-    };
+    }
+    let Some(mut lab) = lab(HostOptions::default()) else { return };
     let run_script = |node: &Node, script: &str| {
         let programs = node.ctl_command(&[]);
         let programs = Path::new(programs.get_program()).parent().unwrap();
@@ -119,16 +121,14 @@ fn developer_works_for_a_day_without_a_swarm() {
 
 #[test]
 fn clients_that_compete_or_disappear_leave_a_working_container() {
-    let Some(lab) = lab(HostOptions::default()) else {
-        return;
-    };
+    let Some(lab) = lab(HostOptions::default()) else { return };
     let node = lab.node(0);
     node.run("run -d --name db -p 8080:80 -v /own busybox:1");
     node.run("exec db /bin/busybox truncate -s 40M /large");
     // A commit pauses the container. It must be unpaused although the client is killed meanwhile.
     let mut commit = node.ctl_command(&["commit", "db"]).spawn().unwrap();
     while state(node, "db")["Status"] != "paused" && commit.try_wait().unwrap().is_none() {}
-    drop(commit.kill());
+    drop(commit.kill()); // Fails if the commit has already ended.
     commit.wait().unwrap();
     wait_until("the end of the commit", || Ok(state(node, "db")["Status"] == "running"));
 
@@ -138,7 +138,7 @@ fn clients_that_compete_or_disappear_leave_a_working_container() {
             scope.spawn(move || {
                 for _ in 0..10 {
                     let mut client = node
-                        .ctl_command(&command.split(' ').collect::<Vec<_>>())
+                        .ctl_command(&harness::words(command))
                         .stdout(Stdio::null())
                         .stderr(Stdio::null())
                         .spawn()
@@ -151,7 +151,7 @@ fn clients_that_compete_or_disappear_leave_a_working_container() {
     check_exists_once(node);
 }
 
-/// Checks that nothing is left of removed containers.
+/// Checks that nothing is left of removed containers. Hidden files may remain.
 fn check_clean(node: &Node) {
     assert!(names(node).is_empty());
     wait_until("the end of all containers", || Ok(node.container_pids()?.is_empty()));
@@ -203,11 +203,10 @@ mod slow {
 
     #[test]
     fn containers_exist_once_after_a_kill_at_each_step() {
-        let Some(mut lab) = lab(HostOptions::default()) else {
-            return;
-        };
-        // A daemon dies at the crash point whose number is in this variable. Its start script reads
-        // the number from the file and removes it, so the daemon after the crash runs normally.
+        let Some(mut lab) = lab(HostOptions::default()) else { return };
+        // A debug build counts the steps of its container operations, and dies at the one in
+        // `SWARM_TEST_LAST_STEP`. The start script reads that number from the file and removes it,
+        // so the daemon after the crash runs normally.
         let file = lab.dir().join("last-step");
         let value = format!("$(cat {0} 2> /dev/null; rm -f {0})", file.display());
         let variables = [("SWARM_TEST_LAST_STEP", &*format!("\"{value}\""))];
@@ -219,7 +218,7 @@ mod slow {
             std::fs::write(&file, step.to_string()).unwrap();
             node.start_daemon().unwrap();
             if run_life_cycle(node) {
-                assert!(step > 12, "only a debug build of the daemon has steps");
+                assert!(step > 12, "the daemon must be a debug build, which counts steps");
                 break;
             }
             let is_killed = || Ok(node.pids_of("swarmd")?.is_empty());
@@ -231,15 +230,13 @@ mod slow {
     }
 }
 
-/// Unlike crash points, a kill after a delay also interrupts a step, such as the start of a shim.
+/// Unlike a kill between steps, one after a delay can interrupt a step, such as a shim's start.
 #[test]
 fn containers_exist_once_after_a_kill_at_any_time() {
-    let Some(lab) = lab(HostOptions::default()) else {
-        return;
-    };
+    let Some(lab) = lab(HostOptions::default()) else { return };
     let node = lab.node(0);
-    let steps = (0..12).step_by(short_or_long(3, 1));
-    for delay in steps.map(|step| Duration::from_millis(35 * step)) {
+    let ticks = (0..12).step_by(short_or_long(3, 1));
+    for delay in ticks.map(|tick| Duration::from_millis(35 * tick)) {
         std::thread::scope(|scope| {
             scope.spawn(|| run_life_cycle(node));
             std::thread::sleep(delay);

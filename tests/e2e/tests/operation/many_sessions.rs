@@ -1,5 +1,5 @@
-//! Many connections to a container, half of which end because their client is killed, leave nothing
-//! behind.
+//! Many sessions, which are commands such as `exec` that connect to a container, leave nothing
+//! behind, although almost half of them end because their client is killed.
 
 mod slow;
 
@@ -11,14 +11,14 @@ use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::ensure;
-use harness::{HostOptions, Node, leftovers, short_or_long, wait_ok};
+use harness::{HostOptions, Node, leftovers, short_or_long, wait_ok, words};
 
 /// Sessions before the first measurement, after which caches are full.
-const FIRST_SESSIONS: usize = 40;
+const WARM_UP_SESSIONS: usize = 40;
 const PARALLEL_SESSIONS: usize = 4;
 /// Permitted growth of a program's resident memory, in KiB. The latest events and Raft entries use
 /// up to 29 MiB after thousands of sessions.
-const MEMORY_KIB_MAX: u64 = 32 << 10;
+const MEMORY_GROWTH_KIB_MAX: u64 = 32 << 10;
 
 #[test]
 fn many_sessions_leave_nothing_behind() {
@@ -34,6 +34,7 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
     let create = ["service", "create", "--name=web", &constraint, "busybox:1"];
     manager.ctl(&create).unwrap();
     let pid = node.container_pids().unwrap()[0];
+    // An echo server in the container, for the sessions that forward a port.
     let listen = || Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 80))?);
     let listener = node.inside_of(pid, listen).unwrap();
     std::thread::spawn(move || {
@@ -41,7 +42,7 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
             std::thread::spawn(move || std::io::copy(&mut &client, &mut &client));
         }
     });
-    run_sessions(manager, FIRST_SESSIONS);
+    run_sessions(manager, WARM_UP_SESSIONS);
     let programs = [(manager, "swarmd"), (node, "swarmd"), (node, "swarm-shim")]
         .map(|(node, name)| (node, node.pids_of(name).unwrap()[0]));
     let memory = || programs.map(|(node, pid)| node.memory_kib(pid).unwrap());
@@ -66,7 +67,7 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
     run_sessions(manager, sessions);
     wait_settled(Some(&before));
     for (after, before) in memory().into_iter().zip(memory_before) {
-        assert!(after < before + MEMORY_KIB_MAX, "{before} KiB before, {after} KiB after");
+        assert!(after < before + MEMORY_GROWTH_KIB_MAX, "{before} KiB before, {after} KiB after");
     }
 }
 
@@ -88,11 +89,10 @@ fn run_sessions(node: &Node, count: usize) {
 
 /// Runs the kind of session that `number` selects. Most odd numbers kill their client midway.
 fn session(node: &Node, number: usize) {
-    let words = |text: &'static str| text.split(' ').collect::<Vec<_>>();
     match number % 8 {
-        0 | 2 => drop(node.ctl(&words("exec web.1 /bin/busybox true")).unwrap()),
-        4 => drop(node.ctl(&words("exec web.1 /bin/busybox id")).unwrap()),
-        6 => drop(node.ctl(&words("top web.1")).unwrap()),
+        0 | 2 => drop(node.run("exec web.1 /bin/busybox true")),
+        4 => drop(node.run("exec web.1 /bin/busybox id")),
+        6 => drop(node.run("top web.1")),
         1 | 5 => {
             let mut exec = start(node, &words("exec -i web.1 /bin/busybox cat"));
             exec.stdin.as_mut().unwrap().write_all(b"x").unwrap();
@@ -116,7 +116,7 @@ fn session(node: &Node, number: usize) {
         }
         // `stats` needs a second for its first output, so it runs only rarely.
         _ if number % 40 == 7 => kill_after(start(node, &words("stats web")), b'\n'),
-        _ => drop(node.ctl(&words("top web.1 aux")).unwrap()),
+        _ => drop(node.run("top web.1 aux")),
     }
 }
 
@@ -154,17 +154,17 @@ fn count_resources(node: &Node, programs: &[(&Node, u32)]) -> Resources {
     }
     for (node, pid) in programs {
         let process = root_of(node).join("proc").join(pid.to_string());
-        let pid = format!("{pid} on {}", node.name());
+        let label = format!("{pid} on {}", node.name());
         let mounts = std::fs::read_to_string(process.join("mountinfo")).unwrap();
-        resources.insert(format!("mounts of {pid}"), mounts.lines().count());
+        resources.insert(format!("mounts of {label}"), mounts.lines().count());
         let descriptors = names(&process.join("fd")).len();
-        resources.insert(format!("descriptors of {pid}"), descriptors);
+        resources.insert(format!("descriptors of {label}"), descriptors);
     }
     for dir in [root.join("run/swarm"), node.state_dir().join("worker")] {
-        resources.insert(format!("files in {}", dir.display()), entries(&dir));
+        resources.insert(format!("files in {}", dir.display()), count_entries(&dir));
     }
     let cgroups = leftovers::cgroups(node.cgroup_parent());
-    let cgroups = cgroups.iter().map(|dir| entries(dir)).sum();
+    let cgroups = cgroups.iter().map(|dir| count_entries(dir)).sum();
     resources.insert("cgroups".to_owned(), cgroups);
     resources
 }
@@ -175,11 +175,11 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 /// Number of files and directories below a directory.
-fn entries(dir: &Path) -> usize {
+fn count_entries(dir: &Path) -> usize {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let below = |entry: std::fs::DirEntry| match entry.file_type() {
-        Ok(kind) if kind.is_dir() => 1 + self::entries(&entry.path()),
+    let with_children = |entry: std::fs::DirEntry| match entry.file_type() {
+        Ok(kind) if kind.is_dir() => 1 + count_entries(&entry.path()),
         _ => 1,
     };
-    entries.map(below).sum()
+    entries.map(with_children).sum()
 }

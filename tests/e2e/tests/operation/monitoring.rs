@@ -13,13 +13,13 @@ use harness::{Lab, Signal, TIMEOUT, applications, run, wait_ok};
 use serde_json::Value;
 
 const PORT: u16 = 9323;
-const ENDPOINT: [&str; 2] = ["--metrics-addr", "0.0.0.0:9323"];
+const DAEMON_ARGS: [&str; 2] = ["--metrics-addr", "0.0.0.0:9323"];
 
 fn repository_root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
-/// Creates a manager and a worker with a service that runs, and one that fails repeatedly.
+/// Creates the manager 0 and the worker 1, with a service that runs and one that fails repeatedly.
 fn start(lab: &mut Lab) {
     lab.form_swarm(1, 1).unwrap();
     lab.wait_nodes_ready(2);
@@ -76,12 +76,12 @@ fn metric_names(metrics: &str) -> BTreeSet<String> {
 
 #[test]
 fn leader_has_every_metric_and_health_follows_the_connection() {
-    let Some(mut lab) =
-        harness::lab_with(&ENDPOINT).filter(|_| harness::has_package("openssl", "openssl"))
-    else {
+    let Some(mut lab) = harness::lab_with(&DAEMON_ARGS) else { return };
+    if !harness::has_package("openssl", "openssl") {
         return;
-    };
+    }
     start(&mut lab);
+    // Some metrics only exist with a route, and others during a canary update.
     use_route(&lab);
     lab.node(0).run("service update -d --env-add VERSION=2 --update-steps 5% web");
     let documented = documented_metrics();
@@ -103,10 +103,10 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
         );
         Ok(metrics)
     });
-    assert!(!metrics.contains("SWMTKN"), "{metrics}");
-    let (_, worker) = page(&lab, 1, "/metrics").unwrap();
-    assert!(worker.contains("swarm_container_memory_bytes{service=\"web\""));
-    assert!(!metric_names(&worker).iter().any(|name| name.starts_with("swarm_cluster_")));
+    assert!(!metrics.contains("SWMTKN"), "{metrics}"); // The prefix of join tokens.
+    let (_, worker_metrics) = page(&lab, 1, "/metrics").unwrap();
+    assert!(worker_metrics.contains("swarm_container_memory_bytes{service=\"web\""));
+    assert!(!metric_names(&worker_metrics).iter().any(|name| name.starts_with("swarm_cluster_")));
 
     for node in [0, 1] {
         let ok = ("200".to_owned(), "ok\n".to_owned());
@@ -145,9 +145,7 @@ mod slow {
 
     #[test]
     fn alert_rules_fire_and_the_dashboard_has_data() {
-        let Some(programs) = unpack_prometheus() else {
-            return;
-        };
+        let Some(programs) = unpack_prometheus() else { return };
         let rules = repository_root().join("deploy/prometheus");
         let promtool = |args: &[&str]| {
             let mut promtool = Command::new(programs.join("promtool"));
@@ -161,9 +159,7 @@ mod slow {
             assert!(tests.contains(&format!("name: {alert}\n")), "{alert}");
         }
 
-        let Some(mut lab) = harness::lab_with(&ENDPOINT) else {
-            return;
-        };
+        let Some(mut lab) = harness::lab_with(&DAEMON_ARGS) else { return };
         start(&mut lab);
         // promtool cannot read OpenMetrics. curl does not request it, and gets the text format.
         let metrics = lab.dir().join("metrics");
@@ -197,25 +193,23 @@ mod slow {
 
     #[test]
     fn thousands_of_clients_do_not_harm_the_daemon() {
-        let Some(mut lab) = harness::lab_with(&ENDPOINT) else {
-            return;
-        };
+        let Some(mut lab) = harness::lab_with(&DAEMON_ARGS) else { return };
         start(&mut lab);
         let node = lab.node(0);
         let pid = node.pids_of("swarmd").unwrap()[0];
-        let files = || {
+        let open_files = || {
             let mut count = node.command("sh").unwrap();
             let count = run(count.args(["-c", &format!("ls /proc/{pid}/fd | wc -l")])).unwrap();
             count.trim().parse::<usize>().unwrap()
         };
-        let before = files();
+        let before = open_files();
         for round in 0..8 {
             let clients = flood(&lab, 500);
             let label = format!("round={round}");
             node.ctl(&["node", "update", "--label-add", &label, "n2"]).unwrap();
             assert_eq!(page(&lab, 0, "/healthz").unwrap().0, "200");
             // The endpoint keeps at most 256 of the 500 connections.
-            assert!(files() < before + 300, "{} files", files());
+            assert!(open_files() < before + 300, "{} files", open_files());
             drop(clients);
         }
         let log = std::fs::read_to_string(lab.node(1).dir().join("swarmd.log")).unwrap();
@@ -237,6 +231,7 @@ impl Drop for Prometheus {
 fn unpack_prometheus() -> Option<PathBuf> {
     let tmpdir = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let packages = applications::download(tmpdir, |debian| debian.packages(&["prometheus"]))?;
+    // The download also contains the dependencies of the package.
     let is_program = |path: &&PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with("prometheus_")
@@ -276,7 +271,7 @@ fn api(lab: &Lab, path: &str, query: &str) -> Result<Value> {
     let query = format!("query={query}");
     curl.args(["-sS", "-G", "--data-urlencode", &query, &url]);
     let response: Value = serde_json::from_str(&lab.outside(|| run(&mut curl))?)?;
-    anyhow::ensure!(response["status"] == "success", "{query}: {response}");
+    ensure!(response["status"] == "success", "{query}: {response}");
     Ok(response["data"].clone())
 }
 

@@ -34,9 +34,7 @@ fn output(lab: &Lab, name: &str) -> String {
 
 #[test]
 fn service_has_the_options_of_its_flags() {
-    let Some(lab) = lab(&["--node-generic-resource", "gpu=a,gpu=b"]) else {
-        return;
-    };
+    let Some(lab) = lab(&["--node-generic-resource", "gpu=a,gpu=b"]) else { return };
     let flags = "--init --tty --oom-score-adj 100 --shm-size 1m --sysctl net.core.somaxconn=77 \
                  --device /dev/null:/dev/extra:r --cpuset-cpus 0 --generic-resource gpu=1 \
                  --security-opt seccomp=unconfined --mount type=tmpfs,target=/run,tmpfs-exec";
@@ -63,9 +61,7 @@ fn service_has_the_options_of_its_flags() {
 
 #[test]
 fn output_reaches_the_destination_of_its_log_driver() {
-    let Some(lab) = lab(&["--log-opt", "labels=team"]) else {
-        return;
-    };
+    let Some(lab) = lab(&["--log-opt", "labels=team"]) else { return };
     let node = lab.node(0);
     // The daemon's `labels=team` also applies, because the service uses the default log driver.
     let flags = "--container-label team=core --env LEVEL=debug --log-driver json-file \
@@ -76,7 +72,7 @@ fn output_reaches_the_destination_of_its_log_driver() {
     let expected = "LEVEL=debug,team=core hello\nLEVEL=debug,team=core done\n";
     assert_eq!(node.ctl(&details).unwrap(), expected);
 
-    let [address, _] = lab.outside_addresses();
+    let [address, _ipv6] = lab.outside_addresses();
     let server = lab.outside(|| Ok(UdpSocket::bind((address, 5514))?)).unwrap();
     server.set_read_timeout(Some(TIMEOUT)).unwrap();
     let flags = format!(
@@ -100,9 +96,7 @@ fn output_reaches_the_destination_of_its_log_driver() {
 
 #[test]
 fn default_log_driver_without_logs_is_reported_once() {
-    let Some(lab) = lab(&["--log-driver", "none"]) else {
-        return;
-    };
+    let Some(lab) = lab(&["--log-driver", "none"]) else { return };
     create(&lab, "silent", "--replicas 2", "echo hello");
     // Until its tasks have a node, the service has no logs.
     let error = wait_ok("an error", || match lab.node(0).try_run("service logs silent") {
@@ -117,7 +111,7 @@ fn default_log_driver_without_logs_is_reported_once() {
 #[test]
 fn service_without_network_reaches_the_outside() {
     let Some(lab) = lab(&[]) else { return };
-    let [address, _] = lab.outside_addresses();
+    let [address, _ipv6] = lab.outside_addresses();
     let listener = lab.outside(|| Ok(TcpListener::bind((address, 8000))?)).unwrap();
     let script = format!("until busybox echo hello | busybox nc -w 1 {address} 8000; do :; done");
     create(&lab, "client", "", &script);
@@ -131,9 +125,7 @@ fn service_without_network_reaches_the_outside() {
 
 #[test]
 fn service_runs_in_a_user_namespace() {
-    let Some(lab) = lab(&["--userns-remap", "300000000:65536"]) else {
-        return;
-    };
+    let Some(lab) = lab(&["--userns-remap", "300000000:65536"]) else { return };
     let password = lab.dir().join("password");
     std::fs::write(&password, "hunter2").unwrap();
     let password = password.to_str().unwrap();
@@ -146,6 +138,7 @@ fn service_runs_in_a_user_namespace() {
                   until $b nslookup remapped > /dev/null; do :; done; echo resolved; echo > /data/file";
     let flags = "--network back --secret password --volume data:/data";
     create(&lab, "remapped", flags, script);
+    // In order: the ID map, the user, the secret, the owners of secret and volume, ping and DNS.
     let expected = " 0 300000000 65536\n0\nhunter2\n0\n0\nping\nresolved\n";
     assert_eq!(output(&lab, "remapped"), expected);
     let data = ctl(&["volume", "inspect", "--format", "{{.Mountpoint}}", "data"]);
@@ -162,7 +155,7 @@ fn daemon_reads_dockers_settings() {
     let Some(mut lab) = harness::lab_with(&["--config-file", file.path().to_str().unwrap()]) else {
         return;
     };
-    lab.form_swarm(1, 1).unwrap();
+    lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     let node = lab.node(0);
     node.signal(node.pids_of("swarmd").unwrap()[0], Signal::HUP).unwrap();
     wait_ok("the advice to restart", || {
@@ -173,10 +166,13 @@ fn daemon_reads_dockers_settings() {
     let labels = node.run("node inspect --format {{.Description.Engine.Labels.disk}} self");
     assert_eq!(labels.trim(), "ssd");
     let log = node.log_tail(1000);
+    // All settings except `labels` are ignored; `cgroup-parent` because the lab passes that flag.
     let ignored: Vec<&str> =
         log.lines().filter(|line| line.contains("ignored a setting")).collect();
     assert!(
-        matches!(ignored[..], [one, two, _, _] if one.contains("bip") && two.contains("--cgroup-parent is given")),
+        ignored.len() == 4
+            && ignored[0].contains("bip")
+            && ignored[1].contains("--cgroup-parent is given"),
         "{log}"
     );
     let count_suggestions = |node: &harness::Node, command| {

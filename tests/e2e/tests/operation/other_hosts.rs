@@ -17,8 +17,8 @@ struct Host {
     dir: tempfile::TempDir,
     /// `unshare`, whose child `cat` is PID 1 in the namespaces. Closing its input ends them.
     holder: Child,
-    /// The PID on the host of the first process in the namespaces.
-    init: String,
+    /// The PID of that `cat`, as seen from outside the namespaces.
+    init_pid: String,
     /// Flags of `unshare` and `nsenter` for further namespaces, such as `--user`.
     namespaces: &'static [&'static str],
     daemon: Option<Child>,
@@ -42,25 +42,25 @@ impl Host {
             .spawn()
             .unwrap();
         let children = format!("/proc/{0}/task/{0}/children", holder.id());
-        let init = wait_ok("the namespaces", || {
+        let init_pid = wait_ok("the namespaces", || {
             let pid = fs::read_to_string(&children)?.trim().to_owned();
             let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
             ensure!(name == "cat\n", name);
             Ok(pid)
         });
-        Some(Self { dir, holder, init, namespaces, daemon: None })
+        Some(Self { dir, holder, init_pid, namespaces, daemon: None })
     }
 
     fn cgroup(&self) -> &str {
         self.dir.path().file_name().unwrap().to_str().unwrap()
     }
 
-    /// A command that runs the script `outside` on the host, and then `script` in the namespaces.
+    /// A command that runs `outside` before it enters the namespaces, and then `script` in them.
     fn command(&self, outside: &str, script: &str) -> Command {
         let mut command = Command::new("sh");
         command
             .args(["-ec", &format!("{outside}\nexec nsenter \"$@\""), "sh"])
-            .args(["--target", &self.init, "--net", "--mount", "--pid", "--wd"])
+            .args(["--target", &self.init_pid, "--net", "--mount", "--pid", "--wd"])
             .args(self.namespaces)
             .args(["sh", "-ec", script])
             .env_clear()
@@ -77,6 +77,7 @@ impl Host {
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
+    /// Starts the daemon after the script `outside` (see [`Self::command`]), which may be empty.
     fn start_daemon(&mut self, outside: &str) {
         let script = format!(
             "ip link set lo up; mkdir run; mount -t tmpfs tmpfs run; echo {{}} >daemon.json
@@ -102,8 +103,10 @@ impl Drop for Host {
 }
 
 fn programs() -> Option<Programs> {
-    let found = has_containers().then(Programs::find)?;
-    found.map_err(|error| missing(&format!("{error:#}; run `cargo xtask test`"))).ok()
+    if !has_containers() {
+        return None;
+    }
+    Programs::find().map_err(|error| missing(&format!("{error:#}; run `cargo xtask test`"))).ok()
 }
 
 /// Creates a file, and returns a function that tells whether it was opened since the last call.
@@ -122,9 +125,7 @@ fn programs_load_no_name_service_of_the_host() {
         "swarmctl image pull registry.test/app",
         "swarmctl login -u a --password-stdin registry.test <password",
     ] {
-        let Some(mut host) = Host::new(&[]) else {
-            return;
-        };
+        let Some(mut host) = Host::new(&[]) else { return };
         let has_loaded_module = watched(&host.dir.path().join("libnss_probe.so.2"), "");
         let has_read_hosts = watched(&host.dir.path().join("hosts"), "127.0.0.1 registry.test\n");
         let configure = "for it in hosts services passwd group; do echo $it: probe files; done >nsswitch
@@ -156,9 +157,7 @@ fn programs_load_no_name_service_of_the_host() {
 
 #[test]
 fn node_shows_the_version_of_its_program() {
-    let Some(mut host) = Host::new(&[]) else {
-        return;
-    };
+    let Some(mut host) = Host::new(&[]) else { return };
     host.start_daemon("");
     let version = host.sh("swarmd --version").replace("swarmd ", "");
     assert_eq!(version.split('+').next(), Some(env!("CARGO_PKG_VERSION")));
@@ -175,7 +174,7 @@ fn node_shows_the_version_of_its_program() {
 fn unprivileged_node() -> Option<Host> {
     let mut host = Host::new(&["--user"])?;
     for map in ["uid_map", "gid_map"] {
-        fs::write(format!("/proc/{}/{map}", host.init), "0 100000 65536").unwrap();
+        fs::write(format!("/proc/{}/{map}", host.init_pid), "0 100000 65536").unwrap();
     }
     let mut delegate = String::new();
     for hierarchy in leftovers::cgroups("") {
@@ -213,11 +212,11 @@ fn write_image(path: &Path, owner: u64) {
 
 #[test]
 fn node_works_in_a_user_namespace() {
-    let Some(host) = unprivileged_node() else {
-        return;
-    };
+    let Some(host) = unprivileged_node() else { return };
     write_image(&host.dir.path().join("base.tar"), 65534);
-    write_image(&host.dir.path().join("large.tar"), 70000);
+    write_image(&host.dir.path().join("large.tar"), 70000); // An owner beyond the 65536 IDs.
+    // Scripts and their output. They test removals in layers, devices and hard links, the owner of
+    // a copy, an overlay network with a secret, and a published port.
     #[rustfmt::skip]
     let steps = [
         ("swarmctl image import base.tar base >/dev/null; mkdir context

@@ -1,7 +1,7 @@
 //! Commands for the containers, images and volumes of other nodes.
 //!
-//! These checks share the swarm of [`super::exec`]: three managers, and the worker `n4` with the
-//! service `web`.
+//! These checks share the swarm of [`super::exec`]: three managers, and the worker `n4` (node 3)
+//! with the service `web`. Commands go to the manager `n2` (node 1).
 
 use harness::image::{ImageRecipe, write_archive};
 use harness::{Lab, Node, Signal, wait_until};
@@ -91,7 +91,7 @@ fn check_remote_clients(lab: &Lab) {
     let (code, _, errors) = run_command(operator(&["commit", "private"]), "");
     assert!(code == 1 && errors.contains("No such container"), "{errors}");
     let (code, _, errors) = run_command(operator(&["volume", "rm", "twin"]), "");
-    assert!(code == 2 && errors.contains("use --node"), "{errors}");
+    assert!(code == 2 && errors.contains("use --node"), "{errors}"); // 2 is invalid usage.
 }
 
 /// After the worker loses power, lists report it as missing, and `doctor` names the service that

@@ -11,7 +11,7 @@ use harness::pages::{Step, steps};
 use harness::{HostOptions, Lab, Node, Probe, Signal, run, wait_until};
 use serde_json::json;
 
-/// Creates a manager and a worker with the names in the pages.
+/// Creates a manager (node 0) and a worker (node 1) with the host names that the page uses.
 fn start(lab: &mut Lab) {
     lab.form_swarm(1, 1).unwrap();
     for (node, name) in lab.nodes().iter().zip(["machine-1", "machine-2"]) {
@@ -60,6 +60,7 @@ fn full_disk() {
     start(&mut lab);
     let node = lab.node(1);
     let state = node.dir().join("state");
+    // The page names the default state directory, so mount the real one there.
     let script = format!(
         "mount -t tmpfs tmpfs /var/lib && mkdir /var/lib/swarmd && mount --bind {} /var/lib/swarmd \
          && df --output=avail -B1 /var/lib/swarmd | tail -1",
@@ -74,9 +75,9 @@ fn full_disk() {
     write_image("large:1", &json!({}), &[&files.finish().unwrap()], &archive).unwrap();
     node.ctl(&["image", "load", archive.to_str().unwrap()]).unwrap();
 
-    let create =
-        "service create -d --name web --restart-delay 1s --constraint node.role==worker web:1";
-    lab.node(0).run(create);
+    lab.node(0).run(
+        "service create -d --name web --restart-delay 1s --constraint node.role==worker web:1",
+    );
     lab.node(0).wait_output("service ps --no-trunc web", "the node's disk is nearly full");
     let transcript = follow_page(&lab, "troubleshooting.md#Full disk");
     assert!(transcript.contains("the node accepts no new tasks"), "{transcript}");
@@ -91,7 +92,7 @@ fn stuck_update() {
     start(&mut lab);
     lab.node(0)
         .run("service create --name web --replicas 2 --update-monitor 1s --restart-delay 1s web:1");
-    lab.node(0).run("service update -d --env-add PORT=none web");
+    lab.node(0).run("service update -d --env-add PORT=none web"); // The new tasks fail.
     lab.node(0).wait_output("service inspect --pretty web", "paused");
     let transcript = follow_page(&lab, "troubleshooting.md#Stuck update");
     assert!(transcript.contains("Failed"), "{transcript}");
@@ -134,7 +135,7 @@ fn address_conflict() {
         return;
     };
     start(&mut lab);
-    // The hub plays a router, and a machine in an office network behind it.
+    // The namespace outside the cluster plays a router, and a machine in an office behind it.
     let router = lab.outside_addresses()[0].to_string();
     let server = lab.stay_outside(|| {
         run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
@@ -142,7 +143,7 @@ fn address_conflict() {
         run(add.args(["address", "add", "10.50.0.9/32", "dev", "lo"]))?;
         Ok(TcpListener::bind(OFFICE)?)
     });
-    let _server = server.join().unwrap().unwrap();
+    let _server = server.join().unwrap().unwrap(); // Listens until the test ends.
     // The network comes first: once the nodes have a route to its subnet, managers refuse it.
     lab.node(0).run("network create -d overlay --subnet 10.50.0.0/24 backend");
     for node in lab.nodes() {
@@ -153,7 +154,8 @@ fn address_conflict() {
         .run("service create --name web --network backend --constraint node.role==worker web:1");
     let reaches_office = || {
         let id = lab.node(0).run("service ps -q --no-trunc --filter desired-state=running web");
-        let probe = Probe::of_task(&lab, 1, id.trim(), "web.1").unwrap();
+        let worker = 1;
+        let probe = Probe::of_task(&lab, worker, id.trim(), "web.1").unwrap();
         let office: SocketAddr = OFFICE.parse().unwrap();
         let connect = || Ok(TcpStream::connect_timeout(&office, Duration::from_secs(2))?);
         probe.within(connect).is_ok()

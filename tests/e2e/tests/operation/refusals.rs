@@ -6,7 +6,7 @@ use anyhow::ensure;
 use harness::{Lab, Node, Task, wait_ok, wait_until, words};
 
 /// Runs `swarmctl`, and expects this exit code (1: the request failed, 2: invalid usage) and this
-/// text in its errors, in any case.
+/// text in its errors, ignoring case. An empty text accepts any message.
 #[track_caller]
 fn refused(node: &Node, args: &[&str], code: i32, expected: &str) {
     let Output { status, stderr, .. } = node.ctl_command(args).output().unwrap();
@@ -31,36 +31,36 @@ fn membership() {
         return;
     };
     form_one_manager(&mut lab);
-    let second = lab.add_node().unwrap();
-    lab.node(second).start_daemon().unwrap();
+    let index = lab.add_node().unwrap();
+    lab.node(index).start_daemon().unwrap();
     let manager = lab.node(0);
-    let other = lab.node(second);
+    let newcomer = lab.node(index);
     let token = manager.ctl(&["join-token", "-q", "worker"]).unwrap();
     let token = token.trim();
-    let remote = format!("{}:2377", manager.address());
+    let manager_address = format!("{}:2377", manager.address());
 
     refused(manager, &["init"], 1, "already part of a swarm");
-    refused(manager, &["join", "--token", token, &remote], 1, "already part of a swarm");
-    refused(other, &["node", "ls"], 1, "not a swarm manager");
-    refused(other, &["leave"], 1, "not part of a swarm");
+    refused(manager, &["join", "--token", token, &manager_address], 1, "already part of a swarm");
+    refused(newcomer, &["node", "ls"], 1, "not a swarm manager");
+    refused(newcomer, &["leave"], 1, "not part of a swarm");
 
-    let join = |token: &str, expected: &str| {
-        refused(other, &["join", "--token", token, &remote], 1, expected);
+    let join_fails = |token: &str, expected: &str| {
+        refused(newcomer, &["join", "--token", token, &manager_address], 1, expected);
     };
-    join("nonsense", "token");
-    join(&token[..token.len() - 1], "token");
+    join_fails("nonsense", "token");
+    join_fails(&token[..token.len() - 1], "token");
     // A token ends with the root CA's digest (50 characters) and a secret (25), here a wrong one.
     let wrong_secret = format!("{}{}", &token[..token.len() - 25], "0".repeat(25));
-    join(&wrong_secret, "token");
+    join_fails(&wrong_secret, "token");
     // A token of another cluster: the digest does not match.
     let foreign = format!("SWMTKN-1-{}-{}", "1".repeat(50), &token[token.len() - 25..]);
-    join(&foreign, "root");
+    join_fails(&foreign, "root");
     let unreachable = "10.0.0.200:2377";
-    refused(other, &["join", "--token", token, unreachable], 1, "10.0.0.200");
-    let status = other.ctl(&["info", "--format", "{{.Swarm.LocalNodeState}}"]).unwrap();
+    refused(newcomer, &["join", "--token", token, unreachable], 1, "10.0.0.200");
+    let status = newcomer.ctl(&["info", "--format", "{{.Swarm.LocalNodeState}}"]).unwrap();
     assert_eq!(status.trim(), "inactive", "no partial state is left");
 
-    other.ctl(&["join", "--token", token, &remote]).unwrap();
+    newcomer.ctl(&["join", "--token", token, &manager_address]).unwrap();
     refused(manager, &["leave"], 1, "--force");
     refused(manager, &["node", "demote", "n1"], 1, "last manager");
     refused(manager, &["node", "rm", "n2"], 1, "not down");
@@ -103,7 +103,8 @@ fn services() {
     assert_eq!(names.trim(), "taken", "rejected commands create nothing");
 }
 
-/// Network and port errors: the command, its exit code, and the suggested solution.
+/// Network and port errors: the command, its exit code, and a part of its message. The test
+/// `networks` first creates the networks `taken` and `wire`, and the service `user`.
 const NETWORKS: &[(&str, i32, &str)] = &[
     ("network create taken", 1, "already exists"),
     ("network create host", 1, "already exists"),
@@ -180,16 +181,16 @@ fn networks() {
     });
     let names = |kind| node.ctl(&[kind, "ls", "--format", "{{.Name}}"]).unwrap();
     let before = (names("network"), names("service"));
-    let mut wrong = vec![];
+    let mut mismatches = vec![];
     for (line, code, expected) in NETWORKS {
         let output = node.ctl_command(&words(line)).output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
         let is_expected = stderr.to_lowercase().contains(&expected.to_lowercase());
         if output.status.code() != Some(*code) || !is_expected || stderr.contains("panicked") {
-            wrong.push(format!("{line}: {:?} {stderr}", output.status.code()));
+            mismatches.push(format!("{line}: {:?} {stderr}", output.status.code()));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     assert_eq!((names("network"), names("service")), before);
 }
 
@@ -229,7 +230,7 @@ fn images() {
     };
     form_one_manager(&mut lab);
     let node = lab.node(0);
-    let good = std::fs::read(lab.dir().join("web-1.tar")).unwrap();
+    let good = std::fs::read(lab.dir().join("web-1.tar")).unwrap(); // From `load_examples`.
     let before = node.ctl(&["image", "ls", "-q", "--no-trunc"]).unwrap();
     let load = |name: &str, bytes: &[u8], expected: &str| {
         let path = lab.dir().join(name);
@@ -246,8 +247,7 @@ fn images() {
     load("lying.tar", &corrupt, "digest");
     refused(node, &["image", "load", "/no/such/file"], 1, "/no/such/file");
     refused(node, &["image", "inspect", "nowhere"], 1, "nowhere");
-    let create = words("service create -d --name user web:1");
-    node.ctl(&create).unwrap();
+    node.run("service create -d --name user web:1");
     wait_until("a container of the image", || Ok(!node.pids_of("web")?.is_empty()));
     refused(node, &["image", "rm", "web:1"], 1, "use");
     assert_eq!(node.ctl(&["image", "ls", "-q", "--no-trunc"]).unwrap(), before);

@@ -4,17 +4,23 @@
 //! `machine-N` is node N, and `192.0.2.N` its address. Paths are mapped to directories of the lab.
 //! A token `SWMTKN-1-...` is the last one that a command has printed.
 
+use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::ensure;
 use harness::image::ImageRecipe;
 use harness::pages::{Step, steps};
 use harness::{Lab, Node, Signal, has_containers, wait_for, wait_ok, wait_until};
 
+/// The size of the swarm in which the troubleshooting and backup pages run.
+const NODES: usize = 5;
+const MANAGERS: usize = 3;
+
 /// Runs the commands of a page.
 struct Runner<'a> {
     lab: &'a Lab,
+    /// The last join token that a command has printed.
     token: String,
 }
 
@@ -96,8 +102,6 @@ fn command_for(node: &Node, lab: &Lab, program: &str) -> Command {
 
 /// Runs a command on a terminal, and confirms its questions.
 fn shell(node: &Node, lab: &Lab, command: &str) -> String {
-    use std::io::Write as _;
-    use std::process::Stdio;
     let mut child = command_for(node, lab, "script")
         .args(["-qec", command, "/dev/null"])
         .stdin(Stdio::piped())
@@ -108,7 +112,7 @@ fn shell(node: &Node, lab: &Lab, command: &str) -> String {
     let mut input = child.stdin.take().unwrap();
     input.write_all(b"y\n").unwrap();
     let mut output = String::new();
-    std::io::Read::read_to_string(&mut child.stdout.take().unwrap(), &mut output).unwrap();
+    child.stdout.take().unwrap().read_to_string(&mut output).unwrap();
     let status = child.wait().unwrap();
     drop(input);
     assert!(status.success(), "{}: {command}: {output}", node.name());
@@ -154,15 +158,13 @@ mod slow {
 
     #[test]
     fn runbooks_work_as_written() {
-        let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else {
-            return;
-        };
+        let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else { return };
         if Command::new("script").arg("--version").output().is_err() {
             println!("missing: needs the script program (package bsdutils)");
             return;
         }
-        lab.form_swarm(3, 2).unwrap();
-        wait_nodes(lab.node(0), 5, 3);
+        lab.form_swarm(MANAGERS, NODES - MANAGERS).unwrap();
+        wait_nodes(lab.node(0), NODES, MANAGERS);
 
         // A damaged log, which is repaired, and then a lost disk.
         lab.node(1).stop_daemon(Signal::TERM).unwrap();
@@ -175,12 +177,12 @@ mod slow {
             let info = ["info", "--format", "{{.Swarm.ControlAvailable}}"];
             Ok(copy.exists() && lab.node(1).ctl(&info)?.trim() == "true")
         });
-        wait_nodes(lab.node(0), 5, 3);
+        wait_nodes(lab.node(0), NODES, MANAGERS);
         run_page(&lab, "troubleshooting.md#Damaged Raft log");
         lose_disk(&mut lab, 1);
         wait_down(lab.node(0));
         run_page(&lab, "troubleshooting.md#Lost disk");
-        wait_nodes(lab.node(0), 5, 3);
+        wait_nodes(lab.node(0), NODES, MANAGERS);
 
         // A certificate that expires while the node is off.
         lab.node(0).ctl(&["update", "--cert-expiry", "10s"]).unwrap();
@@ -190,20 +192,20 @@ mod slow {
         wait_down(lab.node(0));
         lab.node(1).start_daemon().unwrap();
         lab.node(0).ctl(&["update", "--cert-expiry", "2160h"]).unwrap();
-        wait_nodes(lab.node(0), 5, 3);
+        wait_nodes(lab.node(0), NODES, MANAGERS);
         run_page(&lab, "troubleshooting.md#Expired certificate");
         run_page(&lab, "troubleshooting.md#Lost disk");
         // The node has left the Raft group and is a worker now.
         let promote = ["node", "promote", lab.node(1).name()];
         lab.node(0).ctl(&promote).unwrap();
-        wait_nodes(lab.node(0), 5, 3);
+        wait_nodes(lab.node(0), NODES, MANAGERS);
 
         // Two lost managers, of which one is replaced.
         lab.node_mut(2).power_off();
         lose_disk(&mut lab, 1);
         run_page(&lab, "troubleshooting.md#Lost quorum");
         run_page(&lab, "troubleshooting.md#Lost disk");
-        wait_nodes(lab.node(0), 4, 3);
+        wait_nodes(lab.node(0), NODES - 1, MANAGERS);
 
         // Backups, and two new machines without the swarm.
         run_backup_page(&mut lab);
@@ -213,14 +215,15 @@ mod slow {
 /// The new machine has neither the built image nor the volume, and no other machine runs.
 #[test]
 fn application_returns_after_the_loss_of_all_machines() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
+    if !has_containers() {
         return;
-    };
+    }
+    let Some(mut lab) = harness::lab() else { return };
     if Command::new("script").arg("--version").output().is_err() {
         println!("missing: needs the script program (package bsdutils)");
         return;
     }
-    lab.form_swarm(1, 1).unwrap();
+    lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let context = lab.dir().join("context");
     std::fs::create_dir(&context).unwrap();
@@ -228,7 +231,7 @@ fn application_returns_after_the_loss_of_all_machines() {
     std::fs::write(context.join("built"), "image\n").unwrap();
     lab.node(1).run(&format!("build --tag db:1 {}", context.display()));
     let manager = lab.node(0);
-    manager.run("node update --availability pause n1");
+    manager.run("node update --availability pause n1"); // Keeps the task off the manager.
     manager.run("service create --name db --volume db:/data db:1");
     let write = ["exec", "db.1", "/bin/busybox", "sh", "-c", "echo row > /data/rows"];
     manager.ctl(&write).unwrap();
@@ -243,14 +246,14 @@ fn application_returns_after_the_loss_of_all_machines() {
     }
     lab.node_mut(0).power_off();
     lab.node_mut(1).power_off();
-    let new = lab.add_node().unwrap();
-    lab.node(new).start_daemon().unwrap();
+    let new_node = lab.add_node().unwrap();
+    lab.node(new_node).start_daemon().unwrap();
     let mut runner = Runner::new(&lab);
     for step in &restore {
         runner.run(step);
     }
     let files = wait_ok("the service", || {
-        lab.node(new).try_run("exec db.1 /bin/busybox cat /built /data/rows")
+        lab.node(new_node).try_run("exec db.1 /bin/busybox cat /built /data/rows")
     });
     assert_eq!(files, "image\nrow\n");
 }
@@ -279,8 +282,8 @@ fn run_backup_page(lab: &mut Lab) {
         }
     };
     run(lab, create.iter().collect());
-    for machine in [3, 4] {
-        for node in 0..5 {
+    for machine in [NODES - 2, NODES - 1] {
+        for node in 0..NODES {
             lab.node_mut(node).power_off();
         }
         std::fs::remove_dir_all(lab.node(machine).dir().join("state")).unwrap();
@@ -294,9 +297,7 @@ fn run_backup_page(lab: &mut Lab) {
 
 #[test]
 fn release_strategies_and_scaling_work_as_written() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 0).unwrap();
     for version in ["1", "2"] {
         lab.load_example(version).unwrap();

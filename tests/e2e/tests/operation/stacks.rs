@@ -35,12 +35,12 @@ services:
     deploy: {update_config: {monitor: 100ms}, rollback_config: {monitor: 100ms}}
 ";
 
-/// Runs `swarmctl stack` with a file, and `step` in `$STEP`. Returns its success and all output.
+/// Runs `swarmctl stack` with a compose file, and `step` in `$STEP`, which is empty where it does
+/// not matter. Returns whether it succeeded, and all output.
 fn stack(lab: &Lab, file: &str, step: &str, words: &str) -> (bool, String) {
     std::fs::write(lab.dir().join("compose.yaml"), file).unwrap();
-    let words: Vec<&str> = words.split(' ').collect();
     let mut command = lab.node(0).ctl_command(&["stack"]);
-    command.args(words).current_dir(lab.dir()).env("STEP", step);
+    command.args(words.split(' ')).current_dir(lab.dir()).env("STEP", step);
     let output = command.output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     (output.status.success(), text)
@@ -48,8 +48,7 @@ fn stack(lab: &Lab, file: &str, step: &str, words: &str) -> (bool, String) {
 
 fn check_rejection(lab: &Lab) {
     let node = lab.node(0);
-    let create = "service create -d --name other --replicas 0 --publish 8080:80 busybox:1";
-    node.run(create);
+    node.run("service create -d --name other --replicas 0 --publish 8080:80 busybox:1");
     let kinds = ["service", "network", "secret", "config"];
     let objects = || kinds.map(|kind| node.ctl(&[kind, "ls", "-q"]).unwrap());
     let before = objects();
@@ -77,7 +76,8 @@ fn check_rollback(lab: &Lab) {
     let running = "ps --filter desired-state=running --format {{.CurrentState}} shop";
     assert!(succeeds("", running).starts_with("Running"));
 
-    // The job fails, so `web` can never start. Repeating it fails too, as does the step `test`.
+    // The job fails, so `web` can never start. Repeating the deployment fails too, as does another
+    // one with `test`, which exits with 1 without arguments.
     for _ in 0..2 {
         let (is_success, text) = stack(lab, MIGRATED, "false", "deploy --wait shop");
         assert!(!is_success, "{text}");

@@ -16,6 +16,7 @@ pub(super) fn has_terminals() -> bool {
 
 /// A terminal with 33 rows and 44 columns.
 pub(super) struct Terminal {
+    /// The program `script`, which provides the terminal and relays its input and output.
     script: Child,
     /// The path of the pseudo-terminal, such as `/dev/pts/3`.
     device: String,

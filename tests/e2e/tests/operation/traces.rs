@@ -80,7 +80,7 @@ impl Collector {
 #[derive(Debug)]
 struct Span {
     host: String,
-    parent: Vec<u8>,
+    parent_id: Vec<u8>,
     name: String,
 }
 
@@ -91,8 +91,8 @@ type Trace = BTreeMap<Vec<u8>, Span>;
 fn receive(collected: &Receiver<ResourceSpans>) -> Trace {
     let mut traces: BTreeMap<Vec<u8>, Trace> = BTreeMap::new();
     let is_complete = |trace: &Trace| {
-        let has = |name| trace.values().any(|span| span.name == name);
-        EXPECTED.iter().all(|(_, name, _)| has(*name))
+        let has_span = |name| trace.values().any(|span| span.name == name);
+        EXPECTED.iter().all(|(_, name, _)| has_span(*name))
     };
     loop {
         let spans = collected
@@ -112,7 +112,7 @@ fn receive(collected: &Receiver<ResourceSpans>) -> Trace {
             assert!(span.start_time_unix_nano <= span.end_time_unix_nano, "{span:?}");
             let trace = traces.entry(span.trace_id).or_default();
             let received =
-                Span { host: host.clone(), parent: span.parent_span_id, name: span.name };
+                Span { host: host.clone(), parent_id: span.parent_span_id, name: span.name };
             trace.insert(span.span_id, received);
         }
         if let Some((id, _)) = traces.iter().find(|(_, trace)| is_complete(trace)) {
@@ -137,12 +137,12 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
     ];
     let programs = harness::with_environment(lab.programs(), lab.dir(), &environment).unwrap();
     lab.install(programs);
-    lab.form_swarm(2, 1).unwrap();
+    lab.form_swarm(2, 1).unwrap(); // Two managers and one worker.
     lab.wait_nodes_ready(3);
     lab.load_examples().unwrap();
 
     // A manager that is not the leader receives the requests.
-    let command = |line: &str| lab.node(1).ctl_command(&line.split(' ').collect::<Vec<_>>());
+    let command = |line: &str| lab.node(1).ctl_command(&harness::words(line));
     let create = |name: &str| {
         let [variable, label, argument] = SECRETS;
         command(&format!(
@@ -150,6 +150,7 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
              --network shop --constraint node.role==worker web:1 /bin/web {argument}"
         ))
     };
+    // Tracing is on for a client that has the address of the collector.
     let run_traced = |mut command: std::process::Command| {
         command.env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint);
         lab.outside(|| run(&mut command))
@@ -160,20 +161,20 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
     run_traced(command("service ls")).unwrap();
 
     let (sender, collected) = sync_channel(10_000);
-    let (stop, stopped) = oneshot::channel();
+    let (stop_collector, stopped) = oneshot::channel();
     let collector = lab.stay_outside(move || Collector(sender).serve(listener, stopped));
     run_traced(create("traced")).unwrap();
     let trace = receive(&collected);
     for (node, name, parent) in EXPECTED {
         for span in trace.values().filter(|span| span.name == name) {
-            let found = trace.get(&span.parent).map_or("", |parent| &parent.name);
+            let found = trace.get(&span.parent_id).map_or("", |parent| &parent.name);
             assert_eq!(found, parent, "parent of {name}: {trace:#?}");
             if let Some(node) = node {
                 assert_eq!(span.host, lab.node(node).name(), "host of {name}");
             }
         }
     }
-    drop(stop);
+    drop(stop_collector);
     collector.join().unwrap().unwrap();
 
     // A wrong setting is reported, and does not prevent the command.

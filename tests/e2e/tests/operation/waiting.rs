@@ -18,13 +18,12 @@ fn waiting_services() -> Vec<String> {
     (0..cpus * 3).map(|number| format!("wait{number}")).collect()
 }
 
-/// Waits until the tasks of all services are in one of these states.
-fn wait_states(node: &Node, services: &[String], states: &[&str]) {
+/// Waits until the tasks of all services are in this state.
+fn wait_state(node: &Node, services: &[String], state: &str) {
     let ps = "service ps --no-trunc --filter desired-state=running --format {{.CurrentState}}:{{.Error}}";
-    wait_ok(&format!("{states:?}"), || {
+    wait_ok(state, || {
         let tasks = node.run(&format!("{ps} {}", services.join(" ")));
-        let has_state = |task: &str| states.iter().any(|state| task.starts_with(state));
-        let count = tasks.lines().filter(|task| has_state(task)).count();
+        let count = tasks.lines().filter(|task| task.starts_with(state)).count();
         ensure!(count == services.len(), tasks);
         Ok(())
     });
@@ -65,12 +64,12 @@ fn write_image(lab: &Lab, name: &str, program: &Path, check: &[&str]) -> PathBuf
     archive
 }
 
-fn load(lab: &Lab, name: &str, check: &[&str]) {
+fn load_with_health_check(lab: &Lab, name: &str, check: &[&str]) {
     let archive = write_image(lab, name, Path::new(PROGRAM), check);
     lab.node(0).run(&format!("image load -i {}", archive.display()));
 }
 
-/// Adds an image with a layer that no node has.
+/// Adds `slow/NUMBER:1` to the registry, with a random layer that no node has.
 fn add_image(lab: &Lab, registry: &LabRegistry, number: usize) {
     let mut content = vec![0; 64 << 10];
     let mut random = std::fs::File::open("/dev/urandom").unwrap();
@@ -83,7 +82,10 @@ fn add_image(lab: &Lab, registry: &LabRegistry, number: usize) {
 
 /// A node with the image of a web server.
 fn lab() -> Option<Lab> {
-    let mut lab = has_containers().then(harness::lab)??;
+    if !has_containers() {
+        return None;
+    }
+    let mut lab = harness::lab()?;
     lab.form_swarm(1, 0).unwrap();
     lab.load_example("1").unwrap();
     Some(lab)
@@ -92,7 +94,7 @@ fn lab() -> Option<Lab> {
 #[test]
 fn waiting_tasks_stop_no_others() {
     let Some(lab) = lab() else { return };
-    load(&lab, "failing", &[PROGRAM, "false"]);
+    load_with_health_check(&lab, "failing", &[PROGRAM, "false"]);
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let node = lab.node(0);
     let waiting = waiting_services();
@@ -120,9 +122,9 @@ fn waiting_tasks_stop_no_others() {
             let image = image.replace('N', &number.to_string());
             node.run(&format!("service create -d --name {service} {options} {image}"));
         }
-        wait_states(node, &waiting, &[state]);
+        wait_state(node, &waiting, state);
         check_other_service_works(node);
-        wait_states(node, &waiting, &[state]);
+        wait_state(node, &waiting, state);
         node.run(&format!("service rm {}", waiting.join(" ")));
     }
 }
@@ -132,7 +134,7 @@ fn waiting_tasks_stop_no_others() {
 fn applications_start_before_their_database() {
     let Some(lab) = lab() else { return };
     let url = "http://database:8080/";
-    load(&lab, "application", &[PROGRAM, "wget", "-q", "-O", "-", url]);
+    load_with_health_check(&lab, "application", &[PROGRAM, "wget", "-q", "-O", "-", url]);
     let node = lab.node(0);
     let waiting = waiting_services();
     node.run("network create -d overlay back");
@@ -140,7 +142,7 @@ fn applications_start_before_their_database() {
         let create = "service create -d --network back";
         node.run(&format!("{create} --name {service} {LONG_START_PERIOD} application:1"));
     }
-    wait_states(node, &waiting, &["Starting"]);
+    wait_state(node, &waiting, "Starting");
     // The reason is visible while the containers run.
     let ps = "service ps --no-trunc --format {{.Error}}";
     wait_ok("the output of a check", || {
@@ -149,5 +151,5 @@ fn applications_start_before_their_database() {
         Ok(())
     });
     node.run("service create -d --name database --network back web:1");
-    wait_states(node, &waiting, &["Running"]);
+    wait_state(node, &waiting, "Running");
 }

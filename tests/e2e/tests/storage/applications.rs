@@ -66,7 +66,7 @@ fn digests(archive: &Path) -> BTreeSet<String> {
 
 #[test]
 fn skopeo_and_swarm_exchange_identical_images() {
-    let Some(registry) = download(DockerRegistry::download) else {
+    let Some(package) = download(DockerRegistry::download) else {
         return;
     };
     let Some(mut lab) = harness::lab() else {
@@ -75,10 +75,11 @@ fn skopeo_and_swarm_exchange_identical_images() {
     let archive = |name: &str| lab.dir().join(name).with_extension("tar");
     let [ours, theirs] = ["ours", "theirs"].map(archive);
     let [pushed, saved, copied] = ["pushed", "saved", "copied"].map(archive);
+    // `swarmctl` pushes `ours`, which is version 1, and skopeo pushes `theirs`, version 2.
     write_example_image(&lab.programs().web, "1", &ours).unwrap();
     write_example_image(&lab.programs().web, "2", &theirs).unwrap();
-    lab.form_swarm(1, 1).unwrap();
-    let _registry = start_registry(&mut lab, &registry);
+    lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
+    let _registry = start_registry(&mut lab, &package);
 
     lab.node(0).run(&format!("image load {}", ours.display()));
     let image = format!("{HOST}/team/web");
@@ -96,15 +97,16 @@ fn skopeo_and_swarm_exchange_identical_images() {
     assert_eq!(digests(&copied), digests(&ours));
     // The archive is also in Docker's legacy format, from which skopeo makes a new manifest. Only
     // some digests stay equal, such as that of the configuration, which identifies the layers.
-    let copied = lab.dir().join("copied");
-    let to_dir = format!("dir:{}", copied.display());
+    let legacy_copy = lab.dir().join("copied");
+    let to_dir = format!("dir:{}", legacy_copy.display());
     skopeo(&lab, &format!("docker-archive:{path}"), &to_dir);
     let mut originals = digests(&ours).into_iter();
-    assert!(originals.any(|digest| copied.join(digest).exists()));
+    assert!(originals.any(|digest| legacy_copy.join(digest).exists()));
 
     skopeo(&lab, &to_archive(&theirs), &format!("docker://{image}:2"));
     let create = "service create --detach --mode global --network host --name web";
     lab.node(0).run(&format!("{create} {image}:2"));
+    // The third node is not in the swarm: it runs the registry.
     for node in &lab.nodes()[..2] {
         wait_page(&lab, (node.address(), WEB_PORT, "/"), "version 2");
     }

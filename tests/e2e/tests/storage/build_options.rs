@@ -13,15 +13,16 @@ ctl() { "$CTL" -H "unix://$SOCKET" "$@"; }
 fails() { if "$@"; then echo "unexpected success: $*"; exit 1; fi; }
 "#;
 
-/// Runs scripts in a directory with the build context `app`. `$WORKER` is the worker's name.
-struct User<'a> {
+/// Runs scripts in a directory with the build context `app`. Node 0 is the manager, and node 1 the
+/// worker, whose name is `$WORKER`.
+struct Shell<'a> {
     lab: &'a Lab,
     directory: PathBuf,
     /// Address of an empty registry.
     registry: String,
 }
 
-impl User<'_> {
+impl Shell<'_> {
     /// Runs a script after [`FUNCTIONS`]. Returns whether it has succeeded, and all output.
     fn try_run(&self, script: &str) -> (bool, String) {
         let node = self.lab.node(0);
@@ -48,27 +49,27 @@ fn builds_use_other_nodes_caches_and_outputs() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    lab.form_swarm(1, 1).unwrap();
+    lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     let base = lab.dir().join("busybox.tar");
     std::fs::write(&base, harness::busybox::archive(&[]).unwrap()).unwrap();
     for node in lab.nodes() {
         node.ctl(&["image", "import", &base.to_string_lossy(), "busybox"]).unwrap();
     }
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
-    let user = User { directory: lab.dir().join("user"), lab: &lab, registry: registry.host() };
-    std::fs::create_dir_all(user.directory.join("app")).unwrap();
+    let shell = Shell { directory: lab.dir().join("user"), lab: &lab, registry: registry.host() };
+    std::fs::create_dir_all(shell.directory.join("app")).unwrap();
     // `/id` is random, so it shows whether a build has used the cache. The first build leaves its
-    // image ID in `first`, and its files in `out`.
+    // image ID in `first`, and its files in `out`. The file `f` contains "one".
     let text = "FROM busybox AS first\nRUN cat /proc/sys/kernel/random/uuid >/id\n\
                 FROM busybox\nCOPY --from=first /id /\nCOPY f /\nCMD [\"sleep\", \"1000\"]\n";
-    std::fs::write(user.directory.join("app/Dockerfile"), text).unwrap();
-    user.run(
+    std::fs::write(shell.directory.join("app/Dockerfile"), text).unwrap();
+    shell.run(
         "echo one >app/f; ctl build -t app:1 --iidfile first app; ctl build -q -o out app",
         &["Successfully tagged app:1"],
     );
     // The first cases rely on the cache of the first build, and the last one changes the context.
     cases!(
-        &user,
+        &shell,
         [
             archive_is_a_context,
             results_are_written_as_files_and_archives,
@@ -111,110 +112,111 @@ fn builds_do_not_fill_the_disk() {
     wait_ok("the next build", || build("true"));
 }
 
-fn archive_is_a_context(user: &User) {
-    user.run("tar czf app.tgz -C app .; test $(ctl build -q - <app.tgz) = $(cat first)", &[]);
+fn archive_is_a_context(shell: &Shell) {
+    shell.run("tar czf app.tgz -C app .; test $(ctl build -q - <app.tgz) = $(cat first)", &[]);
 }
 
-fn results_are_written_as_files_and_archives(user: &User) {
+fn results_are_written_as_files_and_archives(shell: &Shell) {
     let script =
         "tar czf context.tgz -C app .; ctl build -o files -o type=oci,dest=image.tar context.tgz
         cat files/f; ctl image load -i image.tar";
-    user.run(script, &["one"]);
-    user.run("ctl build -q -o - app | tar xO f", &["one"]);
+    shell.run(script, &["one"]);
+    shell.run("ctl build -q -o - app | tar xO f", &["one"]);
 }
 
-fn progress_is_printed_as_json(user: &User) {
-    user.run(
+fn progress_is_printed_as_json(shell: &Shell) {
+    shell.run(
         "ctl build --progress rawjson app",
         &[r#"{"vertexes":[{"digest":"sha256:"#, r#""cached":true"#],
     );
 }
 
-fn copy_of_directories_by_pattern_gets_a_hint(user: &User) {
+fn copy_of_directories_by_pattern_gets_a_hint(shell: &Shell) {
     let script = "mkdir app/d; printf 'FROM scratch\\nCOPY d* /' | ctl build -f - app";
-    user.run(script, &["COPY --parents keeps"]);
+    shell.run(script, &["COPY --parents keeps"]);
 }
 
-fn check_fails_with_its_warnings(user: &User) {
+fn check_fails_with_its_warnings(shell: &Shell) {
     let script = "echo 'FROM busybox AS B' | fails ctl build --check -";
-    user.run(script, &["WARNING: StageNameCasing", "1 | >>> FROM busybox AS B"]);
+    shell.run(script, &["WARNING: StageNameCasing", "1 | >>> FROM busybox AS B"]);
 }
 
-fn other_node_uses_the_cache_of_the_manager(user: &User) {
-    let manager = user.lab.node(0).name();
+fn other_node_uses_the_cache_of_the_manager(shell: &Shell) {
+    let manager = shell.lab.node(0).name();
     let script = format!(
         "ctl build --node $WORKER --cache-from type=node,name={manager} -t app:2 -o same app; cmp same/id out/id"
     );
-    user.run(&script, &[]);
-    user.lab.node(1).ctl(&["image", "inspect", "app:2"]).unwrap();
+    shell.run(&script, &[]);
+    shell.lab.node(1).ctl(&["image", "inspect", "app:2"]).unwrap();
 }
 
-fn constraints_select_the_node(user: &User) {
+fn constraints_select_the_node(shell: &Shell) {
     let script = "ctl build --constraint node.role==worker --no-cache -o other app; fails cmp other/id out/id";
-    user.run(script, &[&format!("Building on node {}", user.lab.node(1).name())]);
-    user.run("fails ctl build --constraint node.labels.a==b app", &["no active node"]);
+    shell.run(script, &[&format!("Building on node {}", shell.lab.node(1).name())]);
+    shell.run("fails ctl build --constraint node.labels.a==b app", &["no active node"]);
 }
 
-fn other_node_refuses_insecure_steps(user: &User) {
-    user.run(
+fn other_node_refuses_insecure_steps(shell: &Shell) {
+    shell.run(
         "fails ctl build --node $WORKER --allow security.insecure app",
         &["only allowed on the socket"],
     );
 }
 
-fn exported_cache_replaces_the_pruned_one(user: &User) {
-    let cache = format!("{}/cache:1", user.registry);
+fn exported_cache_replaces_the_pruned_one(shell: &Shell) {
+    let cache = format!("{}/cache:1", shell.registry);
+    // The first build warns, because the cache to import does not exist yet.
     for (to, from) in [("type=local,dest=cache", "type=local,src=cache"), (&cache, &cache)] {
         let script = format!(
             "ctl build --iidfile before --cache-from {from} --cache-to {to} app; ctl builder prune -f
             ctl build --iidfile after --cache-from {from} app; cmp before after"
         );
-        user.run(&script, &["warning: ", "Total reclaimed space"]);
+        shell.run(&script, &["warning: ", "Total reclaimed space"]);
     }
 }
 
-fn disk_usage_includes_the_cache(user: &User) {
-    user.run("ctl system df --format '{{.Type}}'", &["Build Cache"]);
+fn disk_usage_includes_the_cache(shell: &Shell) {
+    shell.run("ctl system df --format '{{.Type}}'", &["Build Cache"]);
 }
 
-fn pushed_image_contains_its_cache(user: &User) {
-    let image = format!("{}/app:1", user.registry);
+fn pushed_image_contains_its_cache(shell: &Shell) {
+    let image = format!("{}/app:1", shell.registry);
     let script = format!(
         "ctl build --push --cache-to type=inline -t {image} app
         ctl build --node $WORKER --cache-from {image} app"
     );
-    user.run(&script, &["push ", "import the cache"]);
+    shell.run(&script, &["push ", "import the cache"]);
 }
 
-fn image_is_pushed_for_several_platforms(user: &User) {
-    let registry = &user.registry;
+fn image_is_pushed_for_several_platforms(shell: &Shell) {
+    let registry = &shell.registry;
     // The second build finds its base for both platforms in the registry.
     let script = format!(
         "printf 'FROM scratch\\nARG TARGETARCH\\nCOPY f /$TARGETARCH' |
             ctl build -f - --platform linux/amd64,linux/riscv64 --push -t {registry}/both:1 app
         echo 'FROM {registry}/both:1' | ctl build --platform linux/riscv64 -o foreign -; cat foreign/riscv64"
     );
-    user.run(&script, &["one"]);
+    shell.run(&script, &["one"]);
 }
 
-fn write_failing_dockerfile(user: &User) {
+fn write_failing_dockerfile(shell: &Shell) {
     let text = "FROM busybox\nENV A=variable\nRUN echo file >/left && echo reason && false\n";
-    std::fs::write(user.directory.join("failing"), text).unwrap();
+    std::fs::write(shell.directory.join("failing"), text).unwrap();
 }
 
-fn failed_step_shows_its_output_and_line(user: &User) {
-    write_failing_dockerfile(user);
-    user.run("fails ctl build -q -f failing app", &["reason", "failing:3", "exit code: 1"]);
+fn failed_step_shows_its_output_and_line(shell: &Shell) {
+    write_failing_dockerfile(shell);
+    shell.run("fails ctl build -q -f failing app", &["reason", "failing:3", "exit code: 1"]);
 }
 
-fn failed_step_opens_a_shell(user: &User) {
-    write_failing_dockerfile(user);
+fn failed_step_opens_a_shell(shell: &Shell) {
+    write_failing_dockerfile(shell);
     let script =
         "echo 'echo $A $(cat /left)' | fails ctl build --node $WORKER --shell -f failing app";
-    user.run(script, &["variable file", "exit code: 1"]);
+    shell.run(script, &["variable file", "exit code: 1"]);
 }
 
-fn steps_reach_the_ssh_agent(user: &User) {
+fn steps_reach_the_ssh_agent(shell: &Shell) {
     if !harness::has_program("ssh-agent") {
         return harness::missing("SSH agents need OpenSSH");
     }
@@ -223,10 +225,10 @@ fn steps_reach_the_ssh_agent(user: &User) {
         printf 'FROM busybox\\nRUN --mount=type=ssh,required --mount=target=/c ' >ssh/Dockerfile
         echo '/c/ld-* --library-path /c /c/ssh-add -l' >>ssh/Dockerfile
         fails ctl build ssh; ctl build --node $WORKER --ssh default=key ssh";
-    user.run(script, &["use `--ssh default`", "key-of-the-user"]);
+    shell.run(script, &["use `--ssh default`", "key-of-the-user"]);
 }
 
-fn compose_files_build_their_images(user: &User) {
+fn compose_files_build_their_images(shell: &Shell) {
     let text = "name: shop
 services:
   web:
@@ -237,21 +239,21 @@ services:
 secrets:
   token: {file: first}
 ";
-    std::fs::write(user.directory.join("compose.yaml"), text).unwrap();
+    std::fs::write(shell.directory.join("compose.yaml"), text).unwrap();
     for version in ["two", "three"] {
-        user.run(
+        shell.run(
             &format!("echo {version} >app/f; ctl stack deploy --detach"),
             &["Building shop-web"],
         );
         wait_ok("the new image runs", || {
-            let (_, output) = user.try_run("ctl exec shop_web cat /f");
+            let (_, output) = shell.try_run("ctl exec shop_web cat /f");
             ensure!(output.trim() == version, output);
             Ok(())
         });
     }
-    let plan = user.run("ctl stack plan", &["shop_web: updated", "(new build)", "1 start"]);
+    let plan = shell.run("ctl stack plan", &["shop_web: updated", "(new build)", "1 start"]);
     assert!(!plan.contains("Labels"), "{plan}");
-    assert_eq!(user.run("ctl secret ls -q", &[]), "");
+    assert_eq!(shell.run("ctl secret ls -q", &[]), "");
     let script = "sed -i /deploy/d compose.yaml; echo four >app/f; ctl compose up -d; ctl compose exec web cat /f";
-    user.run(script, &["four"]);
+    shell.run(script, &["four"]);
 }

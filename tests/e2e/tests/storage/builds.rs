@@ -9,7 +9,7 @@ fn built_image_runs_on_every_node() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    lab.form_swarm(1, 1).unwrap();
+    lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     let context = lab.dir().join("context");
     std::fs::create_dir(&context).unwrap();
     std::fs::copy(&lab.programs().web, context.join("web")).unwrap();
@@ -27,12 +27,13 @@ fn built_image_runs_on_every_node() {
     };
     let first_id = build("1");
     assert_eq!(build("1"), first_id, "a repeated build has the same image");
-    let only_files = lab.dir().join("only-files");
+
+    let dockerfile = lab.dir().join("only-files");
     let output = lab.dir().join("output");
-    std::fs::write(&only_files, "FROM scratch\nCOPY web /\n").unwrap();
-    let arguments = [&only_files, &output, &context].map(|path| path.to_string_lossy());
-    let [only_files, destination, path] = &arguments;
-    let export = ["build", "--file", only_files, "--output", destination, path];
+    std::fs::write(&dockerfile, "FROM scratch\nCOPY web /\n").unwrap();
+    let arguments = [&dockerfile, &output, &context].map(|path| path.to_string_lossy());
+    let [dockerfile, destination, path] = &arguments;
+    let export = ["build", "--file", dockerfile, "--output", destination, path];
     lab.node(1).ctl(&export).unwrap();
     let names: Vec<_> =
         std::fs::read_dir(&output).unwrap().map(|entry| entry.unwrap().file_name()).collect();

@@ -1,4 +1,4 @@
-//! Looks into running applications through a follower while the leader changes.
+//! `exec`, `top`, `stats`, `cp` and `port-forward` work through a follower during an election.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -20,9 +20,11 @@ struct Application {
     process: &'static str,
 }
 
+/// The first nodes of the caller's lab are managers, and the others are workers.
+const MANAGERS: usize = 3;
 const HTTP: (&[u8], &str) = (b"GET /missing HTTP/1.0\r\n\r\n", "HTTP/1.");
 /// PostgreSQL's `GSSENCRequest`: length 8 and code 80877104. The server answers with one letter.
-const GSSAPI: &[u8] = &[0, 0, 0, 8, 4, 210, 22, 48];
+const GSS_ENC_REQUEST: &[u8] = &[0, 0, 0, 8, 4, 210, 22, 48];
 
 const APPLICATIONS: [Application; 4] = [
     Application {
@@ -35,7 +37,7 @@ const APPLICATIONS: [Application; 4] = [
     Application {
         service: "postgres",
         port: 5432,
-        exchange: (GSSAPI, ""),
+        exchange: (GSS_ENC_REQUEST, ""),
         script: (
             "PGPASSWORD='correct horse' /usr/lib/postgresql/*/bin/psql -h 127.0.0.1 -U postgres \
              -Atc 'select 6 * 7'",
@@ -63,7 +65,7 @@ const APPLICATIONS: [Application; 4] = [
 /// first sessions have begun, and starts it again at the end.
 pub(super) fn debug_applications(lab: &Lab) {
     let leader = lab.leader();
-    let follower = lab.node((leader + 1) % 3);
+    let follower = lab.node((leader + 1) % MANAGERS);
     let tasks = APPLICATIONS.map(|application| task_on_a_worker(lab, application.service));
     let forwards: Vec<_> = APPLICATIONS
         .iter()
@@ -113,9 +115,9 @@ pub(super) fn debug_applications(lab: &Lab) {
     wait_ok("a command on every node", || follower.ctl(&nginx));
 }
 
-/// The ID of a running task of a service on a worker. The first three nodes are managers.
+/// The ID of a running task of a service on a worker.
 fn task_on_a_worker(lab: &Lab, service: &str) -> String {
-    let is_worker = |name: &str| lab.nodes()[3..].iter().any(|node| node.name() == name);
+    let is_worker = |name: &str| lab.nodes()[MANAGERS..].iter().any(|node| node.name() == name);
     wait_ok("a running task", || {
         let tasks = lab.node(0).tasks(service)?;
         let task = tasks.iter().find(|task| task.is_running() && is_worker(&task.node));
@@ -144,6 +146,7 @@ impl Forward {
         let port = format!(":{port}");
         let forward = ["port-forward", "--address", "127.0.0.1", task, &port];
         let mut console = Console::open(node, &forward);
+        // The first line is "Forwarding from ADDRESS -> PORT".
         let address = console.line().split(' ').nth(2).unwrap().parse().unwrap();
         Self { console, address }
     }

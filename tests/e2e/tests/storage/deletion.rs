@@ -3,11 +3,11 @@
 use harness::docker::http;
 use harness::{HostOptions, Node, wait_until};
 
-const BUSYBOX: &str = "busybox:1 /bin/busybox";
+const IMAGE_AND_PROGRAM: &str = "busybox:1 /bin/busybox";
 const CREATE: &str = "create --network none";
-const CONTAINERS: &str = "ps -a --format {{.Names}}";
-const IMAGES: &str = "image ls --format {{.Repository}}";
-const VOLUMES: &str = "volume ls -q";
+const LIST_CONTAINERS: &str = "ps -a --format {{.Names}}";
+const LIST_IMAGES: &str = "image ls --format {{.Repository}}";
+const LIST_VOLUMES: &str = "volume ls -q";
 
 /// The client that deletes.
 #[derive(Clone, Copy, Debug)]
@@ -99,27 +99,27 @@ fn deletions_keep_everything_else() {
 
 fn container_removal_keeps_named_and_shared_volumes(node: &Node) {
     let mounts = "-v named:/named -v /bin";
-    ctl(node, &format!("run --rm --network none {mounts} {BUSYBOX} true"));
-    wait_until("the removal", || Ok(list(node, CONTAINERS) == "web"));
-    assert_eq!(list(node, VOLUMES), "data named");
+    ctl(node, &format!("run --rm --network none {mounts} {IMAGE_AND_PROGRAM} true"));
+    wait_until("the removal", || Ok(list(node, LIST_CONTAINERS) == "web"));
+    assert_eq!(list(node, LIST_VOLUMES), "data named");
     for front_end in FrontEnd::ALL {
         ctl(node, &format!("{CREATE} --name one {mounts} busybox:1"));
         ctl(node, &format!("{CREATE} --name two --volumes-from one busybox:1"));
         front_end.run(node, "rm -v one", "DELETE /containers/one?v=1");
         front_end.run(node, "rm two", "DELETE /containers/two");
-        assert_eq!(list(node, VOLUMES), "* data named", "{front_end:?}");
-        front_end.run(node, "volume prune -f", "POST /volumes/prune");
+        assert_eq!(list(node, LIST_VOLUMES), "* data named", "{front_end:?}");
+        front_end.run(node, "volume prune -f", "POST /volumes/prune"); // Removes the anonymous one.
         let call = "DELETE /containers/web.1?force=1";
         assert!(!front_end.attempt(node, "rm -f web.1", call), "{front_end:?}");
     }
-    assert_eq!(list(node, VOLUMES), "data named");
+    assert_eq!(list(node, LIST_VOLUMES), "data named");
 }
 
 fn link_removal_keeps_both_containers(node: &Node) {
     ctl(node, "create --name one busybox:1");
     ctl(node, "create --name two --link one:a --link one:b busybox:1");
     ctl(node, "rm --link two/a");
-    FrontEnd::DockerApi.run(node, "", "DELETE /containers/two/b?link=1");
+    FrontEnd::DockerApi.run(node, "rm --link two/b", "DELETE /containers/two/b?link=1");
     assert_eq!(ctl(node, "rm one two"), "one\ntwo");
 }
 
@@ -130,13 +130,14 @@ fn container_prune_keeps_what_runs_or_is_protected(node: &Node) {
         ctl(node, &format!("{CREATE} --name idle -v /anonymous busybox:1"));
         let call = r#"POST /containers/prune?filters={"until":["1h"]}"#;
         front_end.run(node, "container prune -f --filter until=1h", call);
-        assert_eq!(list(node, CONTAINERS), "idle protected runs web");
+        assert_eq!(list(node, LIST_CONTAINERS), "idle protected runs web");
         let call = r#"POST /containers/prune?filters={"label!":["keep"]}"#;
         front_end.run(node, "container prune -f --filter label!=keep", call);
-        assert_eq!(list(node, CONTAINERS), "protected runs web", "{front_end:?}");
+        assert_eq!(list(node, LIST_CONTAINERS), "protected runs web", "{front_end:?}");
     }
-    assert_eq!(list(node, VOLUMES), "* * data named");
+    assert_eq!(list(node, LIST_VOLUMES), "* * data named");
 
+    // Events can be filtered by the labels of images, also after the removal of the container.
     ctl(node, "container prune -f --filter label=keep");
     for (label, expected) in [("keep", "create destroy"), ("app", "create start")] {
         let events = format!("events --since 1h --until 0s --format json --filter label={label}");
@@ -158,11 +159,11 @@ fn volume_prune_keeps_named_used_and_external_volumes(node: &Node) {
     for front_end in FrontEnd::ALL {
         ctl(node, "volume create idle");
         front_end.run(node, "volume prune -f", "POST /volumes/prune");
-        assert_eq!(list(node, VOLUMES), "bind data idle named protected");
+        assert_eq!(list(node, LIST_VOLUMES), "bind data idle named protected");
         // Before API version 1.42, a prune also removes named volumes.
         let call = r#"POST /v1.41/volumes/prune?filters={"label!":["keep"]}"#;
         front_end.run(node, "volume prune -af --filter label!=keep", call);
-        assert_eq!(list(node, VOLUMES), "bind data named protected", "{front_end:?}");
+        assert_eq!(list(node, LIST_VOLUMES), "bind data named protected", "{front_end:?}");
         assert!(!front_end.attempt(node, "volume rm -f data", "DELETE /volumes/data?force=1"));
     }
     ctl(node, "volume rm bind");
@@ -182,12 +183,13 @@ fn image_prune_keeps_what_is_named_protected_or_used(node: &Node) {
         // The image of the running task loses its name.
         build(node, "app", "second");
         front_end.run(node, "image prune -f", "POST /images/prune");
+        // Contradictory selections are refused.
         let call = r#"POST /images/prune?filters={"dangling":["true","false"]}"#;
         assert!(!front_end.attempt(node, "image prune -af --filter dangling=true", call));
-        assert_eq!(list(node, IMAGES), "<none> app busybox keep");
+        assert_eq!(list(node, LIST_IMAGES), "<none> app busybox keep");
         let call = r#"POST /images/prune?filters={"dangling":["false"],"label!":["keep"]}"#;
         front_end.run(node, "image prune -af --filter label!=keep", call);
-        assert_eq!(list(node, IMAGES), "<none> busybox keep", "{front_end:?}");
+        assert_eq!(list(node, LIST_IMAGES), "<none> busybox keep", "{front_end:?}");
     }
 }
 
@@ -195,29 +197,29 @@ fn system_prune_keeps_named_volumes_and_what_is_used(node: &Node) {
     ctl(node, "volume create -o type=tmpfs -o device=tmpfs memory");
     ctl(node, &format!("{CREATE} --name protected -v /anonymous keep"));
     ctl(node, "system prune -af --filter label!=keep");
-    assert_eq!(list(node, CONTAINERS), "protected runs web");
-    assert_eq!(list(node, IMAGES), "<none> busybox keep");
+    assert_eq!(list(node, LIST_CONTAINERS), "protected runs web");
+    assert_eq!(list(node, LIST_IMAGES), "<none> busybox keep");
     ctl(node, "system prune -f");
-    assert_eq!(list(node, VOLUMES), "* data memory named protected");
+    assert_eq!(list(node, LIST_VOLUMES), "* data memory named protected");
     ctl(node, "system prune -f --volumes");
-    assert_eq!(list(node, VOLUMES), "data memory named protected");
+    assert_eq!(list(node, LIST_VOLUMES), "data memory named protected");
     ctl(node, "system prune -af --volumes");
-    assert_eq!(list(node, VOLUMES), "data memory named");
-    assert_eq!(list(node, CONTAINERS), "runs web");
-    assert_eq!(list(node, IMAGES), "<none> busybox");
+    assert_eq!(list(node, LIST_VOLUMES), "data memory named");
+    assert_eq!(list(node, LIST_CONTAINERS), "runs web");
+    assert_eq!(list(node, LIST_IMAGES), "<none> busybox");
     ctl(node, "exec web.1 /bin/busybox cat /first /data/rows");
 }
 
 fn service_removal_keeps_what_the_service_used(node: &Node) {
     ctl(node, "service create -d --replicas 0 --no-resolve-image --name web2 app");
     ctl(node, "service rm web");
-    wait_until("the removal", || Ok(list(node, CONTAINERS) == "runs"));
+    wait_until("the removal", || Ok(list(node, LIST_CONTAINERS) == "runs"));
     // `web` is now only a prefix of `web2`, which a second removal must not select.
     for front_end in FrontEnd::ALL {
         assert!(!front_end.attempt(node, "service rm web", "DELETE /services/web"));
     }
     assert_eq!(list(node, "service ls --format {{.Name}}"), "web2");
-    assert_eq!(list(node, IMAGES), "<none> busybox");
+    assert_eq!(list(node, LIST_IMAGES), "<none> busybox");
     assert_eq!(list(node, "secret ls --format {{.Name}}"), "idle used");
     assert_eq!(list(node, "config ls --format {{.Name}}"), "idle used");
     ctl(node, "network inspect back");
@@ -227,21 +229,21 @@ fn removal_by_name_keeps_similar_names(node: &Node) {
     for name in ["idle", "used"] {
         ctl(node, &format!("token create -q {name}"));
     }
-    FrontEnd::DockerApi.run(node, "", "DELETE /secrets/idle");
+    FrontEnd::DockerApi.run(node, "secret rm idle", "DELETE /secrets/idle");
     for kind in ["config", "token"] {
         ctl(node, &format!("{kind} rm idle"));
-        node.try_run(&format!("{kind} rm use")).unwrap_err();
+        node.try_run(&format!("{kind} rm use")).unwrap_err(); // Only a prefix of `used`.
         let names = list(node, &format!("{kind} ls --format {{{{.Name}}}}"));
         assert_eq!(names, "used", "{kind}");
     }
     assert_eq!(list(node, "secret ls --format {{.Name}}"), "used");
-    node.try_run("volume rm dat").unwrap_err();
+    node.try_run("volume rm dat").unwrap_err(); // Only a prefix of `data`.
 }
 
 fn leaving_keeps_images_and_volumes(node: &Node) {
     ctl(node, "leave --force");
-    assert_eq!(list(node, IMAGES), "<none> busybox");
-    let read = format!("run --rm --network none -v data:/data {BUSYBOX} cat /data/rows");
+    assert_eq!(list(node, LIST_IMAGES), "<none> busybox");
+    let read = format!("run --rm --network none -v data:/data {IMAGE_AND_PROGRAM} cat /data/rows");
     assert!(ctl(node, &read).contains("LABEL app"));
     ctl(node, "rm -f runs");
 }

@@ -1,4 +1,4 @@
-//! From source files to a service, as developers work.
+//! A developer's cycle of editing, building and updating a service loses no request.
 
 mod slow;
 
@@ -24,7 +24,7 @@ fn edits_builds_and_updates_lose_no_request() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    lab.form_swarm(1, 1).unwrap();
+    lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let manager = lab.node(0);
     let context = lab.dir().join("context");
@@ -51,12 +51,13 @@ fn edits_builds_and_updates_lose_no_request() {
         });
     };
     edit_and_build(0);
-    let create = "service create --name shop --replicas 2 --publish 8080:8080 --update-order \
-                  start-first --update-parallelism 0 --update-monitor 1ms shop:dev";
-    manager.run(create);
+    manager.run(
+        "service create --name shop --replicas 2 --publish 8080:8080 --update-order \
+                  start-first --update-parallelism 0 --update-monitor 1ms shop:dev",
+    );
     wait_for_version(0);
 
-    let load = Load::start(&lab, &endpoints);
+    let load = Load::start(&lab, &endpoints); // Sends requests until `stop`.
     for version in 1..=short_or_long(3, 20) {
         let before = load.responses();
         edit_and_build(version);

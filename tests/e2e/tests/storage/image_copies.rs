@@ -6,7 +6,8 @@ use anyhow::ensure;
 use harness::image::WEB_PORT;
 use harness::{Lab, Node, wait_ok, wait_until};
 
-/// Builds `localhost/web:1`, and returns its ID. No registry listens at this name.
+/// Builds `localhost/web:1`, which no registry has, on the node with this index. Returns its ID.
+/// Its server responds with `version`.
 fn build(lab: &Lab, node: usize, version: &str) -> String {
     let context = lab.dir().join("context");
     let id = lab.dir().join("id");
@@ -65,11 +66,12 @@ fn built_service_runs_again_after_its_node_loses_power() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    lab.form_swarm(1, 3).unwrap();
-    let first_id = build(&lab, 3, "1");
-    let constraint = format!("node.hostname=={}", lab.node(3).name());
+    lab.form_swarm(1, 3).unwrap(); // One manager and three workers.
+    let builder = 3; // The last worker.
+    let first_id = build(&lab, builder, "1");
+    let constraint = format!("node.hostname=={}", lab.node(builder).name());
     create(lab.node(0), &format!("--constraint {constraint}"));
-    let mut others = lab.nodes()[..3].iter();
+    let mut others = lab.nodes()[..builder].iter();
     assert!(others.any(|node| has_image(node, &first_id)), "the command waits for the second copy");
     wait_copies(&lab, &first_id, 3);
     assert!(has_image(lab.node(0), &first_id), "managers come first");
@@ -77,14 +79,14 @@ fn built_service_runs_again_after_its_node_loses_power() {
     assert!(has_image(lab.node(0), &first_id), "prune keeps the copy");
 
     // Copies have no tag, so the name resolves to the new build, not to the manager's old copy.
-    let second_id = build(&lab, 3, "2");
+    let second_id = build(&lab, builder, "2");
     wait_until("the new image to be reported and copied", || {
         lab.node(0).try_run("service update --image localhost/web:1 web")?;
         Ok(has_image(lab.node(0), &second_id))
     });
     wait_version(&lab, "2");
     lab.node(0).run(&format!("service update --detach --constraint-rm {constraint} web"));
-    lab.node_mut(3).power_off();
+    lab.node_mut(builder).power_off();
     wait_version(&lab, "2");
     for id in [&first_id, &second_id] {
         wait_copies(&lab, id, 3);

@@ -13,9 +13,9 @@ fn example_archive(lab: &Lab, version: &str) -> PathBuf {
     archive
 }
 
-fn create(lab: &Lab, options: &str, image: &str) -> String {
+fn create(lab: &Lab, options: &str, image: &str) {
     let create = format!("service create --detach --network host {options} {image}");
-    lab.node(0).run(&create).trim().to_owned()
+    lab.node(0).run(&create);
 }
 
 fn blob_downloads(registry: &LabRegistry) -> usize {
@@ -30,25 +30,25 @@ fn image_is_downloaded_once_per_cluster() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    lab.form_swarm(1, 2).unwrap();
+    lab.form_swarm(1, 2).unwrap(); // One manager and two workers.
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let image = registry.add("team/web:1", &example_archive(&lab, "1")).unwrap();
     create(&lab, "--name web --mode global", &image);
     lab.wait_running("web", 3);
-    // The manager reads the configuration. One node downloads the configuration and the layer.
+    // The manager reads the image's configuration. One node downloads it again, and the layer.
     assert_eq!(blob_downloads(&registry), 3);
-    let pinned =
+    let inspect =
         ["service", "inspect", "web", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}"];
-    let pinned = lab.node(0).ctl(&pinned).unwrap();
+    let pinned = lab.node(0).ctl(&inspect).unwrap();
     assert!(pinned.starts_with(&format!("{image}@sha256:")), "{pinned}");
 
     drop(registry); // A new node must now get the image from the other nodes.
-    let new = lab.add_node().unwrap();
-    lab.node(new).start_daemon().unwrap();
-    lab.join(new, "worker").unwrap();
+    let new_node = lab.add_node().unwrap();
+    lab.node(new_node).start_daemon().unwrap();
+    lab.join(new_node, "worker").unwrap();
     lab.wait_running("web", 4);
     // Published ports follow a moment after the task.
-    let address = lab.node(new).address();
+    let address = lab.node(new_node).address();
     let page = wait_ok("a response", || lab.fetch(address, WEB_PORT, "/"));
     assert!(page.contains("version 1"), "{page}");
 }

@@ -4,24 +4,20 @@
 use anyhow::ensure;
 use harness::{HostOptions, Node, wait_ok};
 
-/// Returns whether `swarmctl` succeeds, and its output and errors.
-fn run(node: &Node, command: &str) -> (bool, String) {
+/// Runs `swarmctl`, which must succeed with this text in its output or its errors.
+fn succeeds(node: &Node, command: &str, expected: &str) {
     let finished = node.finish(command, "");
-    (finished.code == 0, finished.text())
+    assert!(finished.code == 0 && finished.text().contains(expected), "{command}: {finished:?}");
 }
 
-/// Repeats a command until it succeeds with this text.
+/// Repeats a command until it succeeds with this text in its output or its errors. Returns both.
 fn wait_output(node: &Node, command: &str, expected: &str) -> String {
     wait_ok(command, || {
-        let (is_success, text) = run(node, command);
-        ensure!(is_success && text.contains(expected), text);
+        let finished = node.finish(command, "");
+        let text = finished.text();
+        ensure!(finished.code == 0 && text.contains(expected), text);
         Ok(text)
     })
-}
-
-fn succeeds(node: &Node, command: &str, expected: &str) {
-    let (is_success, text) = run(node, command);
-    assert!(is_success && text.contains(expected), "{command}: {text}");
 }
 
 #[test]
@@ -37,7 +33,7 @@ fn commands_follow_tasks_and_keep_their_data() {
     let name = worker.name();
     let create = "service create -d --name db --stop-signal KILL --env NODE={{.Node.Hostname}} \
                   --constraint node.role==manager busybox:1";
-    succeeds(manager, create, "");
+    manager.run(create);
     let exec = "exec db.1 /bin/busybox env";
     let node_variable = |node: &Node| format!("NODE={}", node.name());
     wait_output(manager, exec, &node_variable(manager));
@@ -45,22 +41,22 @@ fn commands_follow_tasks_and_keep_their_data() {
     // `exec` must select the new task on the worker, although the manager has the old container.
     let update = "service update -d --constraint-rm node.role==manager --constraint-add node.role==worker \
                   --mount-add source=data,target=/data db";
-    succeeds(manager, update, "");
+    manager.run(update);
     wait_output(manager, exec, &node_variable(worker));
     succeeds(worker, exec, &node_variable(worker));
     let tasks = "service ps --no-trunc --format {{.Node}}:{{.CurrentState}}:{{.Error}} db";
     wait_output(manager, tasks, &format!("{name}:Running"));
-    succeeds(manager, "service update -d --constraint-rm node.role==worker db", "");
+    // From now on, only its volume ties the task to the worker.
+    manager.run("service update -d --constraint-rm node.role==worker db");
 
     let warning = format!("service db will stay down: waiting for volume data on node {name}");
     let drain = format!("node update --availability drain {name}");
     succeeds(manager, &format!("{drain} --plan"), &warning);
     succeeds(manager, &format!("node inspect -f {{{{.Spec.Availability}}}} {name}"), "active");
     succeeds(manager, &format!("{drain} --wait"), &warning);
-    let (is_success, text) = run(worker, "inspect --type container db.1");
-    assert!(!is_success && text.contains("on a manager"), "{text}");
+    worker.refuses("inspect --type container db.1", "on a manager");
 
-    succeeds(worker, "leave", "");
+    worker.run("leave");
     wait_output(manager, &format!("node rm {name}"), "keep waiting for volume data");
     let status = wait_output(manager, tasks, "which was removed");
     // The task's error suggests, in backticks, the command that abandons the lost volume.

@@ -10,9 +10,9 @@ use harness::registry::{LabRegistry, Settings, TestImage};
 use harness::{Lab, Node, Signal, applications, has_containers, skip, wait_until, words};
 use serde_json::{Value, json};
 
-const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
-const CONFIG: &str = "application/vnd.docker.plugin.v1+json";
-const LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
+const MANIFEST_MEDIA_TYPE: &str = "application/vnd.docker.distribution.manifest.v2+json";
+const CONFIG_MEDIA_TYPE: &str = "application/vnd.docker.plugin.v1+json";
+const LAYER_MEDIA_TYPE: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
 
 /// A registry with the plugin `team/rclone`, which serves a directory of the lab as `/remote`.
 struct Publisher {
@@ -22,13 +22,16 @@ struct Publisher {
 }
 
 impl Publisher {
-    /// Starts a swarm with one manager, or prints why the test is skipped.
+    /// Starts the registry, and a swarm of one manager and `workers`, or prints why it cannot.
     fn with_swarm(workers: usize, daemon_args: &[&str]) -> Option<(Lab, Self)> {
         if !Path::new("/dev/fuse").exists() {
             skip("the kernel has no FUSE");
             return None;
         }
-        let mut lab = has_containers().then(|| harness::lab_with(daemon_args))??;
+        if !has_containers() {
+            return None;
+        }
+        let mut lab = harness::lab_with(daemon_args)?;
         let layers = applications::download(env!("CARGO_TARGET_TMPDIR").as_ref(), |debian| {
             let mut files = LayerFiles::default();
             for package in debian.packages(&["rclone", "fuse3"])? {
@@ -38,14 +41,14 @@ impl Publisher {
         })?;
         lab.form_swarm(1, workers).unwrap();
         lab.load_image(&ImageRecipe::busybox()).unwrap();
-        let this = Self {
+        let publisher = Self {
             registry: LabRegistry::start(&lab, Settings::default()).unwrap(),
             layers,
             remote: lab.dir().join("remote"),
         };
-        std::fs::create_dir(&this.remote).unwrap();
-        this.push("team/rclone", &json!({}));
-        Some((lab, this))
+        std::fs::create_dir(&publisher.remote).unwrap();
+        publisher.push("team/rclone", &json!({}));
+        Some((lab, publisher))
     }
 
     /// Adds a plugin in whose configuration some fields are replaced, and returns its name.
@@ -75,11 +78,11 @@ impl Publisher {
         };
         let manifest = json!({
             "schemaVersion": 2,
-            "mediaType": MANIFEST,
-            "config": blob(CONFIG, config.to_string().as_bytes()),
-            "layers": self.layers.each_ref().map(|layer| blob(LAYER, layer.packed())),
+            "mediaType": MANIFEST_MEDIA_TYPE,
+            "config": blob(CONFIG_MEDIA_TYPE, config.to_string().as_bytes()),
+            "layers": self.layers.each_ref().map(|layer| blob(LAYER_MEDIA_TYPE, layer.packed())),
         });
-        registry.push_manifest(repository, "latest", MANIFEST, manifest.to_string());
+        registry.push_manifest(repository, "latest", MANIFEST_MEDIA_TYPE, manifest.to_string());
         self.name(repository)
     }
 
@@ -87,7 +90,7 @@ impl Publisher {
         format!("{}/{repository}", self.registry.host())
     }
 
-    /// Waits until the plugin has written this number of lines to `log` in the remote directory.
+    /// Waits until `log` in the remote directory has `count` lines. Each writer adds one.
     fn wait_for_lines(&self, count: usize) {
         wait_until("the lines of the file", || {
             let text = std::fs::read_to_string(self.remote.join("log")).unwrap_or_default();
@@ -122,6 +125,7 @@ fn managed_plugin_serves_volumes_across_restarts() {
     refusals_install_nothing(node, &publisher);
     let name = publisher.name("team/rclone");
     let install = format!("plugin install --grant-all-permissions --alias rclone {name}");
+    // A plugin that fails to start stays installed, but disabled.
     node.refuses(&format!("{install} args=--wrong"), "unknown flag: --wrong");
     node.refuses(&install, "plugin rclone:latest already exists");
     node.refuses("volume create -d rclone media", "it is disabled");

@@ -12,8 +12,8 @@ use harness::registry::{Endpoint, LabRegistry, Settings};
 use harness::{HostOptions, Lab, Node, Signal, wait_ok, wait_until};
 use serde_json::{Value, json};
 
-/// Adds an image with a program and a layer that cannot be compressed. Returns its name and the
-/// digest of this layer.
+/// Adds an image of two layers to the registry: `bytes` of random data, and a program. Returns its
+/// name and the digest of the random layer.
 fn add_image(lab: &Lab, registry: &LabRegistry, bytes: usize) -> (String, String) {
     let mut content = vec![0; bytes];
     let mut random = std::fs::File::open("/dev/urandom").unwrap();
@@ -55,12 +55,11 @@ fn wait_downloader(
 }
 
 fn create(node: &Node, options: &str, image: &str) {
-    let line = format!("service create -d --network host {options} {image}");
-    node.run(&line);
+    node.run(&format!("service create -d --network host {options} {image}"));
 }
 
 /// Waits until the image store of a node has no temporary files, and these numbers of layers and
-/// documents. Each image has two documents: its manifest and its configuration.
+/// documents. Each image has two documents in `blobs`: its manifest and its configuration.
 pub(super) fn wait_files(node: &Node, layers: usize, documents: usize) {
     let images = node.state_dir().join("images");
     let count = |dir: &Path| std::fs::read_dir(dir).map(Iterator::count);
@@ -99,7 +98,7 @@ mod slow {
         let Some(mut lab) = harness::lab_on(host, &[]) else {
             return;
         };
-        lab.form_swarm(1, 0).unwrap();
+        lab.form_swarm(1, 0).unwrap(); // One manager and no workers.
         let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
         let (image, _) = add_image(&lab, &registry, 32 << 20);
         let node = lab.node(0);
@@ -111,8 +110,9 @@ mod slow {
             let images = node.state_dir().join("images");
             let is_empty =
                 |dir: &str| images.join(dir).read_dir().is_ok_and(|entries| entries.count() == 0);
-            let is_empty = ["tmp", "partial", "layers", "blobs"].into_iter().all(is_empty);
-            Ok(is_empty && free_bytes(node) + (8 << 20) > FREE_BYTES)
+            let has_no_files = ["tmp", "partial", "layers", "blobs"].into_iter().all(is_empty);
+            let tolerance_bytes = 8 << 20;
+            Ok(has_no_files && free_bytes(node) + tolerance_bytes > FREE_BYTES)
         });
         std::fs::remove_file(filler).unwrap();
         node.wait_running("large", 1);
@@ -139,12 +139,12 @@ mod slow {
         lab.node(killed).start_daemon().unwrap();
         lab.node(lost).unplug().unwrap();
         registry.inner().clear_faults();
-        let other = (0..3).find(|index| ![killed, lost].contains(index)).unwrap();
-        for index in [killed, other] {
+        let unharmed = (0..3).find(|index| ![killed, lost].contains(index)).unwrap();
+        for index in [killed, unharmed] {
             wait_files(lab.node(index), 2, 2);
         }
         lab.node(lost).plug().unwrap();
-        lab.node(other).wait_running("large", 3);
+        lab.node(unharmed).wait_running("large", 3);
         for node in lab.nodes() {
             wait_files(node, 2, 2);
         }

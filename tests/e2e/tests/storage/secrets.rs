@@ -27,13 +27,13 @@ fn ctl_with_input(lab: &Lab, args: &[&str], input: &str) -> Result<()> {
 
 /// The PIDs of the lab's processes with this program name.
 fn pids_named(lab: &Lab, name: &str) -> Vec<u32> {
-    let machines = lab.pids();
+    let node_pids = lab.pids();
     let all = fs::read_dir("/proc").unwrap().flatten();
     all.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
         .filter(|pid| {
             fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|comm| comm.trim() == name)
         })
-        .filter(|pid| is_descendant(*pid, &machines))
+        .filter(|pid| is_descendant(*pid, &node_pids))
         .collect()
 }
 
@@ -74,9 +74,9 @@ fn memory_holds(pid: u32, needle: &[u8]) -> Result<bool> {
     for line in maps.lines() {
         let mut words = line.split_whitespace();
         let range = words.next().unwrap_or("");
-        let rights = words.next().unwrap_or("");
+        let permissions = words.next().unwrap_or("");
         let is_kernel_page = line.ends_with("[vvar]") || line.ends_with("[vsyscall]");
-        if !rights.starts_with('r') || is_kernel_page {
+        if !permissions.starts_with('r') || is_kernel_page {
             continue;
         }
         let (from, to) = range.split_once('-').context("a range")?;
@@ -165,7 +165,7 @@ fn secrets_are_only_on_nodes_that_use_them() {
     for target in ["/run/secrets", "/etc/app/pw", "/etc/app/app.conf"] {
         let mount = mounts
             .lines()
-            .find(|line| line.split(' ').nth(4) == Some(target))
+            .find(|line| line.split(' ').nth(4) == Some(target)) // The mount point.
             .unwrap_or_else(|| panic!("{target} in\n{mounts}"));
         assert!(mount.contains(" ro,nosuid,nodev,noexec"), "{mount}");
         assert!(mount.contains(" - tmpfs ") || mount.contains(" - ramfs "), "{mount}");
@@ -174,16 +174,16 @@ fn secrets_are_only_on_nodes_that_use_them() {
 
     // New content restarts the service, unless the user postpones it. A rollback restores the
     // previous version.
-    let pid = pids_named(lab, "web");
+    let pids = pids_named(lab, "web");
     let store = ["secret", "update", "--no-restart", "db", "-"];
     ctl_with_input(lab, &store, &second_secret).unwrap();
-    assert_eq!((read("/run/secrets/db"), pids_named(lab, "web")), (first_secret.clone(), pid));
+    assert_eq!((read("/run/secrets/db"), pids_named(lab, "web")), (first_secret.clone(), pids));
     ctl_with_input(lab, &["secret", "update", "--service", "one", "db"], "").unwrap();
     assert_eq!(read("/run/secrets/db"), second_secret);
     lab.node(0).ctl(&["service", "rollback", "one"]).unwrap();
     assert_eq!(read("/run/secrets/db"), first_secret);
 
-    // A replaced daemon finds the container and its files.
+    // A restarted daemon finds the container and its files.
     for index in 0..MANAGERS + WORKERS {
         lab.node(index).stop_daemon(Signal::TERM).unwrap();
         lab.node(index).start_daemon().unwrap();

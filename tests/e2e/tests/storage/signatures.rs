@@ -11,6 +11,9 @@ use harness::image::write_example_image;
 use harness::registry::{Auth, LabRegistry, Settings};
 use harness::{Lab, Signal, run, wait_ok};
 
+const MANAGER: usize = 0;
+const WORKER: usize = 1;
+
 /// The directory with the key pairs `cosign` and `openssl`, whose password is `secret`.
 pub(super) const KEYS: &str = "../../base/image/signature/src/tests";
 
@@ -31,16 +34,16 @@ fn ctl(lab: &Lab, node: usize, line: &str) -> Result<String> {
 
 #[track_caller]
 fn fails(lab: &Lab, line: &str, reason: &str) {
-    let error = format!("{:#}", ctl(lab, 0, line).unwrap_err());
+    let error = format!("{:#}", ctl(lab, MANAGER, line).unwrap_err());
     assert!(error.contains(reason), "{line}: {error}");
 }
 
-/// Loads a version of the example image on the first node, and gives it a name.
+/// Loads a version of the example image on the manager, and gives it a name.
 fn load(lab: &Lab, version: &str, name: &str) {
     let archive = lab.dir().join("web.tar");
     write_example_image(&lab.programs().web, version, &archive).unwrap();
-    ctl(lab, 0, &format!("image load {}", archive.display())).unwrap();
-    ctl(lab, 0, &format!("image tag web:{version} {name}")).unwrap();
+    ctl(lab, MANAGER, &format!("image load {}", archive.display())).unwrap();
+    ctl(lab, MANAGER, &format!("image tag web:{version} {name}")).unwrap();
 }
 
 /// Creates a service whose task runs on the last node.
@@ -48,7 +51,7 @@ fn create(lab: &Lab, name: &str, arguments: &str) {
     let node = lab.nodes().last().unwrap().name();
     let options = format!("--constraint node.hostname=={node} --restart-delay 300ms");
     let create = format!("service create --detach --name {name} {options} {arguments}");
-    ctl(lab, 0, &create).unwrap();
+    ctl(lab, MANAGER, &create).unwrap();
 }
 
 /// Waits until `service ps` shows a text, and returns its whole output.
@@ -56,7 +59,7 @@ fn wait_tasks(lab: &Lab, service: &str, text: &str) -> String {
     let ps =
         format!("service ps --no-trunc --format {{{{.CurrentState}}}}:{{{{.Error}}}} {service}");
     wait_ok(&format!("{text:?} for {service}"), || {
-        let tasks = ctl(lab, 0, &ps)?;
+        let tasks = ctl(lab, MANAGER, &ps)?;
         ensure!(tasks.contains(text), tasks);
         Ok(tasks)
     })
@@ -83,24 +86,25 @@ fn nodes_run_only_signed_images() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    lab.form_swarm(1, 1).unwrap();
+    lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     let registry = private_registry(&lab);
     let host = registry.host();
     let password = lab.dir().join("password");
     std::fs::write(&password, "secret").unwrap();
     let login = format!("registry login -u alice --password-stdin {host}");
-    run(command(&lab, 0, &login).stdin(File::open(password).unwrap())).unwrap();
+    run(command(&lab, MANAGER, &login).stdin(File::open(password).unwrap())).unwrap();
 
-    let trusted = ctl(&lab, 0, &format!("update --trusted-key {host}/team=cosign.pub")).unwrap();
+    let trusted =
+        ctl(&lab, MANAGER, &format!("update --trusted-key {host}/team=cosign.pub")).unwrap();
     let line = trusted.lines().last().unwrap();
     let line = line.strip_prefix("Trusted key ").unwrap();
-    let (id, scope) = line.split_once(" for ").unwrap();
+    let (key_id, scope) = line.split_once(" for ").unwrap();
     assert_eq!(scope, format!("images of {host}/team"));
-    ctl(&lab, 0, "update --task-history-limit 4").unwrap(); // Must keep the other settings.
-    assert!(ctl(&lab, 0, "info").unwrap().contains(line));
+    ctl(&lab, MANAGER, "update --task-history-limit 4").unwrap(); // Keeps other settings.
+    assert!(ctl(&lab, MANAGER, "info").unwrap().contains(line));
     wrong_requests_are_refused(&lab);
 
-    signatures_come_from_registries(&lab, &registry, id);
+    signatures_come_from_registries(&lab, &registry, key_id);
     signatures_come_from_other_nodes(&lab, &host);
 
     // `teams` is outside the key's scope `team`, and needs no signature. A mount from `team` does.
@@ -110,17 +114,18 @@ fn nodes_run_only_signed_images() {
     create(&lab, "free", &out_of_scope);
     wait_tasks(&lab, "free", "Running");
     load(&lab, "4", &unsigned);
-    ctl(&lab, 0, &format!("image push {unsigned}")).unwrap();
-    ctl(&lab, 1, &format!("image pull {unsigned}")).unwrap();
+    ctl(&lab, MANAGER, &format!("image push {unsigned}")).unwrap();
+    ctl(&lab, WORKER, &format!("image pull {unsigned}")).unwrap();
     let mount = format!("--mount type=image,source={unsigned},target=/data {out_of_scope}");
     create(&lab, "mounting", &mount);
     expect_refusal(&lab, "mounting", &format!("image is not signed: {unsigned}"));
-    ctl(&lab, 0, &format!("update --trusted-key-rm {id}")).unwrap();
+    ctl(&lab, MANAGER, &format!("update --trusted-key-rm {key_id}")).unwrap();
     wait_tasks(&lab, "mounting", "Running");
 
     // A key without a scope also applies to images selected by ID. Running tasks are not stopped.
-    ctl(&lab, 0, "update --trusted-key cosign.pub").unwrap();
-    let image = ctl(&lab, 1, &format!("image inspect --format {{{{.Id}}}} {unsigned}")).unwrap();
+    ctl(&lab, MANAGER, "update --trusted-key cosign.pub").unwrap();
+    let image =
+        ctl(&lab, WORKER, &format!("image inspect --format {{{{.Id}}}} {unsigned}")).unwrap();
     create(&lab, "nameless", &format!("--no-resolve-image {image}"));
     expect_refusal(&lab, "nameless", "image is not signed: sha256:");
     wait_tasks(&lab, "free", "Running");
@@ -139,36 +144,36 @@ fn wrong_requests_are_refused(lab: &Lab) {
     }
 }
 
-fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key: &str) {
+fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key_id: &str) {
     let image = format!("{}/team/web:1", registry.host());
     load(lab, "1", &image);
-    ctl(lab, 0, &format!("image push {image}")).unwrap();
+    ctl(lab, MANAGER, &format!("image push {image}")).unwrap();
     fails(lab, &format!("image verify {image}"), "is not signed");
     create(lab, "pushed", &image);
     expect_refusal(lab, "pushed", &format!("image is not signed: {image}@sha256:"));
-    expect_refusal(lab, "pushed", &format!("needs a signature of key {key}"));
-    ctl(lab, 0, &format!("image push --sign-by openssl.key {image}")).unwrap();
+    expect_refusal(lab, "pushed", &format!("needs a signature of key {key_id}"));
+    ctl(lab, MANAGER, &format!("image push --sign-by openssl.key {image}")).unwrap();
     expect_refusal(lab, "pushed", "image is not signed by a trusted key");
-    ctl(lab, 0, "service rm pushed").unwrap();
+    ctl(lab, MANAGER, "service rm pushed").unwrap();
 
     let push = format!("image push --quiet --sign-by cosign.key {image}");
-    let digest = ctl(lab, 0, &push).unwrap();
+    let digest = ctl(lab, MANAGER, &push).unwrap();
     let tag = format!("{}.sig", digest.trim().replace(':', "-"));
     let signatures = || registry.inner().manifest("team/web", &tag).unwrap();
     let before = signatures();
-    ctl(lab, 0, &push).unwrap();
+    ctl(lab, MANAGER, &push).unwrap();
     assert_eq!(signatures(), before, "a key signs once");
     let verify = format!("image verify --remote --key openssl.pub {image}");
-    ctl(lab, 1, &verify).expect("the first signature remains");
-    ctl(lab, 0, &format!("image rm web:1 {image}")).unwrap();
-    let verified = ctl(lab, 0, &format!("image verify {image}")).unwrap();
-    assert_eq!(verified.trim(), format!("{image}@{} is signed by key {key}", digest.trim()));
+    ctl(lab, WORKER, &verify).expect("the first signature remains");
+    ctl(lab, MANAGER, &format!("image rm web:1 {image}")).unwrap();
+    let verified = ctl(lab, MANAGER, &format!("image verify {image}")).unwrap();
+    assert_eq!(verified.trim(), format!("{image}@{} is signed by key {key_id}", digest.trim()));
     create(lab, "signed", &image);
     wait_tasks(lab, "signed", "Running");
 
     // The node has stored the signature.
     registry.inner().clear_requests();
-    ctl(lab, 1, &format!("image verify --key cosign.pub {image}")).unwrap();
+    ctl(lab, WORKER, &format!("image verify --key cosign.pub {image}")).unwrap();
     assert!(registry.inner().requests().is_empty());
 }
 
@@ -177,7 +182,7 @@ fn signatures_come_from_other_nodes(lab: &Lab, host: &str) {
     load(lab, "2", &image);
     create(lab, "loaded", &image);
     expect_refusal(lab, "loaded", "image is not signed: ");
-    ctl(lab, 0, &format!("image sign --key cosign.key {image}")).unwrap();
+    ctl(lab, MANAGER, &format!("image sign --key cosign.key {image}")).unwrap();
     wait_tasks(lab, "loaded", "Running");
     fails(lab, &format!("image verify --remote {image}"), "not found");
 }
@@ -194,45 +199,45 @@ fn keys_can_apply_to_local_containers_and_builds() {
         let image = format!("{host}/team/web:{version}");
         load(&lab, version, &image);
         let sign = if version == "1" { "" } else { "--sign-by cosign.key" };
-        ctl(&lab, 0, &format!("image push {sign} {image}")).unwrap();
+        ctl(&lab, MANAGER, &format!("image push {sign} {image}")).unwrap();
         image
     });
     let context = lab.dir().join("context");
     std::fs::create_dir(&context).unwrap();
     let build = |dockerfile: String| {
         std::fs::write(context.join("Dockerfile"), dockerfile).unwrap();
-        ctl(&lab, 1, &format!("build {}", context.display()))
+        ctl(&lab, WORKER, &format!("build {}", context.display()))
     };
-    let create = |options: &str| ctl(&lab, 1, &format!("create {options}"));
-    let expect_refusal = |result: Result<String>| {
+    let create_container = |options: &str| ctl(&lab, WORKER, &format!("create {options}"));
+    let ensure_unsigned = |result: Result<String>| {
         let error = result.map_or_else(|error| format!("{error:#}"), |_| String::new());
         ensure!(error.contains("image is not signed"), error);
         Ok(())
     };
-    ctl(&lab, 0, &format!("update --trusted-key {host}/team=cosign.pub")).unwrap();
-    create(&unsigned).unwrap();
+    ctl(&lab, MANAGER, &format!("update --trusted-key {host}/team=cosign.pub")).unwrap();
+    create_container(&unsigned).unwrap();
 
-    ctl(&lab, 0, "update --verify-local-images").unwrap();
-    ctl(&lab, 0, "update --task-history-limit 4").unwrap(); // Must keep the other settings.
-    assert!(ctl(&lab, 0, "info").unwrap().contains("Verify Local Images: true"));
-    wait_ok("the setting", || expect_refusal(create(&unsigned)));
-    create(&signed).unwrap();
+    ctl(&lab, MANAGER, "update --verify-local-images").unwrap();
+    ctl(&lab, MANAGER, "update --task-history-limit 4").unwrap(); // Keeps other settings.
+    assert!(ctl(&lab, MANAGER, "info").unwrap().contains("Verify Local Images: true"));
+    wait_ok("the setting", || ensure_unsigned(create_container(&unsigned)));
+    create_container(&signed).unwrap();
     build(format!("FROM {base}")).unwrap();
     for result in [
-        create(&format!("--mount type=image,source={unsigned},target=/data {signed}")),
+        create_container(&format!("--mount type=image,source={unsigned},target=/data {signed}")),
         build(format!("FROM {unsigned}")),
         build(format!("FROM {base}\nCOPY --from={unsigned} / /copy")),
     ] {
-        expect_refusal(result).unwrap();
+        ensure_unsigned(result).unwrap();
     }
 
     // The worker enforces the keys even without a manager, and forgets them when it leaves.
     for node in lab.nodes() {
         node.stop_daemon(Signal::TERM).unwrap();
     }
-    lab.node(1).start_daemon().unwrap();
-    expect_refusal(create(&unsigned)).unwrap();
-    create(&signed).unwrap();
-    ctl(&lab, 1, "leave").unwrap();
-    create(&unsigned).unwrap();
+    lab.node(WORKER).start_daemon().unwrap();
+    ensure_unsigned(create_container(&unsigned)).unwrap();
+    create_container(&signed).unwrap();
+    ctl(&lab, WORKER, "leave").unwrap();
+    create_container(&unsigned).unwrap();
 }

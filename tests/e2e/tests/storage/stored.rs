@@ -1,5 +1,5 @@
-//! Stored state of earlier versions opens completely: archives of a small swarm, one per format
-//! version (`tests/e2e/stored`).
+//! The state that older daemons have stored opens completely. `tests/e2e/stored` has archives of a
+//! small swarm, one per storage format. In each, `expected` has the output of the old commands.
 
 mod level4;
 mod level5;
@@ -46,7 +46,7 @@ impl Stored {
         let dir = lab.dir().join("stored");
         std::fs::create_dir(&dir)?;
         stored::unpack(archive, &[], &dir)?;
-        // Clients outside reach the nodes at their stored addresses.
+        // The hub, which connects the nodes, is a client and needs an address in their subnet.
         let hub = lab.namespaces().pop().context("the lab has a hub")?;
         let ip = ["-n", &hub, "address", "add", "10.97.0.254/24", "dev", "br0"];
         run(Command::new("ip").args(ip))?;
@@ -54,8 +54,8 @@ impl Stored {
     }
 
     /// Starts a node at `10.97.0.NUMBER`, and returns its index. `state` names its directory in the
-    /// archive, and is empty for a new node.
-    fn add(&mut self, number: u8, state: &str) -> Result<usize> {
+    /// archive, and is `None` for a new node.
+    fn start_node(&mut self, number: u8, state: Option<&str>) -> Result<usize> {
         let index = self.lab.add_node()?;
         let node = self.lab.node(index);
         let address = format!("10.97.0.{number}/24");
@@ -64,8 +64,8 @@ impl Stored {
         run(node.command("ip")?.args(["address", "add", &address, "dev", "eth0"]))?;
         let resolver = "[ ! -e /etc/resolv.conf ] || echo nameserver 10.97.0.254 >/etc/resolv.conf";
         run(node.command("sh")?.args(["-c", resolver]))?;
-        let stored = self.dir.join(state);
-        if !state.is_empty() {
+        if let Some(state) = state {
+            let stored = self.dir.join(state);
             std::fs::rename(stored.join("state"), node.dir().join("state"))?;
             let run_dir = format!("{}/.", stored.join("run").display());
             run(node.command("cp")?.args(["-a", &run_dir, "/run/swarm"]))?;
@@ -87,12 +87,12 @@ impl Stored {
     }
 
     /// Compares the objects in `file` with the output of `KIND inspect`. Succeeds if the archive
-    /// lacks the file, because its version did not have such objects.
+    /// lacks the file, because its daemon did not have such objects.
     fn compare(&self, node: usize, kind: &str, file: &str) -> Result<()> {
         self.compare_without(node, kind, file, &[])
     }
 
-    fn compare_without(&self, node: usize, kind: &str, file: &str, fields: &[&str]) -> Result<()> {
+    fn compare_without(&self, node: usize, kind: &str, file: &str, ignored: &[&str]) -> Result<()> {
         let Ok(text) = std::fs::read_to_string(self.expected(file)) else {
             return Ok(());
         };
@@ -103,7 +103,7 @@ impl Stored {
                 .find_map(|key| object[key].as_str())
                 .context("each object has an ID or a name")?;
             let found = self.lab.node(node).ctl_json(&[kind, "inspect", id])?;
-            let lost = stored::lost_fields(&object, &found[0], &[&VOLATILE, fields].concat());
+            let lost = stored::lost_fields(&object, &found[0], &[&VOLATILE, ignored].concat());
             if !lost.is_empty() {
                 bail!("{file}: {kind} {id}: {}", lost.join("\n"));
             }
@@ -180,11 +180,11 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
 
 /// Contexts, join tokens and backups, which users keep outside of the nodes, still work.
 fn clients_continue(stored: &mut Stored, manager: usize) {
-    let other = stored.add(3, "").unwrap();
+    let new_node = stored.start_node(3, None).unwrap();
     let config = stored.dir.join("config");
     if config.exists() {
         let remote = |words: &[&str]| {
-            let mut command = stored.lab.node(other).command(&stored.lab.programs().swarmctl)?;
+            let mut command = stored.lab.node(new_node).command(&stored.lab.programs().swarmctl)?;
             command.env("HOME", &config).env("XDG_CONFIG_HOME", &config);
             run(command.env_remove("SWARM_HOST").args(words))
         };
@@ -194,7 +194,7 @@ fn clients_continue(stored: &mut Stored, manager: usize) {
         assert_eq!(services, stored.ctl(manager, "service ls -q").unwrap());
     }
     let token = stored.expected_text("join-token-worker");
-    stored.ctl(other, &format!("join --token {} 10.97.0.1:2377", token.trim())).unwrap();
+    stored.ctl(new_node, &format!("join --token {} 10.97.0.1:2377", token.trim())).unwrap();
     let backup = stored.dir.join("swarm.backup");
     if !backup.exists() {
         return;
@@ -205,7 +205,7 @@ fn clients_continue(stored: &mut Stored, manager: usize) {
     stored.ctl(manager, &format!("backup verify {file}")).unwrap();
     // The previous manager is lost.
     stored.lab.node_mut(manager).power_off();
-    let restored = stored.add(5, "").unwrap();
+    let restored = stored.start_node(5, None).unwrap();
     stored.ctl(restored, &format!("restore {file}")).unwrap();
     wait_ok("the services of the backup", || stored.compare(restored, "service", "services.json"));
 }
@@ -214,8 +214,8 @@ fn locked_manager_continues(stored: &mut Stored) {
     if !stored.dir.join("locked").exists() {
         return;
     }
-    let locked = stored.add(4, "locked").unwrap();
-    assert!(stored.ctl(locked, "service ls").is_err(), "the manager is not locked");
+    let locked = stored.start_node(4, Some("locked")).unwrap();
+    assert!(stored.ctl(locked, "service ls").is_err(), "the manager must be locked");
     let mut unlock = stored.lab.node(locked).ctl_command(&["unlock"]);
     let key = File::open(stored.expected("unlock-key")).unwrap();
     run(unlock.stdin(key)).unwrap();
@@ -252,8 +252,8 @@ fn stored_state_of_earlier_versions_opens() {
         };
         println!("{}", archive.display());
         let mut stored = Stored::unpack(lab, &archive).unwrap();
-        let manager = stored.add(1, "manager").unwrap();
-        let worker = stored.add(2, "worker").unwrap();
+        let manager = stored.start_node(1, Some("manager")).unwrap();
+        let worker = stored.start_node(2, Some("worker")).unwrap();
         swarm_continues(&stored, manager, worker);
         if stored.expected("stack-history.jsonl").exists() {
             level5::histories_remain(&stored, manager);

@@ -18,7 +18,7 @@ fn node_of(lab: &Lab, service: &str) -> usize {
     })
 }
 
-/// Waits until a service reports that the node with its volume `db` is down.
+/// Waits until a service reports that `home`, the node with its volume `db`, is down.
 fn wait_for_volume(lab: &Lab, service: &str, home: usize) {
     let name = lab.node(home).name();
     let expected = format!("waiting for volume db on node {name}, which is down");
@@ -52,10 +52,11 @@ fn lose_disk(lab: &mut Lab, node: usize) {
 
 #[test]
 fn task_returns_to_its_volume() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
+    if !has_containers() {
         return;
-    };
-    lab.form_swarm(1, 2).unwrap();
+    }
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(1, 2).unwrap(); // One manager and two workers.
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let create = "service create --name db --restart-delay 0s --constraint node.role==worker \
                   --mount source=db,target=/data busybox:1 /bin/busybox sh -c";
@@ -82,15 +83,16 @@ fn task_returns_to_its_volume() {
     let archive = lab.dir().join("db.tar").display().to_string();
     lab.node(home).run(&format!("volume export db --output {archive}"));
     lose_disk(&mut lab, home);
-    let other = if home == 1 { 2 } else { 1 }; // The workers are nodes 1 and 2.
-    lab.node(other).run(&format!("volume import db {archive}"));
+    let other_worker = if home == 1 { 2 } else { 1 }; // The workers are nodes 1 and 2.
+    lab.node(other_worker).run(&format!("volume import db {archive}"));
     wait_for_starts(&lab, 4);
-    assert_eq!(node_of(&lab, "db"), other, "after a restore");
-    lose_disk(&mut lab, other);
+    assert_eq!(node_of(&lab, "db"), other_worker, "after a restore");
+    lose_disk(&mut lab, other_worker);
     // Once the lost volume is abandoned, the task starts with an empty one.
-    lab.node(0).run(&format!("node abandon {} db", lab.node(other).name()));
+    lab.node(0).run(&format!("node abandon {} db", lab.node(other_worker).name()));
     wait_for_starts(&lab, 1);
 
+    // The cases of `moves` reuse the swarm. No node is meant to count as down in them.
     lab.node(0).run("service rm db");
     lab.node(0).run("update --disconnect-grace 30s");
     let writer = moves::Writer::create(&lab);

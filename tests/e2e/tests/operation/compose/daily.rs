@@ -1,5 +1,7 @@
 //! The compose commands that look at an application, and that stop, start and remove parts of it.
-//! `succeeds` and `fails` run `swarmctl compose`; `ctl` runs `swarmctl` and sorts its output.
+//!
+//! `succeeds` and `fails` run `swarmctl compose` for the project `app`, whose file `write` makes
+//! and `clear` takes down. `ctl` runs plain `swarmctl`, and sorts the words of its output.
 
 use super::changes::User;
 
@@ -30,13 +32,13 @@ fn running_names(user: &User) -> String {
 }
 
 fn flags_of_up_select_containers(user: &User) {
-    assert!(user.fails("up -d --build --no-deps web").contains("gone"));
+    assert!(user.fails("up -d --build --no-deps web").contains("gone")); // The missing context.
     let text = user.succeeds("up --wait --no-deps web");
     assert!(text.contains("without a build"), "{text}");
     assert_eq!(running_names(user), "app-web-1");
     user.succeeds("up --wait --scale db=2");
     assert_eq!(running_names(user), "app-db-1 app-db-2 app-web-1");
-    let before = user.states();
+    let before = user.states(); // The name, ID and state of each container.
     std::fs::write(user.directory.join("db.env"), "A=2").unwrap();
     user.succeeds("up -d --scale db=2 --no-recreate");
     assert_eq!(user.states(), before);
@@ -75,17 +77,18 @@ fn services_stop_and_start(user: &User) {
     assert_eq!(running_names(user), "app-web-1");
     user.succeeds("-p app stop");
     assert_eq!(running_names(user), "");
-    user.succeeds("start web");
+    user.succeeds("start web"); // Also starts `db`, on which it depends.
     assert_eq!(running_names(user), "app-db-1 app-db-2 app-web-1");
 }
 
 fn partial_deletions_keep_other_services(user: &User) {
-    user.succeeds("rm --force --volumes");
+    user.succeeds("rm --force --volumes"); // Without `--stop`, running containers stay.
     assert_eq!(running_names(user), "app-db-1 app-db-2 app-web-1");
     assert!(user.succeeds("down --volumes web").contains("Volume app_data remains"));
-    assert_eq!(user.names(), "app-db-1 app-db-2");
+    assert_eq!(user.names(), "app-db-1 app-db-2"); // `names` also lists stopped containers.
     user.succeeds("rm --force --stop --volumes db");
     assert_eq!(user.names(), "");
+    // The volume is unused now, but survives a partial `down` and one that fails.
     user.succeeds("down --volumes web");
     user.fails("-p app --project-directory missing down --volumes");
     assert!(user.ctl("volume ls -q").contains("app_data"));
@@ -93,9 +96,9 @@ fn partial_deletions_keep_other_services(user: &User) {
 }
 
 fn up_ends_with_the_code_of_a_service(user: &User) {
-    let plain = "<<: *box, network_mode: none";
+    let offline = "<<: *box, network_mode: none";
     user.write(&format!(
-        "\n  db: {{{plain}}}\n  test: {{{plain}, restart: on-failure, command: sh -c 'exit 3'}}"
+        "\n  db: {{{offline}}}\n  test: {{{offline}, restart: on-failure, command: sh -c 'exit 3'}}"
     ));
     let mut up = super::command(user.node, user.directory, "up --exit-code-from test");
     assert_eq!(up.output().unwrap().status.code(), Some(3));
@@ -104,10 +107,10 @@ fn up_ends_with_the_code_of_a_service(user: &User) {
 }
 
 fn wait_fails_for_a_service_that_ends_while_another_starts(user: &User) {
-    let plain = "<<: *box, network_mode: none";
+    let offline = "<<: *box, network_mode: none";
     user.write(&format!(
-        "\n  a: {{{plain}, command: sh -c 'sleep 1; exit 3'}}\
-         \n  b: {{{plain}, depends_on: [a], healthcheck: {{test: sleep 3, interval: 100ms}}}}"
+        "\n  a: {{{offline}, command: sh -c 'sleep 1; exit 3'}}\
+         \n  b: {{{offline}, depends_on: [a], healthcheck: {{test: sleep 3, interval: 100ms}}}}"
     ));
     let error = user.fails("up --wait");
     assert!(error.contains("app-a-1 does not run"), "{error}");

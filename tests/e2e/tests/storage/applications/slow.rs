@@ -73,34 +73,34 @@ fn wait_moved(lab: &Lab, node: &Node) {
     let expected = format!("{}:Running", node.name());
     wait_ok(&expected, || {
         let tasks = lab.node(0).run(&format!("{list} {}", APPLICATIONS.join(" ")));
-        let here = tasks.lines().filter(|task| task.starts_with(&expected));
-        ensure!((here.count(), tasks.lines().count()) == (TASKS, TASKS), tasks);
+        let moved = tasks.lines().filter(|task| task.starts_with(&expected));
+        ensure!((moved.count(), tasks.lines().count()) == (TASKS, TASKS), tasks);
         Ok(())
     });
 }
 
 #[test]
 fn applications_of_private_registry_move_to_new_node() {
-    let packages = |debian: &Debian| {
+    let download_all = |debian: &Debian| {
         let registry = DockerRegistry::download(debian)?;
         Ok((Packages::download(debian, &APPLICATIONS)?, registry))
     };
-    let Some((packages, registry)) = download(packages) else {
+    let Some((packages, registry_package)) = download(download_all) else {
         return;
     };
     let Some(mut lab) = harness::lab() else {
         return;
     };
     let images = packages.write_images(lab.dir()).unwrap();
-    lab.form_swarm(3, 2).unwrap();
-    let registry = start_registry(&mut lab, &registry);
+    lab.form_swarm(3, 2).unwrap(); // Three managers and two workers.
+    let registry = start_registry(&mut lab, &registry_package);
     for (name, archive) in images {
         let archive = format!("oci-archive:{}", archive.display());
         skopeo(&lab, &archive, &format!("docker://{HOST}/{name}:1"));
     }
 
     create_services(&lab);
-    use_applications(&lab, lab.node(4));
+    use_applications(&lab, lab.node(4)); // A worker.
     debug_applications(&lab);
 
     registry.stop(&mut lab); // A new node must now get the images from the other nodes.

@@ -33,8 +33,9 @@ impl Swarm {
             Ok((debian.base()?, runtime, debian.packages(tools)?))
         });
         let (base, runtime, mut tools) = packages?;
+        // The tools' layer lies on the runtime's layer, so it omits the runtime's packages.
         tools.retain(|tool| runtime.iter().all(|file| file.file_name() != tool.file_name()));
-        lab.form_swarm(1, 1).unwrap();
+        lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
         let base = applications::base(&base).unwrap();
         let layers = [&base, &layer(&runtime).unwrap(), &layer(&tools).unwrap()];
         let archive = lab.dir().join("base.tar");
@@ -48,7 +49,8 @@ impl Swarm {
         Some(Self { lab, language })
     }
 
-    /// Builds a new copy of the project on a node, and returns the digest of the image.
+    /// Builds a new copy of the project on the node with this index, with further `options` of
+    /// `swarmctl build`. Returns the digest of the image.
     fn build(&self, node: usize, options: &str) -> String {
         let node = self.lab.node(node);
         let language = self.language;
@@ -141,9 +143,10 @@ fn python_with_a_package_from_a_server() {
     let wheels = lab.dir().join("wheels");
     swarm.build(1, &format!("--target wheels --output {}", wheels.display()));
     let wheel = std::fs::read(wheels.join(name)).unwrap();
-    let [address, _] = lab.outside_addresses();
+    let [address, _ipv6] = lab.outside_addresses();
     let listener = lab.outside(|| Ok(TcpListener::bind((address, 0))?)).unwrap();
     let url = format!("http://{}/{name}", listener.local_addr().unwrap());
+    // Serves the wheel for one request.
     let server = std::thread::spawn(move || -> Result<()> {
         let (mut client, _) = listener.accept()?;
         let mut head = BufReader::new(&client).lines();

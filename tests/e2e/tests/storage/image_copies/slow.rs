@@ -1,4 +1,7 @@
 //! Copies of images in backups, with signatures, and with interruptions.
+//!
+//! `build(lab, node index, version)` makes `localhost/web:1`, whose server responds with the
+//! version. `create(manager, options)` runs it as the service `web`.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -34,7 +37,7 @@ fn backup_restores_built_images_and_lost_ones_are_named() {
     let Some(mut lab) = harness::lab() else {
         return;
     };
-    lab.form_swarm(1, 1).unwrap();
+    lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     build(&lab, 1, "1");
     create(lab.node(0), "");
     let key = lab.dir().join("key");
@@ -92,7 +95,7 @@ fn is_receiving(node: &Node) -> bool {
     contains_data(&node.state_dir().join("images/tmp"))
 }
 
-fn signal(node: &Node, signal: Signal) {
+fn signal_daemon(node: &Node, signal: Signal) {
     for pid in node.pids_of("swarmd").unwrap() {
         node.signal(pid, signal).unwrap();
     }
@@ -113,8 +116,8 @@ fn copy_continues_after_a_kill_of_each_party() {
         let leader = lab.node(leader);
         leader.run(&format!("service create --detach --name {party} --replicas 0 {name}"));
         wait_until("the start of the copy", || Ok(is_receiving(target)));
-        signal(target, Signal::STOP);
-        assert_eq!(image_store_entries(target, "layers"), earlier_images, "the copy has ended");
+        signal_daemon(target, Signal::STOP);
+        assert_eq!(image_store_entries(target, "layers"), earlier_images, "must be unfinished");
 
         let killed = match party {
             "source" => source,
@@ -122,12 +125,12 @@ fn copy_continues_after_a_kill_of_each_party() {
             _ => leader,
         };
         killed.stop_daemon(Signal::KILL).unwrap();
-        signal(target, Signal::CONT);
+        signal_daemon(target, Signal::CONT);
         if party == "leader" {
             wait_until("a copy without that leader", || Ok(has_image(target, &id)));
         }
         killed.start_daemon().unwrap();
-        wait_copies(&lab, &id, 4);
+        wait_copies(&lab, &id, 4); // On all nodes.
         for node in lab.nodes() {
             // Each image has one layer, and two blobs: its manifest and its configuration.
             wait_files(node, earlier_images + 1, 2 * (earlier_images + 1));
@@ -144,11 +147,13 @@ fn full_disk_fails_the_commands_that_need_a_copy() {
     lab.form_swarm(1, 1).unwrap();
     let manager = lab.node(0);
     let id = load_large(&lab, lab.node(1), "localhost/large:1");
-    let filler = fill(manager, LARGE_BYTES as u64 / 2);
+    let free_bytes = LARGE_BYTES as u64 / 2;
+    let filler = fill(manager, free_bytes);
     let create = "service create --name large --replicas 0 --update-monitor 0s localhost/large:1";
     manager.refuses(create, "is still on only one node");
     let found = manager.finish("doctor", "").output;
     assert!(found.contains("localhost/large:1"), "{found}");
+    // The manager can still write to its store.
     manager.run("service update --detach --label-add store=writable large");
 
     std::fs::remove_file(filler).unwrap();

@@ -1,4 +1,7 @@
 //! Plugins with Docker's client, with services on other nodes, and when they fail.
+//!
+//! `Publisher::with_swarm(workers, daemon arguments)` starts a swarm and a registry with a plugin.
+//! `wait_for_lines` counts the lines in a volume of that plugin, to which each writer adds one.
 
 use std::process::Command;
 
@@ -24,6 +27,7 @@ fn docker_manages_plugins_and_readers_only_see_them() {
         assert!(error.contains(expected), "{line}: {error}");
     };
     refuses(&format!("echo n | docker plugin install {name}"), "denied");
+    // The plugin needs more privileges than this one.
     let granted = json!([{"Name": "network", "Value": ["host"]}]).to_string();
     let pulled = request(node, &format!("POST /plugins/pull?remote={name}"), granted).unwrap();
     assert!(pulled.status == 400 && pulled.text().contains("was not granted"));

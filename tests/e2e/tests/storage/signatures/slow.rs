@@ -7,7 +7,7 @@ use anyhow::Result;
 use harness::registry::{LabRegistry, Settings};
 use harness::{Lab, missing, run};
 
-use super::{create, ctl, fails, load, wait_tasks};
+use super::{MANAGER, create, ctl, fails, load, wait_tasks};
 
 /// Installs a version of cosign from conda-forge, or prints why the test is skipped.
 fn install(version: &str) -> Option<PathBuf> {
@@ -36,23 +36,18 @@ fn cosign(lab: &Lab, program: &Path, line: &str) -> Result<String> {
 
 #[test]
 fn cosign_and_swarm_verify_each_other() {
-    let Some([cosign_2, cosign_3]) =
-        install("2.6").and_then(|older| Some([older, install("3.0")?]))
-    else {
-        return;
-    };
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
-    lab.form_swarm(1, 0).unwrap();
+    let Some(cosign_2) = install("2.6") else { return };
+    let Some(cosign_3) = install("3.0") else { return };
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(1, 0).unwrap(); // One manager and no workers.
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     cosign(&lab, &cosign_3, "generate-key-pair").unwrap();
     let keys = lab.dir().display();
-    ctl(&lab, 0, &format!("update --trusted-key {keys}/cosign.pub")).unwrap();
+    ctl(&lab, MANAGER, &format!("update --trusted-key {keys}/cosign.pub")).unwrap();
     let push = |name: &str, options: &str| {
         let image = format!("{}/{name}:1", registry.host());
         load(&lab, name, &image);
-        ctl(&lab, 0, &format!("image push {options} {image}")).unwrap();
+        ctl(&lab, MANAGER, &format!("image push {options} {image}")).unwrap();
         image
     };
 
@@ -65,8 +60,7 @@ fn cosign_and_swarm_verify_each_other() {
     let options = "--yes --key cosign.key --tlog-upload=false --allow-http-registry";
     let offline = format!("{options} --use-signing-config=false");
     // The signature of `swarmctl` stays valid when cosign adds one with another key.
-    let other = "generate-key-pair --output-key-prefix other";
-    cosign(&lab, &cosign_3, other).unwrap();
+    cosign(&lab, &cosign_3, "generate-key-pair --output-key-prefix other").unwrap();
     let sign = format!("sign {offline} {image}").replace("cosign.key", "other.key");
     cosign(&lab, &cosign_3, &sign).unwrap();
     cosign(&lab, &cosign_3, &format!("{verify} {image}")).unwrap();
@@ -86,12 +80,13 @@ fn cosign_and_swarm_verify_each_other() {
         ("without-referrers", &cosign_3, &offline),
     ] {
         if name == "without-referrers" {
+            // The registry now lacks the API that lists the bundles of an image.
             registry.inner().add_fault("missing on=referrers");
         }
         let image = push(name, "");
         fails(&lab, &format!("image verify {image}"), "is not signed");
         cosign(&lab, program, &format!("sign {options} {image}")).unwrap();
-        ctl(&lab, 0, &format!("image verify --remote {image}")).unwrap();
+        ctl(&lab, MANAGER, &format!("image verify --remote {image}")).unwrap();
         create(&lab, name, &image);
         wait_tasks(&lab, name, "Running");
     }

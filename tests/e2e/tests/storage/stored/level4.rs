@@ -1,5 +1,8 @@
 //! The additions of feature level 4 in archives: local containers, stacks, jobs, signatures, the
-//! build cache and events.
+//! build cache and events. A feature level is a number for what a daemon can store.
+//!
+//! `wait_for_response(node number, port, text)` expects the files that a container sees, joined.
+//! The manager has the number 1, and the worker 2.
 
 use std::time::Duration;
 
@@ -43,7 +46,7 @@ pub(super) fn local_containers_continue(stored: &Stored, worker: usize) {
     let before = ctl(inspect_id);
     let file = stored.dir.join("project/compose.yaml");
     ctl(&format!("compose -f {} up -d", file.display()));
-    assert_eq!(ctl(inspect_id), before, "compose has replaced its container");
+    assert_eq!(ctl(inspect_id), before, "compose must keep its container");
     stored.wait_for_response(2, 8086, "image-file\n");
 }
 

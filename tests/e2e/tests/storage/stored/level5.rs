@@ -1,4 +1,5 @@
 //! The additions of feature level 5 in archives: histories, moved volumes and backups with images.
+//! A feature level is a number for what a daemon can store.
 
 use serde_json::Value;
 
@@ -29,6 +30,7 @@ pub(super) fn moved_volume_is_used(stored: &Stored, manager: usize) {
     assert!(volumes.contains("moved.moved-"), "{volumes}");
     let options = "--publish 8087:8080 --mount source=moved,target=/data --stop-grace-period 0s";
     ctl(&format!("service create -q --name reader --no-resolve-image {options} {IMAGE}"));
+    // At the address of node 1, the container responds with the files of its image and its volume.
     stored.wait_for_response(1, 8087, "image-file\nvolume moved\n");
     ctl("service rm reader");
 }

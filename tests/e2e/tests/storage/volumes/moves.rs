@@ -41,7 +41,7 @@ impl<'a> Writer<'a> {
     }
 
     /// The node of the task, and the other worker.
-    fn nodes(&self) -> (&'a Node, &'a Node) {
+    fn source_and_target(&self) -> (&'a Node, &'a Node) {
         let lab = self.lab;
         let home = node_of(self.lab, "writer");
         let last = lab.nodes().len() - 1;
@@ -75,6 +75,7 @@ impl<'a> Writer<'a> {
 /// Waits until the managers know that only this node has a volume, and that no move of it is
 /// unfinished.
 fn wait_for_holder(lab: &Lab, volume: &str, node: &Node) {
+    // Only then is a move to this node refused as needless.
     let line = format!("volume move {volume} --to {}", node.name());
     wait_ok("the report of the volume", || {
         let errors = lab.node(0).finish(&line, "").errors;
@@ -88,12 +89,12 @@ fn file(node: &Node, volume: &str, name: &str) -> PathBuf {
 }
 
 pub(super) fn task_follows_both_of_its_volumes(writer: &Writer<'_>) {
-    let (source, target) = writer.nodes();
+    let (source, target) = writer.source_and_target();
     let manager = writer.lab.node(0);
-    let to = |node: &Node| format!("volume move rows --to {}", node.name());
-    manager.refuses(&to(source), "is already on node");
-    manager.refuses(&to(manager), "service writer cannot run on node");
-    assert_eq!(manager.run(&to(target)).lines().collect::<Vec<_>>(), VOLUMES);
+    let move_to = |node: &Node| format!("volume move rows --to {}", node.name());
+    manager.refuses(&move_to(source), "is already on node");
+    manager.refuses(&move_to(manager), "service writer cannot run on node");
+    assert_eq!(manager.run(&move_to(target)).lines().collect::<Vec<_>>(), VOLUMES);
     writer.assert_moved(source, target);
 }
 
@@ -118,7 +119,7 @@ fn stalled_export(node: &Node) -> (std::process::Child, Vec<u8>) {
 /// disk, the task stays paused for the whole export. Removing the returned file undoes this.
 fn prevent_copies(node: &Node) -> PathBuf {
     let path = node.state_dir().join("volumes/.imports");
-    drop(std::fs::remove_dir(&path));
+    drop(std::fs::remove_dir(&path)); // It may not exist yet.
     std::fs::write(&path, "").unwrap();
     path
 }
@@ -147,6 +148,7 @@ pub(super) fn export_has_the_files_of_one_moment(writer: &Writer<'_>) {
     let count = "while :; do i=$((i + 1)); echo $i >>/d/first; echo $i >>/d/last; done";
     let run = words("run -d --name counter -v counts:/d busybox:1 /bin/busybox sh -c");
     node.ctl(&[run, vec![count]].concat()).unwrap();
+    // This file sorts between the other two, so that time passes between their exports.
     std::fs::write(file(node, "counts", "in-between"), vec![1_u8; 1 << 20]).unwrap();
     wait_until("a count", || Ok(file(node, "counts", "last").exists()));
     let archive = writer.lab.dir().join("counts.tar");
@@ -155,14 +157,17 @@ pub(super) fn export_has_the_files_of_one_moment(writer: &Writer<'_>) {
         tar.arg("-xOf").arg(&archive).args(["--wildcards", name]);
         harness::run(&mut tar).unwrap().lines().count()
     };
-    for has_copy in [true, false].repeat(3) {
-        let obstacle = (!has_copy).then(|| prevent_copies(node));
+    // An export reads either a temporary copy of the volume, or the volume of the paused container.
+    for can_copy in [true, false].repeat(3) {
+        let obstacle = if can_copy { None } else { Some(prevent_copies(node)) };
         node.run(&format!("volume export counts --output {}", archive.display()));
         let first = lines("*first");
         let last = lines("*last");
         // The counter writes `first` before `last`, so at any moment it leads by at most one line.
         assert!((last..=last + 1).contains(&first), "{first} and {last}");
-        obstacle.into_iter().try_for_each(std::fs::remove_file).unwrap();
+        if let Some(obstacle) = obstacle {
+            std::fs::remove_file(obstacle).unwrap();
+        }
     }
     node.run("rm -f counter");
     node.run("volume rm counts");
@@ -215,7 +220,7 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
 }
 
 pub(super) fn drain_moves_volumes(writer: &Writer<'_>) {
-    let (source, target) = writer.nodes();
+    let (source, target) = writer.source_and_target();
     let manager = writer.lab.node(0);
     let name = source.name();
     manager.run(&format!("node update --availability drain --move-volumes --wait {name}"));

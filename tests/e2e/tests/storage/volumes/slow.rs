@@ -47,20 +47,17 @@ fn databases_return_to_their_data() {
     let names = ["redis", "postgres", "visits"];
     let tmpdir = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let packages = applications::download(tmpdir, |debian| Packages::download(debian, &names));
-    let Some(packages) = packages else {
-        return;
-    };
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
-    lab.form_swarm(1, 2).unwrap();
+    let Some(packages) = packages else { return };
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(1, 2).unwrap(); // One manager and two workers.
     for (_, archive) in packages.write_images(lab.dir()).unwrap() {
         lab.node(0).run(&format!("image load {}", archive.display()));
     }
     create_services(&lab);
     let mut visits = visit(&lab);
+    // The nodes with the volumes, to which the tasks must always return.
     let homes = ["postgres", "redis"].map(|service| node_of(&lab, service));
-    let [postgres_home, _] = homes;
+    let [postgres_home, _redis_home] = homes;
     let mut check_data = |lab: &Lab, event: &str| {
         let now = visit(lab);
         let (rows, counter) = now;
@@ -102,9 +99,10 @@ fn databases_return_to_their_data() {
 
 #[test]
 fn pause_of_an_export_ends_without_its_client_and_its_daemon() {
-    let Some(mut lab) = harness::has_containers().then(harness::lab).flatten() else {
+    if !harness::has_containers() {
         return;
-    };
+    }
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 2).unwrap();
     lab.load_image(&harness::image::ImageRecipe::busybox()).unwrap();
     super::moves::pause_ends_by_itself(&super::moves::Writer::create(&lab));

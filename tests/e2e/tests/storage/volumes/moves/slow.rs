@@ -1,4 +1,5 @@
-//! Moves and imports that are interrupted.
+//! Moves and imports that are interrupted. The task of [`Writer`] appends its host name to `log` in
+//! the volumes `rows` and `wal`. A large file `ballast` makes a transfer last long enough.
 
 mod postgres;
 
@@ -14,7 +15,10 @@ use super::super::node_of;
 use super::{VOLUMES, Writer, file, wait_for_holder};
 
 fn swarm(host: HostOptions, managers: usize, workers: usize) -> Option<Lab> {
-    let mut lab = has_containers().then(|| harness::lab_on(host, &[]))??;
+    if !has_containers() {
+        return None;
+    }
+    let mut lab = harness::lab_on(host, &[])?;
     lab.form_swarm(managers, workers).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     Some(lab)
@@ -102,18 +106,16 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
     for phase in ["copying", "stopping", "switching"] {
         for party in ["source", "target", "leader", "client"] {
             println!("killing the {party} while {phase}");
-            let (source, target) = writer.nodes();
+            let (source, target) = writer.source_and_target();
             let leader = lab.node(lab.leader());
             let stopping = hold(source);
             let line = format!("volume move rows --to {}", target.name());
             let mut client = spawn(lab.node(0), &line);
-            wait_for_file(&if phase == "copying" {
-                file(target, "rows", "ballast")
-            } else {
-                stopping
-            });
+            let copied = file(target, "rows", "ballast");
+            wait_for_file(if phase == "copying" { &copied } else { &stopping });
             if phase == "switching" {
                 release(source);
+                // The final transfer of changes also removes the copy of `hold`.
                 wait_until("the last pass", || Ok(!file(target, "rows", "hold").exists()));
             }
             match party {
@@ -147,7 +149,7 @@ fn full_target_leaves_the_task_on_the_source() {
         return;
     };
     let writer = Writer::create(&lab);
-    let (source, target) = writer.nodes();
+    let (source, target) = writer.source_and_target();
     std::fs::write(file(source, "rows", "ballast"), vec![1_u8; 256 << 20]).unwrap();
     let filler = fill(target, 128 << 20);
     let line = format!("volume move rows --to {}", target.name());
@@ -175,7 +177,7 @@ fn canceled_move_leaves_the_task_on_the_source() {
         return;
     };
     let writer = Writer::create(&lab);
-    let (source, target) = writer.nodes();
+    let (source, target) = writer.source_and_target();
     let client = held_move(&lab, source, target);
     lab.node(0).run("volume move wal --cancel");
     release(source);
@@ -211,7 +213,7 @@ fn only_one_of_two_moves_of_a_task_begins() {
     assert!(errors.contains("has not ended"), "{errors}");
 
     // A volume of no task moves between the same nodes in the meantime.
-    let target = targets[1 - refused];
+    let target = targets[1 - refused]; // That of the accepted move.
     wait_for_file(&stopping);
     lab.node(0).run(&format!("volume move other --to {}", target.name()));
     assert_eq!(std::fs::read(file(target, "other", "text")).unwrap(), b"kept");
@@ -226,7 +228,7 @@ fn node_that_returns_after_an_import_gives_up_its_copy() {
         return;
     };
     let writer = Writer::create(&lab);
-    let (source, target) = writer.nodes();
+    let (source, target) = writer.source_and_target();
     let manager = lab.node(0);
     let path = |volume: &str| lab.dir().join(volume).display().to_string();
     for volume in VOLUMES {
@@ -310,13 +312,16 @@ fn killed_import_leaves_the_old_files_or_the_new_ones() {
             let mut input = client.stdin.take().unwrap();
             input.write_all(&archive[..length]).unwrap();
             // Closing the input lets the import commit. In the other steps, it stays open.
-            let input = (step != "committing").then_some(input);
+            let may_be_new = step == "committing";
+            let mut input = Some(input);
+            if may_be_new {
+                drop(input.take());
+            }
             if kills_daemon {
                 restart(node);
             }
             client.kill().unwrap();
             client.wait().unwrap();
-            let may_be_new = input.is_none();
             drop(input);
             // An export is refused until the import has ended.
             let export =

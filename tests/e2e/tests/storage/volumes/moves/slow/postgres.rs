@@ -40,6 +40,7 @@ fn postgres(lab: &Lab, line: &str) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// Repeats a client program until it succeeds, and returns its output.
 fn query(lab: &Lab, line: &str) -> String {
     wait_ok("the database", || {
         let (has_succeeded, output) = postgres(lab, line);
@@ -72,10 +73,10 @@ fn deploy(lab: &Lab) {
     query(lab, "pgbench --initialize");
 }
 
-/// Sets the flag that ends the load when it is dropped, so that a panic does not hang the scope.
-struct Stop<'a>(&'a AtomicBool);
+/// Sets the flag that ends the pgbench thread, so that a panic does not leave its scope waiting.
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Stop<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -101,11 +102,10 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
     let committed = AtomicU64::new(0);
     let wait_for_commits = || {
         let before = committed.load(Ordering::Relaxed);
-        let has_more = || committed.load(Ordering::Relaxed) > before;
-        wait_until("transactions", || Ok(has_more()));
+        wait_until("transactions", || Ok(committed.load(Ordering::Relaxed) > before));
     };
     std::thread::scope(|scope| {
-        let _stop = Stop(&is_stopped);
+        let _stop = StopOnDrop(&is_stopped);
         scope.spawn(|| {
             while !is_stopped.load(Ordering::Relaxed) {
                 committed.fetch_add(pgbench(&lab), Ordering::Relaxed);

@@ -40,14 +40,14 @@ pub(crate) fn one_container(programs: &Programs, results: &mut Results) -> Resul
     node.ip("link set eth1 up")?;
     let options = network::Options::new(dir.join("network"));
     let network = node.inside(|| NetworkHandle::open(options).context("opening the network"))?;
-    network.set_view(Arc::new(network_inputs()?));
+    network.set_view(Arc::new(network_view()?));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (datapath, service) = Datapath::new(datapath_client::Options {
+    let (datapath, supervisor) = Datapath::new(datapath_client::Options {
         program: ProgramSource::Path(programs.swarmd.with_file_name("swarm-datapath")),
         socket: dir.join("datapath.sock"),
     });
-    let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn_on(service.run(CancellationToken::new()), runtime.handle());
+    let mut background = tokio::task::JoinSet::new();
+    background.spawn_on(supervisor.run(CancellationToken::new()), runtime.handle());
     runtime.block_on(datapath.set_network(NetworkRecords {
         network: NetworkId::from_number(NETWORK),
         name: "net".to_owned(),
@@ -68,7 +68,7 @@ pub(crate) fn one_container(programs: &Programs, results: &mut Results) -> Resul
     let mut release_times = Vec::new();
     for number in 0..CONTAINERS {
         let start = Instant::now();
-        runtime.block_on(network.release(task(number)))?;
+        runtime.block_on(network.release(task_id(number)))?;
         release_times.push(start.elapsed().as_secs_f64() * 1000.0);
     }
     results.add("attach.release", "ms", release_times);
@@ -83,7 +83,7 @@ async fn connect(
     number: u32,
     container: &Namespace,
 ) -> Result<(Duration, Duration)> {
-    let task = task(number);
+    let task = task_id(number);
     let attachment = NetworkAttachment {
         network: NetworkId::from_number(NETWORK),
         addresses: vec![format!("10.0.1.{}/24", number + 10).parse()?],
@@ -96,28 +96,28 @@ async fn connect(
     network.reserve(task, request).await?;
     network.attach(task, pid).await?;
     let connected = start.elapsed();
-    let view = SandboxView {
+    let dns_settings = SandboxView {
         networks: vec![NetworkId::from_number(NETWORK)],
         dns_port: 53,
         ..SandboxView::default()
     };
     let id = task.as_str().parse()?;
-    datapath.set_sandbox(id, Arc::new(namespace), view).await?;
+    datapath.set_sandbox(id, Arc::new(namespace), dns_settings).await?;
     let total = start.elapsed();
     Ok((total, total.saturating_sub(connected)))
 }
 
-/// The ID of the task of a local container. The offset keeps it apart from the remote tasks.
-fn task(number: u32) -> TaskId {
+/// The ID of a task on this node. The offset keeps it apart from the remote tasks.
+fn task_id(number: u32) -> TaskId {
     TaskId::from_number(u128::from(number) + 1_000_000)
 }
 
-/// A network whose services run on another node.
-fn network_inputs() -> Result<NetworkInputs> {
+/// This node's view of the cluster: one overlay network, whose services run on another node.
+fn network_view() -> Result<NetworkInputs> {
     let subnet = |range: &str, gateway: &str| -> Result<Subnet> {
         Ok(Subnet { subnet: range.parse()?, gateway: gateway.parse()?, vni: 4096 })
     };
-    let object = types::Network {
+    let network = types::Network {
         id: NetworkId::from_number(NETWORK),
         meta: Meta::default(),
         spec: NetworkSpec {
@@ -135,7 +135,7 @@ fn network_inputs() -> Result<NetworkInputs> {
         wireguard_keys: Vec::new(),
         alive: true,
     };
-    let own: IpAddr = "10.77.0.1".parse()?;
+    let own_address: IpAddr = "10.77.0.1".parse()?;
     let table = EndpointTable {
         settings: Some(NetworkSettings {
             index: 1,
@@ -143,12 +143,12 @@ fn network_inputs() -> Result<NetworkInputs> {
             proxy: None,
             gossip_keys: Vec::new(),
         }),
-        networks: BTreeMap::from([(NetworkId::from_number(NETWORK), Arc::new(object))]),
+        networks: BTreeMap::from([(NetworkId::from_number(NETWORK), Arc::new(network))]),
         tasks,
         services,
         peers: BTreeMap::from([(NodeId::from_number(OTHER_NODE), Arc::new(peer))]),
     };
-    Ok(NetworkInputs::new(NodeId::from_number(OWN_NODE), vec![own], Arc::new(table)))
+    Ok(NetworkInputs::new(NodeId::from_number(OWN_NODE), vec![own_address], Arc::new(table)))
 }
 
 /// Services of the network and their tasks.
@@ -156,8 +156,8 @@ type RemoteEndpoints =
     (BTreeMap<ServiceId, Arc<ServiceEndpoint>>, BTreeMap<TaskId, Arc<TaskEndpoint>>);
 
 fn remote_endpoints() -> Result<RemoteEndpoints> {
-    let address = |third: u32, fourth: u32| -> Result<ipnet::IpNet> {
-        Ok(format!("10.0.{third}.{fourth}/16").parse()?)
+    let address = |third_byte: u32, fourth_byte: u32| -> Result<ipnet::IpNet> {
+        Ok(format!("10.0.{third_byte}.{fourth_byte}/16").parse()?)
     };
     let mut services = BTreeMap::new();
     let mut tasks = BTreeMap::new();

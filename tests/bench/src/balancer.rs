@@ -1,4 +1,7 @@
 //! Load balancing rules for 10,000 services: initial load and updates.
+//!
+//! The measured namespace has no tracked connections. With some, removing a backend takes
+//! milliseconds longer, because the kernel then lists the connections of all namespaces.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,18 +13,15 @@ use nft::{Backend, Balancer, Frontend, Service, Services};
 
 use crate::results::Results;
 
-/// The measured namespace has no tracked connections. With some, removing a backend takes
-/// milliseconds longer, because the kernel then lists the connections of all namespaces.
 const SERVICES: u32 = 10_000;
 
-/// Backends per service.
-const BACKENDS: u32 = 3;
+const BACKENDS_EACH: u32 = 3;
 
 const INITIAL_LOADS: usize = 5;
 
 const CHANGES: u32 = 101;
 /// The number of the service that changes. Any service would do.
-const CHANGED: u32 = 7;
+const CHANGED_SERVICE: u32 = 7;
 
 pub(crate) fn load_and_change(_: &Programs, results: &mut Results) -> Result<()> {
     let namespace = Namespace::new()?;
@@ -29,7 +29,7 @@ pub(crate) fn load_and_change(_: &Programs, results: &mut Results) -> Result<()>
     let mut balancer = Balancer::open(namespace.fd(), seed)?;
     balancer.replace(Services::new())?;
     let services: Services =
-        (0..SERVICES).map(|number| (frontend(number), service(number, BACKENDS))).collect();
+        (0..SERVICES).map(|number| (frontend(number), service(number, BACKENDS_EACH))).collect();
     let mut loads = Vec::new();
     for _ in 0..INITIAL_LOADS {
         balancer.replace(Services::new())?;
@@ -45,7 +45,8 @@ pub(crate) fn load_and_change(_: &Programs, results: &mut Results) -> Result<()>
     let mut measure_change = |name: &str, service_in_turn: &dyn Fn(u32) -> Service| -> Result<()> {
         let mut runs = Vec::new();
         for turn in 0..CHANGES {
-            let changed = BTreeMap::from([(frontend(CHANGED), Some(service_in_turn(turn)))]);
+            let changed =
+                BTreeMap::from([(frontend(CHANGED_SERVICE), Some(service_in_turn(turn)))]);
             let start = Instant::now();
             balancer.change(changed)?;
             runs.push(start.elapsed().as_secs_f64() * 1000.0);
@@ -54,9 +55,9 @@ pub(crate) fn load_and_change(_: &Programs, results: &mut Results) -> Result<()>
         Ok(())
     };
     // The backends get other addresses, and their number stays the same.
-    measure_change("balancer.change_backend", &|turn| service(turn, BACKENDS))?;
+    measure_change("balancer.change_backend", &|turn| service(turn, BACKENDS_EACH))?;
     // The number of backends changes.
-    measure_change("balancer.change_count", &|turn| service(CHANGED, 2 + turn % 3))?;
+    measure_change("balancer.change_count", &|turn| service(CHANGED_SERVICE, 2 + turn % 3))?;
     let start = Instant::now();
     let difference = balancer.verify()?;
     results.add("balancer.verify", "s", vec![start.elapsed().as_secs_f64()]);

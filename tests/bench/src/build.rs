@@ -17,7 +17,7 @@ use crate::results::Results;
 const RUNS: usize = 3;
 /// Runs of the build without a change, which is short.
 const UNCHANGED_RUNS: usize = 15;
-/// Runs on another node, of which the slowest counts.
+/// Repetitions of starting a new image on another node. The target applies to the slowest one.
 const ELSEWHERE_RUNS: usize = 10;
 const SMALL_FILES: usize = 10_000;
 const FILES_PER_DIRECTORY: usize = 100;
@@ -50,7 +50,7 @@ COPY --from=c /c /
 
 pub(crate) fn images(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
-    lab.form_swarm(1, 1)?;
+    lab.form_swarm(1, 1)?; // One manager and one worker.
     lab.load_image(&ImageRecipe::busybox())?;
     let command = || Ok(lab.node(0).ctl_command(&["build"]));
     let large = measure("build", lab.dir(), &command, results)?;
@@ -58,28 +58,29 @@ pub(crate) fn images(programs: &Programs, results: &mut Results) -> Result<()> {
     let copies = repeat(RUNS, || time_copy(&large, lab.dir()))?;
     results.add("build.file500.copy", "s", copies);
     results.overhead("build.file500", "build.file500.floor");
-    let stages = build(command()?, &context(lab.dir(), THREE_STAGES)?)?;
+    let stages = time_build(command()?, &new_context(lab.dir(), THREE_STAGES)?)?;
     results.add("build.stages3", "s", vec![stages]);
     results.add("build.runs_elsewhere", "s", runs_elsewhere(&lab)?);
     Ok(())
 }
 
 /// Measures a build command that takes the flags of `docker build`, and whose engine has the image
-/// `busybox:1`. Returns the path of the large file, so that the caller can measure its floor.
+/// `busybox:1`. Returns the path of the large file, so that the caller can time hashing it.
 pub(crate) fn measure(
     name: &str,
     dir: &Path,
     command: &dyn Fn() -> Result<Command>,
     results: &mut Results,
 ) -> Result<PathBuf> {
-    let build = |context: &Path| build(command()?, context);
+    let build = |context: &Path| time_build(command()?, context);
     let mut add = |result: &str, runs| results.add(&format!("{name}.{result}"), "s", runs);
 
-    let unchanged = context(dir, THREE_STEPS)?;
-    build(&unchanged)?;
+    let unchanged = new_context(dir, THREE_STEPS)?;
+    build(&unchanged)?; // Fills the cache.
     add("unchanged", repeat(UNCHANGED_RUNS, || build(&unchanged))?);
 
-    let many = context(dir, COPY_ALL)?;
+    let many = new_context(dir, COPY_ALL)?;
+    // The context already has the file `data`.
     for number in 1..SMALL_FILES {
         let dir = many.join((number / FILES_PER_DIRECTORY).to_string());
         fs::create_dir_all(&dir)?;
@@ -96,7 +97,7 @@ pub(crate) fn measure(
     write_random(&large, LARGE_BYTES)?;
     let times = repeat(RUNS, || {
         // A new path and new first bytes make every cache treat it as a new file.
-        let context = context(dir, COPY_ALL)?;
+        let context = new_context(dir, COPY_ALL)?;
         fs::rename(&large, context.join("data"))?;
         large = context.join("data");
         write_random(&large, SMALL_BYTES)?;
@@ -107,7 +108,7 @@ pub(crate) fn measure(
 }
 
 /// Creates a build context with a new path and new content, so that no cache applies to it.
-fn context(dir: &Path, dockerfile: &str) -> Result<PathBuf> {
+fn new_context(dir: &Path, dockerfile: &str) -> Result<PathBuf> {
     let context = tempfile::tempdir_in(dir)?.keep();
     fs::write(context.join("Dockerfile"), dockerfile)?;
     write_random(&context.join("data"), SMALL_BYTES)?;
@@ -115,7 +116,7 @@ fn context(dir: &Path, dockerfile: &str) -> Result<PathBuf> {
 }
 
 /// Time for a build. It starts when the disk has written the context and the previous build.
-fn build(mut command: Command, context: &Path) -> Result<f64> {
+fn time_build(mut command: Command, context: &Path) -> Result<f64> {
     rustix::fs::syncfs(File::open(context)?)?;
     command.args(["--quiet", "--tag", "bench:1"]).arg(context);
     seconds(|| run(&mut command).map(drop))

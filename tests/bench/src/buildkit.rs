@@ -1,4 +1,4 @@
-//! The same builds with the `BuildKit` of Docker's engine, on a node of a lab.
+//! Repeats the build benchmarks with the `BuildKit` of Docker's engine, for comparison.
 
 use anyhow::{Context, Result};
 use harness::clients::Client;
@@ -11,8 +11,8 @@ use crate::results::Results;
 
 pub(crate) fn compare(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
-    let node = lab.add_node()?;
-    let node = lab.node(node);
+    let index = lab.add_node()?;
+    let node = lab.node(index);
     dockerd::start(node, &[])?;
     dockerd::import(node, "busybox:1", &busybox::archive(&[])?, &[])?;
     let docker = Docker::with(node, Client::DebianCli, &[Client::DebianBuildx])

@@ -17,8 +17,12 @@ use proto::objects::{
 };
 use tonic::transport::{Channel, Endpoint};
 
-/// RUNNING as a number in protobuf messages.
+/// The task state RUNNING as a number in protobuf messages. Later states have higher numbers.
 pub(crate) const RUNNING: u32 = 512;
+
+pub(crate) fn is_running(task: &Task) -> bool {
+    task.status.as_ref().is_some_and(|status| status.state == RUNNING)
+}
 
 /// Timeout of each condition. Starting 1,000 containers takes a minute on a busy machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -39,18 +43,17 @@ pub(crate) async fn connect(socket: PathBuf) -> Result<ControlClient> {
     channel(socket).await.map(ControlClient::new)
 }
 
-/// A connection for clients of all services.
+/// A connection for the clients of all gRPC services of the daemon.
 pub(crate) async fn channel(socket: PathBuf) -> Result<Channel> {
     let connector = tower::service_fn(move |_| {
         let socket = socket.clone();
         async move { tokio::net::UnixStream::connect(socket).await.map(TokioIo::new) }
     });
-    let channel = Endpoint::from_static("http://local").connect_with_connector(connector).await?;
-    Ok(channel)
+    Ok(Endpoint::from_static("http://local").connect_with_connector(connector).await?)
 }
 
 /// A service with idle tasks and no restart delay.
-pub(crate) fn spec(name: &str, replicas: u64) -> ServiceSpec {
+pub(crate) fn spec_with_replicas(name: &str, replicas: u64) -> ServiceSpec {
     ServiceSpec {
         name: name.to_owned(),
         task: Some(TaskSpec {
@@ -73,13 +76,8 @@ pub(crate) fn creation(spec: ServiceSpec) -> CreateServiceRequest {
 
 pub(crate) fn on_networks(mut spec: ServiceSpec, networks: &[&str]) -> ServiceSpec {
     if let Some(task) = &mut spec.task {
-        task.networks = networks
-            .iter()
-            .map(|network| NetworkAttachmentSpec {
-                target: (*network).to_owned(),
-                ..Default::default()
-            })
-            .collect();
+        let attach = |target: String| NetworkAttachmentSpec { target, ..Default::default() };
+        task.networks = networks.iter().map(|network| attach((*network).to_owned())).collect();
     }
     spec
 }
@@ -97,6 +95,7 @@ impl Client {
         Ok(())
     }
 
+    /// Like [`Self::create`], but fails after `limit`.
     pub(crate) fn try_create(&mut self, spec: ServiceSpec, limit: Duration) -> Result<()> {
         // In gRPC's timeout header, `m` means milliseconds.
         let timeout = format!("{}m", limit.as_millis()).parse()?;
@@ -107,7 +106,7 @@ impl Client {
     }
 
     /// Replaces the spec of the service that `spec` names. Retries if the leader has changed the
-    /// service between the read and the update.
+    /// service between the read and the update, which the code `Aborted` reports.
     pub(crate) fn update(&mut self, spec: &ServiceSpec) -> Result<()> {
         self.wait("an update", |client| {
             let key = spec.name.clone();

@@ -1,4 +1,4 @@
-//! `run` and `logs` on one machine, with the same calls for both engines.
+//! `run` and `logs` on one machine, with the same calls for swarmd and for Docker's engine.
 
 use std::time::Instant;
 
@@ -8,11 +8,12 @@ use harness::dockerd;
 use harness::{Lab, LabOptions, Node, Programs, busybox};
 
 use crate::docker::connection::Connection;
-use crate::docker::times;
+use crate::docker::durations_ms;
 use crate::results::Results;
 
 const LINE_BYTES: u64 = 128;
 const TAIL_REQUESTS: u32 = 50;
+const TAIL_RUNS: usize = 5;
 
 pub(crate) fn with_swarmd(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
@@ -36,11 +37,8 @@ fn measure(node: &Node, mut add: impl FnMut(&str, &str, Vec<f64>)) -> Result<()>
     files.append_path_with_name(busybox::PROGRAM, "bin/busybox")?;
     dockerd::import(node, "busybox:1", &files.into_inner()?, &[])?;
     let docker = Docker::new(node).context("the docker CLI is missing")?;
-    add(
-        "docker.run",
-        "ms",
-        times(|| docker.run(&["run", "--rm", "busybox:1", busybox::PROGRAM, "true"]))?,
-    );
+    let run_true = || docker.run(&["run", "--rm", "busybox:1", busybox::PROGRAM, "true"]);
+    add("docker.run", "ms", durations_ms(run_true)?);
     let mut connection = Connection::new(node)?;
     for megabytes in [1, 100] {
         // Without `max-size`, swarmd would rotate away most of the larger log.
@@ -53,11 +51,8 @@ fn measure(node: &Node, mut add: impl FnMut(&str, &str, Vec<f64>)) -> Result<()>
             }
             Ok((node.cpu_time()?.saturating_sub(before) / TAIL_REQUESTS).as_secs_f64() * 1000.0)
         };
-        add(
-            &format!("logs.tail_of_{megabytes}mb"),
-            "ms",
-            (0..5).map(|_| cpu_ms_per_tail()).collect::<Result<_>>()?,
-        );
+        let runs = (0..TAIL_RUNS).map(|_| cpu_ms_per_tail()).collect::<Result<_>>()?;
+        add(&format!("logs.tail_of_{megabytes}mb"), "ms", runs);
     }
     let start = Instant::now();
     let bytes = connection.get("/containers/log100/logs?stdout=1")?;

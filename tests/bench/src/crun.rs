@@ -1,4 +1,4 @@
-//! crun, which runs the same programs with the same isolation, for comparison.
+//! The container runtime crun, configured to isolate a container as swarmd does, for comparison.
 
 use std::io::{Read as _, Write as _};
 use std::path::Path;
@@ -47,6 +47,7 @@ impl Crun {
         self.wait()
     }
 
+    /// Waits until the launched command has ended.
     pub(crate) fn wait(&mut self) -> Result<()> {
         let output = self.shell.stdout.as_mut().context("the output is a pipe")?;
         let mut marker = [0; 6];
@@ -66,23 +67,9 @@ impl Drop for Crun {
 /// A container with Docker's default mounts, capabilities and protected paths, and further mounts.
 pub(crate) fn config(image: &Path, args: &[String], mounts: &[Value]) -> Value {
     let spec = RuntimeSpec::default();
-    let capabilities = [
-        "CHOWN",
-        "DAC_OVERRIDE",
-        "FSETID",
-        "FOWNER",
-        "MKNOD",
-        "NET_RAW",
-        "SETGID",
-        "SETUID",
-        "SETFCAP",
-        "SETPCAP",
-        "NET_BIND_SERVICE",
-        "SYS_CHROOT",
-        "KILL",
-        "AUDIT_WRITE",
-    ]
-    .map(|name| format!("CAP_{name}"));
+    let names = "CHOWN DAC_OVERRIDE FSETID FOWNER MKNOD NET_RAW SETGID SETUID SETFCAP SETPCAP \
+                 NET_BIND_SERVICE SYS_CHROOT KILL AUDIT_WRITE";
+    let capabilities: Vec<String> = names.split(' ').map(|name| format!("CAP_{name}")).collect();
     let mount = |destination: &str, kind: &str, options: &[&str]| json!({ "destination": destination, "type": kind, "source": kind, "options": options });
     let mut all_mounts = vec![
         mount("/proc", "proc", &["nosuid", "noexec", "nodev"]),

@@ -10,15 +10,18 @@ use harness::{Lab, Programs, words};
 use serde_json::json;
 
 use crate::results::Results;
-use crate::simulated::{SimulatedSwarm, percentages};
+use crate::simulated::{SimulatedSwarm, leader_cpu_percent};
 
 const RUNS: u64 = 5;
+const NODES: usize = 200;
+const SERVICES: u64 = 100;
+const REPLICAS: u64 = 50;
 
 /// Resolves after the next frame has been drawn.
-const DRAWN: &str = "new Promise(done => requestAnimationFrame(() => setTimeout(done)))";
+const NEXT_FRAME: &str = "new Promise(done => requestAnimationFrame(() => setTimeout(done)))";
 
 pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = crate::swarm(programs, 1, 0)?;
+    let lab = crate::swarm(programs, crate::SwarmSize { managers: 1, workers: 0 })?;
     let browser = Browser::start(&lab, None)?;
     browser.emulate(1600, 1000, "light")?;
     lab.outside(|| large_swarm(&lab, &browser, results))?;
@@ -26,41 +29,41 @@ pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
 }
 
 fn large_swarm(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
-    let swarm = SimulatedSwarm::start(200)?;
+    let swarm = SimulatedSwarm::start(NODES)?;
     let manager = &swarm.cluster.machines[0];
-    for number in 0..100 {
-        swarm.workers.block_on(manager.create_service(&format!("s{number}"), 50))?;
+    for number in 0..SERVICES {
+        swarm.worker_runtime.block_on(manager.create_service(&format!("s{number}"), REPLICAS))?;
     }
     let dashboard = Dashboard::of_socket(lab, browser, &manager.options().socket)?;
     let wait_for_running_tiles = |tasks: u64| {
         browser.evaluate(&format!(
-            "(async () => {{ do await {DRAWN}; while (document.querySelectorAll('.tiles .good').length != {tasks}) }})()"
+            "(async () => {{ do await {NEXT_FRAME}; while (document.querySelectorAll('.tiles .good').length != {tasks}) }})()"
         ))
     };
-    wait_for_running_tiles(5000)?;
+    wait_for_running_tiles(SERVICES * REPLICAS)?;
     let mut loads = vec![];
     let mut changes = vec![];
     for run in 1..=RUNS {
-        // The change makes the dashboard read the whole swarm for the next page.
+        // A change while no page is open makes the next page read the whole swarm again.
         browser.open("about:blank")?;
         std::thread::sleep(Duration::from_secs(1));
-        swarm.workers.block_on(manager.scale("s1", 50 + run))?;
+        swarm.worker_runtime.block_on(manager.scale("s1", REPLICAS + run))?;
         let start = Instant::now();
         browser.open(&dashboard.base)?;
-        browser.evaluate(DRAWN)?;
+        browser.evaluate(NEXT_FRAME)?;
         loads.push(start.elapsed().as_secs_f64());
         // The delay varies, so that changes fall on different points of the page's polling cycle.
         std::thread::sleep(Duration::from_millis(1000 + 60 * run));
         let start = Instant::now();
-        swarm.workers.block_on(manager.scale("s0", 50 + run))?;
-        wait_for_running_tiles(5000 + 2 * run)?;
+        swarm.worker_runtime.block_on(manager.scale("s0", REPLICAS + run))?;
+        wait_for_running_tiles(SERVICES * REPLICAS + 2 * run)?; // `s0` and `s1` have grown.
         changes.push(start.elapsed().as_secs_f64());
     }
     results.add("dashboard.overview", "s", loads);
     results.add("dashboard.change", "s", changes);
-    results.add("dashboard.manager_open", "%", percentages()?);
+    results.add("dashboard.manager_open", "%", leader_cpu_percent()?);
     drop(dashboard);
-    results.add("dashboard.manager_closed", "%", percentages()?);
+    results.add("dashboard.manager_closed", "%", leader_cpu_percent()?);
     results.difference("dashboard.manager_open", "dashboard.manager_closed");
     Ok(())
 }
@@ -81,7 +84,7 @@ fn flood(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
             "(async () => {{
                let longest = 0;
                for (let end = Date.now() + {seconds}000, last; (last = Date.now()) < end; ) {{
-                 await {DRAWN};
+                 await {NEXT_FRAME};
                  longest = Math.max(longest, Date.now() - last);
                }}
                return longest;
@@ -97,16 +100,13 @@ fn flood(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
         || (0..RUNS).try_fold(f64::MAX, |fewest, _| dom_nodes().map(|count| count.min(fewest)));
     // Each log line is its own sequence number.
     let last_line = || evaluate_number("+log.lastChild.lastChild.data");
-    longest_frame(5)?;
+    longest_frame(5)?; // A warm-up, so that the page is full before the baseline.
     let baseline = fewest_nodes()?;
     let first_line = last_line()?;
     let start = Instant::now();
     results.add("dashboard.flood.longest_frame", "ms", vec![longest_frame(30)?]);
-    results.add(
-        "dashboard.flood.lines",
-        "lines/s",
-        vec![(last_line()? - first_line) / start.elapsed().as_secs_f64()],
-    );
+    let line_rate = (last_line()? - first_line) / start.elapsed().as_secs_f64();
+    results.add("dashboard.flood.lines", "lines/s", vec![line_rate]);
     results.add("dashboard.flood.growth", "%", vec![100.0 * (fewest_nodes()? / baseline - 1.0)]);
     Ok(())
 }

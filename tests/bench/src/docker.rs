@@ -5,22 +5,22 @@ pub(crate) mod connection;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-
 use harness::{Node, Programs};
 use serde_json::json;
 
-use crate::client::{Client, spec};
+use crate::client::{Client, spec_with_replicas};
 use crate::memory::daemon_mib;
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 use connection::Connection;
 
-const RUNS: usize = 5;
-const ROUNDS: usize = 21;
+/// Repetitions of the measurement of a rate, and of that of a duration.
+const RATE_RUNS: usize = 5;
+const DURATION_RUNS: usize = 21;
 const PINGS: u32 = 20_000;
 const SERVICES: u32 = 1000;
-const TASKS: u64 = 20_000;
-const TASKS_OF_SERVICE: u64 = 3;
+const MANY_TASKS: u64 = 20_000;
+const FEW_TASKS: u64 = 3;
 /// The number of clients that wait for a service. Each polls `POLLS` times, once per `POLL_PERIOD`.
 const POLLING_CLIENTS: u32 = 200;
 const POLL_PERIOD: Duration = Duration::from_millis(200);
@@ -30,7 +30,7 @@ const POLLS: u32 = 50;
 const SETTLE: Duration = Duration::from_secs(3);
 
 pub(crate) fn api(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 0)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     let node = lab.node(0);
     pings_and_memory(node, results)?;
     services(node, results)?;
@@ -38,14 +38,14 @@ pub(crate) fn api(programs: &Programs, results: &mut Results) -> Result<()> {
     tasks(node, results)
 }
 
-/// The duration of each round in milliseconds.
-pub(crate) fn times<T>(mut work: impl FnMut() -> Result<T>) -> Result<Vec<f64>> {
-    let round = |_| {
+/// Repeats `work`, and returns the duration of each run in milliseconds.
+pub(crate) fn durations_ms<T>(mut work: impl FnMut() -> Result<T>) -> Result<Vec<f64>> {
+    let run = |_| {
         let start = Instant::now();
         work()?;
         Ok(start.elapsed().as_secs_f64() * 1000.0)
     };
-    (0..ROUNDS).map(round).collect()
+    (0..DURATION_RUNS).map(run).collect()
 }
 
 /// Repetitions per second.
@@ -60,7 +60,7 @@ fn pings_and_memory(node: &Node, results: &mut Results) -> Result<()> {
     std::thread::sleep(SETTLE);
     let before = daemon_mib(node)?;
     let mut connection = Connection::new(node)?;
-    let runs = (0..RUNS).map(|_| rate(PINGS, |_| connection.get("/_ping").map(drop)));
+    let runs = (0..RATE_RUNS).map(|_| rate(PINGS, |_| connection.get("/_ping").map(drop)));
     results.add("docker.ping", "requests/s", runs.collect::<Result<_>>()?);
     for list in ["/info", "/nodes", "/networks", "/containers/json", "/images/json"] {
         connection.get(list)?;
@@ -83,20 +83,21 @@ fn pending_service(name: &str, replicas: u64) -> String {
 fn services(node: &Node, results: &mut Results) -> Result<()> {
     let mut http = Connection::new(node)?;
     let mut grpc = Client::new(node)?;
-    let mut ours = vec![];
-    let mut floor = vec![];
-    let count = SERVICES / 2 / RUNS as u32;
-    for run in 0..RUNS {
-        floor.push(rate(count, |n| grpc.create(spec(&format!("g{run}x{n}"), 0)))?);
-        ours.push(rate(count, |n| {
+    let mut http_rates = vec![];
+    let mut grpc_rates = vec![];
+    let count = SERVICES / 2 / RATE_RUNS as u32; // Each API creates half of them.
+    for run in 0..RATE_RUNS {
+        grpc_rates
+            .push(rate(count, |n| grpc.create(spec_with_replicas(&format!("g{run}x{n}"), 0)))?);
+        http_rates.push(rate(count, |n| {
             let body = pending_service(&format!("h{run}x{n}"), 0);
             http.call("POST /services/create", &body).map(drop)
         })?);
     }
-    results.add("docker.create", "services/s", ours);
-    results.add("grpc.create", "services/s", floor);
+    results.add("docker.create", "services/s", http_rates);
+    results.add("grpc.create", "services/s", grpc_rates);
     results.ratio("docker.create", "grpc.create");
-    results.add("docker.services1000", "ms", times(|| http.get("/services"))?);
+    results.add("docker.services1000", "ms", durations_ms(|| http.get("/services"))?);
     Ok(())
 }
 
@@ -131,18 +132,19 @@ fn polling_clients(node: &Node, results: &mut Results) -> Result<()> {
     Ok(())
 }
 
+/// Times the list of the tasks of a small service while a large one exists.
 fn tasks(node: &Node, results: &mut Results) -> Result<()> {
     let mut http = Connection::new(node)?;
-    http.call("POST /services/create", &pending_service("many", TASKS))?;
-    http.call("POST /services/create", &pending_service("few", TASKS_OF_SERVICE))?;
+    http.call("POST /services/create", &pending_service("many", MANY_TASKS))?;
+    http.call("POST /services/create", &pending_service("few", FEW_TASKS))?;
     Client::new(node)?.wait("the tasks", |client| {
         std::thread::sleep(SETTLE);
-        Ok(client.tasks("few")?.len() as u64 == TASKS_OF_SERVICE
-            && node.ctl(&["service", "ps", "-q", "many"])?.lines().count() as u64 == TASKS)
+        Ok(client.tasks("few")?.len() as u64 == FEW_TASKS
+            && node.ctl(&["service", "ps", "-q", "many"])?.lines().count() as u64 == MANY_TASKS)
     })?;
     std::thread::sleep(SETTLE);
     let mut http = Connection::new(node)?;
     let few = tasks_path("few");
-    results.add("docker.tasks_of_service", "ms", times(|| http.get(&few))?);
+    results.add("docker.tasks_of_service", "ms", durations_ms(|| http.get(&few))?);
     Ok(())
 }

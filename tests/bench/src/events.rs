@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-
 use harness::{Node, Programs};
 use proto::control::{CreateConfigRequest, RemoveConfigRequest};
 use proto::events::events_client::EventsClient;
@@ -16,7 +15,7 @@ use tokio::task::JoinSet;
 
 use crate::client::{channel, connect};
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
 const READERS: usize = 1000;
 const CHANGES_PER_SECOND: u64 = 100;
@@ -25,9 +24,8 @@ const MEASURING_TIME: Duration = Duration::from_secs(20);
 pub(crate) fn many_readers(programs: &Programs, results: &mut Results) -> Result<()> {
     // Each reader has its own connection, so raise the limit of open files. The daemon inherits it.
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    let current = maximum;
-    setrlimit(Resource::Nofile, Rlimit { current, maximum })?;
-    let lab = swarm(programs, 1, 0)?;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     let node = lab.node(0);
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
@@ -68,6 +66,7 @@ async fn cpu_during_changes(node: &Node) -> Result<f64> {
     let start = Instant::now();
     let before = node.cpu_time()?;
     let mut pace = tokio::time::interval(Duration::from_secs(1) / CHANGES_PER_SECOND as u32);
+    // Each iteration makes two changes.
     for _ in 0..CHANGES_PER_SECOND * MEASURING_TIME.as_secs() / 2 {
         pace.tick().await;
         let spec = proto::objects::ConfigSpec { name: "config".to_owned(), ..Default::default() };

@@ -10,6 +10,8 @@ use harness::image::ImageRecipe;
 use harness::{Lab, LabOptions, Node, Programs, busybox};
 
 use crate::crun::{self, Crun};
+use crate::images::memory_kib;
+use crate::memory::mib;
 use crate::results::Results;
 use crate::tls;
 
@@ -20,15 +22,15 @@ const IDLE_TIME: Duration = Duration::from_secs(20);
 const FILE_MB: u32 = 1000;
 const COPIES: usize = 3;
 
-/// The container runs on the last of three managers.
-const CREATE: &str = "service create --name web --constraint node.hostname==n3 \
+/// The container runs on the last of three managers: `n3`, which has the index 2.
+const CREATE_SERVICE: &str = "service create --name web --constraint node.hostname==n3 \
                       --mount type=tmpfs,target=/data busybox:1";
-const TRUE: [&str; 4] = ["exec", "web.1", busybox::PROGRAM, "true"];
-const CAT: [&str; 5] = ["exec", "-i", "web.1", busybox::PROGRAM, "cat"];
+const EXEC_TRUE: [&str; 4] = ["exec", "web.1", busybox::PROGRAM, "true"];
+const EXEC_CAT: [&str; 5] = ["exec", "-i", "web.1", busybox::PROGRAM, "cat"];
 
 pub(crate) fn commands(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm_with_task(programs)?;
-    let other = lab.node(1);
+    let other_node = lab.node(1);
     let node = lab.node(2);
     let dir = tempfile::tempdir()?;
     let mut crun = crun_container(dir.path())?;
@@ -36,8 +38,8 @@ pub(crate) fn commands(programs: &Programs, results: &mut Results) -> Result<()>
     let mut routed = vec![];
     let mut theirs = vec![];
     for _ in 0..ROUNDS {
-        local.push(millis(|| run(node, &TRUE))?);
-        routed.push(millis(|| run(other, &TRUE))?);
+        local.push(millis(|| run(node, &EXEC_TRUE))?);
+        routed.push(millis(|| run(other_node, &EXEC_TRUE))?);
         theirs.push(millis(|| crun.run_and_wait("exec"))?);
     }
     crun.run_and_wait("delete")?;
@@ -53,8 +55,7 @@ fn swarm_with_task(programs: &Programs) -> Result<Lab> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     lab.form_swarm(3, 0)?;
     lab.load_image(&ImageRecipe::busybox())?;
-
-    lab.node(2).ctl(&CREATE.split_ascii_whitespace().collect::<Vec<_>>())?;
+    lab.node(2).ctl(&CREATE_SERVICE.split_ascii_whitespace().collect::<Vec<_>>())?;
     Ok(lab)
 }
 
@@ -72,9 +73,10 @@ fn run(node: &Node, args: &[&str]) -> Result<()> {
 
 /// Measures the processor time of the node while commands wait for input.
 fn idle(node: &Node, results: &mut Results) -> Result<()> {
-    let start = || -> Result<Child> {
-        let mut command = node.ctl_command(&CAT);
+    let start_session = || -> Result<Child> {
+        let mut command = node.ctl_command(&EXEC_CAT);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        // The echo of one byte shows that `cat` runs.
         child.stdin.as_mut().context("a pipe")?.write_all(b"x")?;
         child.stdout.as_mut().context("a pipe")?.read_exact(&mut [0])?;
         Ok(child)
@@ -86,7 +88,7 @@ fn idle(node: &Node, results: &mut Results) -> Result<()> {
         Ok(100.0 * used.as_secs_f64() / IDLE_TIME.as_secs_f64())
     };
     let baseline = cpu()?;
-    let sessions = (0..IDLE_SESSIONS).map(|_| start()).collect::<Result<Vec<_>>>()?;
+    let sessions = (0..IDLE_SESSIONS).map(|_| start_session()).collect::<Result<Vec<_>>>()?;
     results.add("exec.idle200", "percent_of_a_core", vec![cpu()? - baseline]);
     for mut session in sessions {
         drop(session.stdin.take());
@@ -108,7 +110,8 @@ pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut content = std::io::repeat(0x5a).take(bytes);
     std::io::copy(&mut content, &mut std::fs::File::create(&file)?)?;
     let file = file.to_str().context("a plain path")?;
-    let daemons = [from, to].map(Daemon::of).into_iter().collect::<Result<Vec<_>>>()?;
+    let from_kib = reset_peak_memory(from)?;
+    let to_kib = reset_peak_memory(to)?;
     let mut rates = vec![];
     let mut tls_rates = vec![];
     let mut tls_file_rates = vec![];
@@ -120,48 +123,25 @@ pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
         let copied = millis(|| run(from, &["cp", "-q", file, "web.1:/data/file"]))?;
         rates.push(1000.0 * megabytes / copied);
     }
-    let memory = daemons.iter().map(Daemon::additional_mib).collect::<Result<Vec<_>>>()?;
+    let from_growth = memory_kib(from, "VmHWM")?.saturating_sub(from_kib);
+    let to_growth = memory_kib(to, "VmHWM")?.saturating_sub(to_kib);
     results.add("cp.rate", "MB/s", rates);
     results.add("cp.tls", "MB/s", tls_rates);
     results.add("cp.tls_between_files", "MB/s", tls_file_rates);
     results.ratio("cp.rate", "cp.tls");
-    results.add("cp.memory", "MiB", vec![memory.into_iter().fold(0.0, f64::max)]);
+    results.add("cp.memory", "MiB", vec![mib(from_growth.max(to_growth))]);
     Ok(())
 }
 
-/// A daemon whose memory is observed.
-struct Daemon {
-    proc_dir: std::path::PathBuf,
-    before_kib: u32,
+/// Resets the peak memory (`VmHWM`, see proc(5)) of a node's daemon, and returns it in KiB.
+fn reset_peak_memory(node: &Node) -> Result<u64> {
+    let init = node.pid().context("the node is on")?;
+    let pid = *node.pids_of("swarmd")?.first().context("the daemon runs")?;
+    std::fs::write(format!("/proc/{init}/root/proc/{pid}/clear_refs"), "5")?;
+    memory_kib(node, "VmHWM")
 }
 
-impl Daemon {
-    fn of(node: &Node) -> Result<Self> {
-        let init = node.pid().context("the node is on")?;
-        let pid = *node.pids_of("swarmd")?.first().context("the daemon runs")?;
-        let proc_dir = Path::new(&format!("/proc/{init}/root/proc")).join(pid.to_string());
-        // Resets the peak, see proc(5).
-        std::fs::write(proc_dir.join("clear_refs"), "5")?;
-        let mut daemon = Self { proc_dir, before_kib: 0 };
-        daemon.before_kib = daemon.peak_kib()?;
-        Ok(daemon)
-    }
-
-    fn peak_kib(&self) -> Result<u32> {
-        let status = std::fs::read_to_string(self.proc_dir.join("status"))?;
-        let peak = status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmHWM:"))
-            .and_then(|text| text.split_ascii_whitespace().next());
-        Ok(peak.context("no peak in the status")?.parse()?)
-    }
-
-    fn additional_mib(&self) -> Result<f64> {
-        Ok(f64::from(self.peak_kib()?.saturating_sub(self.before_kib)) / 1024.0)
-    }
-}
-
-/// Starts a container that executes a command for each word `exec`.
+/// Starts a container with crun. The word `exec` runs `true` in it, and `delete` removes it.
 fn crun_container(dir: &Path) -> Result<Crun> {
     let image = dir.join("image");
     busybox::unpack(&image).context("busybox-static is not installed")?;

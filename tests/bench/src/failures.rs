@@ -1,16 +1,18 @@
-//! Failures of the leader and of a worker, detected and silent, and a joining node.
+//! Time to recover from the failure of the leader or of a worker, and time for a node to join.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use harness::{Lab, Programs};
 
-use crate::client::{Client, RUNNING, spec};
+use crate::client::{Client, is_running, spec_with_replicas};
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
 /// Number of runs. Each one needs a new swarm.
 const RUNS: usize = 3;
+/// Replicas of the service whose tasks a failing worker loses.
+const REPLICAS: u64 = 12;
 
 /// Timeout of a single write attempt without a leader.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,20 +25,21 @@ pub(crate) fn leader(programs: &Programs, results: &mut Results) -> Result<()> {
     for (kind, silent) in FAILURE_KINDS {
         let mut times = Vec::new();
         for _ in 0..RUNS {
-            let mut lab = swarm(programs, 3, 0)?;
+            let mut lab = swarm(programs, SwarmSize { managers: 3, workers: 0 })?;
             wait_ready(&lab, 3)?;
             let leader = leader_of(&lab)?;
             let mut client = Client::new(lab.node((leader + 1) % 3))?;
-            client.create(spec("before", 0))?;
+            client.create(spec_with_replicas("before", 0))?;
             if silent {
                 lab.node(leader).unplug()?;
             }
             let start = Instant::now();
             lab.node_mut(leader).power_off();
-            let mut tries = 0;
+            let mut attempts = 0;
             client.wait("a write", |client| {
-                tries += 1;
-                Ok(client.try_create(spec(&format!("after{tries}"), 0), WRITE_TIMEOUT).is_ok())
+                attempts += 1;
+                let spec = spec_with_replicas(&format!("after{attempts}"), 0);
+                Ok(client.try_create(spec, WRITE_TIMEOUT).is_ok())
             })?;
             times.push(start.elapsed().as_secs_f64());
         }
@@ -49,11 +52,11 @@ pub(crate) fn worker(programs: &Programs, results: &mut Results) -> Result<()> {
     for (kind, silent) in FAILURE_KINDS {
         let mut times = Vec::new();
         for _ in 0..RUNS {
-            let mut lab = swarm(programs, 1, 2)?;
+            let mut lab = swarm(programs, SwarmSize { managers: 1, workers: 2 })?;
             wait_ready(&lab, 3)?;
             let mut client = Client::new(lab.node(0))?;
-            client.create(spec("f", 12))?;
-            client.wait_running("f", 12)?;
+            client.create(spec_with_replicas("f", REPLICAS))?;
+            client.wait_running("f", REPLICAS)?;
             let victim = client.node_id(lab.node(2).name())?;
             if silent {
                 lab.node(2).unplug()?;
@@ -62,11 +65,8 @@ pub(crate) fn worker(programs: &Programs, results: &mut Results) -> Result<()> {
             lab.node_mut(2).power_off();
             client.wait("the replacements", |client| {
                 let tasks = client.tasks("f")?;
-                let elsewhere = tasks.iter().filter(|task| {
-                    let running = task.status.as_ref().is_some_and(|s| s.state == RUNNING);
-                    running && task.node_id != victim
-                });
-                Ok(elsewhere.count() >= 12)
+                let moved = tasks.iter().filter(|task| is_running(task) && task.node_id != victim);
+                Ok(moved.count() as u64 >= REPLICAS)
             })?;
             times.push(start.elapsed().as_secs_f64());
         }
@@ -76,7 +76,7 @@ pub(crate) fn worker(programs: &Programs, results: &mut Results) -> Result<()> {
 }
 
 pub(crate) fn join(programs: &Programs, results: &mut Results) -> Result<()> {
-    let mut lab = swarm(programs, 1, 0)?;
+    let mut lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     wait_ready(&lab, 1)?;
     let token = lab.node(0).ctl(&["join-token", "-q", "worker"])?;
     let remote = format!("{}:2377", lab.node(0).address());
@@ -102,7 +102,6 @@ fn wait_ready(lab: &Lab, count: usize) -> Result<()> {
     client.wait("the nodes to be ready", |client| Ok(client.nodes_ready()? == count))
 }
 
-/// Index of the leader.
 pub(crate) fn leader_of(lab: &Lab) -> Result<usize> {
     let list = ["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"];
     let nodes = lab.node(0).ctl(&list)?;

@@ -5,10 +5,10 @@ use harness::image::ImageRecipe;
 use harness::{Lab, LabOptions, Programs, busybox};
 use proto::objects::ServiceSpec;
 
-use crate::client::{Client, spec};
+use crate::client::{Client, spec_with_replicas};
 use crate::memory::anonymous_mib;
 use crate::results::Results;
-use crate::run::{Local, program};
+use crate::run::{LocalClient, sleeping_container};
 
 /// Rounds of `run`, `exec`, `rm` and `service update`. The daemon's bounded buffers are full after
 /// the first half, so growth in the second half indicates a leak.
@@ -20,19 +20,19 @@ const REPORT_EVERY: usize = 500;
 
 pub(crate) fn many_rounds(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
-    lab.form_swarm(1, 0)?;
+    lab.form_swarm(1, 0)?; // One manager and no worker.
     lab.load_image(&ImageRecipe::busybox())?;
     let node = lab.node(0);
-    let local = Local::new(node)?;
+    let local = LocalClient::new(node)?;
     let mut client = Client::new(node)?;
-    client.create(service(0))?;
+    client.create(spec_of_round(0))?;
     for round in 1..=ROUNDS {
-        // One container, which is named `c0`.
+        // The argument is the number of containers. The first one is named `c0`.
         local.create(1)?;
         local.start(1)?;
         node.ctl(&["exec", "c0", busybox::PROGRAM, "true"])?;
         local.remove(1)?;
-        client.update(&service(round))?;
+        client.update(&spec_of_round(round))?;
         if round % REPORT_EVERY == 0 {
             let memory = anonymous_mib(node)?;
             eprintln!("# {round} rounds: {memory:.1} MiB");
@@ -45,11 +45,11 @@ pub(crate) fn many_rounds(programs: &Programs, results: &mut Results) -> Result<
     Ok(())
 }
 
-fn service(round: usize) -> ServiceSpec {
-    let mut service = spec("changing", 1);
+fn spec_of_round(round: usize) -> ServiceSpec {
+    let mut service = spec_with_replicas("changing", 1);
     service.labels.insert("round".into(), round.to_string());
     if let Some(task) = &mut service.task {
-        let mut container = program();
+        let mut container = sleeping_container();
         container.env = vec![format!("VERSION={}", round / REPLACE_EVERY)];
         // As the first process of a container, `sleep` ignores other signals.
         container.stop_signal = "SIGKILL".into();

@@ -1,5 +1,5 @@
-//! Unpacking images, pulling them, and transferring them between nodes. The floors are `tar`, and
-//! unpacking the layers without a registry.
+//! Unpacking images, pulling them, and transferring them between nodes. Each time is compared with
+//! a floor, the least work that is needed: `tar`, or unpacking the layers without a registry.
 
 use std::fs::File;
 use std::io::{self, BufReader, Write as _};
@@ -17,23 +17,23 @@ use sha2::{Digest as _, Sha256};
 
 use crate::results::Results;
 
-/// Layers of the image, and their uncompressed size in bytes.
+/// Layers of the pulled image, and the uncompressed size of each.
 const LAYERS: usize = 5;
 const LAYER_BYTES: u64 = 67 << 20;
 /// Uncompressed size of the layer in the `unpack` measurement.
 const SINGLE_LAYER_BYTES: u64 = 200 << 20;
 const RUNS: usize = 3;
 /// Layers that are unpacked at the same time, as by the daemon.
-const PARALLEL: usize = 3;
+const PARALLEL_LAYERS: usize = 3;
 
 /// Unpacks a layer with gzip and with zstd.
 pub(crate) fn unpack(_: &Programs, results: &mut Results) -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let plain = layers(dir.path(), 1, SINGLE_LAYER_BYTES)?.remove(0);
-    for (name, program, suffix) in [("gzip", "gzip", "gz"), ("zstd", "zstd", "zst")] {
+    let plain = create_layers(dir.path(), 1, SINGLE_LAYER_BYTES)?.remove(0);
+    for (name, suffix) in [("gzip", "gz"), ("zstd", "zst")] {
         let packed = PathBuf::from(format!("{}.{suffix}", plain.display()));
-        let status = Command::new(program).args(["-q", "-k", "-f"]).arg(&plain).status();
-        ensure!(status?.success(), "{program} failed");
+        let status = Command::new(name).args(["-q", "-k", "-f"]).arg(&plain).status();
+        ensure!(status?.success(), "{name} failed");
         let mut ours = Vec::new();
         let mut floor = Vec::new();
         for run in 0..RUNS {
@@ -68,7 +68,7 @@ pub(crate) fn unpack(_: &Programs, results: &mut Results) -> Result<()> {
 /// Pulls an image from a registry, and runs it on four more nodes without the registry.
 pub(crate) fn pull(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
-    let layers = layers(lab.dir(), LAYERS, LAYER_BYTES)?;
+    let layers = create_layers(lab.dir(), LAYERS, LAYER_BYTES)?;
     let archive = lab.dir().join("image.tar");
     write_layers("large:1", &layers, &programs.web, &archive)?;
     let mut floor = Vec::new();
@@ -77,7 +77,7 @@ pub(crate) fn pull(programs: &Programs, results: &mut Results) -> Result<()> {
     }
     results.add("pull.floor", "s", floor);
 
-    lab.form_swarm(1, 4)?;
+    lab.form_swarm(1, 4)?; // One manager and four workers.
     let registry = LabRegistry::start(&lab, Settings::default())?;
     let name = registry.add("large:1", &archive)?;
     let manager = lab.node(0);
@@ -102,6 +102,7 @@ pub(crate) fn pull(programs: &Programs, results: &mut Results) -> Result<()> {
     results.add("pull.memory", "MiB", memory);
     results.overhead("pull.image", "pull.floor");
 
+    // Without the registry, the workers have to get the image from other nodes.
     drop(registry);
     let before = cpu_times(&lab)?;
     let create = ["service", "create", "-d", "--name", "large", "--mode", "global", &name];
@@ -123,12 +124,12 @@ fn cpu_times(lab: &Lab) -> Result<Vec<Duration>> {
     lab.nodes().iter().map(Node::cpu_time).collect()
 }
 
-/// Memory of a node's daemon: `VmRSS` now, or `VmHWM` for the peak so far.
+/// A size in the proc status of a node's daemon, such as `VmRSS`, or `VmHWM` for its peak so far.
 pub(crate) fn memory_kib(node: &Node, field: &str) -> Result<u64> {
     let init = node.pid().context("the node is on")?;
     let daemon = node.pids_of("swarmd")?;
     let daemon = daemon.first().context("the daemon runs")?;
-    // The node has its own PIDs.
+    // The node has its own PID namespace, whose /proc is reached through its init process.
     let status = std::fs::read_to_string(format!("/proc/{init}/root/proc/{daemon}/status"))?;
     let mut lines = status.lines().filter_map(|line| line.split_once(':'));
     let memory = lines
@@ -146,7 +147,7 @@ pub(crate) fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
 }
 
 /// Creates tar archives with files of this host.
-fn layers(dir: &Path, count: usize, bytes: u64) -> Result<Vec<PathBuf>> {
+fn create_layers(dir: &Path, count: usize, bytes: u64) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     collect_files(Path::new("/usr/lib"), &mut files)?;
     collect_files(Path::new("/usr/share"), &mut files)?;
@@ -190,7 +191,7 @@ fn unpack_without_store(layers: &[PathBuf], dir: &Path) -> Result<()> {
     let queue = Mutex::new(layers.iter().enumerate());
     let to = dir.join("by-hand");
     std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..PARALLEL)
+        let threads: Vec<_> = (0..PARALLEL_LAYERS)
             .map(|_| {
                 scope.spawn(|| {
                     loop {
@@ -210,7 +211,7 @@ fn unpack_without_store(layers: &[PathBuf], dir: &Path) -> Result<()> {
                 })
             })
             .collect();
-        let results = workers.into_iter().map(|worker| worker.join().expect("no thread panics"));
+        let results = threads.into_iter().map(|thread| thread.join().expect("no thread panics"));
         results.collect::<Result<()>>()
     })?;
     std::fs::remove_dir_all(to)?;

@@ -1,4 +1,4 @@
-//! Complete managers under load: 1,000 agents, 300,000 tasks, and reads through other managers.
+//! Whole managers under load: 1,000 agents, 300,000 tasks, and reads through other managers.
 #![allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
 
 use std::time::{Duration, Instant};
@@ -9,13 +9,14 @@ use proto::control::GetServiceRequest;
 use swarm_tests::simulation::Simulation;
 use types::node::NodeState;
 
-use crate::client::{Client, connect, creation, spec};
+use crate::client::{Client, connect, creation, spec_with_replicas};
 use crate::failures::leader_of;
 use crate::memory::daemon_mib;
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
 const AGENTS: usize = 1_000;
+const IDLE_CHECKS_MAX: usize = 600;
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// Time after the failover during which further elections are still counted.
 const ELECTION_WINDOW: Duration = Duration::from_secs(15);
@@ -43,12 +44,12 @@ pub(crate) fn agents(_: &Programs, results: &mut Results) -> Result<()> {
     })
 }
 
-/// Three daemons with 300,000 tasks that wait for a node lose their leader.
+/// Measures the failover of three managers that store 300,000 tasks, none of which has a node.
 pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()> {
-    let mut lab = swarm(programs, 3, 0)?;
+    let mut lab = swarm(programs, SwarmSize { managers: 3, workers: 0 })?;
     let mut client = Client::new(lab.node(0))?;
     for number in 0..30 {
-        let mut spec = spec(&format!("s{number}"), 10_000);
+        let mut spec = spec_with_replicas(&format!("s{number}"), 10_000);
         let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
         placement.constraints = vec!["node.labels.zone==none".to_owned()];
         client.create(spec)?;
@@ -75,7 +76,7 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
     lab.node_mut(leader).power_off();
     client.wait("a write", |client| {
         tries += 1;
-        Ok(client.create(spec(&format!("after{tries}"), 0)).is_ok())
+        Ok(client.create(spec_with_replicas(&format!("after{tries}"), 0)).is_ok())
     })?;
     results.add("tasks300000.failover", "s", vec![start.elapsed().as_secs_f64()]);
     std::thread::sleep(ELECTION_WINDOW);
@@ -87,7 +88,7 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
 /// Waits until all nodes together use less than a quarter of a core.
 fn wait_until_idle(lab: &Lab) -> Result<()> {
     let used = || lab.nodes().iter().map(|node| node.cpu_time()).sum::<Result<Duration>>();
-    for _ in 0..600 {
+    for _ in 0..IDLE_CHECKS_MAX {
         let before = used()?;
         std::thread::sleep(POLL_PAUSE * 2);
         if used()?.saturating_sub(before) < POLL_PAUSE / 2 {
@@ -100,15 +101,15 @@ fn wait_until_idle(lab: &Lab) -> Result<()> {
 /// Creates 10,000 services, and reads each at once through both other managers.
 pub(crate) fn reads(programs: &Programs, results: &mut Results) -> Result<()> {
     const CLIENTS: usize = 9;
-    let lab = swarm(programs, 3, 0)?;
-    let client = async |client: usize| {
+    let lab = swarm(programs, SwarmSize { managers: 3, workers: 0 })?;
+    let run_client = async |client: usize| {
         let socket = |step: usize| lab.node((client + step) % 3).socket();
         let writer = connect(socket(0)).await?;
         let mut readers = [connect(socket(1)).await?, connect(socket(2)).await?];
         let mut missing = 0;
         for number in (client..10_000).step_by(CLIENTS) {
             let key = format!("s{number}");
-            writer.create_service(creation(spec(&key, 0))).await?;
+            writer.create_service(creation(spec_with_replicas(&key, 0))).await?;
             for reader in &mut readers {
                 let request = GetServiceRequest { key: key.clone() };
                 missing += u32::from(reader.get_service(request).await.is_err());
@@ -118,7 +119,7 @@ pub(crate) fn reads(programs: &Programs, results: &mut Results) -> Result<()> {
     };
     let runtime = tokio::runtime::Runtime::new()?;
     let start = Instant::now();
-    let missing = runtime.block_on(futures::future::try_join_all((0..CLIENTS).map(client)))?;
+    let missing = runtime.block_on(futures::future::try_join_all((0..CLIENTS).map(run_client)))?;
     let rate = 10_000.0 / start.elapsed().as_secs_f64();
     results.add("reads.written_and_read_twice", "services/s", vec![rate]);
     results.add("reads.missing", "services", vec![missing.into_iter().sum::<u32>().into()]);

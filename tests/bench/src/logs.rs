@@ -34,15 +34,15 @@ pub(crate) fn one_gigabyte(programs: &Programs, results: &mut Results) -> Result
     std::fs::create_dir(&data)?;
     std::fs::write(data.join("lines"), &lines)?;
     let mut rates = Vec::new();
-    let mut floor = Vec::new();
+    let mut file_rates = Vec::new();
     let mut memory = Vec::new();
     for run in 0..RUNS {
-        floor.push(rate(write_file(&lines, &lab.dir().join("copy"))?));
+        file_rates.push(rate(write_file(&lines, &lab.dir().join("copy"))?));
         let (time, additional_kib) = log_lines(lab.node(0), &format!("writer{run}"), &data)?;
         rates.push(rate(time));
         memory.push(additional_kib as f64 / 1024.0);
     }
-    results.add("logs.floor", "MB/s", floor);
+    results.add("logs.floor", "MB/s", file_rates);
     results.add("logs.rate", "MB/s", rates);
     results.add("logs.memory", "MiB", memory);
     Ok(())
@@ -50,7 +50,7 @@ pub(crate) fn one_gigabyte(programs: &Programs, results: &mut Results) -> Result
 
 fn busybox_swarm(programs: &Programs) -> Result<Lab> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
-    lab.form_swarm(1, 0)?;
+    lab.form_swarm(1, 0)?; // One manager and no worker.
     lab.load_image(&ImageRecipe::busybox())?;
     Ok(lab)
 }
@@ -77,7 +77,7 @@ fn log_lines(node: &Node, name: &str, data: &Path) -> Result<(Duration, u64)> {
         let is_created = !id.is_empty() && dir.join(STATE_FILE).exists();
         Ok(if is_created { Ok(dir) } else { Err(id) })
     })?;
-    let mut reader =
+    let mut stalled_client =
         node.ctl_command(&["service", "logs", "--follow", name]).stdout(Stdio::piped()).spawn()?;
     let idle_kib = memory_kib(node, "VmRSS")?;
     let mut peak_kib = idle_kib;
@@ -89,8 +89,8 @@ fn log_lines(node: &Node, name: &str, data: &Path) -> Result<(Duration, u64)> {
         Ok(if has_ended { Ok(()) } else { Err("it runs".to_owned()) })
     })?;
     let time = logging_time(&dir.join("log"))?;
-    reader.kill()?;
-    reader.wait()?;
+    stalled_client.kill()?;
+    stalled_client.wait()?;
     node.ctl(&["service", "rm", name])?;
     Ok((time, peak_kib - idle_kib))
 }
@@ -119,7 +119,8 @@ fn write_file(lines: &[u8], path: &Path) -> Result<Duration> {
 
 /// Time between the first and the last line.
 fn logging_time(log_dir: &Path) -> Result<Duration> {
-    let mut reader = Reader::open(log_dir, Start::Oldest, 0)?;
+    let since_ns = 0;
+    let mut reader = Reader::open(log_dir, Start::Oldest, since_ns)?;
     let mut first = None;
     let mut last = 0;
     let mut count = 0;

@@ -127,9 +127,9 @@ fn main() -> Result<()> {
                 let number = flag[ROUNDS_FLAG.len()..].parse::<NonZeroUsize>();
                 rounds = number.context("--rounds must be a number from 1")?.get();
             }
-            name if MEASUREMENTS.iter().any(|m| m.name == name) => names.push(word),
+            name if MEASUREMENTS.iter().any(|known| known.name == name) => names.push(word),
             other => {
-                let known: Vec<&str> = MEASUREMENTS.iter().map(|m| m.name).collect();
+                let known: Vec<&str> = MEASUREMENTS.iter().map(|known| known.name).collect();
                 bail!(
                     "unknown measurement {other:?}: known are {}, --all, --peer and --rounds=N",
                     known.join(", ")
@@ -152,7 +152,7 @@ fn main() -> Result<()> {
             eprintln!("# {} failed: {error:#}", measurement.name);
             failed.push(measurement.name);
         }
-        if let Some(measure) = measurement.peer.filter(|_| with_peer) {
+        if with_peer && let Some(measure) = measurement.peer {
             measure(&programs, &mut results).context("failed to measure the peer")?;
         }
         results.end_round();
@@ -164,23 +164,25 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Creates a swarm with the example image on all nodes.
-fn swarm(programs: &Programs, managers: usize, workers: usize) -> Result<Lab> {
-    swarm_with(programs, managers, workers, &[])
+/// The numbers of nodes in a swarm. The managers have the lowest indexes.
+#[derive(Clone, Copy)]
+struct SwarmSize {
+    managers: usize,
+    workers: usize,
+}
+
+/// Creates a swarm with the example image `web:1` on all nodes.
+fn swarm(programs: &Programs, size: SwarmSize) -> Result<Lab> {
+    swarm_with(programs, size, &[])
 }
 
 /// Like [`swarm`], with additional daemon options.
-fn swarm_with(
-    programs: &Programs,
-    managers: usize,
-    workers: usize,
-    daemon_args: &[&str],
-) -> Result<Lab> {
+fn swarm_with(programs: &Programs, size: SwarmSize, daemon_args: &[&str]) -> Result<Lab> {
     let mut lab = Lab::new(LabOptions {
         daemon_args: daemon_args.iter().map(|arg| String::from(*arg)).collect(),
         ..LabOptions::new(programs.clone())
     })?;
-    lab.form_swarm(managers, workers)?;
+    lab.form_swarm(size.managers, size.workers)?;
     lab.load_example("1")?;
     Ok(lab)
 }

@@ -5,22 +5,21 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use harness::{Node, Programs};
 
-use crate::client::{Client, spec};
+use crate::client::{Client, spec_with_replicas};
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
-/// Duration of the measurement.
-pub(crate) const IDLE: Duration = Duration::from_secs(10);
+pub(crate) const MEASURING_TIME: Duration = Duration::from_secs(10);
 
 /// Waiting time until the daemon is idle.
-pub(crate) const SETTLE: Duration = Duration::from_secs(3);
+pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) fn idle_and_loaded(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 0)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     let node = lab.node(0);
     measure(node, "idle_manager", |name, unit, runs| results.add(name, unit, runs))?;
     let mut client = Client::new(node)?;
-    client.create(spec("m", 100))?;
+    client.create(spec_with_replicas("m", 100))?;
     client.wait_running("m", 100)?;
     measure(node, "tasks100", |name, unit, runs| results.add(name, unit, runs))
 }
@@ -31,8 +30,8 @@ pub(crate) fn measure(
     name: &str,
     mut add: impl FnMut(&str, &str, Vec<f64>),
 ) -> Result<()> {
-    std::thread::sleep(SETTLE);
-    add(&format!("cpu.{name}"), "percent_of_a_core", vec![idle_cpu(node)?]);
+    std::thread::sleep(SETTLING_TIME);
+    add(&format!("cpu.{name}"), "percent_of_a_core", vec![idle_cpu_percent(node)?]);
     let mut kib = node.memory_by_program()?;
     // This is the lab's init process, not a part of the measured engine.
     kib.remove("node-init");
@@ -41,11 +40,11 @@ pub(crate) fn measure(
     Ok(())
 }
 
-pub(crate) fn idle_cpu(node: &Node) -> Result<f64> {
+pub(crate) fn idle_cpu_percent(node: &Node) -> Result<f64> {
     let before = node.cpu_time()?;
-    std::thread::sleep(IDLE);
+    std::thread::sleep(MEASURING_TIME);
     let used = node.cpu_time()?.saturating_sub(before);
-    Ok(used.as_secs_f64() / IDLE.as_secs_f64() * 100.0)
+    Ok(used.as_secs_f64() / MEASURING_TIME.as_secs_f64() * 100.0)
 }
 
 pub(crate) fn daemon_mib(node: &Node) -> Result<f64> {
@@ -55,12 +54,7 @@ pub(crate) fn daemon_mib(node: &Node) -> Result<f64> {
 
 /// Memory of the daemon without the pages of files.
 pub(crate) fn anonymous_mib(node: &Node) -> Result<f64> {
-    let init = node.pid().context("the node is on")?;
-    let pid = *node.pids_of("swarmd")?.first().context("the daemon runs")?;
-    let status = std::fs::read_to_string(format!("/proc/{init}/root/proc/{pid}/status"))?;
-    let mut words = status.split_ascii_whitespace();
-    words.find(|word| *word == "RssAnon:");
-    Ok(mib(words.next().context("no RssAnon in the status")?.parse()?))
+    Ok(mib(crate::images::memory_kib(node, "RssAnon")?))
 }
 
 pub(crate) fn mib(kib: u64) -> f64 {

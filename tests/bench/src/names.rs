@@ -15,8 +15,8 @@ use types::NetworkId;
 
 use crate::results::Results;
 
-/// Containers on the node.
-const SANDBOXES: usize = 100;
+/// Containers on the node. The datapath process, which serves DNS, calls them sandboxes.
+const CONTAINERS: usize = 100;
 
 /// Services on their network.
 const SERVICES: u16 = 1000;
@@ -40,14 +40,14 @@ pub(crate) fn responses(programs: &Programs, results: &mut Results) -> Result<()
 fn measure(programs: &Programs, socket: PathBuf, results: &mut Results) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let program = programs.swarmd.with_file_name("swarm-datapath");
-    let (handle, service) =
+    let (datapath, supervisor) =
         Datapath::new(Options { program: ProgramSource::Path(program), socket: socket.clone() });
     let shutdown = CancellationToken::new();
     let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn_on(service.run(shutdown), runtime.handle());
-    let namespaces = (0..SANDBOXES).map(|_| Namespace::new()).collect::<Result<Vec<_>>>()?;
+    tasks.spawn_on(supervisor.run(shutdown), runtime.handle());
+    let namespaces = (0..CONTAINERS).map(|_| Namespace::new()).collect::<Result<Vec<_>>>()?;
     runtime.block_on(async {
-        handle.set_network(records()).await?;
+        datapath.set_network(records()).await?;
         for (index, namespace) in namespaces.iter().enumerate() {
             let view = SandboxView {
                 networks: vec![NetworkId::from_number(1)],
@@ -56,7 +56,7 @@ fn measure(programs: &Programs, socket: PathBuf, results: &mut Results) -> Resul
             };
             let id = format!("sandbox{index}").parse()?;
             let namespace = Arc::new(namespace.fd().try_clone_to_owned()?);
-            handle.set_sandbox(id, namespace, view).await?;
+            datapath.set_sandbox(id, namespace, view).await?;
         }
         anyhow::Ok(())
     })?;
@@ -73,10 +73,11 @@ fn measure(programs: &Programs, socket: PathBuf, results: &mut Results) -> Resul
     }
     results.add("dns.answers", "answers/s", rates);
     results.add("dns.p99", "ms", latencies);
+    // This connection only reveals the PID of the datapath process.
     let stream = datapath_client::connect(&socket)?;
     let pid = rustix::net::sockopt::socket_peercred(&stream)?.pid;
     results.add("memory.datapath100", "MiB", vec![rss_mib(pid.as_raw_pid())?]);
-    runtime.block_on(handle.end())?;
+    runtime.block_on(datapath.end())?;
     Ok(())
 }
 
@@ -110,10 +111,7 @@ fn query_all(namespaces: &[Namespace]) -> Result<Vec<Duration>> {
             namespaces.iter().map(|namespace| scope.spawn(|| query(namespace))).collect();
         let mut times = Vec::new();
         for client in clients {
-            match client.join() {
-                Ok(latencies) => times.extend(latencies?),
-                Err(panic) => std::panic::resume_unwind(panic),
-            }
+            times.extend(client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
         }
         Ok(times)
     })

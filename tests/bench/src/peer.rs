@@ -1,5 +1,5 @@
-//! The same measurements with Docker's engine from Debian unstable. Results have the names and
-//! units of our own. Slow measurements run once per round; use `--rounds` to repeat them.
+//! Repeats the benchmarks of swarmd with Docker's engine from Debian unstable, under the same names
+//! and units. Slow ones run only once; `--rounds` repeats them. The program of each task is `web`.
 
 mod swarm;
 
@@ -10,10 +10,10 @@ use anyhow::{Context, Result};
 use harness::{Namespace, Node, Programs, Signal};
 use serde_json::Value;
 
-use self::swarm::{call, get, list, run_service, running_tasks, spec, wait};
+use self::swarm::{call, get, list, run_service, running_tasks, spec_with_replicas, wait};
+use crate::SwarmSize;
 use crate::docker::connection::Connection;
 use crate::failures::{FAILURE_KINDS, WRITE_TIMEOUT};
-
 use crate::results::Results;
 use crate::writes::SERVICES;
 
@@ -21,18 +21,18 @@ use crate::writes::SERVICES;
 const RUNS: usize = 6;
 
 pub(crate) fn tasks(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm::create(programs, 1, 0)?;
-    burst(lab.node(0), &spec("s", 100), "tasks100", results)
+    let lab = swarm::create(programs, SwarmSize { managers: 1, workers: 0 })?;
+    start_and_remove(lab.node(0), &spec_with_replicas("s", 100), "tasks100", results)
 }
 
 pub(crate) fn overlay_tasks(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm::create(programs, 1, 0)?;
-    let spec = swarm::on_overlay(lab.node(0), spec("s", 100))?;
-    burst(lab.node(0), &spec, "overlay_tasks100", results)
+    let lab = swarm::create(programs, SwarmSize { managers: 1, workers: 0 })?;
+    let spec = swarm::on_overlay(lab.node(0), spec_with_replicas("s", 100))?;
+    start_and_remove(lab.node(0), &spec, "overlay_tasks100", results)
 }
 
 /// Measures the start and the removal of a service, which must be named `s` and have 100 tasks.
-fn burst(node: &Node, spec: &Value, name: &str, results: &mut Results) -> Result<()> {
+fn start_and_remove(node: &Node, spec: &Value, name: &str, results: &mut Results) -> Result<()> {
     let cpu_before = node.cpu_time()?;
     let start_time = seconds(|| run_service(node, spec))?;
     let ms_per_task = node.cpu_time()?.saturating_sub(cpu_before).as_secs_f64() * 1000.0 / 100.0;
@@ -47,9 +47,9 @@ fn burst(node: &Node, spec: &Value, name: &str, results: &mut Results) -> Result
 }
 
 pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm::create(programs, 1, 2)?;
+    let lab = swarm::create(programs, SwarmSize { managers: 1, workers: 2 })?;
     let manager = lab.node(0);
-    run_service(manager, &spec("h", 3))?;
+    run_service(manager, &spec_with_replicas("h", 3))?;
     let mut times = vec![];
     for node in lab.nodes().iter().cycle().take(RUNS) {
         let victim = *node.pids_of("web")?.first().context("each node runs one")?;
@@ -67,11 +67,11 @@ pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
 
 pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()> {
     for (kind, silent) in FAILURE_KINDS {
-        let mut lab = swarm::create(programs, 3, 0)?;
-        call(lab.node(1), "POST /services/create", &spec("before", 0))?;
+        let mut lab = swarm::create(programs, SwarmSize { managers: 3, workers: 0 })?;
+        call(lab.node(1), "POST /services/create", &spec_with_replicas("before", 0))?;
         let is_leader = |node: &Node| {
-            let node = get(node, &format!("/nodes/{}", node.name()));
-            node.is_ok_and(|node| node["ManagerStatus"]["Leader"] == true)
+            let inspected = get(node, &format!("/nodes/{}", node.name()));
+            inspected.is_ok_and(|object| object["ManagerStatus"]["Leader"] == true)
         };
         let leader = lab.nodes().iter().position(is_leader).context("no leader")?;
         if silent {
@@ -82,7 +82,7 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
             lab.node_mut(leader).power_off();
             wait("a write", || {
                 tries += 1;
-                let spec = spec(&format!("after{tries}"), 0);
+                let spec = spec_with_replicas(&format!("after{tries}"), 0);
                 swarm::try_create(lab.node((leader + 1) % 3), &spec, WRITE_TIMEOUT)
             })
         })?;
@@ -93,8 +93,8 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
 
 pub(crate) fn nodefail(programs: &Programs, results: &mut Results) -> Result<()> {
     for (kind, silent) in FAILURE_KINDS {
-        let mut lab = swarm::create(programs, 1, 2)?;
-        run_service(lab.node(0), &spec("f", 12))?;
+        let mut lab = swarm::create(programs, SwarmSize { managers: 1, workers: 2 })?;
+        run_service(lab.node(0), &spec_with_replicas("f", 12))?;
         let victim = get(lab.node(2), "/info")?["Swarm"]["NodeID"].take();
         if silent {
             lab.node(2).unplug()?;
@@ -102,7 +102,8 @@ pub(crate) fn nodefail(programs: &Programs, results: &mut Results) -> Result<()>
         let start = Instant::now();
         lab.node_mut(2).power_off();
         wait("the node to be down", || {
-            Ok(get(lab.node(0), "/nodes/n3")?["Status"]["State"] == "down")
+            Ok(get(lab.node(0), &format!("/nodes/{}", lab.node(2).name()))?["Status"]["State"]
+                == "down")
         })?;
         if silent {
             let time = start.elapsed().as_secs_f64();
@@ -119,7 +120,7 @@ pub(crate) fn nodefail(programs: &Programs, results: &mut Results) -> Result<()>
 }
 
 pub(crate) fn join(programs: &Programs, results: &mut Results) -> Result<()> {
-    let mut lab = swarm::create(programs, 1, 0)?;
+    let mut lab = swarm::create(programs, SwarmSize { managers: 1, workers: 0 })?;
     let mut times = vec![];
     for _ in 0..RUNS {
         let index = swarm::add_node(&mut lab)?;
@@ -143,7 +144,7 @@ pub(crate) fn three_managers(programs: &Programs, results: &mut Results) -> Resu
 
 fn writes(programs: &Programs, managers: usize, results: &mut Results) -> Result<()> {
     for (clients, label) in [(1, "create_1_client"), (8, "create_8_clients")] {
-        let lab = swarm::create(programs, managers, 0)?;
+        let lab = swarm::create(programs, SwarmSize { managers, workers: 0 })?;
         let time = seconds(|| create_services(lab.node(0), clients))?;
         #[expect(clippy::cast_precision_loss, reason = "a thousand is exact")]
         let rate = SERVICES as f64 / time;
@@ -156,22 +157,20 @@ fn create_services(node: &Node, clients: usize) -> Result<()> {
     let create = |client: usize| {
         let mut connection = Connection::new(node)?;
         for number in (client..SERVICES).step_by(clients) {
-            let spec = spec(&format!("s{number}"), 0);
+            let spec = spec_with_replicas(&format!("s{number}"), 0);
             connection.call("POST /services/create", &spec.to_string())?;
         }
         Ok(())
     };
     std::thread::scope(|scope| {
-        let mut threads = (0..clients)
-            .map(|client| scope.spawn(move || create(client)))
-            .collect::<Vec<_>>()
-            .into_iter();
-        threads.try_for_each(|thread| thread.join().expect("a client does not panic"))
+        let spawn = |client| scope.spawn(move || create(client));
+        let threads: Vec<_> = (0..clients).map(spawn).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().expect("a client does not panic"))
     })
 }
 
 pub(crate) fn service_list(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm::create(programs, 1, 0)?;
+    let lab = swarm::create(programs, SwarmSize { managers: 1, workers: 0 })?;
     create_services(lab.node(0), 8)?;
     let mut connection = Connection::new(lab.node(0))?;
     let times = (0..RUNS).map(|_| Ok(seconds(|| connection.get("/services").map(drop))? * 1000.0));
@@ -180,25 +179,25 @@ pub(crate) fn service_list(programs: &Programs, results: &mut Results) -> Result
 }
 
 pub(crate) fn memory(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm::create(programs, 1, 0)?;
+    let lab = swarm::create(programs, SwarmSize { managers: 1, workers: 0 })?;
     let node = lab.node(0);
     let mut measure = |name| {
         crate::memory::measure(node, name, |name, unit, runs| results.add_peer(name, unit, runs))
     };
     measure("idle_manager")?;
-    run_service(node, &spec("m", 100))?;
+    run_service(node, &spec_with_replicas("m", 100))?;
     measure("tasks100")
 }
 
 pub(crate) fn idle(programs: &Programs, results: &mut Results) -> Result<()> {
-    let used = crate::idle::ms_per_second(&swarm::create(programs, 3, 3)?)?;
-    results.add_peer("cpu.idle_swarm", "ms_per_s", vec![used]);
+    let lab = swarm::create(programs, SwarmSize { managers: 3, workers: 3 })?;
+    results.add_peer("cpu.idle_swarm", "ms_per_s", vec![crate::idle::ms_per_second(&lab)?]);
     Ok(())
 }
 
 pub(crate) fn throughput(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm::create(programs, 1, 1)?;
-    run_service(lab.node(0), &swarm::on_overlay(lab.node(0), spec("t", 2))?)?;
+    let lab = swarm::create(programs, SwarmSize { managers: 1, workers: 1 })?;
+    run_service(lab.node(0), &swarm::on_overlay(lab.node(0), spec_with_replicas("t", 2))?)?;
     let (from, _) = task_network(lab.node(0))?;
     let (to, address) = task_network(lab.node(1))?;
     results.add_peer("overlay.tcp", "Gbit/s", crate::throughput::rates([&from, &to], address)?);

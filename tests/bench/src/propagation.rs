@@ -1,6 +1,7 @@
 //! Time until all nodes use a new task, and until no node uses a task on a failed node.
 
 use std::net::{SocketAddr, TcpStream};
+use std::panic::resume_unwind;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -10,7 +11,7 @@ use types::Timestamp;
 
 use crate::client::{Client, RUNNING};
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
 const NEW_ENDPOINT_RUNS: usize = 10;
 const DEAD_NODE_RUNS: usize = 5;
@@ -18,9 +19,9 @@ const DEAD_NODE_RUNS: usize = 5;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout of connections that are expected to succeed. The network has no latency.
-const CONNECT_MAX: Duration = Duration::from_millis(10);
-/// Timeout of connections that may fail.
-const SILENCE_MAX: Duration = Duration::from_millis(100);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(10);
+/// A connection that takes longer than this counts as lost on its way to a failed node.
+const LOSS_TIMEOUT: Duration = Duration::from_millis(100);
 
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -29,12 +30,12 @@ const STABLE_PERIOD: Duration = Duration::from_secs(3);
 
 /// Measures the time from RUNNING, as reported by the node, until every node reaches the task.
 pub(crate) fn new_endpoint(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 2)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 2 })?;
     deploy(&lab, "new", "--replicas 0")?;
-    let clients = Probe::of_service(&lab, 0, "clients", 3)?;
+    let clients = wait_for_tasks(&lab, "clients")?;
     let address = virtual_address(&clients[0], "new")?;
     let namespaces = namespaces(&clients)?;
-    let mut client = Client::new(lab.node(0))?;
+    let mut control = Client::new(lab.node(0))?;
     let mut times = Vec::new();
     for _ in 0..NEW_ENDPOINT_RUNS {
         let usable: Result<Vec<Timestamp>> = std::thread::scope(|scope| {
@@ -43,27 +44,25 @@ pub(crate) fn new_endpoint(programs: &Programs, results: &mut Results) -> Result
                 .map(|namespace| scope.spawn(|| first_connection(namespace, address)))
                 .collect();
             lab.node(0).ctl(&["service", "scale", "-d", "new=1"])?;
-            let joined = waits.into_iter().map(|wait| match wait.join() {
-                Ok(at) => at,
-                Err(panic) => std::panic::resume_unwind(panic),
-            });
-            joined.collect()
+            waits
+                .into_iter()
+                .map(|wait| wait.join().unwrap_or_else(|panic| resume_unwind(panic)))
+                .collect()
         });
         let usable = usable?;
-        let running = running_since(&mut client, "new")?;
+        let running = running_since(&mut control, "new")?;
         let last = usable.iter().max().context("some nodes were asked")?;
-        let took = last.since(running);
-        times.push(took.as_secs_f64() * 1000.0);
+        times.push(last.since(running).as_secs_f64() * 1000.0);
         lab.node(0).ctl(&["service", "scale", "-d", "new=0"])?;
-        client.wait("the task to be gone", |client| {
-            Ok(client.tasks("new")?.iter().all(|task| {
-                let status = task.status.as_ref();
-                status.is_none_or(|status| status.state > RUNNING)
-            }))
+        control.wait("the task to be gone", |client| {
+            Ok(client
+                .tasks("new")?
+                .iter()
+                .all(|task| task.status.as_ref().is_none_or(|status| status.state > RUNNING)))
         })?;
         wait_for("no more connections", || {
             let gone = namespaces.iter().all(|namespace| {
-                let connected = namespace.inside(|| Ok(connect(address, CONNECT_MAX)));
+                let connected = namespace.inside(|| Ok(can_connect(address, CONNECT_TIMEOUT)));
                 connected.is_ok_and(|connected| !connected)
             });
             Ok(if gone { Ok(()) } else { Err(String::new()) })
@@ -75,10 +74,10 @@ pub(crate) fn new_endpoint(programs: &Programs, results: &mut Results) -> Result
 
 /// Measures the time from a node failure to the last failed connection.
 pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 3)?;
-    let silent = lab.node(3);
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 3 })?;
+    let failing = lab.node(3);
     deploy(&lab, "web", "--mode global")?;
-    Probe::of_service(&lab, 0, "web", 4)?;
+    wait_for_tasks(&lab, "web")?;
     let mut times = Vec::new();
     let mut detection_times = Vec::new();
     for _ in 0..DEAD_NODE_RUNS {
@@ -90,7 +89,7 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
             let all_up = last.contains("3") && last.ends_with('0');
             Ok(if all_up { Ok(()) } else { Err(last) })
         })?;
-        let clients = Probe::of_service(&lab, 0, "clients", 4)?;
+        let clients = wait_for_tasks(&lab, "clients")?;
         let client =
             clients.iter().find(|probe| probe.node == 1).context("every node has a client")?;
         let address = virtual_address(client, "web")?;
@@ -98,7 +97,7 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
         wait_until_stable(&namespace, address).context("before anything is cut")?;
         let mut control = Client::new(lab.node(0))?;
         let cut = Instant::now();
-        silent.unplug()?;
+        failing.unplug()?;
         let (lost, down) = std::thread::scope(|scope| {
             let lost = scope.spawn(|| wait_until_stable(&namespace, address));
             let down = control
@@ -106,24 +105,21 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
                     Ok(client.nodes_ready()? == 3)
                 })
                 .map(|()| cut.elapsed());
-            match lost.join() {
-                Ok(lost) => (lost, down),
-                Err(panic) => std::panic::resume_unwind(panic),
-            }
+            (lost.join().unwrap_or_else(|panic| resume_unwind(panic)), down)
         });
         let lost =
             lost.context("after the cut")?.context("no connection to a silent node was lost")?;
         times.push(lost.duration_since(cut).as_secs_f64());
         detection_times.push(down?.as_secs_f64());
-        silent.plug()?;
-        Probe::of_service(&lab, 0, "web", 4)?;
+        failing.plug()?;
+        wait_for_tasks(&lab, "web")?;
     }
     results.add("silent_node.out_of_rotation", "s", times);
     results.add("silent_node.known_down", "s", detection_times);
     Ok(())
 }
 
-/// Creates a network, a client on every node, and a service.
+/// Creates a network, the global service `clients` from whose tasks to connect, and `name`.
 fn deploy(lab: &Lab, name: &str, options: &str) -> Result<()> {
     for command in [
         "network create -d overlay net".to_owned(),
@@ -136,9 +132,14 @@ fn deploy(lab: &Lab, name: &str, options: &str) -> Result<()> {
     Ok(())
 }
 
+/// Waits until a global service runs on all nodes, and returns a probe into each of its tasks.
+fn wait_for_tasks(lab: &Lab, service: &str) -> Result<Vec<Probe>> {
+    let manager = 0;
+    Probe::of_service(lab, manager, service, lab.nodes().len())
+}
+
 fn namespaces(probes: &[Probe]) -> Result<Vec<Namespace>> {
-    let pids = probes.iter().map(|probe| probe.pid);
-    pids.map(Namespace::of_process).collect()
+    probes.iter().map(|probe| Namespace::of_process(probe.pid)).collect()
 }
 
 fn virtual_address(probe: &Probe, service: &str) -> Result<SocketAddr> {
@@ -163,15 +164,15 @@ fn running_since(client: &mut Client, service: &str) -> Result<Timestamp> {
     Ok(Timestamp::default().plus(Duration::from_nanos(since)))
 }
 
-fn connect(address: SocketAddr, limit: Duration) -> bool {
+fn can_connect(address: SocketAddr, limit: Duration) -> bool {
     TcpStream::connect_timeout(&address, limit).is_ok()
 }
 
-/// Connects until it succeeds. Returns the time.
+/// Tries to connect until it succeeds, and returns the time of that success.
 fn first_connection(namespace: &Namespace, address: SocketAddr) -> Result<Timestamp> {
     namespace.inside(|| {
         let start = Instant::now();
-        while !connect(address, CONNECT_MAX) {
+        while !can_connect(address, CONNECT_TIMEOUT) {
             if start.elapsed() > WAIT_TIMEOUT {
                 bail!("no connection to {address}");
             }
@@ -188,7 +189,7 @@ fn wait_until_stable(namespace: &Namespace, address: SocketAddr) -> Result<Optio
         let mut last_failure = None;
         while last_failure.unwrap_or(start).elapsed() < STABLE_PERIOD {
             let tried = Instant::now();
-            if !connect(address, SILENCE_MAX) {
+            if !can_connect(address, LOSS_TIMEOUT) {
                 last_failure = Some(tried);
             }
             if start.elapsed() > WAIT_TIMEOUT {

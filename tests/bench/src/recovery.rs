@@ -7,9 +7,9 @@ use anyhow::{Result, ensure};
 use harness::{Node, Programs};
 use proto::objects::{Placement, ServiceSpec};
 
-use crate::client::{Client, connect, creation, spec};
+use crate::client::{Client, connect, creation, spec_with_replicas};
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
 const SERVICES: usize = 10_000;
 const TASKS_PER_SERVICE: u64 = 10;
@@ -19,18 +19,18 @@ const RUNS: usize = 3;
 
 /// Measures `swarmctl backup` and `swarmctl restore` with 10,000 services and 100,000 tasks.
 pub(crate) fn large_swarm(programs: &Programs, results: &mut Results) -> Result<()> {
-    let mut lab = swarm(programs, 1, 0)?;
+    let mut lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     create_services(lab.node(0))?;
-    let key = lab.dir().join("key");
-    let file = lab.dir().join("swarm.backup");
-    std::fs::write(&key, "correct horse battery staple")?;
-    let key = key.display().to_string();
-    let file = file.display().to_string();
+    let key_file = lab.dir().join("key");
+    let backup_file = lab.dir().join("swarm.backup");
+    std::fs::write(&key_file, "correct horse battery staple")?;
+    let key_file = key_file.display().to_string();
+    let backup_file = backup_file.display().to_string();
     let mut backups = vec![];
     let mut writes = vec![];
     for run in 0..RUNS {
         let (time, rate) = during_writes(lab.node(0), run, || {
-            lab.node(0).ctl(&["backup", "--key-file", &key, &file])
+            lab.node(0).ctl(&["backup", "--key-file", &key_file, &backup_file])
         })?;
         backups.push(time);
         writes.push(rate);
@@ -41,15 +41,15 @@ pub(crate) fn large_swarm(programs: &Programs, results: &mut Results) -> Result<
     lab.node_mut(0).power_off();
     let mut restores = vec![];
     for _ in 0..RUNS {
-        let new = lab.add_node()?;
-        let node = lab.node(new);
+        let index = lab.add_node()?;
+        let node = lab.node(index);
         node.start_daemon()?;
         let start = Instant::now();
-        node.ctl(&["restore", "--key-file", &key, &file])?;
+        node.ctl(&["restore", "--key-file", &key_file, &backup_file])?;
         // The restoration counts as complete once the manager accepts a write.
         node.ctl(&["node", "update", "--label-add", "run=1", "self"])?;
         restores.push(start.elapsed().as_secs_f64());
-        lab.node_mut(new).power_off();
+        lab.node_mut(index).power_off();
     }
     results.add("restore.large", "s", restores);
     Ok(())
@@ -57,12 +57,10 @@ pub(crate) fn large_swarm(programs: &Programs, results: &mut Results) -> Result<
 
 /// A service whose tasks stay pending, because no node has the required label.
 fn unschedulable_service(name: &str) -> ServiceSpec {
-    let mut spec = spec(name, TASKS_PER_SERVICE);
+    let mut spec = spec_with_replicas(name, TASKS_PER_SERVICE);
     if let Some(task) = &mut spec.task {
-        task.placement = Some(Placement {
-            constraints: vec!["node.labels.absent==yes".to_owned()],
-            ..Placement::default()
-        });
+        let constraints = vec!["node.labels.absent==yes".to_owned()];
+        task.placement = Some(Placement { constraints, ..Placement::default() });
     }
     spec
 }
@@ -105,7 +103,7 @@ fn during_writes(
             let mut client = Client::new(node)?;
             let mut count = 0_u32;
             while !is_over.load(Ordering::Relaxed) {
-                client.create(spec(&format!("w{run}-{count}"), 0))?;
+                client.create(spec_with_replicas(&format!("w{run}-{count}"), 0))?;
                 count += 1;
             }
             anyhow::Ok(count)

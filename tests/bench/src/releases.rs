@@ -1,4 +1,5 @@
-//! Trials and autoscaling: the time until all nodes switch, the time until a service grows, and the leader's cost.
+//! Blue-green deployments and autoscaling: the time until all nodes switch to another version, the
+//! time until a service grows, and the processor time of the leader.
 
 mod leader;
 
@@ -10,9 +11,9 @@ use anyhow::{Result, ensure};
 use harness::calls::{Conversation, whoami};
 use harness::{Lab, Programs, TIMEOUT, eventually};
 
-use crate::client::Client;
+use crate::client::{Client, is_running};
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
 const RUNS: u32 = 5;
 /// Longer than the time for which autoscaling ignores the load of new tasks.
@@ -22,14 +23,14 @@ const COOL_DOWN: Duration = Duration::from_secs(10);
 const REQUEST_PERIOD: Duration = Duration::from_millis(100);
 
 pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 3, 2)?;
+    let lab = swarm(programs, SwarmSize { managers: 3, workers: 2 })?;
     switches(&lab, results)?;
     growth(&lab, results)?;
     drop(lab);
     leader::cost(results)
 }
 
-/// From the start of the command until the published port of each node leads to the other version.
+/// Measures the time from a command until the published port of each node serves the other version.
 fn switches(lab: &Lab, results: &mut Results) -> Result<()> {
     let ctl = |line: &str| lab.node(0).try_run(line);
     let switch = |line: &str, version: &str| {
@@ -47,28 +48,29 @@ fn switches(lab: &Lab, results: &mut Results) -> Result<()> {
     };
     // With one replica, the promotion starts no further task, which would add to the measured time.
     ctl("service create -q --name web --publish 8080:8080 --no-resolve-image web:1")?;
-    let mut floors = vec![];
+    let mut command_times = vec![];
     let mut switches = vec![];
     let mut rollbacks = vec![];
     for _ in 0..RUNS {
         ctl("service update -q --env-add VERSION=2 --update-steps 0%,100% web")?;
-        floors.push(switch("service update -d web", "1")?);
+        // An update that switches nothing shows the cost of the command itself.
+        command_times.push(switch("service update -d web", "1")?);
         switches.push(switch("service promote -d web", "2")?);
         rollbacks.push(switch("service rollback -d web", "1")?);
     }
-    results.add("releases.command", "ms", floors);
+    results.add("releases.command", "ms", command_times);
     results.add("releases.switch", "ms", switches);
     results.add("releases.rollback", "ms", rollbacks);
     Ok(())
 }
 
-/// From a fourfold load until a further task runs.
+/// Measures the time from a fourfold rise of the load until autoscaling has started another task.
 fn growth(lab: &Lab, results: &mut Results) -> Result<()> {
     let set_max_replicas = |max: u32| {
         lab.node(0).try_run(&format!("service update -d --autoscale max={max},cpu=0.1 web"))
     };
     let address = SocketAddr::new(lab.node(0).address(), 8080);
-    // Processor time that each request causes. Zero stops the client.
+    // Processor time that each request causes. Zero ends the load.
     let busy_ms = AtomicU64::new(8);
     let load = || {
         while let time @ 1.. = busy_ms.load(Ordering::Relaxed) {
@@ -78,7 +80,7 @@ fn growth(lab: &Lab, results: &mut Results) -> Result<()> {
         }
         Ok(())
     };
-    let run = |run: u32| {
+    let measure = |run: u32| {
         busy_ms.store(8, Ordering::Relaxed);
         set_max_replicas(1)?;
         // The delay varies, so that the load rises at different points of the agents' report cycle.
@@ -88,16 +90,15 @@ fn growth(lab: &Lab, results: &mut Results) -> Result<()> {
         let mut client = Client::new(lab.node(0))?;
         busy_ms.store(32, Ordering::Relaxed);
         eventually("growth", || {
-            let statuses = client.tasks("web")?.into_iter().filter_map(|task| task.status);
-            Ok(statuses.filter(|status| status.state == crate::client::RUNNING).count() > 1)
+            Ok(client.tasks("web")?.into_iter().filter(is_running).count() > 1)
         })?;
         Ok(start.elapsed().as_secs_f64())
     };
     let times = std::thread::scope(|scope| {
-        let client = scope.spawn(|| lab.outside(load));
-        let times: Result<Vec<f64>> = (0..RUNS).map(run).collect();
+        let load_thread = scope.spawn(|| lab.outside(load));
+        let times: Result<Vec<f64>> = (0..RUNS).map(measure).collect();
         busy_ms.store(0, Ordering::Relaxed);
-        client.join().expect("it does not panic").and(times)
+        load_thread.join().expect("it does not panic").and(times)
     })?;
     results.add("releases.growth", "s", times);
     Ok(())

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use crate::comparisons::Comparisons;
 use crate::rounds::{Rounds, is_rate};
 
-/// The target of a result.
 struct Target {
     name: &'static str,
     /// The target, in the unit of the result. A minimum for rates, otherwise a maximum.
@@ -144,9 +143,9 @@ const TARGETS: &[Target] = &[
 pub(crate) struct Results {
     /// The latest median and the unit of each of our results, by name.
     ours: BTreeMap<String, (f64, String)>,
-    /// Docker's results, in the units of ours.
+    /// The results of the peer, which is Docker, in the units of ours.
     peer: BTreeMap<String, f64>,
-    /// Names of our results in the current round.
+    /// Names of our results in the current round, which is one repetition of a measurement.
     round_names: Vec<String>,
     rounds: Rounds,
     comparisons: Comparisons,
@@ -171,7 +170,7 @@ impl Results {
         self.comparisons.add(format!("{name}.max"), unit, runs[runs.len() - 1]);
     }
 
-    /// Adds the ratio of two results.
+    /// Adds `NAME_to_TO`: the result `name` divided by the result `to`.
     pub(crate) fn ratio(&mut self, name: &str, to: &str) {
         let value = |of: &str| self.ours.get(of).map(|(value, _)| *value);
         if let (Some(value), Some(to_value)) = (value(name), value(to)) {
@@ -206,16 +205,16 @@ impl Results {
         }
     }
 
-    /// Pairs a result of this round with that of the same work in Docker.
-    pub(crate) fn pair(&mut self, name: &str, docker: &str) {
+    /// Records a result of this round for comparison with Docker's, which has `docker_name`.
+    pub(crate) fn pair(&mut self, name: &str, docker_name: &str) {
         if let (Some((value, unit)), Some((docker, _))) =
-            (self.ours.get(name), self.ours.get(docker))
+            (self.ours.get(name), self.ours.get(docker_name))
         {
             self.rounds.add(name, unit, *value, *docker);
         }
     }
 
-    /// Pairs our new results with those of Docker.
+    /// Records each result of this round for comparison with Docker's result of the same name.
     pub(crate) fn end_round(&mut self) {
         for name in std::mem::take(&mut self.round_names) {
             if let Some((value, unit)) = self.ours.get(&name)
@@ -239,13 +238,11 @@ impl Results {
             let docker = peer_value.map_or("-".to_owned(), |value| format!("{value:.3}"));
             let relation = if is_rate { '\u{2265}' } else { '\u{2264}' };
             let verdict = if is_met { "" } else { "  MISSED" };
-            let floor = target
-                .floor
-                .and_then(|name| {
-                    let (value, unit) = self.ours.get(name)?;
-                    Some(format!("  ({name} {value:.3} {unit})"))
-                })
-                .unwrap_or_default();
+            let describe = |name: &str| {
+                let (value, unit) = self.ours.get(name)?;
+                Some(format!("  ({name} {value:.3} {unit})"))
+            };
+            let floor = target.floor.and_then(describe).unwrap_or_default();
             eprintln!(
                 "# {:<30} {value:>10.3} {relation}{:>11} {docker:>12} {unit}{floor}{verdict}",
                 target.name, target.bound

@@ -1,4 +1,4 @@
-//! Compares the rounds in which a measurement alternates with that of Docker Swarm.
+//! Compares our results with Docker Swarm's over several rounds, each of which measures both once.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +33,8 @@ impl Rounds {
         for (name, Pair { unit, ours, docker }) in &self.0 {
             let median_min_max =
                 |values: &[f64]| (values[values.len() / 2], values[0], values[values.len() - 1]);
-            let [(ours, min, max), (docker, docker_min, docker_max)] =
-                [median_min_max(ours), median_min_max(docker)];
+            let (ours, min, max) = median_min_max(ours);
+            let (docker, docker_min, docker_max) = median_min_max(docker);
             let loss = if is_rate(unit) { docker - ours } else { ours - docker };
             let is_slower = loss > (max - min).max(docker_max - docker_min);
             eprintln!(

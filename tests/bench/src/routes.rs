@@ -16,7 +16,7 @@ const RUNS: usize = 5;
 const IDLE_CONNECTIONS: u32 = 900;
 
 pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = crate::swarm(programs, 3, 0)?;
+    let lab = crate::swarm(programs, crate::SwarmSize { managers: 3, workers: 0 })?;
     let site = deploy(&lab)?;
     let idle = memory(&lab, "swarm-proxy")?;
     let connections: Vec<_> =
@@ -28,11 +28,8 @@ pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
     results.add("routes.memory_per_connection", "KiB", vec![kib_per_connection]);
     lab.outside(|| {
         hanging_shadow(&lab, &site, results)?;
-        results.add(
-            "routes.rollback_by_errors",
-            "s",
-            (0..RUNS).map(|_| rollback(&lab, &site)).collect::<Result<_>>()?,
-        );
+        let rollbacks = (0..RUNS).map(|_| rollback(&lab, &site)).collect::<Result<_>>()?;
+        results.add("routes.rollback_by_errors", "s", rollbacks);
         results.add("routes.new_among1000", "ms", new_routes(&lab)?);
         results.add("routes.lost_node_delay", "s", vec![lost_node(&lab, &site)?]);
         Ok(())
@@ -71,7 +68,8 @@ fn time_get(lab: &Lab, site: &Site, path: &str) -> Result<f64> {
     Ok(start.elapsed().as_secs_f64())
 }
 
-/// Requests for 5 ms of work, with and without copies to a candidate that never answers.
+/// Times requests for 5 ms of work, first alone, and then while the proxy also copies each one to a
+/// new version that never answers. `service promote` starts the copying.
 fn hanging_shadow(lab: &Lab, site: &Site, results: &mut Results) -> Result<()> {
     let measure = || {
         (0..600).map(|_| Ok(time_get(lab, site, "/slow/5")? * 1e3)).collect::<Result<_>>().map(p99)
@@ -91,7 +89,7 @@ fn hanging_shadow(lab: &Lab, site: &Site, results: &mut Results) -> Result<()> {
     Ok(())
 }
 
-/// Seconds from the 100th error of a failing candidate until a stable task answers instead.
+/// Seconds from the 100th error of a canary version until its rollback lets the old one answer.
 fn rollback(lab: &Lab, site: &Site) -> Result<f64> {
     lab.node(0).try_run(
         "service update -q --env-add FAULT=error --update-steps 50% --update-max-error-rate 2% web",
@@ -100,17 +98,20 @@ fn rollback(lab: &Lab, site: &Site) -> Result<f64> {
     let mut start = Instant::now();
     loop {
         ensure!(start.elapsed() < TIMEOUT, "no rollback");
-        // The cookie keeps the visitor with the candidate for as long as the trial lasts.
+        // With this cookie, the proxy selects the canary version for as long as it exists.
         match site.request(lab.node(0).address(), "GET /", &["Cookie: swarm-trial=0"])?.status {
             200 if errors >= 100 => return Ok(start.elapsed().as_secs_f64()),
-            500 if errors < 100 => (errors, start) = (errors + 1, Instant::now()),
+            500 if errors < 100 => {
+                errors += 1;
+                start = Instant::now();
+            }
             _ => {}
         }
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// From the start of the command until all nodes serve the route.
+/// Milliseconds from the command that adds a route to 1,000 others until all nodes serve it.
 fn new_routes(lab: &Lab) -> Result<Vec<f64>> {
     for number in 0..1000 {
         lab.node(0).try_run(&format!(
@@ -133,7 +134,7 @@ fn lost_node(lab: &Lab, site: &Site) -> Result<f64> {
     let longest = |count| {
         (0..count).try_fold(0.0, |longest, _| Ok(time_get(lab, site, "/slow/5")?.max(longest)))
     };
-    longest(30)?;
+    longest(30)?; // A warm-up.
     lab.node(2).unplug()?;
     longest(600)
 }

@@ -11,7 +11,7 @@ use proto::local::{ContainerSpec, CreateRequest, RemoveRequest, StartRequest};
 use proto::objects;
 use tokio::task::JoinSet;
 
-use crate::client::{Client, channel, spec};
+use crate::client::{Client, channel, spec_with_replicas};
 use crate::crun::{self, Crun};
 use crate::memory::daemon_mib;
 use crate::results::Results;
@@ -22,9 +22,9 @@ const ROUNDS: usize = 20;
 /// Containers that start at the same time.
 const SIMULTANEOUS: usize = 100;
 const RUNS: usize = 3;
-/// Containers in the list.
+/// Containers that `swarmctl ps` lists.
 const LISTED: usize = 1000;
-/// Requests at the same time, as by `swarmctl`.
+/// The number of requests that `swarmctl` also sends at the same time.
 const CONCURRENT_REQUESTS_MAX: usize = 50;
 /// Waiting time until the daemon is idle.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -37,13 +37,15 @@ pub(crate) fn containers(programs: &Programs, results: &mut Results) -> Result<(
     lab.node(0).start_daemon()?;
     lab.load_image(&ImageRecipe::busybox())?;
     let node = lab.node(0);
+    // Adds `start.containers100`, the time of the runtime alone, with which `at_once` compares.
     start::only_simultaneous(programs, results)?;
-    let local = Local::new(node)?;
+    let local = LocalClient::new(node)?;
     at_once(&local, results)?;
     list(node, &local, results)?;
     memory(node, results)
 }
 
+/// Times `swarmctl run` and `crun run` in turns.
 pub(crate) fn one_by_one(node: &Node, results: &mut Results) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let image = dir.path().join("image");
@@ -70,7 +72,7 @@ pub(crate) fn one_by_one(node: &Node, results: &mut Results) -> Result<()> {
 }
 
 /// Measures only the start of existing containers.
-fn at_once(local: &Local, results: &mut Results) -> Result<()> {
+fn at_once(local: &LocalClient, results: &mut Results) -> Result<()> {
     let mut times = vec![];
     for _ in 0..RUNS {
         local.create(SIMULTANEOUS)?;
@@ -84,7 +86,7 @@ fn at_once(local: &Local, results: &mut Results) -> Result<()> {
     Ok(())
 }
 
-fn list(node: &Node, local: &Local, results: &mut Results) -> Result<()> {
+fn list(node: &Node, local: &LocalClient, results: &mut Results) -> Result<()> {
     local.create(LISTED)?;
     local.start(LISTED)?;
     std::thread::sleep(SETTLE);
@@ -108,20 +110,20 @@ fn memory(node: &Node, results: &mut Results) -> Result<()> {
         let before = daemon_mib(node)?;
         add()?;
         std::thread::sleep(SETTLE);
-        Ok(vec![1024.0 * (daemon_mib(node)? - before) / 100.0])
+        Ok(vec![1024.0 * (daemon_mib(node)? - before) / f64::from(u32::try_from(SIMULTANEOUS)?)])
     };
     let kib_per_container = additional_kib_each(&mut || {
-        let local = Local::new(node)?;
+        let local = LocalClient::new(node)?;
         local.create(SIMULTANEOUS)?;
         local.start(SIMULTANEOUS)
     })?;
-    Local::new(node)?.remove(SIMULTANEOUS)?;
+    LocalClient::new(node)?.remove(SIMULTANEOUS)?;
     node.ctl(&["init", "--advertise-addr", &node.address().to_string()])?;
     let kib_per_task = additional_kib_each(&mut || {
         let mut client = Client::new(node)?;
-        let mut service = spec("m", SIMULTANEOUS as u64);
+        let mut service = spec_with_replicas("m", SIMULTANEOUS as u64);
         if let Some(container) = service.task.as_mut().and_then(|task| task.container.as_mut()) {
-            *container = program();
+            *container = sleeping_container();
         }
         client.create(service)?;
         client.wait_running("m", SIMULTANEOUS as u64)
@@ -132,8 +134,7 @@ fn memory(node: &Node, results: &mut Results) -> Result<()> {
     Ok(())
 }
 
-/// A container that only sleeps.
-pub(crate) fn program() -> objects::ContainerSpec {
+pub(crate) fn sleeping_container() -> objects::ContainerSpec {
     objects::ContainerSpec {
         image: IMAGE.into(),
         command: [busybox::PROGRAM, "sleep", "100000"].map(str::to_owned).into(),
@@ -142,12 +143,12 @@ pub(crate) fn program() -> objects::ContainerSpec {
 }
 
 /// A client for local containers. Each method acts on the first `count` of `c0`, `c1` and so on.
-pub(crate) struct Local {
+pub(crate) struct LocalClient {
     runtime: tokio::runtime::Runtime,
     client: LocalContainersClient,
 }
 
-impl Local {
+impl LocalClient {
     pub(crate) fn new(node: &Node) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let channel = runtime.block_on(channel(node.socket()))?;
@@ -155,10 +156,9 @@ impl Local {
     }
 
     pub(crate) fn create(&self, count: usize) -> Result<()> {
-        let spec = ContainerSpec {
-            task: Some(objects::TaskSpec { container: Some(program()), ..Default::default() }),
-            ..Default::default()
-        };
+        let container = Some(sleeping_container());
+        let task = Some(objects::TaskSpec { container, ..Default::default() });
+        let spec = ContainerSpec { task, ..Default::default() };
         self.for_each_container(count, |mut client, name| {
             let spec = Some(spec.clone());
             async move { client.create(CreateRequest { name, spec }).await.map(drop) }

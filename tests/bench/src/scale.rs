@@ -1,4 +1,4 @@
-//! Cost of the store and the planners with 1,000, 3,000 and 10,000 nodes, so that growth is visible.
+//! Cost of the store and the planners (the leader's control loops) with 1,000 to 10,000 nodes.
 #![allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
 
 mod leader;
@@ -18,7 +18,7 @@ use crate::results::Results;
 /// ones reuse the memory that it has freed.
 const SIZES: [(usize, usize); 3] = [(10_000, 1_000_000), (3_000, 100_000), (1_000, 10_000)];
 const TASKS_PER_SERVICE: usize = 1_000;
-const EVENTS: usize = 21;
+const RUNS_PER_EVENT: usize = 21;
 
 pub(crate) fn planners(_: &Programs, results: &mut Results) -> Result<()> {
     for (nodes, tasks) in SIZES {
@@ -43,6 +43,7 @@ pub(crate) fn planners(_: &Programs, results: &mut Results) -> Result<()> {
     Ok(())
 }
 
+/// Records a result: its name, its unit, and the value of each run.
 type Add<'a> = dyn FnMut(&str, &str, Vec<f64>) + 'a;
 
 fn spec() -> TaskSpec {
@@ -61,8 +62,8 @@ fn place(nodes: usize, spec: &TaskSpec, services: usize, replicas: usize) -> Res
         })?;
     }
     // No node reports a status, so only the placement is measured.
-    leader.down = leader.nodes.iter().copied().collect();
-    leader.elect(|name| name == "scheduler");
+    leader.silent_nodes = leader.nodes.iter().copied().collect();
+    leader.start_planners(|name| name == "scheduler");
     let took = seconds(|| leader.settle())?;
     let mut tasks = leader.state.tasks();
     ensure!(tasks.all(|task| task.node_id.is_some()), "tasks are waiting");
@@ -79,7 +80,7 @@ fn measure_running_cluster(nodes: usize, tasks: usize, add: &mut Add<'_>) -> Res
         })?;
     }
     let first_plans = seconds(|| {
-        leader.elect(|_| true);
+        leader.start_planners(|_| true);
         leader.plan().map(drop)
     })?;
     add("first_plans", "s", vec![first_plans]);
@@ -94,7 +95,7 @@ fn measure_running_cluster(nodes: usize, tasks: usize, add: &mut Add<'_>) -> Res
 
     let start = Instant::now();
     let before = memory("VmRSS")?;
-    // Resets the peak.
+    // Resets the peak of the memory (`VmHWM`), see proc(5).
     std::fs::write("/proc/self/clear_refs", "5")?;
     let bytes = codec::encode_snapshot(&leader.state);
     add("encode", "s", vec![start.elapsed().as_secs_f64()]);
@@ -118,9 +119,9 @@ fn events(leader: &mut Leader, add: &mut Add<'_>) -> Result<()> {
         let status = status(state);
         tasks.map(move |task| Action::TaskStatus { task, status: status.clone() })
     };
-    let mut measure = |name: &str, per: f64, event: &mut dyn FnMut(&mut Leader) -> Result<()>| {
+    let mut measure = |name: &str, count: f64, event: &mut dyn FnMut(&mut Leader) -> Result<()>| {
         let mut once = || seconds(|| event(leader).and_then(|()| leader.settle()));
-        let runs = (0..EVENTS).map(|_| Ok(once()? * 1e3 / per));
+        let runs = (0..RUNS_PER_EVENT).map(|_| Ok(once()? * 1e3 / count));
         add(name, "ms", runs.collect::<Result<_>>()?);
         anyhow::Ok(())
     };
@@ -145,7 +146,7 @@ fn events(leader: &mut Leader, add: &mut Add<'_>) -> Result<()> {
     measure("node_lost", 1.0, &mut |leader| {
         let node = next_node(leader)?.id;
         let state = NodeState::Down;
-        leader.down.insert(node);
+        leader.silent_nodes.insert(node);
         leader.commit([Action::NodeStatus {
             node,
             status: NodeStatus { state, ..NodeStatus::default() },

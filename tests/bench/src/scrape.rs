@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use harness::Programs;
 
-use crate::client::{Client, spec};
+use crate::client::{Client, spec_with_replicas};
 use crate::results::Results;
-use crate::swarm_with;
+use crate::{SwarmSize, swarm_with};
 
 const CONTAINERS: u32 = 1000;
 const PORT: u16 = 9323;
@@ -18,9 +18,10 @@ const RUNS: usize = 10;
 const PAUSE: Duration = Duration::from_millis(1100);
 
 pub(crate) fn many_containers(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm_with(programs, 1, 0, &["--metrics-addr", "0.0.0.0:9323"])?;
+    let size = SwarmSize { managers: 1, workers: 0 };
+    let lab = swarm_with(programs, size, &["--metrics-addr", "0.0.0.0:9323"])?;
     let mut client = Client::new(lab.node(0))?;
-    client.create(spec("web", CONTAINERS.into()))?;
+    client.create(spec_with_replicas("web", CONTAINERS.into()))?;
     client.wait_running("web", CONTAINERS.into())?;
     let mut times = vec![];
     let mut cpu = vec![];

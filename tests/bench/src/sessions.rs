@@ -32,9 +32,12 @@ use types::{ClusterId, Network, NetworkId, NodeId, NodeRole, Task, TaskState, Ti
 
 use crate::results::Results;
 
-const EVENTS: u32 = 11;
+const RUNS_PER_EVENT: u32 = 11;
 /// The thread counts as idle when it works less than this within 100 ms.
 const IDLE_CPU_MS: f64 = 0.3;
+/// IDs of the network with tasks on ten nodes, and of the one with a task on every node.
+const SMALL_NET: u128 = 1;
+const LARGE_NET: u128 = 2;
 
 pub(crate) fn dispatcher(_: &Programs, results: &mut Results) -> Result<()> {
     [1_000, 3_000, 10_000].into_iter().try_for_each(|nodes| run(nodes, Work::SmallChanges, results))
@@ -89,7 +92,7 @@ async fn measure(
     })
     .await?;
     if work == Work::NetworkOfAllNodes {
-        let all = (1..=nodes).map(|number| create_attached_task(number, number, 2));
+        let all = (1..=nodes).map(|number| create_task(number, number, LARGE_NET));
         add("network_of_all_nodes", vec![propose(all.collect()).await?]);
         return Ok(());
     }
@@ -101,15 +104,15 @@ async fn measure(
         Ok(())
     });
     add("heartbeat", vec![heartbeats.await? / f64::from(nodes)]);
-    propose((1..=10).map(|number| create_attached_task(number, number, 1)).collect()).await?;
+    propose((1..=10).map(|number| create_task(number, number, SMALL_NET)).collect()).await?;
     let events: [(&str, &dyn Fn(u32) -> Action); 3] = [
         ("other_commit", &|number| Action::Create(task((nodes + number).into()).into())),
         ("node_joins", &|number| Action::Create(node((nodes + number).into()).into())),
-        ("task_on_10_nodes", &|number| create_attached_task(100 + number, 1 + number % 10, 1)),
+        ("task_on_10_nodes", &|number| create_task(100 + number, 1 + number % 10, SMALL_NET)),
     ];
     for (name, event) in events {
         let mut runs = vec![];
-        for number in 1..=EVENTS {
+        for number in 1..=RUNS_PER_EVENT {
             runs.push(propose(vec![event(number)]).await?);
         }
         add(name, runs);
@@ -132,7 +135,8 @@ async fn start(
         spec: types::NetworkSpec { name: format!("net{number}"), ..types::NetworkSpec::default() },
         subnets: vec![],
     };
-    let objects = [cluster.into(), service(1).into(), network(1).into(), network(2).into()];
+    let objects =
+        [cluster.into(), service(1).into(), network(SMALL_NET).into(), network(LARGE_NET).into()];
     let nodes = (1..=nodes).map(|number| node(number.into()).into());
     let objects = objects.into_iter().chain(nodes);
     proposer.propose(objects.map(Action::Create).collect()).await?;
@@ -145,14 +149,14 @@ async fn start(
         events: event_log::EventLog::default(),
         system: types::System::host(),
     });
-    let service = InterceptedService::new(dispatcher.clone().into_service(), identify);
+    let grpc_service = InterceptedService::new(dispatcher.clone().into_service(), identify);
     tasks.spawn(async move {
         dispatcher.run(CancellationToken::new(), LoopMonitor::default()).await;
         Ok(())
     });
     let (connections, incoming) = mpsc::channel(1);
     let incoming = ReceiverStream::new(incoming).map(Ok::<_, std::io::Error>);
-    let serving = Server::builder().add_service(service).serve_with_incoming(incoming);
+    let serving = Server::builder().add_service(grpc_service).serve_with_incoming(incoming);
     tasks.spawn(async { Ok(serving.await?) });
     // Waits until the dispatcher is idle.
     cpu_ms(async { Ok(()) }).await?;
@@ -198,8 +202,8 @@ async fn agent(
     Ok(())
 }
 
-/// Creates a running task on a node and a network.
-fn create_attached_task(number: u32, node: u32, network: u128) -> Action {
+/// The action that creates the running task `number` on a node and a network.
+fn create_task(number: u32, node: u32, network: u128) -> Action {
     let mut task = Task {
         node_id: Some(NodeId::from_number(node.into())),
         slot: number.into(),

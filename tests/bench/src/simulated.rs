@@ -11,33 +11,30 @@ use swarm_tests::cluster::Cluster;
 use tokio::runtime::Runtime;
 use types::NodeRole;
 
-const WORKER_THREADS: &str = "workers";
+const WORKER_THREAD_NAME: &str = "workers";
 /// All nodes have one address, from which a manager accepts 25 joins per second.
 const JOIN_PAUSE: Duration = Duration::from_millis(50);
 const PERIOD: Duration = Duration::from_secs(10);
 
 pub(crate) struct SimulatedSwarm {
     pub(crate) cluster: Cluster,
-    pub(crate) workers: Runtime,
-    _leader: Runtime,
+    pub(crate) worker_runtime: Runtime,
+    _leader_runtime: Runtime,
 }
 
 impl SimulatedSwarm {
     pub(crate) fn start(nodes: usize) -> Result<Self> {
-        let mut files = getrlimit(Resource::Nofile);
-        files.current = files.maximum;
-        setrlimit(Resource::Nofile, files)?;
+        let mut open_files = getrlimit(Resource::Nofile);
+        open_files.current = open_files.maximum;
+        setrlimit(Resource::Nofile, open_files)?;
         let runtime = |name: &str| {
             let mut builder = tokio::runtime::Builder::new_multi_thread();
             // Idle threads must stay, because /proc no longer lists the time of an ended thread.
-            builder
-                .thread_name(name)
-                .thread_keep_alive(Duration::from_hours(1))
-                .enable_all()
-                .build()
+            builder.thread_keep_alive(Duration::from_hours(1));
+            builder.thread_name(name).enable_all().build()
         };
         let leader = runtime("leader")?;
-        let workers = runtime(WORKER_THREADS)?;
+        let workers = runtime(WORKER_THREAD_NAME)?;
         let mut cluster = leader.block_on(Cluster::new().managers(1).start())?;
         workers.block_on(async {
             for number in 1..nodes {
@@ -46,12 +43,12 @@ impl SimulatedSwarm {
             }
             cluster.ready(nodes).await
         })?;
-        Ok(Self { cluster, workers, _leader: leader })
+        Ok(Self { cluster, worker_runtime: workers, _leader_runtime: leader })
     }
 }
 
-/// The leader's use of a core in three periods, after one to settle.
-pub(crate) fn percentages() -> Result<Vec<f64>> {
+/// The leader's use of a core in each of three periods, in percent. A first period lets it settle.
+pub(crate) fn leader_cpu_percent() -> Result<Vec<f64>> {
     std::thread::sleep(PERIOD);
     let period = |_| {
         let start = Instant::now();
@@ -62,14 +59,14 @@ pub(crate) fn percentages() -> Result<Vec<f64>> {
     (0..3).map(period).collect()
 }
 
+/// The processor time of all threads except the workers'. It is the first field of `schedstat`.
 fn leader_time() -> Result<Duration> {
     let mut sum = Duration::ZERO;
     for thread in std::fs::read_dir("/proc/self/task")?.flatten() {
         let read = |file: &str| std::fs::read_to_string(thread.path().join(file));
-        if read("comm").is_ok_and(|name| name.trim() != WORKER_THREADS) {
-            sum += Duration::from_nanos(
-                read("schedstat")?.split(' ').next().unwrap_or_default().parse()?,
-            );
+        if read("comm").is_ok_and(|name| name.trim() != WORKER_THREAD_NAME) {
+            let nanos = read("schedstat")?.split(' ').next().unwrap_or_default().parse()?;
+            sum += Duration::from_nanos(nanos);
         }
     }
     Ok(sum)

@@ -2,16 +2,14 @@
 
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::Command;
 use std::time::Instant;
 
 use anyhow::Result;
 use harness::{Programs, run};
-use proto::objects::Task;
 
-use crate::client::{Client, RUNNING};
+use crate::client::{Client, is_running};
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
 const RUNS: usize = 5;
 
@@ -31,35 +29,32 @@ fn compose_file(services: usize) -> Result<String> {
 }
 
 pub(crate) fn deploy(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 0)?;
-    let stack = |args: &[&str], file: &Path| -> Result<f64> {
-        let mut command: Command = lab.node(0).ctl_command(&["stack"]);
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
+    let time_stack = |args: &[&str], file: &Path| -> Result<f64> {
+        let mut command = lab.node(0).ctl_command(&["stack"]);
         command.args(args).arg("-c").arg(file);
         let start = Instant::now();
         run(&mut command)?;
         Ok(start.elapsed().as_secs_f64())
     };
-    let large = lab.dir().join("large.yaml");
-    std::fs::write(&large, compose_file(200)?)?;
-    let times = (0..RUNS * 2).map(|_| Ok(stack(&["config"], &large)? * 1000.0));
+    let config_file = lab.dir().join("large.yaml");
+    std::fs::write(&config_file, compose_file(200)?)?;
+    let times = (0..RUNS * 2).map(|_| Ok(time_stack(&["config"], &config_file)? * 1000.0));
     results.add("stack200.config", "ms", times.collect::<Result<_>>()?);
 
-    let many = lab.dir().join("many.yaml");
-    std::fs::write(&many, compose_file(100)?)?;
+    let deploy_file = lab.dir().join("many.yaml");
+    std::fs::write(&deploy_file, compose_file(100)?)?;
     let mut client = Client::new(lab.node(0))?;
     let mut first_deployments = vec![];
     let mut unchanged_deployments = vec![];
     for _ in 0..RUNS {
         let start = Instant::now();
-        stack(&["deploy", "many"], &many)?;
+        time_stack(&["deploy", "many"], &deploy_file)?;
         client.wait("all services to run", |client| {
-            let tasks = client.all_tasks()?;
-            let is_running =
-                |task: &&Task| task.status.as_ref().is_some_and(|status| status.state == RUNNING);
-            Ok(tasks.iter().filter(is_running).count() == 100)
+            Ok(client.all_tasks()?.into_iter().filter(is_running).count() == 100)
         })?;
         first_deployments.push(start.elapsed().as_secs_f64());
-        unchanged_deployments.push(stack(&["deploy", "many"], &many)? * 1000.0);
+        unchanged_deployments.push(time_stack(&["deploy", "many"], &deploy_file)? * 1000.0);
         lab.node(0).ctl(&["stack", "rm", "--wait", "many"])?;
     }
     results.add("stack100.created_to_running", "s", first_deployments);

@@ -23,13 +23,13 @@ use crate::results::Results;
 const ROUNDS: usize = 50;
 /// Containers that are requested at the same time.
 const SIMULTANEOUS: usize = 100;
-/// Containers that are created at the same time, per CPU, as by the agent.
+/// The limit of simultaneous creations per CPU, which the daemon also applies.
 const CREATIONS_PER_CPU: usize = 2;
 /// Number of runs with [`SIMULTANEOUS`] containers.
 const RUNS: usize = 5;
 
 /// Named pipe to which the program writes a byte as soon as it runs.
-const STARTED: &str = "/started";
+const STARTED_PIPE: &str = "/started";
 
 pub(crate) fn containers(programs: &Programs, results: &mut Results) -> Result<()> {
     measure(programs, async |bench| {
@@ -54,6 +54,7 @@ fn measure(programs: &Programs, work: impl AsyncFnOnce(&Bench) -> Result<()>) ->
 
 struct Bench {
     dir: tempfile::TempDir,
+    /// The root file system of all containers.
     image: PathBuf,
     runtime: Runtime,
     /// The named pipe, opened for writing too, so that opening does not block and reads see no EOF.
@@ -90,7 +91,7 @@ impl Bench {
             layers: vec![self.image.clone()],
             args: ["/bin/busybox", "sh", "-c", script].map(String::from).into(),
             mounts: vec![RuntimeMount {
-                target: STARTED.to_owned(),
+                target: STARTED_PIPE.to_owned(),
                 source: pipe,
                 readonly: false,
             }],
@@ -103,10 +104,10 @@ impl Bench {
         Ok((&self.started).read_exact(&mut vec![0; count])?)
     }
 
-    /// Starts the same container with crun.
+    /// Prepares crun to run the container of `spec` under each ID that it is launched with.
     fn start_crun(&self, spec: &RuntimeSpec) -> Result<Crun> {
         let pipe = self.dir.path().join("started");
-        let pipe = json!({ "destination": STARTED, "type": "bind", "source": pipe, "options": ["bind", "rw"] });
+        let pipe = json!({ "destination": STARTED_PIPE, "type": "bind", "source": pipe, "options": ["bind", "rw"] });
         let config = crun::config(&self.image, &spec.args, &[pipe]);
         let command = "crun run --bundle \"$0\" \"$word\"";
         let mut crun = Crun::start(&self.dir.path().join("bundle"), &config, command)?;
@@ -117,7 +118,7 @@ impl Bench {
     }
 
     async fn one_by_one(&self, results: &mut Results) -> Result<()> {
-        let script = format!("echo > {STARTED}");
+        let script = format!("echo > {STARTED_PIPE}");
         let spec = self.spec(&script);
         let mut crun = match self.start_crun(&spec) {
             Ok(crun) => Some(crun),
@@ -151,7 +152,7 @@ impl Bench {
     }
 
     async fn simultaneous(&self, results: &mut Results) -> Result<()> {
-        let script = format!("echo > {STARTED}; exec /bin/busybox sleep 1000");
+        let script = format!("echo > {STARTED_PIPE}; exec /bin/busybox sleep 1000");
         let spec = self.spec(&script);
         let cpus = std::thread::available_parallelism()?.get();
         let permits = Arc::new(Semaphore::new(CREATIONS_PER_CPU * cpus));

@@ -1,13 +1,13 @@
-//! Starting and removing 100 tasks on one node, and replacing a killed task on three nodes.
+//! Time to start, remove and replace tasks, and to run a job. The program of each task is `web`.
 
 use std::time::Instant;
 
 use anyhow::{Context, Result};
 use harness::{Programs, Signal, eventually};
 
-use crate::client::{Client, RUNNING, on_networks, spec};
+use crate::client::{Client, is_running, on_networks, spec_with_replicas};
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
 const RUNS: usize = 3;
 
@@ -20,13 +20,14 @@ pub(crate) fn on_overlay(programs: &Programs, results: &mut Results) -> Result<(
     bursts(programs, results, "overlay_tasks", &["net"])
 }
 
+/// Starts and removes services with 1 and with 100 tasks. `prefix` starts the names of the results.
 fn bursts(
     programs: &Programs,
     results: &mut Results,
     prefix: &str,
     networks: &[&str],
 ) -> Result<()> {
-    let lab = swarm(programs, 1, 0)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     for network in networks {
         lab.node(0).ctl(&["network", "create", "-d", "overlay", network])?;
     }
@@ -40,7 +41,7 @@ fn bursts(
             let name = format!("s{count}x{run}");
             let cpu_before = node.cpu_time()?;
             let start = Instant::now();
-            client.create(on_networks(spec(&name, count.into()), networks))?;
+            client.create(on_networks(spec_with_replicas(&name, count.into()), networks))?;
             client.wait_running(&name, count.into())?;
             start_times.push(start.elapsed().as_secs_f64());
             let used = node.cpu_time()?.saturating_sub(cpu_before);
@@ -61,9 +62,9 @@ fn bursts(
 }
 
 pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 2)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 2 })?;
     let mut client = Client::new(lab.node(0))?;
-    client.create(spec("h", 3))?;
+    client.create(spec_with_replicas("h", 3))?;
     client.wait_running("h", 3)?;
     let mut times = Vec::new();
     for run in 0..RUNS * 2 {
@@ -73,18 +74,11 @@ pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
         let start = Instant::now();
         node.signal(victim, Signal::KILL)?;
         client.wait("the replacement", |client| {
-            Ok(client.tasks("h")?.iter().any(|task| {
-                let running = task.status.as_ref().is_some_and(|status| status.state == RUNNING);
-                running && !before.contains(&task.id)
-            }))
+            Ok(client.tasks("h")?.iter().any(|task| is_running(task) && !before.contains(&task.id)))
         })?;
         times.push(start.elapsed().as_secs_f64() * 1000.0);
         client.wait("all three", |client| {
-            let tasks = client.tasks("h")?;
-            let running = |task: &&proto::objects::Task| {
-                task.status.as_ref().is_some_and(|status| status.state == RUNNING)
-            };
-            Ok(tasks.iter().filter(running).count() == 3)
+            Ok(client.tasks("h")?.into_iter().filter(is_running).count() == 3)
         })?;
     }
     results.add("heal.kill_to_running", "ms", times);
@@ -92,7 +86,7 @@ pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
 }
 
 pub(crate) fn job(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 0)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     lab.load_image(&harness::image::ImageRecipe::busybox())?;
     let start = Instant::now();
     lab.node(0).try_run("service create -q --mode replicated-job --replicas 1000 --max-concurrent 20 --restart-condition none \
@@ -103,21 +97,21 @@ pub(crate) fn job(programs: &Programs, results: &mut Results) -> Result<()> {
 
 /// Processor time for one more task on an empty node, and on one with 500.
 pub(crate) fn crowd(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 0)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     let node = lab.node(0);
-    let mut client = Client::new(lab.node(0))?;
-    let mut cost = |name: String, count| {
+    let mut client = Client::new(node)?;
+    let mut cpu_ms_to_start = |name: String, count| {
         let before = node.cpu_time()?;
-        client.create(spec(&name, count))?;
+        client.create(spec_with_replicas(&name, count))?;
         // Polling from the start would cause most of the measured processor time.
         std::thread::sleep(std::time::Duration::from_millis(150));
         client.wait_running(&name, count)?;
         Ok(node.cpu_time()?.saturating_sub(before).as_secs_f64() * 1000.0)
     };
-    // The ten tasks of the first case remain, so 490 more make 500.
+    // Each case adds its tasks unmeasured, and then times nine more. All remain: 1 + 9 + 490 = 500.
     for (name, added_tasks) in [("first", 1), ("after500", 490)] {
-        cost(name.to_owned(), added_tasks)?;
-        let runs = (0..9).map(|run| cost(format!("{name}-{run}"), 1));
+        cpu_ms_to_start(name.to_owned(), added_tasks)?;
+        let runs = (0..9).map(|run| cpu_ms_to_start(format!("{name}-{run}"), 1));
         results.add(&format!("crowd.{name}"), "ms", runs.collect::<Result<_>>()?);
     }
     Ok(())

@@ -1,18 +1,18 @@
 //! TCP throughput between containers on two nodes, plain and encrypted, compared with the underlay,
-//! a manually created VXLAN, and boringtun's own device.
+//! a manually created VXLAN, and the program of boringtun, the WireGuard library that swarmd uses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use harness::{Lab, Namespace, Node, Probe, Programs, uninterrupted};
 use tunnel::PrivateKey;
 
 use crate::results::Results;
-use crate::swarm;
 use crate::transfer::throughput;
+use crate::{SwarmSize, swarm};
 
 const RUNS: usize = 3;
 const RUN_TIME: Duration = Duration::from_secs(1);
@@ -27,20 +27,21 @@ const BORINGTUN_CLI: &str = "boringtun-cli@0.7.1";
 /// Compares an overlay network with a manually created VXLAN. The VXLAN connects machines without a
 /// daemon, because the daemon's nftables rules would slow it down too.
 pub(crate) fn overlay(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 1)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 1 })?;
     let mut lab_without_daemons = Lab::new(harness::LabOptions::new(programs.clone()))?;
     lab_without_daemons.add_node()?;
     lab_without_daemons.add_node()?;
     let (ends, address) = start_tasks(&lab, "")?;
     let vxlan = ManualVxlan::new(&lab_without_daemons)?;
     let mut ours = vec![];
-    let mut floor = vec![];
+    let mut vxlan_rates = vec![];
+    // The two networks alternate, so that other load on the machine affects both.
     for _ in 0..2 {
         ours.extend(rates(ends.each_ref(), address)?);
-        floor.extend(rates(vxlan.ends.each_ref(), vxlan.address()?)?);
+        vxlan_rates.extend(rates(vxlan.ends.each_ref(), vxlan.address()?)?);
     }
     results.add("overlay.tcp", "Gbit/s", ours);
-    results.add("vxlan.tcp", "Gbit/s", floor);
+    results.add("vxlan.tcp", "Gbit/s", vxlan_rates);
     Ok(())
 }
 
@@ -50,12 +51,13 @@ fn start_tasks(lab: &Lab, options: &str) -> Result<([Namespace; 2], IpAddr)> {
     lab.node(0).try_run(&format!("network create -d overlay {options} net"))?;
     lab.node(0).try_run("service create -d --name web --mode global --network net web:1")?;
     let probes = Probe::of_service(lab, 0, "web", 2)?;
-    let address = probes[1].addresses()?.first().context("a task has an address")?.1;
+    let (_, address, _) =
+        probes[1].addresses()?.into_iter().next().context("a task has an address")?;
     Ok(([Namespace::of_process(probes[0].pid)?, Namespace::of_process(probes[1].pid)?], address))
 }
 
 pub(crate) fn encrypted(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 1)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 1 })?;
     let nodes = [0, 1].map(|index| lab.node(index).net());
     measure(results, "underlay.tcp", nodes, lab.node(1).address())?;
 
@@ -90,8 +92,7 @@ pub(crate) fn rates(ends: [&Namespace; 2], address: IpAddr) -> Result<Vec<f64>> 
     let address = SocketAddr::new(address, 0);
     // The first transfer resolves addresses and performs handshakes.
     throughput(ends[0], ends[1], address, Duration::from_millis(200))?;
-    let runs = (0..RUNS).map(|_| throughput(ends[0], ends[1], address, RUN_TIME));
-    runs.collect()
+    (0..RUNS).map(|_| throughput(ends[0], ends[1], address, RUN_TIME)).collect()
 }
 
 /// Two namespaces on a VXLAN of the kernel between the nodes.
@@ -107,7 +108,8 @@ impl<'a> ManualVxlan<'a> {
             ends: [Namespace::new()?, Namespace::new()?],
         };
         for (index, end) in created.ends.iter().enumerate() {
-            let [own, other] = [created.nodes[index], created.nodes[1 - index]];
+            let own = created.nodes[index];
+            let other = created.nodes[1 - index];
             let number = index + 1;
             let path = end.path();
             for words in [
@@ -149,8 +151,8 @@ impl Drop for ManualVxlan<'_> {
 
 /// boringtun's own program, installed in the target directory.
 fn boringtun_program() -> Result<PathBuf> {
-    let own = std::env::current_exe()?;
-    let target = own.ancestors().nth(3).context("a program lies in target")?;
+    let executable = std::env::current_exe()?;
+    let target = executable.ancestors().nth(3).context("a program lies in target")?;
     let root = target.join("bench-tools");
     let program = root.join("bin/boringtun-cli");
     if !program.is_file() {
@@ -234,9 +236,7 @@ fn configure(device: &str, settings: &str) -> Result<()> {
     let mut response = [0; 256];
     let length = uninterrupted(|| stream.read(&mut response))?;
     let response = String::from_utf8_lossy(&response[..length]);
-    if !response.contains("errno=0") {
-        bail!("boringtun answers {response:?}");
-    }
+    ensure!(response.contains("errno=0"), "boringtun answers {response:?}");
     Ok(())
 }
 

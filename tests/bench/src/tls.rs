@@ -1,4 +1,4 @@
-//! One TLS connection between two nodes, as the physical limit of transfers.
+//! One TLS connection between two nodes, to measure the fastest possible encrypted transfer.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -15,7 +15,7 @@ use rustls::{
     ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned,
 };
 
-const SERVER: &str = "bench";
+const SERVER_NAME: &str = "bench";
 const BLOCK_BYTES: usize = 64 << 10;
 
 /// Returns how many seconds the transfer of this many bytes takes.
@@ -34,7 +34,7 @@ pub(crate) fn transfer(from: &Node, to: &Node, bytes: u64) -> Result<f64> {
     })
 }
 
-/// Like [`transfer`], between files. As `cp` does, it writes a temporary file and then renames it.
+/// Like [`transfer`], between files. Like `swarmctl cp`, it renames a temporary file at the end.
 pub(crate) fn copy(from: &Node, to: &Node, source: &Path, target: &Path) -> Result<f64> {
     let send = |stream: &mut dyn Write| -> Result<()> {
         let mut source = BufReader::with_capacity(BLOCK_BYTES, File::open(source)?);
@@ -57,7 +57,7 @@ pub(crate) fn pipe(
     receive: impl FnOnce(&mut dyn Read) -> Result<()>,
 ) -> Result<f64> {
     let CertifiedKey { cert, signing_key } =
-        rcgen::generate_simple_self_signed([SERVER.to_owned()])?;
+        rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()])?;
     let key = PrivateKeyDer::Pkcs8(signing_key.serialize_der().into());
     let mut roots = RootCertStore::empty();
     roots.add(cert.der().clone())?;
@@ -77,7 +77,7 @@ pub(crate) fn pipe(
     let start = Instant::now();
     std::thread::scope(|scope| {
         let sending = scope.spawn(move || -> Result<()> {
-            let connection = ClientConnection::new(client, SERVER.try_into()?)?;
+            let connection = ClientConnection::new(client, SERVER_NAME.try_into()?)?;
             let mut stream = StreamOwned::new(connection, stream);
             send(&mut stream)?;
             stream.conn.send_close_notify();

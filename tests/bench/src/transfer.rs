@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use harness::{Namespace, uninterrupted};
 
-/// Timeout for connecting, including tunnel handshakes and address resolution.
-const CONNECT_MAX: Duration = Duration::from_secs(15);
+/// Timeout of connecting, reading and writing. It covers tunnel handshakes and address resolution.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 const BLOCK_BYTES: usize = 256 << 10;
 
@@ -25,7 +25,7 @@ pub(crate) fn throughput(
         let sender = scope.spawn(move || -> Result<()> {
             from.enter()?;
             let mut stream = connect(address)?;
-            stream.set_write_timeout(Some(CONNECT_MAX))?;
+            stream.set_write_timeout(Some(TIMEOUT))?;
             let block = vec![0x5a; BLOCK_BYTES];
             let start = Instant::now();
             while start.elapsed() < duration {
@@ -34,14 +34,12 @@ pub(crate) fn throughput(
             Ok(())
         });
         let received = receive(&listener, &sender);
-        match sender.join() {
-            Ok(sent) => sent?,
-            Err(panic) => std::panic::resume_unwind(panic),
-        }
+        sender.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         received
     })
 }
 
+/// Reads the connection of `sender` to its end, and returns the rate in Gbit/s.
 fn receive(
     listener: &TcpListener,
     sender: &std::thread::ScopedJoinHandle<'_, Result<()>>,
@@ -60,7 +58,7 @@ fn receive(
         }
     };
     stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(CONNECT_MAX))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut block = vec![0; BLOCK_BYTES];
     let start = Instant::now();
     let mut bytes = 0_u64;
@@ -80,7 +78,7 @@ fn connect(address: SocketAddr) -> Result<TcpStream> {
     loop {
         match TcpStream::connect_timeout(&address, Duration::from_secs(1)) {
             Ok(stream) => return Ok(stream),
-            Err(_) if start.elapsed() < CONNECT_MAX => {
+            Err(_) if start.elapsed() < TIMEOUT => {
                 std::thread::sleep(Duration::from_millis(20));
             }
             Err(error) => {

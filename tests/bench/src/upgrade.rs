@@ -6,20 +6,20 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use harness::{Lab, Node, Programs, Signal, wait_for};
 
-use crate::client::{Client, spec};
+use crate::client::{Client, spec_with_replicas};
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
 const MANAGERS: usize = 3;
 /// Number of upgrades of all managers.
 const RUNS: usize = 5;
 /// Pause between two writes of a client.
 const PAUSE: Duration = Duration::from_millis(2);
-const WRITE_MAX: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Measures the longest time without a successful write through a manager that keeps running.
 pub(crate) fn rolling_restart(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, MANAGERS, 0)?;
+    let lab = swarm(programs, SwarmSize { managers: MANAGERS, workers: 0 })?;
     wait_reachable(&lab, 0)?;
     let mut gaps = vec![];
     let mut failures = vec![];
@@ -56,18 +56,17 @@ impl Writes {
     }
 }
 
-/// Restarts a manager while a client of each other manager writes.
+/// Restarts a manager while a client of each other manager writes. `run` makes the names unique.
 fn during_restart(lab: &Lab, node: usize, run: usize) -> Result<Writes> {
     let is_over = AtomicBool::new(false);
     let others = (0..MANAGERS).filter(|other| *other != node);
     std::thread::scope(|scope| {
-        let writers: Vec<_> = others
-            .map(|other| {
-                let is_over = &is_over;
-                let prefix = format!("w{run}-{node}-{other}");
-                scope.spawn(move || write(lab.node(other), &prefix, is_over))
-            })
-            .collect();
+        let mut writers = vec![];
+        for other in others {
+            let is_over = &is_over;
+            let prefix = format!("w{run}-{node}-{other}");
+            writers.push(scope.spawn(move || write(lab.node(other), &prefix, is_over)));
+        }
         let restarted = lab
             .node(node)
             .stop_daemon(Signal::TERM)
@@ -82,16 +81,17 @@ fn during_restart(lab: &Lab, node: usize, run: usize) -> Result<Writes> {
     })
 }
 
-/// Creates services one after the other.
+/// Creates services one after the other until `is_over` is set.
 fn write(node: &Node, prefix: &str, is_over: &AtomicBool) -> Result<Writes> {
     let mut client = Client::new(node)?;
     let mut writes = Writes::default();
-    client.create(spec(&format!("{prefix}-first"), 0))?;
+    client.create(spec_with_replicas(&format!("{prefix}-first"), 0))?;
     let mut last_success = Instant::now();
     let mut number = 0;
     while !is_over.load(Ordering::Relaxed) {
         number += 1;
-        match client.try_create(spec(&format!("{prefix}-{number}"), 0), WRITE_MAX) {
+        match client.try_create(spec_with_replicas(&format!("{prefix}-{number}"), 0), WRITE_TIMEOUT)
+        {
             Ok(()) => {
                 writes.successful += 1;
                 writes.longest_gap = writes.longest_gap.max(last_success.elapsed());
@@ -108,7 +108,7 @@ fn write(node: &Node, prefix: &str, is_over: &AtomicBool) -> Result<Writes> {
     Ok(writes)
 }
 
-/// Waits until a manager has joined its group again, and lists all others as reachable.
+/// Waits until a manager has joined the Raft group, and lists all others as reachable.
 fn wait_reachable(lab: &Lab, node: usize) -> Result<()> {
     wait_for("all managers to be reachable", || {
         let list = ["node", "ls", "--format", "{{.ManagerStatus}}"];

@@ -12,7 +12,7 @@ use harness::image::ImageRecipe;
 use harness::{Node, Programs, wait_for, words};
 
 use crate::results::Results;
-use crate::{swarm, tls};
+use crate::{SwarmSize, swarm, tls};
 
 /// The name of each volume, with the number and the size of its files.
 const VOLUMES: [(&str, usize, usize); 2] = [("large", 1, 1_000 << 20), ("small", 100_000, 1 << 10)];
@@ -20,16 +20,17 @@ const VOLUMES: [(&str, usize, usize); 2] = [("large", 1, 1_000 << 20), ("small",
 const PAGE_BYTES: usize = 8 << 10;
 const BUFFER_BYTES: usize = 256 << 10;
 /// A move sends recently changed files twice, so the files must be this old before it starts.
-const AGE: Duration = Duration::from_secs(3);
+const FILE_AGE_MIN: Duration = Duration::from_secs(3);
 
-/// Writes its hostname to `started`. On SIGTERM, creates `stopping` and waits for its removal.
+/// The task writes its hostname to `started`. On SIGTERM, it creates `stopping` and exits only
+/// when the benchmark has removed that file.
 const SCRIPT: &str = "stop() { : >/data/stopping; while [ -e /data/stopping ]; do /bin/busybox sleep 0.01; done; exit; }
 trap stop TERM
 echo $HOSTNAME >/data/started
 while :; do /bin/busybox sleep 0.1; done";
 
 pub(crate) fn moves(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 1, 2)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 2 })?;
     lab.load_image(&ImageRecipe::busybox())?;
     let manager = lab.node(0);
     let first = lab.node(1);
@@ -38,8 +39,8 @@ pub(crate) fn moves(programs: &Programs, results: &mut Results) -> Result<()> {
         let result = |what: &str| format!("volumes.{name}.{what}");
         first.ctl(&["volume", "create", name])?;
         fill(&data_dir(first, name), files, bytes)?;
-        let floor = tar(first, second, name)?;
-        results.add(&result("tar"), "s", vec![floor]);
+        let tar_seconds = time_tar(first, second, name)?;
+        results.add(&result("tar"), "s", vec![tar_seconds]);
         let (seconds, memory) = timed_move(manager, [first, second], name)?;
         results.add(&result("move"), "s", vec![seconds]);
         results.overhead(&result("move"), &result("tar"));
@@ -71,11 +72,11 @@ fn fill(dir: &Path, files: usize, bytes: usize) -> Result<()> {
         }
     }
     sync(dir)?;
-    std::thread::sleep(AGE);
+    std::thread::sleep(FILE_AGE_MIN);
     Ok(())
 }
 
-/// Changes every hundredth page, or every hundredth file of those that are smaller.
+/// Changes every hundredth page. A file that is smaller than a page counts as one page.
 fn change_one_percent(dir: &Path, files: usize, bytes: usize) -> Result<()> {
     let page = vec![2_u8; bytes.min(PAGE_BYTES)];
     let pages = bytes / page.len();
@@ -91,7 +92,7 @@ fn sync(dir: &Path) -> Result<()> {
 }
 
 /// The time of `tar | tar` until the files are on disk, as those of a move are.
-fn tar(from: &Node, to: &Node, volume: &str) -> Result<f64> {
+fn time_tar(from: &Node, to: &Node, volume: &str) -> Result<f64> {
     // The copy is kept: ext4 skips recently freed inodes, so removing it would slow the move down.
     let copy = to.state_dir().join(format!("tar-{volume}"));
     std::fs::create_dir(&copy)?;
@@ -128,15 +129,15 @@ fn start_move(manager: &Node, volume: &str, to: &Node) -> Result<Child> {
 }
 
 /// Returns the seconds of a move, and the larger memory growth of the two daemons in MiB.
-fn timed_move(manager: &Node, nodes: [&Node; 2], volume: &str) -> Result<(f64, f64)> {
+fn timed_move(manager: &Node, [from, to]: [&Node; 2], volume: &str) -> Result<(f64, f64)> {
     let mut daemons = vec![];
-    for node in nodes {
+    for node in [from, to] {
         let pid = node.pids_of("swarmd")?.into_iter().min().context("no daemon runs")?;
         daemons.push((node, pid, node.memory_kib(pid)?));
     }
     let start = Instant::now();
     let mut growth = 0_u64;
-    let mut client = start_move(manager, volume, nodes[1])?;
+    let mut client = start_move(manager, volume, to)?;
     while client.try_wait()?.is_none() {
         for &(node, pid, before) in &daemons {
             growth = growth.max(node.memory_kib(pid)?.saturating_sub(before));
@@ -158,19 +159,21 @@ fn downtime(
         "service create --name {name} --stop-grace-period 10m --volume {name}:/data busybox:1 /bin/busybox sh -c"
     );
     manager.ctl(&[words(&create), vec![SCRIPT]].concat())?;
-    std::thread::sleep(AGE);
+    std::thread::sleep(FILE_AGE_MIN);
     let old = data_dir(from, name);
     let new = data_dir(to, name);
     let old_hostname = std::fs::read(old.join("started"))?;
     let client = start_move(manager, name, to)?;
     let stopping = old.join("stopping");
-    wait_for("the stop signal", || Ok(stopping.exists().then_some(()).ok_or_else(String::new)))?;
+    wait_for("the stop signal", || {
+        Ok(if stopping.exists() { Ok(()) } else { Err(String::new()) })
+    })?;
     change_one_percent(&old, files, bytes)?;
     std::fs::remove_file(stopping)?;
     let start = Instant::now();
     wait_for("the successor", || {
         let started = std::fs::read(new.join("started"))?;
-        Ok((started != old_hostname).then_some(()).ok_or_else(String::new))
+        Ok(if started == old_hostname { Err(String::new()) } else { Ok(()) })
     })?;
     let seconds = start.elapsed().as_secs_f64();
     wait_for_success(client)?;

@@ -4,18 +4,18 @@ use std::io::Write as _;
 use std::time::Instant;
 
 use anyhow::Result;
-use harness::{Lab, Node, Programs};
+use harness::{Node, Programs};
 use proto::control::ListConfigsRequest;
 
-use crate::client::{connect, creation, spec};
+use crate::client::{connect, creation, spec_with_replicas};
 use crate::failures::leader_of;
 use crate::results::Results;
-use crate::swarm;
+use crate::{SwarmSize, swarm};
 
 /// Services per run.
 pub(crate) const SERVICES: usize = 1000;
 
-/// Repetitions of a synced write and of an empty request. Their sum is the floor for one write.
+/// Repetitions of a synced write and of an empty request. One of each is the least a write costs.
 const REPEATS: u32 = 1000;
 
 /// Number of runs. Each one needs a new swarm.
@@ -23,7 +23,7 @@ const RUNS: usize = 3;
 
 pub(crate) fn one_manager(programs: &Programs, results: &mut Results) -> Result<()> {
     measure(programs, 1, "store1", results)?;
-    let lab = swarm(programs, 1, 0)?;
+    let lab = swarm(programs, SwarmSize { managers: 1, workers: 0 })?;
     let write = synced_write(lab.node(0))?;
     let request = empty_request(lab.node(0))?;
     results.add("store1.synced_write", "ms", vec![write * 1e3]);
@@ -40,7 +40,7 @@ fn measure(programs: &Programs, managers: usize, name: &str, results: &mut Resul
     for (clients, label) in [(1, "create_1_client"), (8, "create_8_clients")] {
         let mut rates = Vec::new();
         for _ in 0..RUNS {
-            let lab: Lab = swarm(programs, managers, 0)?;
+            let lab = swarm(programs, SwarmSize { managers, workers: 0 })?;
             let leader = leader_of(&lab)?;
             rates.push(create_all(lab.node(leader), clients)?);
         }
@@ -49,7 +49,7 @@ fn measure(programs: &Programs, managers: usize, name: &str, results: &mut Resul
     Ok(())
 }
 
-/// Seconds to append a record like that of a service to a file next to the log, and to sync it.
+/// Seconds to append about the size of a service to a file on the Raft log's disk, and to sync it.
 fn synced_write(node: &Node) -> Result<f64> {
     let mut file = std::fs::File::create(node.state_dir().join("floor"))?;
     let start = Instant::now();
@@ -83,7 +83,7 @@ fn create_all(node: &Node, clients: usize) -> Result<f64> {
             let mut control = connect(node.socket()).await?;
             writers.spawn(async move {
                 for number in (client..SERVICES).step_by(clients) {
-                    let request = creation(spec(&format!("s{number}"), 0));
+                    let request = creation(spec_with_replicas(&format!("s{number}"), 0));
                     control.create_service(request).await?;
                 }
                 anyhow::Ok(())

@@ -1,4 +1,4 @@
-//! Finds violations of the product's guarantees in a history.
+//! Finds violations of the product's guarantees in a history, the record of a chaos run.
 
 mod containers;
 mod durability;
@@ -12,7 +12,7 @@ mod requests;
 pub(crate) mod testing;
 mod work;
 
-use crate::history::{Call, History, Outcome, RequestKind, Time};
+use crate::history::{Call, History, Outcome, RequestKind, Resource, Time};
 
 /// Maximum number of violations of one checker. Later ones mostly have the same cause.
 const VIOLATIONS_MAX: usize = 20;
@@ -60,21 +60,21 @@ pub fn check(history: &History) -> Vec<Violation> {
         findings.sort();
         let omitted = findings.len().saturating_sub(VIOLATIONS_MAX);
         findings.truncate(VIOLATIONS_MAX);
-        if let Some((_, message)) = findings.last_mut().filter(|_| omitted > 0) {
+        if omitted > 0
+            && let Some((_, message)) = findings.last_mut()
+        {
             message.push_str(&format!(" ({omitted} more follow)"));
         }
-        violations.extend(findings.into_iter().map(|(at, message)| Violation {
-            checker,
-            at,
-            message,
-        }));
+        for (at, message) in findings {
+            violations.push(Violation { checker, at, message });
+        }
     }
     violations.sort_by_key(|violation| violation.at);
     violations
 }
 
-/// Each kind of call and request succeeds after the faults. Without this check, a swarm that never
-/// answers would pass all others, and no read would reveal the loss of the last write.
+/// Each kind of store call and application request succeeds after the faults. Otherwise a swarm
+/// that never answers would pass all other checks, and no read would reveal a lost last write.
 fn progress(history: &History) -> Findings {
     let calls = history.operations.iter().map(|operation| {
         let name = match operation.call {
@@ -99,55 +99,50 @@ fn progress(history: &History) -> Findings {
             missing.retain(|other| *other != name);
         }
     }
-    final_findings(history, missing, |name| format!("no {name} succeeded after the faults"))
+    findings_at_end(history, missing, |name| format!("no {name} succeeded after the faults"))
 }
 
 fn convergence(history: &History) -> Findings {
-    final_findings(history, &history.end.unsettled, String::clone)
+    findings_at_end(history, &history.end.unsettled, String::clone)
 }
 
 fn leaks(history: &History) -> Findings {
     let resources = history.end.resources.iter();
     let grown = resources.filter(|resource| resource.after > resource.before + resource.tolerance);
-    final_findings(history, grown, |resource| {
+    findings_at_end(history, grown, |resource| {
         let node = resource.node + 1;
-        let name = &resource.name;
-        let before = resource.before;
-        let after = resource.after;
+        let Resource { name, before, after, .. } = resource;
         format!("n{node} had {before} {name} before the application, and has {after} after it")
     })
 }
 
 fn secrets(history: &History) -> Findings {
-    final_findings(history, &history.end.secrets_on_disk, |file| {
+    findings_at_end(history, &history.end.secrets_on_disk, |file| {
         format!("{file} contains a secret")
     })
 }
 
 fn crashes(history: &History) -> Findings {
-    final_findings(history, &history.end.crashes, String::clone)
+    findings_at_end(history, &history.end.crashes, String::clone)
 }
 
-fn final_findings<T>(
+fn findings_at_end<T>(
     history: &History,
     problems: impl IntoIterator<Item = T>,
     describe: impl Fn(T) -> String,
 ) -> Findings {
-    let messages = problems.into_iter().map(describe);
-    messages.map(|text| (history.finished, text)).collect()
+    problems.into_iter().map(|problem| (history.finished, describe(problem))).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::testing::healthy;
     use super::*;
-    use crate::history::Resource;
 
     fn failed_checkers(change: impl FnOnce(&mut History)) -> Vec<&'static str> {
         let mut history = healthy();
         change(&mut history);
-        let violations = check(&history);
-        violations.iter().map(|found| found.checker).collect()
+        check(&history).iter().map(|found| found.checker).collect()
     }
 
     #[test]
@@ -158,7 +153,7 @@ mod tests {
     #[test]
     fn clients_must_succeed_after_the_faults() {
         let failed = failed_checkers(|history| history.healed = history.finished);
-        assert_eq!(failed, ["progress"; 6]);
+        assert_eq!(failed, ["progress"; 6], "one for each kind of call and request");
     }
 
     #[test]
@@ -173,11 +168,11 @@ mod tests {
 
     #[test]
     fn growth_beyond_the_tolerance_is_a_leak() {
-        for (after, expected) in [(9, 0), (12, 0), (13, 1)] {
+        for (after, leaks) in [(9, 0), (12, 0), (13, 1)] {
             let resource =
                 Resource { node: 0, name: "mounts".to_owned(), before: 10, after, tolerance: 2 };
             let failed = failed_checkers(|history| history.end.resources.push(resource));
-            assert_eq!(failed, vec!["leaks"; expected]);
+            assert_eq!(failed, vec!["leaks"; leaks]);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The parts of a history as text, for violations and the report.
+//! The parts of a history as text, for violations and the report. Node index 0 is shown as `n1`.
 
 use std::fmt::{Display, Formatter, Result};
 

@@ -1,4 +1,4 @@
-//! The record of a run. Nodes are indexes: 0 is `n1`.
+//! The record of a chaos run. Nodes are indexes: 0 is `n1`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub type Time = Duration;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct History {
     pub schedule: Schedule,
-    /// The time zero as a Unix time.
+    /// The Unix time at which [`Time`] is zero.
     pub epoch: Duration,
     /// The time at which the last fault and the last work had ended.
     pub healed: Time,
@@ -119,10 +119,10 @@ pub struct Operation {
     pub outcome: Outcome,
 }
 
-/// The register that is read and written is a config label, at first 0. No number is written twice.
+/// Reads and writes concern one label of a config, which is 0 at first. No value is written twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
-    /// The value, if the read is done. An answer with a warning about its age counts as failed.
+    /// The value, or `None` if the read failed. A warning about stale data counts as a failure.
     Read(Option<u64>),
     Write(u64),
     /// Creates the config `mark-NUMBER`, which nothing removes during the run.
@@ -141,7 +141,7 @@ pub struct Request {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RequestKind {
-    /// Only needs the web service, which is start-first and has no data.
+    /// Only needs the web service, which has no data and starts new tasks before old ones stop.
     Page,
     /// Like a page, but with HTTPS through the proxy of the node.
     Routed,
@@ -152,9 +152,10 @@ pub enum RequestKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
     Web,
-    /// A task of the web service that is only tried at 0 %.
+    /// A task of a canary version of the web service that gets 0 % of the clients' requests.
     Candidate,
     Database,
+    /// A task of the service that polls the database, not a worker node.
     Worker,
     /// A task of the job that is scheduled for every minute, with the overlap policy `allow`. It
     /// exits at once.

@@ -12,6 +12,7 @@ struct Options {
     seed: u64,
     minutes: u64,
     nodes: u64,
+    /// Comma-separated lists of the kinds of faults and of the steps to run. `None` selects all.
     faults: Option<String>,
     steps: Option<String>,
     /// Whether to search for fewer steps that still fail, after a failed run.
@@ -31,7 +32,7 @@ fn main() -> Result<ExitCode> {
         }
         None => run_and_shrink(&options)?,
     };
-    Ok(ExitCode::from(u8::from(!violations.is_empty())))
+    Ok(if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn parse(mut words: impl Iterator<Item = String>) -> Result<Options> {
@@ -85,7 +86,9 @@ fn run_and_shrink(options: &Options) -> Result<Vec<Violation>> {
     }
     let dir = verdict::directory(&schedule)?;
     let violations = run(&schedule, &dir)?;
-    if let Some(first) = violations.first().filter(|_| options.shrinks) {
+    if options.shrinks
+        && let Some(first) = violations.first()
+    {
         let mut attempt = 0;
         let shortest = repeat::shrink(schedule, |shorter| {
             attempt += 1;

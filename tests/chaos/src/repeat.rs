@@ -47,12 +47,12 @@ pub fn shrink<E>(
     mut schedule: Schedule,
     mut fails: impl FnMut(&Schedule) -> Result<bool, E>,
 ) -> Result<Schedule, E> {
-    let mut size = schedule.steps.len();
+    let mut chunk_len = schedule.steps.len();
     loop {
-        size = size.min(schedule.steps.len()).div_ceil(2);
+        chunk_len = chunk_len.min(schedule.steps.len()).div_ceil(2);
         let mut start = 0;
         while start < schedule.steps.len() {
-            let end = (start + size).min(schedule.steps.len());
+            let end = (start + chunk_len).min(schedule.steps.len());
             let mut shorter = schedule.clone();
             shorter.steps.drain(start..end);
             if fails(&shorter)? {
@@ -61,7 +61,7 @@ pub fn shrink<E>(
                 start = end;
             }
         }
-        if size <= 1 {
+        if chunk_len <= 1 {
             return Ok(schedule);
         }
     }

@@ -20,8 +20,7 @@ pub fn html(history: &History, violations: &[Violation]) -> String {
         (violation.at, text)
     });
     let faults = history.faults.iter().map(|fault| (fault.span.start, fault.to_string()));
-    let work = history.work.iter();
-    let work = work.map(|work| (work.span.start, work.to_string()));
+    let work = history.work.iter().map(|work| (work.span.start, work.to_string()));
     let skipped = history.skipped.iter().map(|reason| (Time::ZERO, format!("skipped: {reason}")));
     format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>{title}</title>\

@@ -23,7 +23,7 @@ use anyhow::{Context, Result};
 
 use self::cluster::Cluster;
 use self::faults::Injector;
-use self::operator::Operator;
+use self::operator::{Duty, Operator};
 use crate::history::History;
 use crate::schedule::Schedule;
 
@@ -54,7 +54,7 @@ pub fn run(schedule: &Schedule, dir: &Path) -> Result<History> {
 
 fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     application::prepare(cluster)?;
-    let before = resources::baseline(cluster)?;
+    let baseline = resources::baseline(cluster)?;
     println!("Deploying the application");
     application::install(cluster)?;
     cluster.retry(harness::TIMEOUT, || convergence::check(cluster))?;
@@ -65,7 +65,7 @@ fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         clients::start(scope, cluster, &is_over);
-        let _end = SetOnDrop(&is_over);
+        let _stop_clients = SetOnDrop(&is_over);
         run_steps(cluster, schedule, &mut injector)?;
         let healed = cluster.clock.now();
         cluster.history().healed = healed;
@@ -79,8 +79,8 @@ fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     injector.restore_nodes()?;
 
     cluster.print("removing the application");
-    cluster.observe("removal", application::remove(cluster));
-    resources::compare(cluster, &before);
+    cluster.record_error("removal", application::remove(cluster));
+    resources::compare(cluster, &baseline);
     cluster.ensure_not_aborted()
 }
 
@@ -88,9 +88,9 @@ fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
 fn run_steps(cluster: &Cluster, schedule: &Schedule, injector: &mut Injector<'_>) -> Result<()> {
     let operators = std::thread::scope(|scope| {
         // Commands for local containers need no manager, so they do not wait for other work.
-        let threads = [false, true].map(|is_local| {
+        let threads = [Duty::Swarm, Duty::LocalContainers].map(|duty| {
             scope.spawn(move || {
-                let mut operator = Operator::new(cluster, is_local);
+                let mut operator = Operator::new(cluster, duty);
                 operator.run(schedule);
                 operator
             })
@@ -103,9 +103,9 @@ fn run_steps(cluster: &Cluster, schedule: &Schedule, injector: &mut Injector<'_>
         let operators = threads.map(|thread| thread.join().expect("an operator does not panic"));
         result.map(|()| operators)
     })?;
-    let step = schedule.steps.last().map_or(0, |last| last.id + 1);
+    let next_step = schedule.steps.last().map_or(0, |last| last.id + 1);
     for mut operator in operators {
-        cluster.observe("the operator's last work", operator.finish(step));
+        cluster.record_error("the operator's last work", operator.finish(next_step));
     }
     Ok(())
 }

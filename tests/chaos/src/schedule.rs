@@ -1,4 +1,4 @@
-//! The steps of a run. They follow from a seed, and any subset of them can run.
+//! The steps of a chaos run. They follow from a seed, and any subset of them can run.
 
 mod generate;
 
@@ -15,13 +15,13 @@ pub struct Schedule {
     pub nodes: usize,
     /// Clients work at least for this time, and until the last step has ended.
     pub length: Duration,
-    /// The value of `--faults`.
+    /// The kinds of faults that `--faults` has selected, separated by commas. `None` means all.
     pub faults: Option<String>,
     /// Sorted by time.
     pub steps: Vec<Step>,
 }
 
-/// The version that the step with this ID deploys. IDs start at 0, and version 1 runs before them.
+/// The application's version that a step deploys. IDs start at 0, and version 1 runs before them.
 pub fn version_of_step(id: usize) -> usize {
     id + 2
 }
@@ -78,7 +78,7 @@ pub enum FaultKind {
     PowerLoss,
     /// A power loss that also destroys the database's volume, until it is restored from a backup.
     LostDisk,
-    /// Like [`Self::StopDaemon`], but the next daemon has other programs, which replace the data path and the proxy.
+    /// Like [`Self::StopDaemon`], but new builds replace the daemon, the datapath and the proxy.
     Upgrade,
     /// Separates the node from all others. Clients still reach it.
     Partition,
@@ -93,7 +93,8 @@ pub enum FaultKind {
     ClockJump,
 }
 
-/// Planned work of the operator.
+/// Planned work of the operator. To *try* a version is to deploy it as a canary, with a share of
+/// the connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WorkKind {
     /// Builds a new version of the web service on one node, and deploys it.

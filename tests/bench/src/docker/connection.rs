@@ -18,7 +18,7 @@ impl Connection {
         self.call(&format!("GET {target}"), "")
     }
 
-    /// Makes a call that must succeed. Returns the size of the body, which it discards.
+    /// Makes a call, such as `GET /info`, that must succeed. Returns only the size of its response.
     pub(crate) fn call(&mut self, call: &str, body: &str) -> Result<u64> {
         let request = format!(
             "{call} HTTP/1.1\r\nHost: docker\r\nContent-Type: application/json\r\n\
@@ -26,29 +26,29 @@ impl Connection {
             body.len()
         );
         self.0.get_mut().write_all(request.as_bytes())?;
-        let status = self.line()?;
+        let status = self.read_line()?;
         ensure!(status.starts_with("HTTP/1.1 2"), "{call}: {status}");
         let mut length = 0;
-        let mut is_chunked = false;
-        while let Some((name, value)) = self.line()?.split_once(": ") {
+        let mut has_more_chunks = false;
+        while let Some((name, value)) = self.read_line()?.split_once(": ") {
             match name {
                 "Content-Length" => length = value.parse()?,
-                "Transfer-Encoding" => is_chunked = true,
+                "Transfer-Encoding" => has_more_chunks = true,
                 _ => {}
             }
         }
         self.skip(length)?;
-        while is_chunked {
-            let size = u64::from_str_radix(&self.line()?, 16)?;
+        while has_more_chunks {
+            let size = u64::from_str_radix(&self.read_line()?, 16)?;
             // Each chunk ends with CRLF.
             self.skip(size + 2)?;
             length += size;
-            is_chunked = size > 0;
+            has_more_chunks = size > 0;
         }
         Ok(length)
     }
 
-    fn line(&mut self) -> Result<String> {
+    fn read_line(&mut self) -> Result<String> {
         let mut line = String::new();
         self.0.read_line(&mut line)?;
         let text = line.strip_suffix("\r\n").context("the connection ended")?;

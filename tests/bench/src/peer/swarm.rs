@@ -9,20 +9,22 @@ use harness::dockerd;
 use harness::{Lab, LabOptions, Node, Programs};
 use serde_json::{Value, json};
 
+use crate::SwarmSize;
+
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Creates a swarm with the example image on all nodes. The first node is its leader.
-pub(super) fn create(programs: &Programs, managers: usize, workers: usize) -> Result<Lab> {
+pub(super) fn create(programs: &Programs, size: SwarmSize) -> Result<Lab> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
-    for number in 0..managers + workers {
+    for number in 0..size.managers + size.workers {
         let index = add_node(&mut lab)?;
-        let first = lab.node(0);
+        let leader = lab.node(0);
         let node = lab.node(index);
         if number == 0 {
-            call(node, "POST /swarm/init", &addresses(node))?;
+            call(node, "POST /swarm/init", &listen_settings(node))?;
         } else {
-            let role = if number < managers { "Manager" } else { "Worker" };
-            call(node, "POST /swarm/join", &join_request(first, node, role)?)?;
+            let role = if number < size.managers { "Manager" } else { "Worker" };
+            call(node, "POST /swarm/join", &join_request(leader, node, role)?)?;
         }
     }
     wait_ready(&lab)?;
@@ -40,12 +42,12 @@ pub(super) fn add_node(lab: &mut Lab) -> Result<usize> {
     Ok(index)
 }
 
-fn addresses(node: &Node) -> Value {
+fn listen_settings(node: &Node) -> Value {
     json!({"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": node.address().to_string()})
 }
 
 pub(super) fn join_request(manager: &Node, node: &Node, role: &str) -> Result<Value> {
-    let mut request = addresses(node);
+    let mut request = listen_settings(node);
     request["JoinToken"] = get(manager, "/swarm")?["JoinTokens"][role].take();
     request["RemoteAddrs"] = json!([format!("{}:2377", manager.address())]);
     Ok(request)
@@ -76,7 +78,7 @@ pub(super) fn list(node: &Node, target: &str) -> Result<Vec<Value>> {
 }
 
 /// A service with idle tasks and no restart delay.
-pub(super) fn spec(name: &str, replicas: usize) -> Value {
+pub(super) fn spec_with_replicas(name: &str, replicas: usize) -> Value {
     let task = json!({"ContainerSpec": {"Image": "web:1"}, "RestartPolicy": {"Delay": 0}});
     json!({"Name": name, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": replicas}}})
 }

@@ -8,7 +8,7 @@ use swarm_tests::cluster::{Machine, eventually};
 use types::service::labels::AUTOSCALE;
 
 use crate::results::Results;
-use crate::simulated::{SimulatedSwarm, percentages};
+use crate::simulated::{SimulatedSwarm, leader_cpu_percent};
 
 /// The number of services, and also of nodes.
 const COUNT: usize = 1000;
@@ -16,21 +16,21 @@ const REPLICAS: u64 = 3;
 
 pub(super) fn cost(results: &mut Results) -> Result<()> {
     let swarm = SimulatedSwarm::start(COUNT)?;
-    let SimulatedSwarm { cluster, workers, .. } = &swarm;
-    workers.block_on(async {
+    let SimulatedSwarm { cluster, worker_runtime, .. } = &swarm;
+    worker_runtime.block_on(async {
         for number in 0..COUNT {
             cluster.machines[0].create_service(&format!("s{number}"), REPLICAS).await?;
         }
         wait_until_settled(&cluster.machines[0]).await
     })?;
-    let baseline = percentages()?;
-    workers.block_on(enable_autoscaling(&cluster.machines[0]))?;
-    let scaled = percentages()?;
-    workers.block_on(wait_until_settled(&cluster.machines[0]))?;
-    let added = scaled.iter().zip(&baseline).map(|(scaled, baseline)| scaled - baseline);
+    let baseline = leader_cpu_percent()?;
+    worker_runtime.block_on(enable_autoscaling(&cluster.machines[0]))?;
+    let with_autoscaling = leader_cpu_percent()?;
+    worker_runtime.block_on(wait_until_settled(&cluster.machines[0]))?;
+    let added = with_autoscaling.iter().zip(&baseline).map(|(with, without)| with - without);
     results.add("releases.nodes1000.autoscaling", "%", added.collect());
     results.add("releases.nodes1000.leader_without", "%", baseline);
-    results.add("releases.nodes1000.leader_with", "%", scaled);
+    results.add("releases.nodes1000.leader_with", "%", with_autoscaling);
     Ok(())
 }
 

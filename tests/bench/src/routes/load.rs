@@ -26,12 +26,14 @@ type Tool = fn(&Node, &str) -> Result<(f64, f64)>;
 const TOOLS: [(&str, Tool); 2] = [("wrk", wrk), ("h2load", h2load)];
 
 pub(crate) fn with_peers(programs: &Programs, results: &mut Results) -> Result<()> {
-    let mut lab = crate::swarm(programs, 1, 0)?;
+    let mut lab = crate::swarm(programs, crate::SwarmSize { managers: 1, workers: 0 })?;
     let site = deploy(&lab)?;
-    let task = Probe::of_service(&lab, 0, "web", 1)?.remove(0);
-    let backend = format!("server {{ listen 9000; return 200 {}; }}", ".".repeat(1024));
-    let backend = nginx(&lab, "backend", &backend)?;
-    let _backend = task.within(|| Server::start(lab.dir(), "backend", &backend))?;
+    let manager = 0;
+    let replicas = 1;
+    let task = Probe::of_service(&lab, manager, "web", replicas)?.remove(0);
+    let server_block = format!("server {{ listen 9000; return 200 {}; }}", ".".repeat(1024));
+    let command = prepare_nginx(&lab, "backend", &server_block)?;
+    let _backend = task.within(|| Server::start(lab.dir(), "backend", &command))?;
     lab.node(0).try_run(&format!(
         "service update -q --route-add {HOST}/kib,port=9000,tls=secret:shop web"
     ))?;
@@ -40,7 +42,7 @@ pub(crate) fn with_peers(programs: &Programs, results: &mut Results) -> Result<(
 
     let ingress = lab.node(0).ctl_json(&["network", "inspect", "ingress"])?;
     let subnet = ingress[0]["IPAM"]["Config"][0]["Subnet"].as_str().context("no subnet")?;
-    let mut peers = start_peers(&lab, task.address_in(subnet)?)?;
+    let mut other_proxies = start_other_proxies(&lab, task.address_in(subnet)?)?;
     let client = lab.add_node()?;
     std::fs::write(lab.node(client).own_etc()?.join("hosts"), format!("{address} {HOST}\n"))?;
 
@@ -65,12 +67,12 @@ pub(crate) fn with_peers(programs: &Programs, results: &mut Results) -> Result<(
             results.ratio(&format!("swarm-proxy.{tool}"), &format!("{peer}.{tool}"));
         }
     }
-    drop(lab);
-    Ok(peers.wait().map(drop)?)
+    drop(lab); // Ends the other proxies.
+    Ok(other_proxies.wait().map(drop)?)
 }
 
-/// Writes the configuration of an nginx, and returns its command.
-fn nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
+/// Unpacks and configures an nginx, and returns the command that starts it.
+fn prepare_nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
     for package in Debian::open(&clients::directory()?.join("debian"))?.packages(&["nginx"])? {
         run(Command::new("dpkg-deb").arg("-x").arg(package).arg(lab.dir().join(name)))?;
     }
@@ -87,8 +89,8 @@ fn nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
 
 /// Starts nginx, Caddy and Traefik, which end with the node. Each keeps enough idle connections to
 /// the backend for all clients.
-fn start_peers(lab: &Lab, task: IpAddr) -> Result<Child> {
-    let nginx = nginx(lab, "nginx", &format!(
+fn start_other_proxies(lab: &Lab, task: IpAddr) -> Result<Child> {
+    let nginx = prepare_nginx(lab, "nginx", &format!(
         "upstream task {{ server {task}:9000; keepalive 128; keepalive_requests 1000000; }}
          server {{
            listen 8443 ssl http2; ssl_protocols TLSv1.3; ssl_certificate shop.crt; ssl_certificate_key shop.key;

@@ -1,4 +1,5 @@
-//! The store and all planners of a leader in one thread, without Raft. Its nodes reach each desired state at once.
+//! The store and all planners (control loops) of a leader in one thread, without Raft. Its
+//! simulated nodes report each desired state of a task as reached at once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,9 +20,9 @@ use types::{
 };
 
 /// Random numbers with a fixed seed: the multiplication spreads a counter over all bits.
-pub(super) struct Seeded(u128);
+pub(super) struct SeededRandom(u128);
 
-impl RandomSource for Seeded {
+impl RandomSource for SeededRandom {
     fn bytes(&mut self) -> [u8; 16] {
         self.0 += 1;
         let odd = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
@@ -31,10 +32,10 @@ impl RandomSource for Seeded {
 
 pub(super) struct Leader {
     pub(super) state: State,
-    pub(super) ids: Seeded,
+    pub(super) ids: SeededRandom,
     pub(super) nodes: Vec<NodeId>,
-    /// Nodes that report nothing.
-    pub(super) down: BTreeSet<NodeId>,
+    /// Nodes that report no status of their tasks.
+    pub(super) silent_nodes: BTreeSet<NodeId>,
     /// The longest time that a planner has needed for one plan.
     pub(super) longest_plan: Duration,
     now: Timestamp,
@@ -48,9 +49,9 @@ impl Leader {
     pub(super) fn new(nodes: usize) -> Result<Self> {
         let mut leader = Self {
             state: State::default(),
-            ids: Seeded(0),
+            ids: SeededRandom(0),
             nodes: vec![],
-            down: BTreeSet::new(),
+            silent_nodes: BTreeSet::new(),
             longest_plan: Duration::ZERO,
             now: Timestamp::from_secs(1_000_000_000),
             planners: vec![],
@@ -62,7 +63,7 @@ impl Leader {
     }
 
     /// Starts the planners whose names `is_wanted` accepts, as a new leader does.
-    pub(super) fn elect(&mut self, is_wanted: impl Fn(&str) -> bool) {
+    pub(super) fn start_planners(&mut self, is_wanted: impl Fn(&str) -> bool) {
         let wanted = planners().filter(|(name, _)| is_wanted(name));
         self.planners = wanted.map(|(_, planner)| planner).collect();
         for planner in &mut self.planners {
@@ -105,10 +106,10 @@ impl Leader {
             ..ServiceSpec::default()
         };
         self.commit([Action::Create(Service::new(id, spec).into())])?;
-        let service = self.state.service(id);
+        let service = self.state.service(id).expect("it was just created");
         let existing_tasks = self.state.tasks_count();
         let mut tasks = vec![];
-        for (slot, service) in (1..=replicas).zip(service.into_iter().cycle()) {
+        for slot in 1..=replicas {
             let mut task = Task::new(TaskId::generate(&mut self.ids), service, slot as u64);
             edit(&mut task, existing_tasks + slot, &self.nodes);
             tasks.push(Action::Create(task.into()));
@@ -129,7 +130,7 @@ impl Leader {
             let transaction = codec::decode_transaction(&bytes)?;
             for change in self.state.apply(Version { index }, &transaction)? {
                 self.planners.iter_mut().for_each(|planner| planner.observe(&change));
-                self.reports.extend(report(&change, &self.down));
+                self.reports.extend(report(&change, &self.silent_nodes));
             }
         }
         Ok(())
@@ -165,12 +166,14 @@ impl Leader {
 }
 
 /// The status that the node of a task reports after a change.
-fn report(change: &Change, down: &BTreeSet<NodeId>) -> Option<Action> {
+fn report(change: &Change, silent_nodes: &BTreeSet<NodeId>) -> Option<Action> {
     let task = change.new.as_ref()?.as_task()?;
     let state = task.desired_state.min(TaskState::Shutdown);
     let is_behind = task.holds_resources() && task.status.state < state;
-    (is_behind && !down.contains(&task.node_id?))
-        .then(|| Action::TaskStatus { task: task.id, status: status(state) })
+    if !is_behind || silent_nodes.contains(&task.node_id?) {
+        return None;
+    }
+    Some(Action::TaskStatus { task: task.id, status: status(state) })
 }
 
 pub(super) fn status(state: TaskState) -> TaskStatus {

@@ -1,4 +1,5 @@
-//! The application of the chaos tests. `ROLE` selects its part.
+//! The application of the chaos tests. The variable `ROLE` selects its part: `Database`, `Worker`
+//! (polls the database), `Job` (exits at once), or any other for a web server.
 //!
 //! A request is one line: `page`, `busy`, `write NUMBER` or `rows`. The response ends with `ok` on
 //! success. Every HTTP request counts as `page`. `BAD` selects a defect: with `true` the process
@@ -19,53 +20,52 @@ use signal_hook::iterator::Signals;
 const PORT: u16 = 8080;
 const ROWS: &str = "/data/rows";
 
-/// Timeout of each step of a request.
-const STEP_MAX: Duration = Duration::from_secs(2);
+const IO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum time for open requests after SIGTERM.
-const STOP_MAX: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 static OPEN_REQUESTS: AtomicUsize = AtomicUsize::new(0);
 
 type Handler = fn(&str) -> io::Result<String>;
 
-fn variable(name: &str) -> String {
+fn env(name: &str) -> String {
     std::env::var(name).unwrap_or_default()
 }
 
 fn main() -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM])?;
-    let role = variable("ROLE");
+    let role = env("ROLE");
     let mut witness = UnixStream::connect("/witness/socket")?;
     let is_empty = role == "Database" && !std::fs::exists(ROWS)?;
     let volume_state = if is_empty { "empty" } else { "-" };
-    let greeting = format!("{role} {} {} {volume_state}\n", variable("NODE"), variable("TASK"));
+    let greeting = format!("{role} {} {} {volume_state}\n", env("NODE"), env("TASK"));
     witness.write_all(greeting.as_bytes())?;
-    let is_bad = variable("BAD") == "true";
-    if role == "Job" || is_bad {
+    let must_crash = env("BAD") == "true";
+    if role == "Job" || must_crash {
         witness.write_all(b"exit\n")?;
-        std::process::exit(i32::from(is_bad));
+        std::process::exit(i32::from(must_crash));
     }
     // Port 0 binds a random port, which no client knows.
-    let port = if variable("BAD") == "silent" { 0 } else { PORT };
+    let port = if env("BAD") == "silent" { 0 } else { PORT };
     if role == "Web" || role == "Worker" {
-        std::fs::read("/run/secrets/key")?;
+        std::fs::read("/run/secrets/key")?; // The task fails if its secret is missing.
     }
     if role == "Worker" {
         std::thread::spawn(poll_database);
     }
     let handler: Handler = if role == "Database" { database } else { web };
     let listener = TcpListener::bind(("0.0.0.0", port))?;
-    if variable("BAD") != "hanging" {
+    if env("BAD") != "hanging" {
         let listener = listener.try_clone()?;
         std::thread::spawn(move || serve(&listener, handler));
     }
 
-    signals.forever().next();
+    signals.forever().next(); // Waits for SIGTERM.
     // The test may have closed the connection.
     drop(witness.write_all(b"terminated\n"));
     let start = Instant::now();
-    while OPEN_REQUESTS.load(Ordering::SeqCst) > 0 && start.elapsed() < STOP_MAX {
+    while OPEN_REQUESTS.load(Ordering::SeqCst) > 0 && start.elapsed() < STOP_TIMEOUT {
         std::thread::sleep(Duration::from_millis(5));
     }
     Ok(())
@@ -83,7 +83,7 @@ fn serve(listener: &TcpListener, handler: Handler) {
 }
 
 fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
-    client.set_read_timeout(Some(STEP_MAX))?;
+    client.set_read_timeout(Some(IO_TIMEOUT))?;
     let mut request = String::new();
     let mut reader = BufReader::new(&client);
     reader.read_line(&mut request)?;
@@ -97,8 +97,8 @@ fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
         );
         return client.write_all((head + &page).as_bytes());
     }
-    let response = handler(request.trim_end())
-        .unwrap_or_else(|error| format!("{}: {error}.", variable("TASK")));
+    let response =
+        handler(request.trim_end()).unwrap_or_else(|error| format!("{}: {error}.", env("TASK")));
     client.write_all(response.as_bytes())
 }
 
@@ -108,7 +108,7 @@ fn web(request: &str) -> io::Result<String> {
         std::hint::spin_loop();
     }
     if request == "page" || request == "busy" {
-        return Ok(format!("{} {} ok", variable("ROLE"), variable("VERSION")));
+        return Ok(format!("{} {} ok", env("ROLE"), env("VERSION")));
     }
     query_database(request)
 }
@@ -128,8 +128,8 @@ fn query_database(request: &str) -> io::Result<String> {
         .to_socket_addrs()?
         .next()
         .ok_or_else(|| io::Error::other("the database has no address"))?;
-    let mut stream = TcpStream::connect_timeout(&address, STEP_MAX)?;
-    stream.set_read_timeout(Some(STEP_MAX * 2))?;
+    let mut stream = TcpStream::connect_timeout(&address, IO_TIMEOUT)?;
+    stream.set_read_timeout(Some(IO_TIMEOUT * 2))?;
     stream.write_all(format!("{request}\n").as_bytes())?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;

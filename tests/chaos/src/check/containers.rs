@@ -1,4 +1,7 @@
 //! Checks that containers never share a volume, stop only for a reason, and are replaced in time.
+//!
+//! *Work* is a planned command of the simulated operator. An *obstacle* is a period in which no
+//! progress can be expected, so a time limit restarts at its end.
 
 use super::Findings;
 use super::limits::{LINK_FAILURE, OBSERVATION, RECONNECTION, REPLACEMENT, SLACK, WITHDRAWAL};
@@ -41,9 +44,9 @@ pub(super) fn stops(history: &History) -> Findings {
     findings
 }
 
-/// The latest time at which an event can still cause a container to stop.
-fn last_stop(history: &History, event: Time) -> Time {
-    outages::reaction_of_all(history, event) + WITHDRAWAL.time
+/// The latest stop that an event explains: all nodes learn of it, then the task loses its traffic.
+fn latest_stop(history: &History, event: Time) -> Time {
+    outages::known_to_all_at(history, event) + WITHDRAWAL.time
 }
 
 fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault: &Fault) -> bool {
@@ -52,7 +55,7 @@ fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault
     if at < span.start {
         return false;
     }
-    let applies = match outages::effect(fault) {
+    let can_stop_it = match outages::effect(fault) {
         // Even a pause can stop the container, because its health check then fails.
         Effect::Container => {
             fault.container.as_ref() == Some(&container.name)
@@ -69,13 +72,13 @@ fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault
         }
         Effect::NoDataPath | Effect::Lossy | Effect::Impaired => false,
     };
-    applies && at <= last_stop(history, span.end)
+    can_stop_it && at <= latest_stop(history, span.end)
 }
 
 fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: &Work) -> bool {
     let role = container.role;
     let is_own_node = work.node == Some(container.node);
-    let applies = match work.kind {
+    let can_stop_it = match work.kind {
         WorkKind::Deploy
         | WorkKind::DeployBad
         | WorkKind::DeploySilent
@@ -99,9 +102,9 @@ fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: 
         | WorkKind::Backup
         | WorkKind::StartLocal => false,
     };
-    applies
-        && outages::effective(history, work)
-            .is_some_and(|span| span.start <= at && at <= last_stop(history, span.end))
+    can_stop_it
+        && outages::effective_period(history, work)
+            .is_some_and(|span| span.start <= at && at <= latest_stop(history, span.end))
 }
 
 /// Whether the managers may have marked the node of a task as down. That takes a long time without
@@ -109,15 +112,15 @@ fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: 
 fn may_have_been_down(history: &History, container: &Container, at: Time) -> bool {
     let node = container.node;
     let sessionless = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDaemon]);
-    let silent = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDataPath]);
+    let without_gossip = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDataPath]);
     let absences = outages::merge(sessionless.into_iter().map(outages::with_reconnection));
     let tolerated = LINK_FAILURE.time - SLACK;
     container.role != Role::Local
         && absences.iter().any(|absence| {
             absence.length() > tolerated + RECONNECTION.time
-                && silent.iter().any(|span| span.overlaps(*absence))
+                && without_gossip.iter().any(|span| span.overlaps(*absence))
                 && absence.start + tolerated <= at
-                && at <= last_stop(history, absence.end)
+                && at <= latest_stop(history, absence.end)
         })
 }
 
@@ -126,7 +129,7 @@ fn may_have_been_down(history: &History, container: &Container, at: Time) -> boo
 pub(super) fn replacements(history: &History) -> Findings {
     let mut findings = Vec::new();
     for role in [Role::Web, Role::Worker, Role::Database] {
-        let mut obstacles = outages::troubles(history, |fault| {
+        let mut obstacles = outages::disturbed_periods(history, |fault| {
             role == Role::Database || fault.kind != FaultKind::PowerLoss
         });
         // A new image may be only on a lost node, and a volume is locked while it moves.
@@ -134,8 +137,7 @@ pub(super) fn replacements(history: &History) -> Findings {
             Role::Database => &[WorkKind::MoveVolume, WorkKind::Drain, WorkKind::Remove],
             _ => &[WorkKind::Deploy],
         };
-        let work = history.work.iter();
-        let work = work.filter(|work| delaying.contains(&work.kind));
+        let work = history.work.iter().filter(|work| delaying.contains(&work.kind));
         obstacles.extend(work.map(|work| work.span));
         if role == Role::Worker {
             obstacles.extend(unconfirmed_stops(history));
@@ -148,7 +150,7 @@ pub(super) fn replacements(history: &History) -> Findings {
         let returns = history.faults.iter().map(|fault| fault.span.end);
         obstacles.extend(returns.map(|at| outages::with_reconnection(Span::new(at, at))));
         for span in outages::shortages(history, role) {
-            // The extra `SLACK` covers the transfer of the image, and the shorter restart delay.
+            // The extra `SLACK` covers the transfer of the image and the restart delay.
             let limit = REPLACEMENT.with_slack() + SLACK;
             let deadline = outages::deadline(span.start, limit, &obstacles);
             if span.end > deadline {
@@ -202,7 +204,7 @@ pub(super) fn local(history: &History) -> Findings {
         let must_run = commands
             .last()
             .is_none_or(|work| work.kind == WorkKind::StartLocal && work.outcome == Outcome::Done);
-        if let Some(last) = runs.last().filter(|last| must_run && last.end.is_some()) {
+        if must_run && let Some(last) = runs.last().filter(|last| last.end.is_some()) {
             findings.push((history.finished, format!("{last} was not restarted")));
         }
     }

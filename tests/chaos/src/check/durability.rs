@@ -1,4 +1,6 @@
 //! Compares what was acknowledged with what exists at the end: changes, rows and audit entries.
+//!
+//! A *mark* is a numbered config that a client creates and never removes. Node index 0 is `n1`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,18 +9,18 @@ use crate::history::{AuditEntry, Call, History, Outcome, RequestKind, Span, Time
 use crate::schedule::WorkKind;
 
 /// The period and outcome of each attempt to store a number, by that number. The number is a row of
-/// the database, or a mark: a config that a client creates and never removes.
+/// the database or a mark.
 type Attempts<'a> = BTreeMap<u64, (Span, &'a Outcome)>;
 
 /// Every manager has the acknowledged changes, and all agree on those with an unknown result.
 pub(super) fn changes(history: &History) -> Findings {
     let attempts = mark_attempts(history);
-    let lists = &history.end.marks;
-    let Some((first, expected)) = lists.first_key_value() else {
+    let marks_by_manager = &history.end.marks;
+    let Some((first, expected)) = marks_by_manager.first_key_value() else {
         return vec![(history.finished, "no manager listed its marks".to_owned())];
     };
     let mut findings = compare(&format!("the store of n{}", first + 1), &attempts, expected);
-    for (manager, stored) in lists {
+    for (manager, stored) in marks_by_manager {
         if let Some(mark) = stored.symmetric_difference(expected).next() {
             let first = first + 1;
             let manager = manager + 1;
@@ -43,17 +45,15 @@ pub(super) fn rows(history: &History) -> Findings {
     compare("the database", &attempts, stored)
 }
 
-/// Once the database has rows, it never starts without them: the operator abandons no volume.
+/// Once the database has rows, it never starts without them: no command of a run discards data.
 pub(super) fn never_empty(history: &History) -> Findings {
     let writes = history.requests.iter().filter(|request| {
         matches!(request.kind, RequestKind::Write(_)) && request.outcome == Outcome::Done
     });
     let first_row = writes.map(|request| request.span.end).min().unwrap_or(Time::MAX);
-    let empty = history
-        .containers
-        .iter()
-        .filter(|container| container.is_empty && container.start > first_row);
+    let empty = history.containers.iter().filter(|container| container.is_empty);
     empty
+        .filter(|container| container.start > first_row)
         .map(|container| (container.start, format!("{container} started on an empty volume")))
         .collect()
 }
@@ -172,6 +172,7 @@ mod tests {
             });
             assert_eq!(is_accepted, expected, "{outcome} {exists}");
         }
+        // A mark that no client sent, no list of marks at all, and a manager whose list differs.
         assert!(!accepts(changes, |history| store_mark(history, 9)));
         assert!(!accepts(changes, |history| history.end.marks.clear()));
         assert!(!accepts(changes, |history| {
@@ -219,6 +220,7 @@ mod tests {
 
     #[test]
     fn missing_audit_entry_needs_a_gap_in_its_place() {
+        // The log is [mark 2, mark 1]. The missing mark 3 was created between them, at position 1.
         for (outcome, gap_position, expected) in [
             (Outcome::Done, None, false),
             (Outcome::Done, Some(0), false),

@@ -1,4 +1,6 @@
 //! Checks that the managers have a leader, and that it starts scheduled jobs.
+//!
+//! An *obstacle* is a period in which no progress can be expected: a limit restarts at its end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,8 +32,8 @@ pub(super) fn leader(history: &History) -> Findings {
     // "A manager that restarts counts for the majority once its daemon has started" (docs/design/raft.md).
     let starts = history.daemon_starts.iter();
     failures.extend(starts.map(|(node, span)| (*node, outages::with_reconnection(*span))));
-    let edges = failures.iter().map(|(_, span)| *span);
-    obstacles.extend(outages::periods(history, edges, |at| {
+    let failure_spans = failures.iter().map(|(_, span)| *span);
+    obstacles.extend(outages::periods(history, failure_spans, |at| {
         let current = failures.iter().filter(|(_, span)| span.contains(at));
         let nodes: BTreeSet<usize> = current.map(|(node, _)| *node).collect();
         nodes.len() > 1
@@ -47,8 +49,8 @@ pub(super) fn leader(history: &History) -> Findings {
         let mut samples = history.leaders.iter();
         samples.any(|sample| sample.leader.is_none() && span.contains(sample.at))
     };
-    for span in outages::leaderless(history).into_iter().filter(has_failed_query) {
-        for span in between_successes(history, span) {
+    for leaderless in outages::leaderless(history).into_iter().filter(has_failed_query) {
+        for span in between_successes(history, leaderless) {
             let limit = ELECTION.time * timeout_factor(history, span) + SLACK;
             let deadline = outages::deadline(span.start, limit, &obstacles);
             if span.end > deadline {
@@ -78,8 +80,7 @@ fn between_successes(history: &History, span: Span) -> Vec<Span> {
     let mut times: Vec<Time> = done.map(|call| call.span.end).collect();
     times.extend([span.start, span.end]);
     times.sort();
-    let parts = times.windows(2).map(|pair| Span::new(pair[0], pair[1]));
-    parts.collect()
+    times.windows(2).map(|pair| Span::new(pair[0], pair[1])).collect()
 }
 
 /// Each minute starts at most one run, and exactly one if there was a leader before the next minute:
@@ -144,15 +145,15 @@ mod tests {
 
     #[test]
     fn starting_daemon_is_no_part_of_the_quorum() {
-        for (started, expected) in [(31, false), (45, true)] {
+        for (started_at, expected) in [(31, false), (45, true)] {
             let is_accepted = accepts(leader, |history| {
                 for node in 0..2 {
                     fault(history, FaultKind::KillDaemon, node, 10, 30);
-                    history.daemon_starts.push((node, Span::new(secs(30), secs(started))));
+                    history.daemon_starts.push((node, Span::new(secs(30), secs(started_at))));
                 }
                 lose_leader(history, 10, 50);
             });
-            assert_eq!(is_accepted, expected, "{started}");
+            assert_eq!(is_accepted, expected, "{started_at}");
         }
     }
 

@@ -12,7 +12,7 @@ pub(super) enum Effect {
     /// Other nodes do not reach the machine.
     Unreachable,
     NoDaemon,
-    /// No gossip, DNS, encryption and proxy.
+    /// The datapath process and the proxy are gone, and with them gossip, DNS and encryption.
     NoDataPath,
     /// Packets arrive late or not at all.
     Lossy,
@@ -45,11 +45,8 @@ pub(super) fn is_partial(fault: &Fault) -> bool {
 
 /// The periods of the faults with one of these effects on a node.
 pub(super) fn spans(history: &History, node: usize, effects: &[Effect]) -> Vec<Span> {
-    let faults = history.faults.iter();
-    faults
-        .filter(|fault| fault.nodes.contains(&node) && effects.contains(&effect(fault)))
-        .map(|fault| fault.span)
-        .collect()
+    let faults = history.faults.iter().filter(|fault| fault.nodes.contains(&node));
+    faults.filter(|fault| effects.contains(&effect(fault))).map(|fault| fault.span).collect()
 }
 
 /// The time at which `limit` expires after `start`. An obstacle is a period in which progress
@@ -71,49 +68,49 @@ pub(super) fn with_reconnection(span: Span) -> Span {
 /// The periods in which no leader was confirmed, or it changed.
 pub(super) fn leaderless(history: &History) -> Vec<Span> {
     let mut spans = Vec::new();
-    let mut since = Time::ZERO;
+    let mut confirmed_at = Time::ZERO;
     let mut leader = None;
     for sample in &history.leaders {
         let Some(current) = sample.leader else {
             continue;
         };
-        let span = Span::new(since, sample.at);
+        let span = Span::new(confirmed_at, sample.at);
         if span.length() > SLACK || leader.is_some_and(|previous| previous != current) {
             spans.push(span);
         }
-        since = sample.at;
+        confirmed_at = sample.at;
         leader = Some(current);
     }
-    if history.finished > since + SLACK {
-        spans.push(Span::new(since, history.finished));
+    if history.finished > confirmed_at + SLACK {
+        spans.push(Span::new(confirmed_at, history.finished));
     }
     spans
 }
 
 /// The periods in which the nodes of the selected faults may be unable to report or to follow changes.
-pub(super) fn troubles(history: &History, is_selected: impl Fn(&Fault) -> bool) -> Vec<Span> {
+pub(super) fn disturbed_periods(
+    history: &History,
+    is_selected: impl Fn(&Fault) -> bool,
+) -> Vec<Span> {
     let hinders =
         |fault: &Fault| effect(fault) != Effect::Container || fault.kind == FaultKind::PauseShim;
-    let faults = history
-        .faults
-        .iter()
-        .filter(|fault| is_partial(fault) || (hinders(fault) && is_selected(fault)));
-    let spans = faults.map(|fault| fault.span).chain(leaderless(history));
-    spans.map(with_reconnection).collect()
+    let disturbs = |fault: &&Fault| is_partial(fault) || (hinders(fault) && is_selected(fault));
+    let spans = history.faults.iter().filter(disturbs).map(|fault| fault.span);
+    spans.chain(leaderless(history)).map(with_reconnection).collect()
 }
 
 /// The time by which these nodes have reported an event and received its consequences.
-pub(super) fn reaction(history: &History, event: Time, nodes: &[usize]) -> Time {
+pub(super) fn known_at(history: &History, event: Time, nodes: &[usize]) -> Time {
     let concerns = |fault: &Fault| fault.nodes.iter().any(|node| nodes.contains(node));
-    deadline(event, DETECTION.with_slack(), &troubles(history, concerns))
+    deadline(event, DETECTION.with_slack(), &disturbed_periods(history, concerns))
 }
 
-/// Like [`reaction`], for all nodes.
-pub(super) fn reaction_of_all(history: &History, event: Time) -> Time {
-    deadline(event, DETECTION.with_slack(), &troubles(history, |_| true))
+/// Like [`known_at`], for all nodes.
+pub(super) fn known_to_all_at(history: &History, event: Time) -> Time {
+    deadline(event, DETECTION.with_slack(), &disturbed_periods(history, |_| true))
 }
 
-/// Whether work can change the tasks of the web service and the worker.
+/// Whether the operator's work can replace the tasks of the application's web and worker services.
 pub(super) fn is_update(kind: WorkKind) -> bool {
     matches!(
         kind,
@@ -128,7 +125,7 @@ pub(super) fn is_update(kind: WorkKind) -> bool {
 
 /// The period in which work can take effect, or `None` if it has failed. With an unknown result,
 /// the period lasts until work of the same kind succeeds; all updates count as one kind.
-pub(super) fn effective(history: &History, work: &Work) -> Option<Span> {
+pub(super) fn effective_period(history: &History, work: &Work) -> Option<Span> {
     if matches!(work.outcome, Outcome::Failed(_)) {
         return None;
     }
@@ -147,8 +144,7 @@ pub(super) fn life(history: &History, container: &Container) -> Span {
 }
 
 pub(super) fn with_role(history: &History, role: Role) -> impl Iterator<Item = &Container> {
-    let containers = history.containers.iter();
-    containers.filter(move |container| container.role == role)
+    history.containers.iter().filter(move |container| container.role == role)
 }
 
 /// The periods in which a condition holds that can only change at the starts and ends of `edges`.
@@ -174,6 +170,7 @@ pub(super) fn shortages(history: &History, role: Role) -> Vec<Span> {
         with_role(history, role).map(|container| life(history, container)).collect();
     let replicas = &history.web_replicas;
     let changes = replicas.iter().map(|(at, _)| Span::new(*at, *at));
+    // The most tasks that have run so far, capped by the desired number.
     let mut reached = 0_usize;
     periods(history, lives.iter().copied().chain(changes), |at| {
         let running = lives.iter().filter(|span| span.contains(at)).count();

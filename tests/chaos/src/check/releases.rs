@@ -1,12 +1,13 @@
-//! Checks the limits of trials and autoscaling. The checkers `stops` and `requests` verify that
-//! trials, autoscaling and moves disturb no other container and no request.
+//! Checks the limits of autoscaling and of trials, in which a candidate version gets a share of the
+//! requests. Other checkers verify that neither disturbs other containers or fails requests.
 
 use super::Findings;
 use super::outages;
 use crate::history::{History, Outcome};
 use crate::schedule::WorkKind;
 
-/// No client sees a candidate at 0 %, and the replicas stay within their limits.
+/// No client sees a candidate at 0 %, and the replicas stay within their limits. Also reports the
+/// contradictions to the manual that were recorded during the run.
 pub(super) fn check(history: &History) -> Findings {
     let answers = history
         .candidate_answers
@@ -21,13 +22,13 @@ pub(super) fn check(history: &History) -> Findings {
     answers.chain(out_of_range).chain(broken).chain(older_versions(history)).collect()
 }
 
-/// After a deployment, no visitor gets an older version until the next rollback.
+/// After a deployment, no client gets an older version until the next rollback.
 fn older_versions(history: &History) -> Findings {
     let of_kind = |kind| history.work.iter().filter(move |work| work.kind == kind);
     let mut findings = Findings::new();
     for deployed in of_kind(WorkKind::Deploy).filter(|work| work.outcome == Outcome::Done) {
         let version = crate::schedule::version_of_step(deployed.step);
-        let from = outages::reaction_of_all(history, deployed.span.end);
+        let from = outages::known_to_all_at(history, deployed.span.end);
         let mut rollbacks = of_kind(WorkKind::Rollback).map(|work| work.span.start);
         let until =
             rollbacks.find(|start| *start > deployed.span.start).unwrap_or(history.finished);
@@ -58,7 +59,7 @@ mod tests {
             let is_accepted = accepts(check, |history| {
                 work(history, WorkKind::Deploy, 0, 10, 20);
                 work(history, WorkKind::Rollback, 0, rollback_at, 55);
-                history.versions.push((secs(40), 1));
+                history.versions.push((secs(40), 1)); // The deployment has replaced version 1.
             });
             assert_eq!(is_accepted, expected, "{rollback_at}");
         }

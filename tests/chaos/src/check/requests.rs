@@ -1,4 +1,5 @@
-//! Checks that requests fail only when a fault explains it. Planned work must never fail a page.
+//! Checks that requests fail only during an *excuse*: a period in which a fault explains it. The
+//! operator's planned work must never fail a request for a page, which needs only a web task.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +51,7 @@ fn is_from_unknown_task(history: &History, request: &Request) -> bool {
     database_nodes(history, request.span).any(|node| {
         let spans = outages::spans(history, node, &[Effect::NoDaemon]);
         spans.iter().any(|off| {
-            let known = outages::reaction(history, off.end, &[node]);
+            let known = outages::known_at(history, off.end, &[node]);
             let span = Span::new(off.start, known);
             span.contains(task.start) && span.overlaps(request.span)
         })
@@ -67,8 +68,11 @@ fn database_nodes(history: &History, span: Span) -> impl Iterator<Item = usize> 
 /// The requests of one kind through one node.
 struct RequestPath<'a> {
     history: &'a History,
+    /// The entry node, to which the client connects.
     node: usize,
+    /// Whether the requests also need the database.
     is_write: bool,
+    /// Whether they pass through the proxy of the entry node.
     is_routed: bool,
 }
 
@@ -80,18 +84,19 @@ impl RequestPath<'_> {
         let mut spans: Vec<Span> = faults.flat_map(|fault| self.excuses_of_fault(fault)).collect();
         spans.extend(self.without_web_tasks());
         // A node without a session does not learn that a task has stopped.
-        let troubles = outages::troubles(history, |fault| fault.nodes.contains(&self.node));
+        let disturbed =
+            outages::disturbed_periods(history, |fault| fault.nodes.contains(&self.node));
         for container in outages::with_role(history, Role::Web) {
             let stop = container.terminated.or(container.end);
-            if let Some(at) = stop.filter(|at| troubles.iter().any(|span| span.contains(*at))) {
+            if let Some(at) = stop.filter(|at| disturbed.iter().any(|span| span.contains(*at))) {
                 spans.push(self.until_known(Span::new(at, at), &[]));
             }
         }
         for work in &history.work {
             let is_own_node = work.node == Some(self.node);
             if is_own_node && matches!(work.kind, WorkKind::Join | WorkKind::Remove) {
-                let span = outages::effective(history, work).unwrap_or(work.span);
-                let end = outages::reaction_of_all(history, span.end);
+                let span = outages::effective_period(history, work).unwrap_or(work.span);
+                let end = outages::known_to_all_at(history, span.end);
                 spans.push(Span::new(span.start, end));
             }
         }
@@ -109,11 +114,11 @@ impl RequestPath<'_> {
     /// through any node, so for writes all nodes must have learned of it.
     fn until_known(&self, span: Span, nodes: &[usize]) -> Span {
         let end = if self.is_write {
-            outages::reaction_of_all(self.history, span.end)
+            outages::known_to_all_at(self.history, span.end)
         } else {
             let mut nodes = nodes.to_vec();
             nodes.push(self.node);
-            outages::reaction(self.history, span.end, &nodes)
+            outages::known_at(self.history, span.end, &nodes)
         };
         Span::new(span.start, end)
     }
@@ -149,8 +154,8 @@ impl RequestPath<'_> {
                 let is_down =
                     fault.nodes.contains(&self.node) && overlaps(self.node, &[Effect::NoDataPath]);
                 // A daemon that starts on a full disk pauses the containers.
-                let is_full = |node: &usize| overlaps(*node, &[Effect::Impaired]);
-                if !is_down && fault.nodes.iter().any(is_full) {
+                let has_full_disk = |node: &usize| overlaps(*node, &[Effect::Impaired]);
+                if !is_down && fault.nodes.iter().any(has_full_disk) {
                     return vec![recovery];
                 }
                 is_down
@@ -172,8 +177,8 @@ impl RequestPath<'_> {
         container.role == Role::Web || (self.is_write && container.role == Role::Database)
     }
 
-    /// The periods in which faults left no web task that gossip reaches. `replacements` limits
-    /// them.
+    /// The periods in which faults left no web task that gossip reaches. Another checker limits
+    /// their length.
     fn without_web_tasks(&self) -> Vec<Span> {
         let history = self.history;
         let is_hidden = |node: usize, at: Time| {
@@ -192,7 +197,7 @@ impl RequestPath<'_> {
         };
         let spans = spans.into_iter().filter(is_explained);
         spans
-            .map(|span| Span::new(span.start, outages::reaction_of_all(history, span.end)))
+            .map(|span| Span::new(span.start, outages::known_to_all_at(history, span.end)))
             .collect()
     }
 }

@@ -24,15 +24,11 @@ pub(crate) fn healthy() -> History {
         start(&mut history, role, node, 0);
     }
     for second in 0..=100 {
-        let at = secs(second);
-        let leader = Some(0);
-        history.leaders.push(LeaderSample { at, leader });
+        history.leaders.push(LeaderSample { at: secs(second), leader: Some(0) });
     }
-    // The full minutes after the epoch above.
+    // The job runs at each full minute of Unix time, and the history starts at 6030 s.
     for second in [6060, 6120] {
-        let id = second.to_string();
-        let scheduled = secs(second);
-        history.job_runs.push(JobRun { id, scheduled });
+        history.job_runs.push(JobRun { id: second.to_string(), scheduled: secs(second) });
     }
     call(&mut history, Call::Write(1), 91, 92, Outcome::Done);
     call(&mut history, Call::Read(Some(1)), 93, 94, Outcome::Done);
@@ -141,6 +137,8 @@ pub(super) fn stop(history: &mut History, container: usize, at: u64) {
 pub(super) fn lose_leader(history: &mut History, start: u64, end: u64) {
     let span = Span::new(secs(start), secs(end));
     for sample in &mut history.leaders {
-        sample.leader = sample.leader.filter(|_| !span.contains(sample.at));
+        if span.contains(sample.at) {
+            sample.leader = None;
+        }
     }
 }

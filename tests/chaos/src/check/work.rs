@@ -1,4 +1,4 @@
-//! Checks that the operator's work succeeds. To other checkers, a failed command looks harmless.
+//! Checks that the simulated operator's commands succeed. Other checkers ignore a failed one.
 
 use super::Findings;
 use super::outages;
@@ -8,7 +8,7 @@ use crate::history::{History, Outcome, Span};
 /// operator repeats each kind that has only failed, so this also finds a mistyped command.
 pub(super) fn check(history: &History) -> Findings {
     let faults = history.faults.iter().map(|fault| {
-        let end = outages::reaction_of_all(history, fault.span.end);
+        let end = outages::known_to_all_at(history, fault.span.end);
         Span::new(fault.span.start, end)
     });
     let disturbances: Vec<Span> = faults.collect();

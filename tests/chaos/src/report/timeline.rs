@@ -10,9 +10,8 @@ use crate::history::{History, Outcome, Role, Span, Time};
 const LABELS_WIDTH: f64 = 110.0;
 const WIDTH_MIN: f64 = 900.0;
 const SECOND_WIDTH_MIN: f64 = 6.0;
-/// The heights of a row of bars and of a latency chart.
-const ROW: f64 = 14.0;
-const CHART: f64 = 48.0;
+const ROW_HEIGHT: f64 = 14.0;
+const CHART_HEIGHT: f64 = 48.0;
 
 const RED: &str = "#c0392b";
 const ORANGE: &str = "#e69f00";
@@ -40,7 +39,7 @@ pub fn svg(history: &History, violations: &[Violation]) -> String {
     let mut canvas = Canvas {
         elements: Vec::new(),
         second_width: (WIDTH_MIN / seconds).max(SECOND_WIDTH_MIN),
-        top: ROW + 4.0,
+        top: ROW_HEIGHT + 4.0,
     };
     canvas.lane("leader", leaders(history));
     let work = history.work.iter().map(|work| Bar {
@@ -94,11 +93,11 @@ fn color(outcome: &Outcome) -> &'static str {
 
 fn leaders(history: &History) -> Vec<Bar> {
     let samples = &history.leaders;
-    let terms = samples.chunk_by(|sample, next| sample.leader == next.leader);
-    let bars = terms.filter_map(|term| {
-        let label = format!("n{}", term.first()?.leader? + 1);
+    let periods = samples.chunk_by(|sample, next| sample.leader == next.leader);
+    let bars = periods.filter_map(|period| {
+        let label = format!("n{}", period.first()?.leader? + 1);
         Some(Bar {
-            span: Span::new(term.first()?.at, term.last()?.at),
+            span: Span::new(period.first()?.at, period.last()?.at),
             color: BLUE,
             details: format!("{label} leads"),
             label,
@@ -139,7 +138,7 @@ impl Canvas {
     }
 
     fn text(&mut self, x: f64, top: f64, text: &str) {
-        let y = top + ROW - 4.0;
+        let y = top + ROW_HEIGHT - 4.0;
         let text = escape(text);
         self.elements
             .push(format!("<text x=\"{x:.1}\" y=\"{y:.1}\" pointer-events=\"none\">{text}</text>"));
@@ -180,18 +179,18 @@ impl Canvas {
             let row = free.unwrap_or(row_ends.len());
             row_ends.resize(row_ends.len().max(row + 1), Time::ZERO);
             row_ends[row] = bar.span.end;
-            self.bar(&bar, self.top + ROW * row as f64, ROW - 1.0);
+            self.bar(&bar, self.top + ROW_HEIGHT * row as f64, ROW_HEIGHT - 1.0);
         }
-        self.top += ROW * row_ends.len() as f64 + 4.0;
+        self.top += ROW_HEIGHT * row_ends.len() as f64 + 4.0;
     }
 
     /// Draws the slowest success of each second, on a logarithmic scale from 1 ms to 10 s, and below it
     /// every failure.
     fn chart<'a>(&mut self, name: &str, calls: impl Iterator<Item = (Span, &'a Outcome, String)>) {
-        self.text(4.0, self.top + CHART - ROW, name);
-        self.text(4.0, self.top + CHART, "failures");
+        self.text(4.0, self.top + CHART_HEIGHT - ROW_HEIGHT, name);
+        self.text(4.0, self.top + CHART_HEIGHT, "failures");
         let mut slowest: BTreeMap<u64, Time> = BTreeMap::new();
-        for (span, outcome, name) in calls {
+        for (span, outcome, call_name) in calls {
             if *outcome == Outcome::Done {
                 let latency = slowest.entry(span.start.as_secs()).or_default();
                 *latency = span.length().max(*latency);
@@ -201,21 +200,21 @@ impl Canvas {
                 span,
                 color: color(outcome),
                 label: String::new(),
-                details: format!("{name}: {outcome}"),
+                details: format!("{call_name}: {outcome}"),
             };
-            self.bar(&bar, self.top + CHART + 1.0, ROW - 2.0);
+            self.bar(&bar, self.top + CHART_HEIGHT + 1.0, ROW_HEIGHT - 2.0);
         }
         for (second, latency) in slowest {
             let decades = (latency.as_secs_f64() * 1000.0).log10().clamp(0.1, 4.0);
-            let height = CHART * decades / 4.0;
+            let height = CHART_HEIGHT * decades / 4.0;
             let bar = Bar {
                 span: Span::new(Time::from_secs(second), Time::from_secs(second + 1)),
                 color: BLUE,
                 label: String::new(),
                 details: format!("at most {latency:.1?}"),
             };
-            self.bar(&bar, self.top + CHART - height, height);
+            self.bar(&bar, self.top + CHART_HEIGHT - height, height);
         }
-        self.top += CHART + ROW + 4.0;
+        self.top += CHART_HEIGHT + ROW_HEIGHT + 4.0;
     }
 }

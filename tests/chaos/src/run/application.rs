@@ -8,20 +8,20 @@ use harness::image::ImageRecipe;
 
 use super::cluster::{Cluster, items};
 
-/// The published port.
+/// The published port of the web service.
 pub(super) const PORT: u16 = 8080;
 pub(super) const VOLUME: &str = "shop_data";
 
 /// The start of every version of the secret.
-pub(super) const SECRET: &str = "secret-of-the-shop-";
+pub(super) const SECRET_PREFIX: &str = "secret-of-the-shop-";
 
-/// Timeout of a command that waits for tasks. `WAIT` makes the command give up a little earlier by
-/// itself, so that its error names the tasks.
-pub(super) const WORK_MAX: Duration = Duration::from_secs(45);
-pub(super) const WAIT: &str = "--wait-timeout 40s";
+/// Timeout of a command that waits for tasks. `WAIT_FLAG` makes the command give up a little
+/// earlier by itself, so that its error names the tasks.
+pub(super) const WORK_TIMEOUT: Duration = Duration::from_secs(45);
+pub(super) const WAIT_FLAG: &str = "--wait-timeout 40s";
 
 /// The time in which the managers have to learn of a new image.
-const REPORT_MAX: Duration = Duration::from_secs(10);
+const IMAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The program of all containers, next to the other programs.
 pub(super) const PROGRAM: &str = "chaos-app";
@@ -37,31 +37,42 @@ const DOCKERFILE: &str =
 pub(super) struct Deployment {
     pub(super) version: usize,
     pub(super) replicas: usize,
-    /// The value of `BAD`: `true` exits at once, and `silent` never listens.
-    pub(super) fault: Option<&'static str>,
+    pub(super) defect: Option<Defect>,
+}
+
+/// The way in which the tasks of a bad version fail.
+#[derive(Clone, Copy)]
+pub(super) enum Defect {
+    Exits,
+    NeverListens,
 }
 
 impl Deployment {
-    pub(super) const FIRST: Self = Self { version: 1, replicas: 3, fault: None };
+    pub(super) const FIRST: Self = Self { version: 1, replicas: 3, defect: None };
 
     /// Deploys the stack, without waiting for its tasks.
     pub(super) fn submit(self, cluster: &Cluster, manager: usize) -> Result<()> {
+        let (bad, listen_timeout) = match self.defect {
+            None => ("false", "5m"),
+            Some(Defect::Exits) => ("true", "4s"),
+            Some(Defect::NeverListens) => ("silent", "4s"),
+        };
         let file = include_str!("shop.yaml")
             .replace("$VERSION", &self.version.to_string())
             .replace("$REPLICAS", &self.replicas.to_string())
-            .replace("$BAD", self.fault.unwrap_or("false"))
-            .replace("$LISTEN_TIMEOUT", self.fault.map_or("5m", |_| "4s"))
+            .replace("$BAD", bad)
+            .replace("$LISTEN_TIMEOUT", listen_timeout)
             .replace("$WITNESS", &witness_dir(cluster));
         std::fs::write(cluster.dir.join("shop.yaml"), file)?;
         let deploy = || cluster.ctl(manager, &deploy_command(cluster));
-        cluster.retry(REPORT_MAX, deploy).map(drop)
+        cluster.retry(IMAGE_REPORT_TIMEOUT, deploy).map(drop)
     }
 
     /// Deploys the stack, and waits as users do.
     pub(super) fn deploy(self, cluster: &Cluster, manager: usize) -> Result<()> {
         self.submit(cluster, manager)?;
-        let wait = format!("{} --quiet --wait {WAIT}", deploy_command(cluster));
-        cluster.ctl_within(WORK_MAX, manager, &wait).map(drop)
+        let wait = format!("{} --quiet --wait {WAIT_FLAG}", deploy_command(cluster));
+        cluster.ctl_within(WORK_TIMEOUT, manager, &wait).map(drop)
     }
 }
 
@@ -70,6 +81,7 @@ fn deploy_command(cluster: &Cluster) -> String {
     format!("stack deploy shop --resolve-image changed -c {dir}/shop.yaml")
 }
 
+/// The directory of the socket through which containers report their start and end to the test.
 fn witness_dir(cluster: &Cluster) -> String {
     format!("{}/witness", cluster.dir.display())
 }
@@ -95,7 +107,7 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
         check: &[],
     })?;
     let mount = witness_mount(cluster);
-    for node in cluster.all() {
+    for node in cluster.nodes() {
         let name = format!("n{}", node + 1);
         let run = format!(
             "run -d --name local --restart unless-stopped --env ROLE=Local --env NODE={name} \
@@ -103,16 +115,16 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
         );
         cluster.ctl_within(TIMEOUT, node, &run)?;
     }
-    let routes =
+    let enable_routes =
         format!("{} --route-constraint node.platform.os==linux", cluster.authority.consent);
-    cluster.retry(TIMEOUT, || cluster.ctl(0, &routes))?;
+    cluster.retry(TIMEOUT, || cluster.ctl(0, &enable_routes))?;
     let network = "network create -d overlay --opt encrypted first";
     cluster.ctl_within(TIMEOUT, 0, network)?;
     let create = format!(
         "service create --name first --mode global --network first --publish {PORT}:{PORT} \
          --update-monitor 0s --volume /scratch {mount} {LOCAL_IMAGE}"
     );
-    cluster.retry(REPORT_MAX, || cluster.ctl_within(TIMEOUT, 0, &create))?;
+    cluster.retry(IMAGE_REPORT_TIMEOUT, || cluster.ctl_within(TIMEOUT, 0, &create))?;
     cluster.ctl_within(TIMEOUT, 0, "service rm first")?;
     cluster.retry(TIMEOUT, || cluster.ctl(0, "network rm first"))?;
     Ok(())
@@ -124,7 +136,7 @@ pub(super) fn install(cluster: &Cluster) -> Result<()> {
         build(cluster, cluster.addresses.len() - 1, version)?;
     }
     write_secret(cluster, "first")?;
-    // On a busy machine, the first deployment can take longer than `WORK_MAX`.
+    // On a busy machine, the first deployment can take longer than `WORK_TIMEOUT`.
     cluster.retry(TIMEOUT, || Deployment::FIRST.deploy(cluster, 0))?;
     let dir = cluster.dir.display();
     let register = format!("config create --label value=0 register {dir}/context/Dockerfile");
@@ -144,12 +156,12 @@ pub(super) fn build(cluster: &Cluster, node: usize, version: usize) -> Result<()
     let dir = cluster.dir.display();
     let build =
         format!("build -q --build-arg VERSION={version} -t localhost/shop:{version} {dir}/context");
-    cluster.ctl_within(WORK_MAX, node, &build).map(drop)
+    cluster.ctl_within(WORK_TIMEOUT, node, &build).map(drop)
 }
 
 /// Changes the file of the secret, which the next deployment reads.
-pub(super) fn write_secret(cluster: &Cluster, version: &str) -> Result<()> {
-    let secret = format!("{SECRET}{version}");
+pub(super) fn write_secret(cluster: &Cluster, suffix: &str) -> Result<()> {
+    let secret = format!("{SECRET_PREFIX}{suffix}");
     Ok(std::fs::write(cluster.dir.join("key"), secret)?)
 }
 
@@ -180,8 +192,8 @@ pub(super) fn remove(cluster: &Cluster) -> Result<()> {
     let manager = cluster.retry(TIMEOUT, || cluster.manager())?;
     cluster.ctl_within(TIMEOUT, manager, "service rm tick")?;
     cluster.ctl_within(TIMEOUT, manager, "stack rm --wait shop")?;
-    for node in cluster.all() {
-        cluster.retry(WORK_MAX, || {
+    for node in cluster.nodes() {
+        cluster.retry(WORK_TIMEOUT, || {
             cluster.ctl(node, "volume prune --all --force")?;
             let left = cluster.ctl(node, "volume ls --quiet")?;
             ensure!(left.trim().is_empty(), "n{} keeps {left}", node + 1);

@@ -12,7 +12,7 @@ use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::application::{PORT, WORK_MAX};
+use super::application::{PORT, WORK_TIMEOUT};
 use super::cluster::{Cluster, text};
 use crate::history::{Call, JobRun, LeaderSample, Operation, Outcome, Request, RequestKind, Span};
 
@@ -21,10 +21,10 @@ const STORE_CLIENTS: usize = 2;
 /// The pauses leave the processors to the daemons, also if several runs share a small machine.
 const REQUEST_PAUSE: Duration = Duration::from_millis(250);
 const CALL_PAUSE: Duration = Duration::from_millis(600);
-const SURVEY_PAUSE: Duration = Duration::from_millis(800);
+const OBSERVER_PAUSE: Duration = Duration::from_millis(800);
 
 /// Timeout of connecting to the application, and of its response.
-const REQUEST_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts all clients. They run until `is_over` is set.
 pub(super) fn start<'scope>(
@@ -32,7 +32,7 @@ pub(super) fn start<'scope>(
     cluster: &'scope Cluster,
     is_over: &'scope AtomicBool,
 ) {
-    for node in cluster.all() {
+    for node in cluster.nodes() {
         let act = move |turn| use_application(cluster, node, turn);
         scope.spawn(move || repeat(is_over, REQUEST_PAUSE, act));
     }
@@ -44,7 +44,7 @@ pub(super) fn start<'scope>(
     }
     let mut manager = 0;
     let act = move |_| observe_managers(cluster, &mut manager);
-    scope.spawn(move || repeat(is_over, SURVEY_PAUSE, act));
+    scope.spawn(move || repeat(is_over, OBSERVER_PAUSE, act));
 }
 
 fn repeat(is_over: &AtomicBool, pause: Duration, mut act: impl FnMut(u64)) {
@@ -61,8 +61,9 @@ fn repeat(is_over: &AtomicBool, pause: Duration, mut act: impl FnMut(u64)) {
 pub(super) fn wait_for_success(cluster: &Cluster) {
     let since = cluster.clock.now();
     let is_new = |span: Span, outcome: &Outcome| span.start >= since && *outcome == Outcome::Done;
-    drop(cluster.retry(WORK_MAX, || {
+    drop(cluster.retry(WORK_TIMEOUT, || {
         let history = cluster.history();
+        // One flag for each of the three kinds of calls and the three kinds of requests.
         let mut has_succeeded = [false; 6];
         for operation in &history.operations {
             let kind = match operation.call {
@@ -85,11 +86,12 @@ pub(super) fn wait_for_success(cluster: &Cluster) {
     }));
 }
 
-/// A number that no other client uses.
+/// A number that no other client or turn uses, given fewer than 100 clients.
 fn unique_number(client: usize, turn: u64) -> u64 {
     turn * 100 + client as u64
 }
 
+/// Sends one request through a node and records it. The three kinds of requests take turns.
 fn use_application(cluster: &Cluster, node: usize, turn: u64) {
     if cluster.roles().absent.contains(&node) {
         return;
@@ -125,8 +127,8 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
 /// Sends a request to the published port of a node, and returns the response.
 pub(super) fn request(cluster: &Cluster, node: usize, line: &str) -> Result<String> {
     let address = SocketAddr::new(cluster.addresses[node], PORT);
-    let mut stream = TcpStream::connect_timeout(&address, REQUEST_MAX)?;
-    stream.set_read_timeout(Some(REQUEST_MAX))?;
+    let mut stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     stream.write_all(format!("{line}\n").as_bytes())?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
@@ -134,6 +136,7 @@ pub(super) fn request(cluster: &Cluster, node: usize, line: &str) -> Result<Stri
     Ok(response)
 }
 
+/// Records one random call: it creates a numbered config, or writes or reads the config `register`.
 fn use_store(cluster: &Cluster, client: usize, turn: u64, random: &mut Random) {
     let managers = cluster.roles().managers.clone();
     let Some(&manager) = managers.get(random.below(managers.len().max(1))) else {
@@ -197,10 +200,10 @@ fn create_mark(cluster: &Cluster, manager: usize, uses_docker: bool, number: u64
 /// while it responds, because a failed manager's timeout would look like a time without a leader.
 fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     let mut leader = None;
-    if let Ok((responding, nodes)) = cluster.survey(*manager) {
+    if let Ok((responding, nodes)) = cluster.list_nodes(*manager) {
         if responding != *manager {
             let at = cluster.clock.now();
-            cluster.history().leaders.push(LeaderSample { at, leader });
+            cluster.history().leaders.push(LeaderSample { at, leader: None });
         }
         *manager = responding;
         let found = nodes.iter().find(|node| node.is_leader);

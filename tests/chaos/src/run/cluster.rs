@@ -26,19 +26,21 @@ const HOST: &str = "shop.example.com";
 pub(super) const DISK_MIB: u32 = 512;
 
 /// Timeouts of a read through Docker's API, and of other calls that wait for no task.
-const READ_MAX: Duration = Duration::from_secs(3);
-const CALL_MAX: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Cluster {
-    /// Dropped before the lab, which contains its socket.
+    /// Records when containers start and end. Dropped before the lab, which contains its socket.
     pub(super) witness: Witness,
+    /// The ACME server that issues the certificate of `site`.
     pub(super) authority: Authority,
     /// The route of the web service.
     pub(super) site: Site,
     /// Locked for writing only to switch a node on or off, so readers must not wait for daemons.
     lab: RwLock<Lab>,
+    /// The network namespace with the bridge that connects the nodes.
     pub(super) hub: Namespace,
     pub(super) dir: PathBuf,
     pub(super) addresses: Vec<IpAddr>,
@@ -68,19 +70,26 @@ pub(super) struct ListedNode {
     pub(super) id: String,
     /// The declared role.
     pub(super) is_manager: bool,
-    /// Whether it responds as a member of the Raft group. `None` if it is not a member.
-    pub(super) is_reachable: Option<bool>,
+    pub(super) raft: Membership,
     pub(super) is_leader: bool,
     pub(super) is_ready: bool,
     pub(super) is_active: bool,
 }
 
-/// The items of a JSON array.
+/// The state of a node in the Raft group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Membership {
+    NotMember,
+    Unreachable,
+    Reachable,
+}
+
+/// The items of a JSON array, or none for any other value.
 pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// The content of a JSON string.
+/// The content of a JSON string, or an empty text for any other value.
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -143,7 +152,7 @@ impl Cluster {
     }
 
     /// The indexes of all nodes.
-    pub(super) fn all(&self) -> std::ops::Range<usize> {
+    pub(super) fn nodes(&self) -> std::ops::Range<usize> {
         0..self.addresses.len()
     }
 
@@ -152,7 +161,7 @@ impl Cluster {
     }
 
     /// Returns the value of a result. An error is recorded in the history as a lack of convergence.
-    pub(super) fn observe<T>(&self, subject: &str, result: Result<T>) -> Option<T> {
+    pub(super) fn record_error<T>(&self, subject: &str, result: Result<T>) -> Option<T> {
         if let Err(error) = &result {
             let problem = format!("{subject}: {error:#}");
             self.history().end.unsettled.push(problem);
@@ -188,7 +197,7 @@ impl Cluster {
 
     /// Runs `swarmctl` with the words of a line. A warning about stale data counts as an error.
     pub(super) fn ctl(&self, node: usize, line: &str) -> Result<String> {
-        self.ctl_within(CALL_MAX, node, line)
+        self.ctl_within(CALL_TIMEOUT, node, line)
     }
 
     pub(super) fn ctl_within(&self, limit: Duration, node: usize, line: &str) -> Result<String> {
@@ -226,7 +235,7 @@ impl Cluster {
         drop(lab);
         let stream = UnixStream::connect(socket)?;
         let is_read = call.starts_with("GET");
-        stream.set_read_timeout(Some(if is_read { READ_MAX } else { CALL_MAX }))?;
+        stream.set_read_timeout(Some(if is_read { READ_TIMEOUT } else { CALL_TIMEOUT }))?;
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let response = http::send(stream, &docker::http::encode(call, body.as_bytes()))?;
         let status = response.status;
@@ -251,7 +260,7 @@ impl Cluster {
 
     /// Finds a manager with a quorum, and its list of nodes. Tries the node `first`, or the next
     /// manager after it, before the others.
-    pub(super) fn survey(&self, first: usize) -> Result<(usize, Vec<ListedNode>)> {
+    pub(super) fn list_nodes(&self, first: usize) -> Result<(usize, Vec<ListedNode>)> {
         let mut managers = self.roles().managers.clone();
         managers.sort_by_key(|manager| (*manager < first, *manager));
         let mut last_error = anyhow!("no node is a manager");
@@ -272,18 +281,22 @@ impl Cluster {
 
     /// Any manager with a quorum.
     pub(super) fn manager(&self) -> Result<usize> {
-        self.survey(0).map(|(manager, _)| manager)
+        self.list_nodes(0).map(|(manager, _)| manager)
     }
 }
 
 impl ListedNode {
     fn parse(node: &Value) -> Option<Self> {
-        let reachability = node["ManagerStatus"]["Reachability"].as_str();
+        let raft = match node["ManagerStatus"]["Reachability"].as_str() {
+            None => Membership::NotMember,
+            Some("reachable") => Membership::Reachable,
+            Some(_) => Membership::Unreachable,
+        };
         Some(Self {
             index: node_index(text(&node["Description"]["Hostname"]))?,
             id: text(&node["ID"]).to_owned(),
             is_manager: node["Spec"]["Role"] == "manager",
-            is_reachable: reachability.map(|state| state == "reachable"),
+            raft,
             is_leader: node["ManagerStatus"]["Leader"] == true,
             is_ready: node["Status"]["State"] == "ready",
             is_active: node["Spec"]["Availability"] == "active",

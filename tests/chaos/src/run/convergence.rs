@@ -7,29 +7,29 @@ use anyhow::{Context, Result, ensure};
 use harness::{Probe, TIMEOUT};
 use serde_json::Value;
 
-use super::application::{self, WORK_MAX};
+use super::application::{self, WORK_TIMEOUT};
 use super::clients;
-use super::cluster::{Cluster, ListedNode, items, text};
+use super::cluster::{Cluster, ListedNode, Membership, items, text};
 use crate::history::Role;
 
 /// Waits until the swarm has converged, and records what still differs.
 pub(super) fn wait(cluster: &Cluster) {
     let converged = cluster.retry(TIMEOUT, || check(cluster));
-    if cluster.observe("no convergence", converged).is_some() {
+    if cluster.record_error("no convergence", converged).is_some() {
         cluster.print("the swarm has converged");
     }
-    let copied = cluster.retry(WORK_MAX, || check_image_copies(cluster));
-    cluster.observe("copies of images", copied);
-    // The command also repairs what it finds, so a second attempt would hide the differences.
-    let verified = cluster
-        .retry(WORK_MAX, || cluster.manager())
-        .and_then(|manager| cluster.ctl_within(WORK_MAX, manager, "network verify --format json"));
-    cluster.observe("rules and routes", verified);
+    let copied = cluster.retry(WORK_TIMEOUT, || check_image_copies(cluster));
+    cluster.record_error("copies of images", copied);
+    // `network verify` also repairs what it finds, so a second attempt would hide differences.
+    let verified = cluster.retry(WORK_TIMEOUT, || cluster.manager()).and_then(|manager| {
+        cluster.ctl_within(WORK_TIMEOUT, manager, "network verify --format json")
+    });
+    cluster.record_error("rules and routes", verified);
 }
 
 /// Fails with the first difference.
 pub(super) fn check(cluster: &Cluster) -> Result<()> {
-    let (manager, nodes) = cluster.survey(0)?;
+    let (manager, nodes) = cluster.list_nodes(0)?;
     check_nodes(cluster, &nodes)?;
     let swarm = cluster.get(manager, "swarm")?;
     let is_rotating = swarm["RootRotationInProgress"] == true;
@@ -64,13 +64,14 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
     }
     check_containers(cluster, &nodes, &running)?;
     check_dns(cluster, &running)?;
-    for node in cluster.all() {
+    for node in cluster.nodes() {
         // No client writes row 0, so the checker of rows can ignore this write.
         let written = clients::request(cluster, node, "write 0");
         written.with_context(|| format!("a write through n{}", node + 1))?;
         let page = cluster.site.get(cluster.addresses[node], "/", &[]);
         page.with_context(|| format!("the route through n{}", node + 1))?;
     }
+    // No fault may make the swarm order a second certificate for its only route.
     let issued = cluster.authority.issued();
     ensure!(issued == 1, "the authority has issued {issued} certificates");
     Ok(())
@@ -78,7 +79,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
 
 /// Every manager must keep a copy of the image of each service, because no registry has it.
 fn check_image_copies(cluster: &Cluster) -> Result<()> {
-    let (manager, nodes) = cluster.survey(0)?;
+    let (manager, nodes) = cluster.list_nodes(0)?;
     let services = cluster.get(manager, "services")?;
     for node in nodes.iter().filter(|node| node.is_manager) {
         for service in items(&services) {
@@ -97,8 +98,10 @@ fn check_nodes(cluster: &Cluster, nodes: &[ListedNode]) -> Result<()> {
     for node in nodes {
         let name = node.index + 1;
         ensure!(node.is_ready, "n{name} is not ready");
+        let expected_raft =
+            if node.is_manager { Membership::Reachable } else { Membership::NotMember };
         ensure!(
-            node.is_reachable == node.is_manager.then_some(true),
+            node.raft == expected_raft,
             "the membership of n{name} in the Raft group differs from its role"
         );
     }

@@ -9,19 +9,20 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::application::{SECRET, WORK_MAX};
+use super::application::{SECRET_PREFIX, WORK_TIMEOUT};
 use super::cluster::{Cluster, text};
 use super::{clients, machine};
 use crate::history::{AuditEntry, Call, Operation, Outcome, Time};
 
-/// Records containers, rows, marks and the audit log. The clients must have stopped.
+/// Records the containers, the rows of the database, the marks (numbered configs that clients have
+/// created) and the audit log. The clients must have stopped.
 pub(super) fn collect(cluster: &Cluster) {
     let processes = cluster.witness.all().into_iter();
     cluster.history().containers = processes.map(|process| process.container).collect();
     cluster.history().finished = cluster.clock.now();
 
-    let rows = cluster.retry(WORK_MAX, || clients::request(cluster, 0, "rows"));
-    let rows = cluster.observe("the rows", rows).map(|response| {
+    let response = cluster.retry(WORK_TIMEOUT, || clients::request(cluster, 0, "rows"));
+    let rows = cluster.record_error("the rows", response).map(|response| {
         // A row without a final period was torn by a fault.
         let complete = response.lines().filter_map(|line| line.strip_suffix('.'));
         let numbers = complete.filter_map(|row| row.parse::<u64>().ok());
@@ -33,7 +34,7 @@ pub(super) fn collect(cluster: &Cluster) {
     let managers = cluster.roles().managers.clone();
     for manager in managers {
         let list = || cluster.ctl(manager, "config ls --format {{.Name}}");
-        if let Some(names) = cluster.observe("the marks", cluster.retry(WORK_MAX, list)) {
+        if let Some(names) = cluster.record_error("the marks", cluster.retry(WORK_TIMEOUT, list)) {
             let marks: BTreeSet<u64> = names.lines().filter_map(mark_number).collect();
             cluster.history().end.marks.insert(manager, marks);
         }
@@ -46,7 +47,7 @@ fn collect_audit_log(cluster: &Cluster, manager: usize) {
     let mut audit: Result<Vec<AuditEntry>> = Ok(Vec::new());
     // Audit entries arrive in order but with a delay, so the log is complete once it has the newest
     // mark. If that never arrives, the checker `audit` reports it.
-    drop(cluster.retry(WORK_MAX, || {
+    drop(cluster.retry(WORK_TIMEOUT, || {
         audit = audit_log(cluster, manager);
         let is_complete = match (&audit, &newest) {
             (Ok(entries), Some(entry)) => entries.contains(entry),
@@ -55,7 +56,7 @@ fn collect_audit_log(cluster: &Cluster, manager: usize) {
         ensure!(is_complete, "entries are missing");
         Ok(())
     }));
-    if let Some(entries) = cluster.observe("the audit log", audit) {
+    if let Some(entries) = cluster.record_error("the audit log", audit) {
         cluster.history().audit.insert(manager, entries);
     }
 }
@@ -73,7 +74,7 @@ fn mark_number(name: &str) -> Option<u64> {
 
 fn audit_log(cluster: &Cluster, manager: usize) -> Result<Vec<AuditEntry>> {
     let list = "events --filter=type=audit --since=240h --until=0s --format=json";
-    let events = cluster.ctl_within(WORK_MAX, manager, list)?;
+    let events = cluster.ctl_within(WORK_TIMEOUT, manager, list)?;
     let epoch = cluster.history().epoch;
     let mut entries = Vec::new();
     for line in events.lines() {
@@ -101,10 +102,10 @@ fn timeout_factor(line: &str, epoch: Time) -> Option<(Time, u32)> {
 
 /// Switches the nodes off, searches their logs and disks, and moves these to `dir`.
 pub(super) fn examine_disks(cluster: &Cluster, dir: &Path) -> Result<()> {
-    for node in cluster.all() {
+    for node in cluster.nodes() {
         machine::switch_off(cluster.lab_mut().node_mut(node));
     }
-    for node in cluster.all() {
+    for node in cluster.nodes() {
         machine::wait_for_disk(cluster, node)?;
         let name = format!("n{}", node + 1);
         let log = std::fs::read(cluster.dir.join(&name).join("swarmd.log"))?;
@@ -119,14 +120,14 @@ pub(super) fn examine_disks(cluster: &Cluster, dir: &Path) -> Result<()> {
         }
         // This searches the raw disk image, so it also finds secrets in deleted files.
         let search = Command::new("grep")
-            .args(["-r", "-l", "-F", SECRET, &name])
+            .args(["-r", "-l", "-F", SECRET_PREFIX, &name])
             .current_dir(&cluster.dir)
             .output()?;
         // The exit code is 1 if nothing matches.
         let has_searched = matches!(search.status.code(), Some(0 | 1));
         ensure!(has_searched, "failed to search for secrets: {search:?}");
-        let files = String::from_utf8_lossy(&search.stdout);
-        let files = files.lines().map(str::to_owned);
+        let output = String::from_utf8_lossy(&search.stdout);
+        let files = output.lines().map(str::to_owned);
         cluster.history().end.secrets_on_disk.extend(files);
 
         let kept = dir.join(&name);

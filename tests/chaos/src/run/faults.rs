@@ -34,7 +34,7 @@ pub(super) struct Injector<'a> {
 enum Daemon {
     /// The PID in the PID namespace of the node.
     Running(u32),
-    /// It starts at this time, unless a fault prevents that.
+    /// It starts as soon as this time has passed and no fault prevents it.
     Stopped(Time),
 }
 
@@ -42,6 +42,7 @@ struct ActiveFault {
     /// While the fault is active, the end of its span is the planned end.
     fault: Fault,
     random: Random,
+    /// The time at which a changing partition last selected its nodes.
     changed_at: Time,
     /// Nodes and PIDs of paused processes.
     paused: Vec<(usize, u32)>,
@@ -50,7 +51,7 @@ struct ActiveFault {
 impl<'a> Injector<'a> {
     pub(super) fn new(cluster: &'a Cluster) -> Result<Self> {
         let mut daemons = Vec::new();
-        for node in cluster.all() {
+        for node in cluster.nodes() {
             let pids = cluster.lab().node(node).pids_of("swarmd")?;
             let pid = pids.into_iter().min().context("a daemon has exited")?;
             daemons.push(Daemon::Running(pid));
@@ -99,7 +100,7 @@ impl<'a> Injector<'a> {
             Target::Node(node) => vec![node],
             Target::Leader => vec![cluster.roles().leader],
             Target::Database => cluster.witness.database_node().into_iter().collect(),
-            Target::All => cluster.all().collect(),
+            Target::All => cluster.nodes().collect(),
         };
         if kind == FaultKind::LostDisk {
             // A lost disk begins as a power loss. The volume is removed when the power returns.
@@ -114,7 +115,7 @@ impl<'a> Injector<'a> {
         let fault = Fault { step, kind, nodes, span: Span::new(now, now + lasts), container: None };
         let mut active = ActiveFault { fault, random, changed_at: now, paused: Vec::new() };
         if let Err(error) = self.inject(&mut active, target) {
-            skip(cluster, format!("{kind:?}: {error:#}"));
+            record_skipped(cluster, format!("{kind:?}: {error:#}"));
             // Even a failed power cut leaves the nodes off, so it must stay active to be undone.
             if kind != FaultKind::PowerLoss {
                 return;
@@ -147,10 +148,10 @@ impl<'a> Injector<'a> {
             Kind::KillDataPath => active.signal_data_paths(cluster, Signal::KILL),
             Kind::PauseDataPath => active.signal_data_paths(cluster, Signal::STOP),
             Kind::KillShim | Kind::KillContainer => {
-                active.signal_one(cluster, target, Signal::KILL)
+                active.signal_container(cluster, target, Signal::KILL)
             }
             Kind::PauseShim | Kind::PauseContainer => {
-                active.signal_one(cluster, target, Signal::STOP)
+                active.signal_container(cluster, target, Signal::STOP)
             }
             Kind::PowerLoss | Kind::LostDisk => {
                 for node in targets {
@@ -200,7 +201,9 @@ impl<'a> Injector<'a> {
             }
         }
         self.restore_nodes()?;
-        self.lost_disk.take_if(|lost| lost.advance(cluster));
+        if self.lost_disk.as_mut().is_some_and(|lost| lost.try_finish(cluster)) {
+            self.lost_disk = None;
+        }
         for ActiveFault { mut fault, .. } in ended {
             fault.span.end = cluster.clock.now();
             cluster.history().faults.push(fault);
@@ -217,7 +220,7 @@ impl<'a> Injector<'a> {
     /// daemons that have exited by themselves.
     pub(super) fn restore_nodes(&mut self) -> Result<()> {
         let cluster = self.cluster;
-        for node in cluster.all() {
+        for node in cluster.nodes() {
             if self.is_active(node, &[FaultKind::PowerLoss]) {
                 continue;
             }
@@ -232,10 +235,8 @@ impl<'a> Injector<'a> {
             if is_full && !self.is_active(node, &[FaultKind::FullDisk]) {
                 machine::free_disk(cluster, node)?;
             }
-            if !self.is_active(
-                node,
-                &[FaultKind::KillDaemon, FaultKind::StopDaemon, FaultKind::Upgrade],
-            ) {
+            let daemon_faults = [FaultKind::KillDaemon, FaultKind::StopDaemon, FaultKind::Upgrade];
+            if !self.is_active(node, &daemon_faults) {
                 self.restore_daemon(node)?;
             }
         }
@@ -288,7 +289,7 @@ impl ActiveFault {
         for node in std::mem::take(&mut self.fault.nodes) {
             let pids = ["swarm-datapath", "swarm-proxy"]
                 .map(|name| cluster.lab().node(node).pids_of(name));
-            for pid in pids.into_iter().flatten().flatten() {
+            for pid in pids.into_iter().flat_map(Result::unwrap_or_default) {
                 self.signal(cluster, node, pid, signal);
                 self.fault.nodes.push(node);
             }
@@ -297,7 +298,7 @@ impl ActiveFault {
     }
 
     /// Sends a signal to one container of the nodes, or to its shim.
-    fn signal_one(&mut self, cluster: &Cluster, target: Target, signal: Signal) {
+    fn signal_container(&mut self, cluster: &Cluster, target: Target, signal: Signal) {
         let nodes = std::mem::take(&mut self.fault.nodes);
         let mut victims = cluster.witness.running();
         victims.retain(|victim| {
@@ -310,12 +311,12 @@ impl ActiveFault {
         let mut process = Some(victim.pid);
         // `NSpid` lists the PID in each nested namespace. The PID in the node is the last one for a
         // shim, and the one before the last for a container.
-        let mut depth = 1;
+        let mut from_end = 1;
         if matches!(self.fault.kind, FaultKind::KillShim | FaultKind::PauseShim) {
             process = shim_of(victim.pid);
-            depth = 0;
+            from_end = 0;
         }
-        let pid = process.and_then(|pid| status_number(pid, "NSpid:", depth));
+        let pid = process.and_then(|pid| status_number(pid, "NSpid:", from_end));
         if let Some(pid) = pid.and_then(|pid| u32::try_from(pid).ok()) {
             self.signal(cluster, victim.container.node, pid, signal);
             self.fault.nodes = vec![victim.container.node];
@@ -328,15 +329,16 @@ impl ActiveFault {
     fn filter_packets(&mut self, cluster: &Cluster) -> Result<()> {
         let mut matches = Vec::new();
         for node in &self.fault.nodes {
-            let from = hub_port("iifname", *node);
-            let to = hub_port("oifname", *node);
+            let from = hub_interface("iifname", *node);
+            let to = hub_interface("oifname", *node);
             match self.fault.kind {
                 FaultKind::OneWayPartition => matches.push(from),
                 FaultKind::Loss => matches.push(format!("{to} numgen random mod 10 0")),
                 FaultKind::ChangingPartition => {
-                    for other in cluster.all().filter(|_| self.random.below(2) == 0) {
-                        matches.push(format!("{from} {}", hub_port("oifname", other)));
-                        matches.push(format!("{} {to}", hub_port("iifname", other)));
+                    // Each other node is cut off with a probability of one half.
+                    for other in cluster.nodes().filter(|_| self.random.below(2) == 0) {
+                        matches.push(format!("{from} {}", hub_interface("oifname", other)));
+                        matches.push(format!("{} {to}", hub_interface("iifname", other)));
                     }
                 }
                 _ => matches.extend([from, to]),
@@ -380,8 +382,8 @@ impl ActiveFault {
     }
 }
 
-/// A condition for the interface of a node in the hub.
-fn hub_port(direction: &str, node: usize) -> String {
+/// An nftables condition for a node's interface on the hub, the bridge that connects the nodes.
+fn hub_interface(direction: &str, node: usize) -> String {
     format!("{direction} v{}", node + 1)
 }
 
@@ -394,12 +396,12 @@ fn delay(cluster: &Cluster, node: usize) -> Result<()> {
     if replace("netem delay 50ms 30ms").is_err() {
         replace("tbf rate 1mbit burst 16kb latency 200ms")?;
         let reason = "Delay: the kernel lacks netem, so a link of 1 Mbit/s replaces it";
-        skip(cluster, reason.to_owned());
+        record_skipped(cluster, reason.to_owned());
     }
     Ok(())
 }
 
-fn skip(cluster: &Cluster, reason: String) {
+fn record_skipped(cluster: &Cluster, reason: String) {
     cluster.print(&format!("cannot inject {reason}"));
     let mut history = cluster.history();
     if !history.skipped.contains(&reason) {

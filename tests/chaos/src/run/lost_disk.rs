@@ -14,7 +14,7 @@ use crate::schedule::FaultKind;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// If no restore succeeds within this time, the swarm uses an empty volume or refuses the restore.
-const RESTORE_MAX: Duration = Duration::from_secs(120);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct LostDisk {
     step: usize,
@@ -24,7 +24,7 @@ pub(super) struct LostDisk {
 }
 
 impl LostDisk {
-    /// `None` while the operator moves the volume.
+    /// Reserves the volume for this fault. Returns `None` if a move or another loss holds it.
     pub(super) fn begin(cluster: &Cluster, step: usize, node: usize) -> Option<Self> {
         let is_busy = std::mem::replace(&mut cluster.roles().is_volume_busy, true);
         (!is_busy).then_some(Self { step, node, removed: None })
@@ -41,13 +41,9 @@ impl LostDisk {
         let volume = cluster.lab().node(node).state_dir().join("volumes").join(VOLUME);
         // A move can outlast the operator's command. A volume that is still moving is left alone.
         if volume.exists() && !volume.join("moving").exists() {
+            let archive = cluster.dir.join("lost.tar");
             let mut tar = Command::new("tar");
-            harness::run(
-                tar.current_dir(volume.join("data"))
-                    .arg("-cf")
-                    .arg(cluster.dir.join("lost.tar"))
-                    .arg("."),
-            )?;
+            harness::run(tar.current_dir(volume.join("data")).arg("-cf").arg(archive).arg("."))?;
             std::fs::remove_dir_all(&volume)?;
             cluster.print(&format!("n{} has lost {VOLUME}", node + 1));
         }
@@ -55,7 +51,7 @@ impl LostDisk {
     }
 
     /// Restores the volume as soon as the managers have noticed its loss. Returns whether the fault is over.
-    pub(super) fn advance(&mut self, cluster: &Cluster) -> bool {
+    pub(super) fn try_finish(&mut self, cluster: &Cluster) -> bool {
         let now = cluster.clock.now();
         let Some((removed_at, retry_at)) = self.removed.as_mut().filter(|(_, at)| *at <= now)
         else {
@@ -65,14 +61,14 @@ impl LostDisk {
         let restore = || -> Result<()> {
             let tasks = cluster.ctl(cluster.manager()?, "service ps --no-trunc shop_db")?;
             anyhow::ensure!(tasks.contains("no longer has"), "no task waits for the volume");
-            cluster.ctl(
-                self.node,
-                &format!("volume import --replace {VOLUME} {}", archive.display()),
-            )?;
+            let import = format!("volume import --replace {VOLUME} {}", archive.display());
+            cluster.ctl(self.node, &import)?;
             Ok(std::fs::remove_file(&archive)?)
         };
-        match archive.exists().then(restore) {
-            Some(Err(_)) if now < *removed_at + RESTORE_MAX => {
+        // Without an archive, no volume was removed.
+        let restored = if archive.exists() { Some(restore()) } else { None };
+        match restored {
+            Some(Err(_)) if now < *removed_at + RESTORE_TIMEOUT => {
                 *retry_at = cluster.clock.now() + RETRY_PAUSE;
                 return false;
             }

@@ -1,4 +1,4 @@
-//! The hardware of a node: its power and its disk.
+//! The machine of a node: its power, disk, firewall and installed programs.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::MetadataExt;
@@ -33,8 +33,8 @@ pub(super) fn tree(root: &Path) -> Vec<PathBuf> {
     while let Some(path) = paths.get(next).cloned() {
         next += 1;
         if device(&path) == Some(root_device) {
-            let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-            paths.extend(entries.map(|entry| entry.path()));
+            let entries = std::fs::read_dir(path).into_iter().flatten();
+            paths.extend(entries.filter_map(Result::ok).map(|entry| entry.path()));
         }
     }
     paths
@@ -61,10 +61,10 @@ pub(super) fn cut_power(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
     nodes.retain(|node| lab.node(*node).is_on());
     let mut result = Ok(());
     for &node in &nodes {
-        // Other nodes must not see that the kernel closes connections.
+        // Unplugs the node, so that other nodes do not see the kernel close its connections.
         let unplugged = cluster.hub.ip(&format!("link set v{} down", node + 1));
         result = result.and(unplugged.map(drop));
-        // The daemon must not see its disk fail.
+        // Pauses the daemon, so that it does not see its disk fail.
         for pid in lab.node(node).pids_of("swarmd").unwrap_or_default() {
             drop(lab.node(node).signal(pid, Signal::STOP));
         }
@@ -83,7 +83,7 @@ pub(super) fn cut_power(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
     result
 }
 
-/// The directory on which a node has mounted its disk. It is never one of the host.
+/// The mount point of a node's own disk. Fails without one, so that no fault hits the host's disk.
 fn own_disk(cluster: &Cluster, node: &Node) -> Result<PathBuf> {
     if let Some(obstacle) = &cluster.disk_obstacle {
         bail!("{obstacle}");

@@ -9,24 +9,30 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use harness::TIMEOUT;
 
-use super::application::{self, Deployment, WORK_MAX};
-use super::cluster::{Cluster, ListedNode};
+use super::application::{self, Deployment, WORK_TIMEOUT};
+use super::cluster::{Cluster, ListedNode, Membership};
 use crate::history::{Outcome, Span, Work};
 use crate::schedule::{Action, Schedule, WorkKind};
 
 /// With three managers or more, a single failure leaves a quorum.
 const MANAGERS_MIN: usize = 3;
 
+/// The part of the work that one operator does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Duty {
+    Swarm,
+    LocalContainers,
+}
+
 pub(super) struct Operator<'a> {
     cluster: &'a Cluster,
-    /// Whether it does the work on local containers, or all other work.
-    is_local: bool,
+    duty: Duty,
     deployment: Deployment,
     /// Nodes whose local container may be stopped.
     stopped: BTreeSet<usize>,
     /// Whether the present work may have had an effect.
     has_begun: bool,
-    /// Whether the web service may still have a trial or autoscaling.
+    /// Whether the web service may still have a canary deployment or autoscaling.
     has_release: bool,
 }
 
@@ -39,8 +45,9 @@ struct Order {
     uses_docker: bool,
 }
 
-fn is_local(kind: WorkKind) -> bool {
-    matches!(kind, WorkKind::StopLocal | WorkKind::StartLocal)
+fn duty_of(kind: WorkKind) -> Duty {
+    let is_local = matches!(kind, WorkKind::StopLocal | WorkKind::StartLocal);
+    if is_local { Duty::LocalContainers } else { Duty::Swarm }
 }
 
 /// The work that makes other work possible.
@@ -55,10 +62,10 @@ fn prerequisite(kind: WorkKind) -> Option<WorkKind> {
 }
 
 impl<'a> Operator<'a> {
-    pub(super) fn new(cluster: &'a Cluster, is_local: bool) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, duty: Duty) -> Self {
         Self {
             cluster,
-            is_local,
+            duty,
             deployment: Deployment::FIRST,
             stopped: BTreeSet::new(),
             has_begun: false,
@@ -73,7 +80,7 @@ impl<'a> Operator<'a> {
             let Action::Work { kind, choice } = step.action else {
                 continue;
             };
-            if is_local(kind) != self.is_local {
+            if duty_of(kind) != self.duty {
                 continue;
             }
             while cluster.clock.now() < step.at && cluster.ensure_not_aborted().is_ok() {
@@ -92,7 +99,9 @@ impl<'a> Operator<'a> {
                 std::thread::sleep(Duration::from_millis(50));
             }
             self.do_and_record(step.id, kind, choice);
-            cluster.roles().is_volume_busy &= !moves_volume;
+            if moves_volume {
+                cluster.roles().is_volume_busy = false;
+            }
         }
     }
 
@@ -101,9 +110,9 @@ impl<'a> Operator<'a> {
     pub(super) fn finish(&mut self, step: usize) -> Result<()> {
         let tried = self.cluster.history().work.clone();
         for kind in tried.iter().map(|work| work.kind) {
-            if is_local(kind) == self.is_local && !self.has_succeeded(kind) {
+            if duty_of(kind) == self.duty && !self.has_succeeded(kind) {
                 self.revert(step)?;
-                self.cluster.retry(WORK_MAX, || self.repeat(step, kind))?;
+                self.cluster.retry(WORK_TIMEOUT, || self.repeat(step, kind))?;
             }
         }
         self.revert(step)
@@ -112,13 +121,14 @@ impl<'a> Operator<'a> {
     /// Does a kind of work unless it has already succeeded. If no node is suitable, does its
     /// prerequisite instead, so that the next call can succeed.
     fn repeat(&mut self, step: usize, kind: WorkKind) -> Result<()> {
-        let mut next = Some(kind).filter(|kind| !self.has_succeeded(*kind));
+        let mut next = if self.has_succeeded(kind) { None } else { Some(kind) };
         // The longest chain has three links: a join needs a removal, which needs a demotion.
         for _ in 0..3 {
             let Some(kind) = next else { break };
             let recorded = self.cluster.history().work.len();
             self.do_and_record(step, kind, 0);
-            next = prerequisite(kind).filter(|_| self.cluster.history().work.len() == recorded);
+            let had_no_node = self.cluster.history().work.len() == recorded;
+            next = if had_no_node { prerequisite(kind) } else { None };
         }
         ensure!(self.has_succeeded(kind), "{kind:?} fails");
         Ok(())
@@ -136,7 +146,7 @@ impl<'a> Operator<'a> {
             ensure!(absent.is_empty(), "the nodes {absent:?} do not join");
             let stopped = &self.stopped;
             ensure!(stopped.is_empty(), "containers of {stopped:?} do not start");
-            let (_, nodes) = cluster.survey(0)?;
+            let (_, nodes) = cluster.list_nodes(0)?;
             for node in nodes.iter().filter(|node| !node.is_active) {
                 self.activate(node.index)?;
             }
@@ -161,7 +171,8 @@ impl<'a> Operator<'a> {
         let cluster = self.cluster;
         let start = cluster.clock.now();
         let first = choice % cluster.addresses.len();
-        let survey = if is_local(kind) { Ok((first, Vec::new())) } else { cluster.survey(first) };
+        let is_local = duty_of(kind) == Duty::LocalContainers;
+        let survey = if is_local { Ok((first, Vec::new())) } else { cluster.list_nodes(first) };
         self.has_begun = false;
         let (manager, node, result) = match survey {
             Ok((manager, nodes)) => {
@@ -171,7 +182,7 @@ impl<'a> Operator<'a> {
                 };
                 let order = Order {
                     step,
-                    manager: if is_local(kind) { node } else { manager },
+                    manager: if is_local { node } else { manager },
                     node,
                     uses_docker: (choice >> 8).is_multiple_of(2),
                 };
@@ -188,7 +199,7 @@ impl<'a> Operator<'a> {
             step,
             kind,
             manager,
-            node: node.filter(|_| concerns_a_node(kind)),
+            node: if concerns_a_node(kind) { node } else { None },
             span: Span::new(start, cluster.clock.now()),
             outcome,
         };
@@ -202,10 +213,10 @@ impl<'a> Operator<'a> {
         let absent = cluster.roles().absent.clone();
         let full = cluster.roles().full_disks.clone();
         let database = cluster.witness.database_node();
-        let is_voter = |node: &&ListedNode| node.is_manager && node.is_reachable.is_some();
+        let is_voter = |node: &&ListedNode| node.is_manager && node.raft != Membership::NotMember;
         let has_spare_manager = nodes.iter().filter(is_voter).count() > MANAGERS_MIN;
         let suits = |node: &&ListedNode| {
-            let is_worker = !node.is_manager && node.is_reachable.is_none();
+            let is_worker = !node.is_manager && node.raft == Membership::NotMember;
             !absent.contains(&node.index)
                 && match kind {
                     WorkKind::Promote => is_worker,
@@ -237,7 +248,7 @@ impl<'a> Operator<'a> {
             }
             WorkKind::Join => absent.iter().copied().collect(),
             WorkKind::StartLocal => self.stopped.iter().copied().collect(),
-            WorkKind::StopLocal if full.is_empty() => cluster.all().collect(),
+            WorkKind::StopLocal if full.is_empty() => cluster.nodes().collect(),
             WorkKind::StopLocal => full.into_iter().collect(),
             _ => nodes.iter().filter(suits).map(|node| node.index).collect(),
         }

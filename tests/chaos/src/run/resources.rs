@@ -11,8 +11,8 @@ use super::cluster::Cluster;
 use super::machine::{cgroups, path_in, tree};
 use crate::history::Resource;
 
-/// The resources and their tolerances. A worker that became a manager or the leader has more
-/// descriptors, and an agent creates a few records only when it needs them.
+/// Each resource, and the growth that is no leak. A worker that became a manager or the leader has
+/// more descriptors, and a daemon creates a few state files only when it needs them.
 const RESOURCES: [(&str, usize); 6] = [
     ("processes", 0),
     ("mounts", 0),
@@ -25,7 +25,7 @@ const RESOURCES: [(&str, usize); 6] = [
 const RUN_DIR: &str = "/run/swarm";
 
 /// Time in which nodes have to remove the remains of their tasks.
-const REMOVAL_MAX: Duration = Duration::from_secs(90);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The numbers of one node, in the order of [`RESOURCES`].
 pub(super) type Counts = [usize; RESOURCES.len()];
@@ -51,8 +51,8 @@ pub(super) fn baseline(cluster: &Cluster) -> Result<Vec<Counts>> {
 pub(super) fn compare(cluster: &Cluster, before: &[Counts]) {
     let mut counted = Ok(Vec::new());
     // A checker reports the numbers that remain too high.
-    drop(cluster.retry(REMOVAL_MAX, || {
-        counted = differences(cluster, before);
+    drop(cluster.retry(REMOVAL_TIMEOUT, || {
+        counted = count_again(cluster, before);
         let has_returned = counted.as_ref().is_ok_and(|resources| {
             let mut resources = resources.iter();
             resources.all(|resource| resource.after <= resource.before + resource.tolerance)
@@ -60,11 +60,11 @@ pub(super) fn compare(cluster: &Cluster, before: &[Counts]) {
         ensure!(has_returned, "resources remain");
         Ok(())
     }));
-    let resources = cluster.observe("resources", counted).unwrap_or_default();
+    let resources = cluster.record_error("resources", counted).unwrap_or_default();
     cluster.history().end.resources = resources;
 }
 
-fn differences(cluster: &Cluster, before: &[Counts]) -> Result<Vec<Resource>> {
+fn count_again(cluster: &Cluster, before: &[Counts]) -> Result<Vec<Resource>> {
     let mut resources = Vec::new();
     for (node, before) in before.iter().enumerate() {
         let after = count_resources(cluster.lab().node(node))?;
@@ -87,26 +87,20 @@ fn count_resources(node: &Node) -> Result<Counts> {
     // A node also inherits the mounts of the host, which other tests change.
     let dir = node.dir().to_string_lossy();
     let node_dirs: [&str; 2] = [&dir, RUN_DIR];
-    let mounts = read("1/mountinfo")?;
-    let mounts = mounts.lines().filter(|line| node_dirs.iter().any(|dir| line.contains(dir)));
+    let mount_table = read("1/mountinfo")?;
+    let mounts = mount_table.lines().filter(|line| node_dirs.iter().any(|dir| line.contains(dir)));
     let entries = std::fs::read_dir(&proc)?.flatten();
     let processes = entries.filter(|entry| {
         let name = entry.file_name();
         name.to_string_lossy().parse::<u32>().is_ok()
     });
-    let daemon = node
-        .pids_of("swarmd")?
-        .into_iter()
-        .min()
-        .with_context(|| format!("{} has no daemon", node.name()))?;
+    let lowest_pid = node.pids_of("swarmd")?.into_iter().min();
+    let daemon = lowest_pid.with_context(|| format!("{} has no daemon", node.name()))?;
     let descriptors = std::fs::read_dir(proc.join(format!("{daemon}/fd")))?;
     // Images and the cache of builds stay by design.
     let state = node.state_dir();
     let builds = state.join("worker/builds");
-    let files = |dir: &Path| {
-        let paths = tree(dir).into_iter();
-        paths.filter(|path| !path.starts_with(&builds)).count()
-    };
+    let files = |dir: &Path| tree(dir).iter().filter(|path| !path.starts_with(&builds)).count();
     let run_dir = path_in(node, RUN_DIR)?;
     Ok([
         processes.count(),

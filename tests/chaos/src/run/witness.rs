@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use crate::history::{Container, Role, Time};
 
-/// The time of the history. It is zero until it starts.
+/// The clock for the times in the history. It shows zero until it is started.
 #[derive(Clone, Default)]
 pub(super) struct Clock(Arc<OnceLock<Instant>>);
 
@@ -71,14 +71,14 @@ impl Witness {
         Ok(witness)
     }
 
-    /// All processes, except those that ended before the time zero.
+    /// All processes, except those that ended before the clock was started.
     pub(super) fn all(&self) -> Vec<Process> {
         let mut processes = self.processes.lock().clone();
         processes.retain(|process| process.container.end != Some(Time::ZERO));
         processes
     }
 
-    /// The running processes, except those of the job.
+    /// The running processes, except those of the scheduled job, which exit at once.
     pub(super) fn running(&self) -> Vec<Process> {
         let mut processes = self.all();
         processes.retain(|process| {
@@ -103,8 +103,9 @@ impl Drop for Witness {
     }
 }
 
-/// Records one process until its connection closes. Its first line is `ROLE NODE TASK DATA`, and it
-/// can later send `exit` or `terminated`. Returns `None` if the first line is not valid.
+/// Records one process until its connection closes. Its first line is `ROLE NODE TASK DATA`, where
+/// `DATA` is `empty` for a database without rows. It sends `exit` before it exits by itself, and
+/// `terminated` on SIGTERM. Returns `None` if the first line is not valid.
 fn record(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) -> Option<()> {
     let peer = rustix::net::sockopt::socket_peercred(&stream).ok()?;
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);

@@ -105,10 +105,10 @@ struct Generator {
 }
 
 impl Generator {
-    /// A random multiple of 0.1 s below `to` seconds, raised to at least `from` seconds.
-    fn seconds(&mut self, from: u64, to: usize) -> Duration {
-        let tenths = self.random.below(to * 10) as u64;
-        Duration::from_millis(tenths * 100).max(Duration::from_secs(from))
+    /// A random multiple of 0.1 s below `max` seconds, raised to at least `min` seconds.
+    fn random_seconds(&mut self, min: u64, max: usize) -> Duration {
+        let tenths = self.random.below(max * 10) as u64;
+        Duration::from_millis(tenths * 100).max(Duration::from_secs(min))
     }
 
     /// An index below `count`. None repeats until all were drawn, so short runs cover many kinds.
@@ -130,8 +130,7 @@ impl Generator {
     }
 
     fn push_fault(&mut self, at: Duration, kind: FaultKind, target: Target, lasts: Duration) {
-        let action = Action::Fault { kind, target, lasts };
-        self.push(at, action);
+        self.push(at, Action::Fault { kind, target, lasts });
     }
 
     fn add_work(&mut self, minutes: u64) {
@@ -146,7 +145,7 @@ impl Generator {
             }
             self.push_work(at, WORK[index][draws[index] % WORK[index].len()]);
             draws[index] += 1;
-            at += self.seconds(5, 16);
+            at += self.random_seconds(5, 16);
         }
     }
 
@@ -155,7 +154,7 @@ impl Generator {
     /// faults.
     fn add_faults(&mut self, minutes: u64, kinds: &[FaultKind]) {
         if kinds.contains(&FaultKind::LostDisk) {
-            // Between two groups, so that the restore can end before the next one.
+            // Between two groups of faults, so that the restore can end before the next one.
             for minute in (0..minutes).step_by(3) {
                 let at = Duration::from_secs(minute * 60 + 44);
                 self.push_fault(at, FaultKind::LostDisk, Target::Database, Duration::from_secs(3));
@@ -167,7 +166,7 @@ impl Generator {
         for minute in (0..minutes).filter(|minute| minute % 3 != 2 && !kinds.is_empty()) {
             for _ in 0..3 + self.random.below(4) {
                 let kind = kinds[self.draw(&mut deck, kinds.len())];
-                let at = Duration::from_secs(minute * 60 + 3) + self.seconds(0, 20);
+                let at = Duration::from_secs(minute * 60 + 3) + self.random_seconds(0, 20);
                 self.add_fault(at, kind, kinds.contains(&FaultKind::KillDaemon));
             }
         }
@@ -188,6 +187,7 @@ impl Generator {
         }
     }
 
+    /// Adds a fault with a random target and duration, and the work that belongs to a full disk.
     fn add_fault(&mut self, at: Duration, kind: FaultKind, may_kill_daemon: bool) {
         let target = match self.random.below(8) {
             0 => Target::All,
@@ -198,8 +198,8 @@ impl Generator {
         let seconds = Duration::from_secs;
         let lasts = match kind {
             FaultKind::KillShim | FaultKind::KillDataPath | FaultKind::KillContainer => seconds(0),
-            FaultKind::FullDisk => self.seconds(12, 20),
-            _ => self.seconds(2, 20),
+            FaultKind::FullDisk => self.random_seconds(12, 20),
+            _ => self.random_seconds(2, 20),
         };
         self.push_fault(at, kind, target, lasts);
         if kind == FaultKind::FullDisk {

@@ -25,7 +25,7 @@ fn second_database_is_rejected() {
 fn only_some_faults_stop_a_container() {
     use FaultKind::{KillContainer, KillDaemon, KillDataPath, Partition, PowerLoss};
     // The faults of node 1 begin at 10 s.
-    for (kinds, end, container, at, expected) in [
+    for (kinds, fault_end, container, stop_at, expected) in [
         (vec![], 10, 1, 10, false),
         (vec![KillContainer], 10, 1, 10, true),
         (vec![KillContainer], 10, 0, 10, false),
@@ -40,11 +40,11 @@ fn only_some_faults_stop_a_container() {
     ] {
         let is_accepted = accepts(stops, |history| {
             for kind in &kinds {
-                fault(history, *kind, 1, 10, end);
+                fault(history, *kind, 1, 10, fault_end);
             }
-            stop(history, container, at);
+            stop(history, container, stop_at);
         });
-        assert_eq!(is_accepted, expected, "{kinds:?} {end} {container} {at}");
+        assert_eq!(is_accepted, expected, "{kinds:?} {fault_end} {container} {stop_at}");
     }
 }
 
@@ -127,7 +127,7 @@ fn scaling_is_not_a_shortage() {
 
 #[test]
 fn stopped_local_container_must_not_return() {
-    for (outcome, is_started, returns, expected) in [
+    for (outcome, has_start_command, runs_again, expected) in [
         (Outcome::Done, false, false, true),
         (Outcome::Done, false, true, false),
         (Outcome::Done, true, true, true),
@@ -139,13 +139,13 @@ fn stopped_local_container_must_not_return() {
         let is_accepted = accepts(local, |history| {
             work(history, WorkKind::StopLocal, 4, 10, 11).outcome = outcome.clone();
             stop(history, 4, 11);
-            if is_started {
+            if has_start_command {
                 work(history, WorkKind::StartLocal, 4, 29, 31);
             }
-            if returns {
+            if runs_again {
                 start(history, Role::Local, 4, 30);
             }
         });
-        assert_eq!(is_accepted, expected, "{outcome} {is_started} {returns}");
+        assert_eq!(is_accepted, expected, "{outcome} {has_start_command} {runs_again}");
     }
 }

@@ -6,13 +6,13 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::{Operator, Order};
-use crate::run::application::{self, Deployment, VOLUME, WAIT, WORK_MAX};
+use crate::run::application::{self, Defect, Deployment, VOLUME, WAIT_FLAG, WORK_TIMEOUT};
 use crate::run::clients;
-use crate::run::cluster::{ListedNode, items};
+use crate::run::cluster::{ListedNode, Membership, items};
 use crate::schedule::WorkKind;
 
 /// The time for which an update is repeated after conflicts.
-const CONFLICTS_MAX: Duration = Duration::from_secs(5);
+const CONFLICT_RETRY_TIME: Duration = Duration::from_secs(5);
 
 impl Operator<'_> {
     pub(super) fn execute(&mut self, kind: WorkKind, order: Order) -> Result<()> {
@@ -29,30 +29,34 @@ impl Operator<'_> {
         let name = format!("n{}", node + 1);
         match kind {
             WorkKind::Deploy => self.deployment.deploy(cluster, manager),
-            WorkKind::DeployBad => self.deploy_bad(manager, "true", |_| Ok(())),
-            WorkKind::DeploySilent => self.deploy_bad(manager, "silent", |this| this.scale(order)),
-            WorkKind::TryHanging => self.release(order, Self::try_hanging),
+            WorkKind::DeployBad => self.deploy_bad(manager, Defect::Exits, |_| Ok(())),
+            WorkKind::DeploySilent => {
+                self.deploy_bad(manager, Defect::NeverListens, |this| this.scale(order))
+            }
+            WorkKind::TryHanging => self.run_release(order, Self::try_hanging),
             WorkKind::ChangeInTrial => self.change_in_trial(order),
             WorkKind::Rollback => self.roll_back(manager),
             WorkKind::Scale => self.scale(order),
-            WorkKind::Canary => self.release(order, Self::canary),
-            WorkKind::Withdraw => self.release(order, Self::try_unseen),
-            WorkKind::Autoscale => self.release(order, Self::autoscale),
+            WorkKind::Canary => self.run_release(order, Self::canary),
+            WorkKind::Withdraw => self.run_release(order, Self::try_without_traffic),
+            WorkKind::Autoscale => self.run_release(order, Self::autoscale),
             WorkKind::Rebalance => self.rebalance(order),
             WorkKind::RotateSecret => {
                 application::write_secret(cluster, &order.step.to_string())?;
                 self.deployment.deploy(cluster, manager)
             }
-            WorkKind::RotateCa => self.run_ctl(manager, &format!("swarm ca --rotate -q {WAIT}")),
+            WorkKind::RotateCa => {
+                self.run_ctl(manager, &format!("swarm ca --rotate -q {WAIT_FLAG}"))
+            }
             WorkKind::Drain => {
                 let drained = self.drain(order);
-                drained.and(cluster.retry(WORK_MAX, || self.activate(node)))
+                drained.and(cluster.retry(WORK_TIMEOUT, || self.activate(node)))
             }
             WorkKind::MoveVolume => {
                 self.run_ctl(manager, &format!("volume move {VOLUME} --to {name}"))
             }
-            WorkKind::Promote => self.change_role(order, "manager", Some(true)),
-            WorkKind::Demote => self.change_role(order, "worker", None),
+            WorkKind::Promote => self.change_role(order, "manager", Membership::Reachable),
+            WorkKind::Demote => self.change_role(order, "worker", Membership::NotMember),
             WorkKind::Remove => self.remove(order),
             WorkKind::Join => self.join(order),
             WorkKind::Prune => {
@@ -74,10 +78,10 @@ impl Operator<'_> {
     }
 
     pub(super) fn run_ctl(&self, node: usize, line: &str) -> Result<()> {
-        self.cluster.ctl_within(WORK_MAX, node, line).map(drop)
+        self.cluster.ctl_within(WORK_TIMEOUT, node, line).map(drop)
     }
 
-    /// Sends a command to the node itself, in the form of one of the APIs.
+    /// Sends the node itself either `call` through Docker's API, or `line` through `swarmctl`.
     fn call_node(&self, order: Order, call: &str, line: &str) -> Result<()> {
         if order.uses_docker {
             self.cluster.api(order.node, call, &Value::Null).map(drop)
@@ -95,30 +99,30 @@ impl Operator<'_> {
         change: impl Fn(&mut Value),
     ) -> Result<()> {
         let cluster = self.cluster;
-        cluster.retry(CONFLICTS_MAX, || {
+        cluster.retry(CONFLICT_RETRY_TIME, || {
             let mut object = cluster.get(manager, &format!("{kind}/{name}"))?;
             change(&mut object["Spec"]);
             cluster.put(manager, kind, &object)
         })
     }
 
-    /// Deploys a version with this fault, does other work, and waits for the automatic rollback.
+    /// Deploys a version with this defect, does other work, and waits for the automatic rollback.
     fn deploy_bad(
         &mut self,
         manager: usize,
-        fault: &'static str,
+        defect: Defect,
         meanwhile: impl FnOnce(&mut Self) -> Result<()>,
     ) -> Result<()> {
         let cluster = self.cluster;
-        let bad = Deployment { fault: Some(fault), ..self.deployment };
+        let bad = Deployment { defect: Some(defect), ..self.deployment };
         bad.submit(cluster, manager)?;
         meanwhile(self)?;
-        cluster.retry(WORK_MAX, || application::expect_good_web(cluster))?;
+        cluster.retry(WORK_TIMEOUT, || application::expect_good_web(cluster))?;
         self.expect_rejected(manager)
     }
 
     fn roll_back(&self, manager: usize) -> Result<()> {
-        let rollback = format!("stack rollback --quiet --wait {WAIT} shop");
+        let rollback = format!("stack rollback --quiet --wait {WAIT_FLAG} shop");
         match self.run_ctl(manager, &rollback) {
             // A deployment that was replaced during an outage is not a working version, so none may
             // exist to return to. The first deployment is then named explicitly.
@@ -130,7 +134,7 @@ impl Operator<'_> {
     }
 
     pub(super) fn scale(&mut self, order: Order) -> Result<()> {
-        // One of the two other numbers from 2 to 4.
+        // Moves one or two places along the cycle 2, 3, 4, so that the number always changes.
         let replicas = 2 + (self.deployment.replicas - 1 + order.node % 2) % 3;
         self.deployment.replicas = replicas;
         if order.uses_docker {
@@ -139,13 +143,13 @@ impl Operator<'_> {
             })?;
         }
         // After a call of Docker's API, this only waits.
-        let scale = format!("service scale --quiet {WAIT} shop_web={replicas}");
+        let scale = format!("service scale --quiet {WAIT_FLAG} shop_web={replicas}");
         self.run_ctl(order.manager, &scale)
     }
 
     fn drain(&self, order: Order) -> Result<()> {
         let drain = format!(
-            "node update --availability drain --move-volumes --wait {WAIT} n{}",
+            "node update --availability drain --move-volumes --wait {WAIT_FLAG} n{}",
             order.node + 1
         );
         self.run_ctl(order.manager, &drain)
@@ -160,12 +164,12 @@ impl Operator<'_> {
 
     /// The node as any manager lists it now.
     fn listed(&self, node: usize) -> Result<Option<ListedNode>> {
-        let (_, nodes) = self.cluster.survey(0)?;
+        let (_, nodes) = self.cluster.list_nodes(0)?;
         Ok(nodes.into_iter().find(|listed| listed.index == node))
     }
 
-    /// Sets the role, and waits until [`ListedNode::is_reachable`] has the value for that role.
-    fn change_role(&self, order: Order, role: &str, is_reachable: Option<bool>) -> Result<()> {
+    /// Sets the role, and waits until the node has the expected state in the Raft group.
+    fn change_role(&self, order: Order, role: &str, expected: Membership) -> Result<()> {
         let name = format!("n{}", order.node + 1);
         if order.uses_docker {
             self.update(order.manager, "nodes", &name, |spec| {
@@ -174,9 +178,9 @@ impl Operator<'_> {
         } else {
             self.run_ctl(order.manager, &format!("node update --role {role} {name}"))?;
         }
-        self.cluster.retry(WORK_MAX, || {
+        self.cluster.retry(WORK_TIMEOUT, || {
             let node = self.listed(order.node)?.context("the node is not listed")?;
-            ensure!(node.is_reachable == is_reachable, "it is not a {role} yet");
+            ensure!(node.raft == expected, "it is not a {role} yet");
             Ok(())
         })
     }
@@ -192,10 +196,10 @@ impl Operator<'_> {
             Ok(())
         });
         if emptied.is_err() {
-            return emptied.and(cluster.retry(WORK_MAX, || self.activate(order.node)));
+            return emptied.and(cluster.retry(WORK_TIMEOUT, || self.activate(order.node)));
         }
         cluster.roles().absent.insert(order.node);
-        cluster.retry(WORK_MAX, || self.leave_and_delete(order.node))
+        cluster.retry(WORK_TIMEOUT, || self.leave_and_delete(order.node))
     }
 
     /// Makes a node leave, and deletes its object. Continues an interrupted attempt.
@@ -218,7 +222,7 @@ impl Operator<'_> {
         let listed = self.listed(node)?;
         // An earlier attempt may have succeeded after its timeout.
         if !listed.is_some_and(|listed| listed.is_ready && listed.is_active) {
-            cluster.retry(WORK_MAX, || self.leave_and_delete(node))?;
+            cluster.retry(WORK_TIMEOUT, || self.leave_and_delete(node))?;
             let token = cluster.ctl(manager, "join-token -q worker")?;
             let own_address = cluster.addresses[node];
             let remote = cluster.addresses[manager];
@@ -226,7 +230,7 @@ impl Operator<'_> {
             let join = format!("join --token {token} --advertise-addr {own_address} {remote}:2377");
             self.run_ctl(node, &join)?;
         }
-        cluster.retry(WORK_MAX, || clients::request(cluster, node, "page"))?;
+        cluster.retry(WORK_TIMEOUT, || clients::request(cluster, node, "page"))?;
         cluster.roles().absent.remove(&node);
         Ok(())
     }

@@ -16,13 +16,11 @@ const ID_BYTES_MAX: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SandboxId(String);
 
-/// An invalid sandbox ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("sandbox id {0:?} is not 1-{ID_BYTES_MAX} bytes of text")]
 pub struct ParseSandboxIdError(String);
 
 impl SandboxId {
-    /// The ID as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -66,7 +64,7 @@ pub struct Forwarding {
     /// Namespace from which queries are sent.
     pub origin: QueryNamespace,
     /// Whether unknown names with a single label fail instead of being forwarded. It is set if
-    /// `ndots` is above 0, so that the client continues with its search list.
+    /// `ndots` in `resolv.conf` is above 0, so that the client continues with its search list.
     pub keeps_single_labels: bool,
 }
 

@@ -1,4 +1,4 @@
-//! DNS sockets of a sandbox.
+//! DNS sockets of a sandbox, which is the network namespace of a container.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,7 +30,6 @@ impl Sockets {
         })
     }
 
-    /// Returns the bound ports.
     pub fn ports(&self) -> io::Result<BoundPorts> {
         Ok(BoundPorts { udp: self.udp.local_addr()?.port(), tcp: self.tcp.local_addr()?.port() })
     }

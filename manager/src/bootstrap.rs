@@ -38,9 +38,7 @@ impl Bootstrap {
         self,
         parts: &Parts,
     ) -> Result<(Self, Option<DecodedSnapshot>), Error> {
-        let Self::Restore(restored) = self else {
-            return Ok((self, None));
-        };
+        let Self::Restore(restored) = self else { return Ok((self, None)) };
         let options = parts.raft.clone();
         let addr = &parts.advertise_addr;
         let snapshot = restored.write(options, addr).await?;

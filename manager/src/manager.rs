@@ -315,9 +315,7 @@ fn leader_addr(raft: &Raft) -> LeaderAddr {
 
 /// Opens the event log on disk. Without options or after an error, events only stay in memory.
 async fn open_events(options: Option<DiskOptions>, tasks: &TaskGroup) -> EventLog {
-    let Some(options) = options else {
-        return EventLog::default();
-    };
+    let Some(options) = options else { return EventLog::default() };
     match background::blocking(move || EventLog::open(options)).await {
         Ok(events) => {
             let writing = events.clone().run(tasks.stopping());

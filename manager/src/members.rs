@@ -146,9 +146,7 @@ async fn execute(context: &LoopContext, step: &Step) -> Result<(), String> {
 async fn release(context: &LoopContext, node: NodeId) -> Result<(), String> {
     let leader = &context.leader;
     let state = leader.store.state();
-    let Some(mut node) = state.node(node).map(|node| Node::clone(node)) else {
-        return Ok(());
-    };
+    let Some(mut node) = state.node(node).map(|node| Node::clone(node)) else { return Ok(()) };
     node.manager_status = None;
     // If the node is promoted again, its certificate must be newer than this demotion.
     node.certificate.renew_now = true;

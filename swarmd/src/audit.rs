@@ -86,9 +86,7 @@ impl Audit {
 
     /// Records that a request about an object was refused.
     pub(crate) fn refuse(&self, author: &Author, object: &str, reason: &str) {
-        let Some(omitted) = self.refusals.lock().add(Instant::now()) else {
-            return;
-        };
+        let Some(omitted) = self.refusals.lock().add(Instant::now()) else { return };
         let event = Event::local(Timestamp::now(), EventKind::Audit, "refuse", NO_ID)
             .with("name", shortened(object.to_owned()))
             .with("error", shortened(reason.to_owned()));

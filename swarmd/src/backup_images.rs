@@ -75,9 +75,7 @@ fn is_lost_for_good(state: &State, name: &Reference) -> bool {
 
 /// Whether another node can provide the image to this one.
 fn has_source(state: &State, name: &Reference, own_id: NodeId) -> bool {
-    let Some(own_node) = state.node(own_id) else {
-        return false;
-    };
+    let Some(own_node) = state.node(own_id) else { return false };
     let holders = Holders::of(name, state.nodes().map(|node| &**node));
     let mut available = holders.available();
     available.any(|holder| holder.id != own_node.id && has_same_platform(holder, own_node))

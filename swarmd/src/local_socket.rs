@@ -57,9 +57,7 @@ const BACKUP_BYTES_MAX: usize = 8 << 30;
 /// Creates the directory of a socket if it is missing, accessible for all users.
 pub(crate) fn create_parent(socket: &Path) -> std::io::Result<()> {
     let is_missing = |parent: &&Path| !parent.as_os_str().is_empty() && !parent.exists();
-    let Some(parent) = socket.parent().filter(is_missing) else {
-        return Ok(());
-    };
+    let Some(parent) = socket.parent().filter(is_missing) else { return Ok(()) };
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o755).create(parent)?;
     std::fs::set_permissions(parent, Permissions::from_mode(0o755))

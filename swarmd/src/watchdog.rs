@@ -38,9 +38,7 @@ impl HangDetector {
         let previous = std::mem::take(&mut self.steps);
         let mut hanging = vec![];
         for (name, activity, ticks_max) in loops {
-            let Some(step) = activity.step() else {
-                continue;
-            };
+            let Some(step) = activity.step() else { continue };
             let ticks = match previous.get(name) {
                 Some((previous_step, ticks)) if *previous_step == step => ticks + 1,
                 Some(_) | None => 0,

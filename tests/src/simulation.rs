@@ -132,9 +132,7 @@ impl Simulation {
     pub fn crash(&mut self, index: usize, loss: Loss) {
         let machine = &mut self.managers[index];
         machine.is_off = true;
-        let Some((manager, port)) = machine.running.take() else {
-            return;
-        };
+        let Some((manager, port)) = machine.running.take() else { return };
         port.unplug();
         match loss {
             Loss::Process => machine.disk.detach(),
@@ -281,9 +279,7 @@ impl Simulation {
             return vec![];
         };
         let state = manager.store().state();
-        let Some(service) = state.service_by_name(service) else {
-            return vec![];
-        };
+        let Some(service) = state.service_by_name(service) else { return vec![] };
         let tasks = state.tasks_of_service(service.id);
         tasks
             .filter(|task| task.is_runnable() && task.status.state == TaskState::Running)

@@ -85,9 +85,7 @@ impl VolumeMoves {
                 }
                 else => std::future::pending::<()>().await,
             }
-            let Some(orders) = self.orders() else {
-                continue;
-            };
+            let Some(orders) = self.orders() else { continue };
             let ids: BTreeSet<u64> = orders.iter().map(|order| order.id).collect();
             self.volumes.set_moves(&ids);
             for order in orders {

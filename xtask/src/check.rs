@@ -38,9 +38,7 @@ fn check_arm() -> Result<()> {
         );
         Ok(())
     };
-    let Some(compiler) = arm::Compiler::find()? else {
-        return skip("a Rust compiler for it");
-    };
+    let Some(compiler) = arm::Compiler::find()? else { return skip("a Rust compiler for it") };
     // Even a type check runs the build scripts, and some of them compile C for the target.
     if let Some(package) = packages::first_missing(packages::AARCH64_C) {
         return skip(package);

@@ -24,9 +24,7 @@ struct Source {
 
 /// Adds a file to its crate. Ignores tests and other programs of the same package.
 pub(crate) fn add(crates: &mut BTreeMap<String, Crate>, name: &str, text: &str) {
-    let Some((directory, file)) = name.split_once("/src/") else {
-        return;
-    };
+    let Some((directory, file)) = name.split_once("/src/") else { return };
     let mut module: Module = file.trim_end_matches(".rs").split('/').map(str::to_owned).collect();
     if matches!(file, "lib.rs" | "main.rs") {
         module.clear();

@@ -94,9 +94,7 @@ struct StoredFormat<'a> {
 fn formats(table: &str) -> impl Iterator<Item = StoredFormat<'_>> {
     table.lines().filter_map(|line| {
         let cells: Vec<&str> = line.strip_prefix('|')?.split('|').map(str::trim).collect();
-        let [_, constant, versions, _] = cells[..] else {
-            return None;
-        };
+        let [_, constant, versions, _] = cells[..] else { return None };
         let (constant, path) = constant.split_once("` in `")?;
         let versions = versions.split(", ").map(|version| match version.split_once(": ") {
             Some((version, commit)) => (version, Some(commit)),

@@ -188,9 +188,7 @@ fn check_guarantees(
     let mut in_table = false;
     for (number, line) in text.lines().enumerate() {
         in_table = line.starts_with('|') && (in_table || line.ends_with("| test |"));
-        let Some((_, tests)) = line.trim_end_matches(" |").rsplit_once('|') else {
-            continue;
-        };
+        let Some((_, tests)) = line.trim_end_matches(" |").rsplit_once('|') else { continue };
         // Words in backticks that start with `swarm` are packages, not tests.
         let names = tests.split('`').skip(1).step_by(2).filter(|name| !name.starts_with("swarm"));
         for test in names.filter(|name| in_table && !is_test(name)) {

@@ -252,9 +252,7 @@ fn classic_lines(event: Event, shown: &mut BTreeSet<u32>) -> String {
     match event {
         Event::Step { number, title, state } => {
             // Internal steps are not shown.
-            let Some(position) = title.position else {
-                return String::new();
-            };
+            let Some(position) = title.position else { return String::new() };
             let title = shown
                 .insert(number)
                 .then(|| format!("Step {}/{} : {}\n", position.number, position.total, title.text));

@@ -29,9 +29,7 @@ pub fn parse_target(target: &str) {
 
 /// Converts a body to every kind of object.
 pub fn parse_body(body: &[u8]) {
-    let Ok(object) = parse_object(body) else {
-        return;
-    };
+    let Ok(object) = parse_object(body) else { return };
     let apply = |object| -> Result<_, Error> {
         let mut spec = types::ServiceSpec::default();
         refused::decode::<service::ServiceSpec>(object, refused::SERVICE)?.apply(&mut spec)?;

@@ -72,9 +72,7 @@ async fn pull_one(
     let reporter = progress.clone();
     let first_message = title.clone();
     let on_progress = Arc::new(move |step| {
-        let PullProgress::Unpacking { layer, bytes } = step else {
-            return;
-        };
+        let PullProgress::Unpacking { layer, bytes } = step else { return };
         let mut layers = layers.lock();
         if layers.is_empty() {
             reporter.offer(first_message.clone());

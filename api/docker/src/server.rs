@@ -123,9 +123,7 @@ impl Server {
         let ended = tokio::select! {
             ended = &mut served => ended.map_err(io::Error::other),
             Some((takeover, headers)) = takeovers.recv() => {
-                let Some(http1::Parts { io, read_buf, .. }) = served.into_parts() else {
-                    return;
-                };
+                let Some(http1::Parts { io, read_buf, .. }) = served.into_parts() else { return };
                 Takeover::hand_over(takeover, &headers, read_buf, io.into_inner().answered()).await
             }
         };

@@ -20,9 +20,7 @@ impl Version {
     /// Splits the path of a request into the version and the rest. A path without a version means
     /// [`Self::MAX`]. Returns `None` for a malformed version, and an error for an unsupported one.
     pub(crate) fn split(path: &str) -> Option<Result<(Self, &str), Error>> {
-        let Some(versioned) = path.strip_prefix("/v") else {
-            return Some(Ok((Self::MAX, path)));
-        };
+        let Some(versioned) = path.strip_prefix("/v") else { return Some(Ok((Self::MAX, path))) };
         let (version, rest) = match versioned.find('/') {
             Some(end) => versioned.split_at(end),
             None => (versioned, ""),

@@ -316,9 +316,7 @@ fn check_path(path: &str) -> Result<(), ReferenceError> {
 fn is_path_component(part: &str) -> bool {
     let is_alphanumeric = |b: u8| matches!(b, b'a'..=b'z' | b'0'..=b'9');
     let bytes = part.as_bytes();
-    let (Some(&first), Some(&last)) = (bytes.first(), bytes.last()) else {
-        return false;
-    };
+    let (Some(&first), Some(&last)) = (bytes.first(), bytes.last()) else { return false };
     if !is_alphanumeric(first) || !is_alphanumeric(last) {
         return false;
     }

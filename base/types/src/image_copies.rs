@@ -31,9 +31,7 @@ impl TaskSpec {
     /// because only a registry provides them.
     #[must_use]
     pub fn image_without_registry(&self) -> Option<&Reference> {
-        let Ok(ImageName::Reference(name)) = self.container.image.value() else {
-            return None;
-        };
+        let Ok(ImageName::Reference(name)) = self.container.image.value() else { return None };
         (name.digest().is_some() && self.placement.platforms.is_empty()).then_some(name)
     }
 }

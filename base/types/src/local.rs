@@ -138,9 +138,7 @@ pub struct PortRange {
 impl PortRange {
     /// The range, if these are several ports of the node for the same port of the container.
     pub fn of(ports: &[PublishedPort]) -> Option<Self> {
-        let [first, .., last] = ports else {
-            return None;
-        };
+        let [first, .., last] = ports else { return None };
         let range = Self { port: first.clone(), last: last.published_port };
         (first.target_port == last.target_port).then_some(range)
     }

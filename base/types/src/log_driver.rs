@@ -109,9 +109,7 @@ impl LogDriver {
     /// the options of the node fill in those that the spec lacks.
     #[must_use]
     pub fn of_task(requested: Option<&Self>, node: &Self) -> Self {
-        let Some(requested) = requested else {
-            return node.clone();
-        };
+        let Some(requested) = requested else { return node.clone() };
         let mut driver = requested.clone();
         if driver.name == node.name {
             // TLS options are invalid for a syslog server without TLS, so it inherits none.
@@ -233,9 +231,7 @@ impl LogDriver {
 
     /// The value of a size option. `max` is `BUFFER_MAX`, which the error names, or `u64::MAX`.
     fn size(&self, key: &str, max: u64) -> Result<Option<u64>, LogDriverError> {
-        let Some(text) = self.options.get(key) else {
-            return Ok(None);
-        };
+        let Some(text) = self.options.get(key) else { return Ok(None) };
         let invalid =
             |problem: &str| error(key, format!("{text:?} is not a valid size: {problem}"));
         match size::bytes(text).map_err(|problem| invalid(&problem))? {

@@ -82,9 +82,7 @@ impl<'a> ContentUse<'a> {
 
     /// The absolute path in the container, and the file; `None` for an environment variable.
     pub fn file(&self) -> Option<(String, &'a FileTarget)> {
-        let ReferenceTarget::File(file) = self.target else {
-            return None;
-        };
+        let ReferenceTarget::File(file) = self.target else { return None };
         let name = &file.name;
         let path = match self.id {
             _ if name.starts_with('/') => name.clone(),

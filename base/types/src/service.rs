@@ -139,9 +139,7 @@ impl Service {
     /// The percentage of requests that the HTTP proxies copy to the candidates in the present step.
     #[must_use]
     pub fn shadow_share(&self) -> u8 {
-        let Some(trial) = self.trial.filter(Trial::has_reached_step) else {
-            return 0;
-        };
+        let Some(trial) = self.trial.filter(Trial::has_reached_step) else { return 0 };
         self.spec.update_steps().get(usize::from(trial.passed_steps)).map_or(0, |step| step.shadow)
     }
 
@@ -201,9 +199,7 @@ impl Service {
     /// before, and so on. It is also 0 for the tasks of runs that are no longer active.
     #[must_use]
     pub fn active_run(&self, task: &Task) -> u64 {
-        let (Some(status), Some(run)) = (self.job_status, task.job_iteration) else {
-            return 0;
-        };
+        let (Some(status), Some(run)) = (self.job_status, task.job_iteration) else { return 0 };
         let age = status.job_iteration.index.saturating_sub(run.index);
         if age <= status.earlier_runs { age } else { 0 }
     }

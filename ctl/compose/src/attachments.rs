@@ -52,9 +52,7 @@ pub(crate) fn networks(fields: &mut Fields, has_networks: bool) -> Vec<Attachmen
 /// Reads an entry of the long syntax, in which `networks` is a map from names to settings.
 fn attachment(name: &str, item: &Item) -> Attachment {
     let mut attachment = Attachment { network: name.to_owned(), ..Attachment::default() };
-    let Some(mut fields) = item.fields() else {
-        return attachment;
-    };
+    let Some(mut fields) = item.fields() else { return attachment };
     attachment.aliases = fields.texts("aliases");
     let address = |text: &str| text.parse().map_err(|_| "it must be an IP address");
     let ips = ["ipv4_address", "ipv6_address"].map(|key| fields.parse(key, address));

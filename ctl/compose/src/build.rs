@@ -80,9 +80,7 @@ fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<Strin
         add("label", format!("{key}={value}"));
     }
     for key in ["args", "extra_hosts", "additional_contexts", "ssh"] {
-        let Some(item) = fields.get(key) else {
-            continue;
-        };
+        let Some(item) = fields.get(key) else { continue };
         for (name, value) in item.pairs() {
             match (key, value) {
                 ("args", value) => {

@@ -128,9 +128,7 @@ fn devices(fields: &mut Fields) -> Vec<Device> {
             }),
         });
     }
-    let Some(item) = fields.get("gpus") else {
-        return devices;
-    };
+    let Some(item) = fields.get("gpus") else { return devices };
     match item.node.text() {
         Some(_) => devices.extend(item.parse(syntax::device::gpus).unwrap_or_default()),
         None => devices.extend(item.items().iter().flat_map(gpus)),
@@ -140,9 +138,7 @@ fn devices(fields: &mut Fields) -> Vec<Device> {
 
 /// Reads an item of `gpus` or of `deploy.resources.reservations.devices`, which requests GPUs.
 pub(crate) fn gpus(item: &Item) -> Vec<Device> {
-    let Some(mut fields) = item.fields() else {
-        return vec![];
-    };
+    let Some(mut fields) = item.fields() else { return vec![] };
     fields.choice("driver", &["nvidia"]);
     let capabilities = fields.texts("capabilities");
     if !capabilities.is_empty() && !capabilities.iter().any(|capability| capability == "gpu") {
@@ -195,9 +191,7 @@ fn ulimits(fields: &mut Fields) -> Vec<Ulimit> {
 
 /// Entries for `/etc/hosts`: a list of `NAME:IP`, or a map with one or more addresses for each name.
 fn hosts(fields: &mut Fields) -> Vec<HostAlias> {
-    let Some(item) = fields.get("extra_hosts") else {
-        return vec![];
-    };
+    let Some(item) = fields.get("extra_hosts") else { return vec![] };
     if item.node.map().is_none() {
         let items = item.items();
         return items.iter().filter_map(|item| item.parse(syntax::host::host)).collect();

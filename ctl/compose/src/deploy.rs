@@ -211,9 +211,7 @@ fn placement_of(item: &Item) -> Option<Placement> {
 /// Applies the key `platform`. A stack gets constraints, because managers overwrite the platforms
 /// of a placement with those of the image. A local container must match this machine.
 fn select_platform(item: &Item, placement: &mut Placement) {
-    let Some(Platform { os, architecture, .. }) = item.parse(parse_platform) else {
-        return;
-    };
+    let Some(Platform { os, architecture, .. }) = item.parse(parse_platform) else { return };
     let host = Platform::current();
     if item.context.input.dialect == Dialect::Stack {
         placement.constraints.extend([

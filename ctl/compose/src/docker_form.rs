@@ -372,9 +372,7 @@ fn secret(value: &Value) -> Option<Value> {
 }
 
 fn device(value: &Value) -> Option<Value> {
-    let Some(text) = value.as_str() else {
-        return DEVICE.convert(value);
-    };
+    let Some(text) = value.as_str() else { return DEVICE.convert(value) };
     let mut parts = text.split(':');
     let source = parts.next()?;
     let target = parts.next().unwrap_or(source);

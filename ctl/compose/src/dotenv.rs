@@ -96,9 +96,7 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
             value.push(c);
             continue;
         }
-        let Some((_, escaped)) = chars.next() else {
-            break;
-        };
+        let Some((_, escaped)) = chars.next() else { break };
         match escaped {
             _ if escaped == quote => value.push(quote),
             _ if quote == '\'' => value.extend(['\\', escaped]),

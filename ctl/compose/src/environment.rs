@@ -36,9 +36,7 @@ fn read_env_file(item: &Item, earlier: &dotenv::Values) -> dotenv::Values {
     let (path, is_required, is_raw) = match item.node.map() {
         None => (item.text().map(str::to_owned), true, false),
         Some(_) => {
-            let Some(mut fields) = item.fields() else {
-                return dotenv::Values::new();
-            };
+            let Some(mut fields) = item.fields() else { return dotenv::Values::new() };
             let path = fields.required("path").and_then(|path| path.text()).map(str::to_owned);
             let is_required = fields.flag("required").unwrap_or(true);
             let is_raw = fields.choice("format", &["raw"]).is_some();

@@ -34,9 +34,7 @@ impl<'a> Extends<'a> {
     /// Resolves `extends` in all services of a document. A base can also be in the `earlier`
     /// documents. Returns `None` after it has reported an error.
     pub(crate) fn apply(&self, document: &mut Node, earlier: Option<&Node>) -> Option<()> {
-        let Value::Map(map) = &mut document.value else {
-            return Some(());
-        };
+        let Value::Map(map) = &mut document.value else { return Some(()) };
         let Some(Value::Map(services)) = map.get("services").map(|node| &node.value) else {
             return Some(());
         };
@@ -72,9 +70,7 @@ impl<'a> Extends<'a> {
             Value::Map(map) => map.shift_remove("extends"),
             Value::Null | Value::Text(_) | Value::List(_) => None,
         };
-        let Some(extends) = extends else {
-            return Some(own);
-        };
+        let Some(extends) = extends else { return Some(own) };
         let item = Item {
             node: &extends,
             path: format!("services.{name}.extends"),

@@ -120,9 +120,7 @@ fn search(context: &Context, start: &Path) -> Option<Vec<PathBuf>> {
     };
     for directory in start.ancestors().take(levels) {
         let mut paths = NAMES.iter().map(|name| directory.join(name));
-        let Some(found) = paths.find(|path| context.has_file(path)) else {
-            continue;
-        };
+        let Some(found) = paths.find(|path| context.has_file(path)) else { continue };
         let mut overrides = OVERRIDE_NAMES.iter().map(|name| directory.join(name));
         // Stacks skip the override file, whose settings are for the machine of a developer.
         let is_local = input.dialect == Dialect::Compose;
@@ -194,9 +192,7 @@ impl Documents {
     pub(crate) fn services(self, context: &Context, variables: &Variables) -> Vec<Map> {
         let services = self.nodes.into_iter().filter_map(|mut document| {
             replace_variables(context, variables, &mut document);
-            let Value::Map(mut map) = document.value else {
-                return None;
-            };
+            let Value::Map(mut map) = document.value else { return None };
             match map.shift_remove("services")?.value {
                 Value::Map(services) => Some(services),
                 Value::Null | Value::Text(_) | Value::List(_) => None,
@@ -238,9 +234,7 @@ fn replace_variables(context: &Context, variables: &Variables, document: &mut No
         return;
     }
     let lookup = |name: &str| context.variable_or(name, variables);
-    let Value::Map(map) = &mut document.value else {
-        return;
-    };
+    let Value::Map(map) = &mut document.value else { return };
     for (key, node) in map.iter_mut().filter(|(key, _)| !key.starts_with("x-")) {
         replace_in_node(context, &lookup, node, &mut vec![key.clone()]);
     }
@@ -295,31 +289,21 @@ fn include(
     document: &mut Node,
     trail: &mut Vec<PathBuf>,
 ) -> Option<()> {
-    let Value::Map(map) = &mut document.value else {
-        return Some(());
-    };
-    let Some(list) = map.shift_remove("include") else {
-        return Some(());
-    };
+    let Value::Map(map) = &mut document.value else { return Some(()) };
+    let Some(list) = map.shift_remove("include") else { return Some(()) };
     let item = Item { node: &list, path: "include".to_owned(), context };
     for item in item.items_or_text() {
         let included = included(&item, variables, trail)?;
-        let Value::Map(sections) = included.value else {
-            continue;
-        };
+        let Value::Map(sections) = included.value else { continue };
         for (section, node) in sections {
             // Values such as `name` are not sections, and only concern the included application.
-            let Value::Map(objects) = node.value else {
-                continue;
-            };
+            let Value::Map(objects) = node.value else { continue };
             let empty = Node::new(&node.position, Value::Map(Map::new()));
             let own = map.entry(section.clone()).or_insert(empty);
             if matches!(own.value, Value::Null) {
                 own.value = Value::Map(Map::new());
             }
-            let Value::Map(own) = &mut own.value else {
-                continue;
-            };
+            let Value::Map(own) = &mut own.value else { continue };
             for (name, object) in objects {
                 let merged = match own.get(&name) {
                     // The same file, included twice.

@@ -101,9 +101,7 @@ fn read_block_io(mut block_io: Fields, resources: &mut ResourceRequirements) {
         ("weight_device", BlockIoKind::Weight),
     ] {
         for item in block_io.items(key) {
-            let Some(mut device) = item.fields() else {
-                continue;
-            };
+            let Some(mut device) = item.fields() else { continue };
             let path = device.text("path");
             let rate = if kind == BlockIoKind::Weight {
                 device.number("weight")

@@ -138,9 +138,7 @@ where
 }
 
 fn userns_mode(fields: &mut Fields) -> HostMode {
-    let Some(item) = fields.requested("userns_mode") else {
-        return HostMode::default();
-    };
+    let Some(item) = fields.requested("userns_mode") else { return HostMode::default() };
     item.text().unwrap_or_default().parse().unwrap_or_else(|_| {
         item.unsupported("user namespaces are a setting of the node: remove it");
         HostMode::default()
@@ -150,9 +148,7 @@ fn userns_mode(fields: &mut Fields) -> HostMode {
 /// The size limit of the writable layer; 0 for none.
 fn storage_bytes(fields: &mut Fields) -> u64 {
     let options = fields.requested("storage_opt");
-    let Some(mut options) = options.as_ref().and_then(Item::fields) else {
-        return 0;
-    };
+    let Some(mut options) = options.as_ref().and_then(Item::fields) else { return 0 };
     let size = options.bytes("size");
     options.finish();
     size.unwrap_or_default()

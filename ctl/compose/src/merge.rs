@@ -239,9 +239,7 @@ fn text_to_list(node: Node) -> Node {
 /// are reported.
 fn host_list(node: Node) -> Node {
     let Node { position, value, .. } = without_tags(node);
-    let Value::Map(map) = value else {
-        return Node::new(&position, value);
-    };
+    let Value::Map(map) = value else { return Node::new(&position, value) };
     let mut hosts = vec![];
     for (name, node) in map {
         let addresses = match node.value {

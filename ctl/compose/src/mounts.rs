@@ -135,16 +135,12 @@ fn read_options(fields: &mut Fields, mount: &mut Mount) {
         ("tmpfs", MountKind::Tmpfs),
         ("image", MountKind::Image),
     ] {
-        let Some(item) = fields.get(key) else {
-            continue;
-        };
+        let Some(item) = fields.get(key) else { continue };
         if mount.kind != kind {
             item.error(format_args!("it has no effect on a mount of the type {}", mount.kind));
             continue;
         }
-        let Some(mut options) = item.fields() else {
-            continue;
-        };
+        let Some(mut options) = item.fields() else { continue };
         match kind {
             MountKind::Bind => read_bind_options(&mut options, mount),
             MountKind::Volume => {

@@ -73,15 +73,11 @@ pub(crate) fn objects<'a, T>(
 
 /// Returns whether an object is external, and its name: `name`, or else `external.name`, or empty.
 fn external(fields: &mut Fields, name: String) -> (bool, String) {
-    let Some(item) = fields.get("external") else {
-        return (false, name);
-    };
+    let Some(item) = fields.get("external") else { return (false, name) };
     if item.node.map().is_none() {
         return (item.flag().unwrap_or_default(), name);
     }
-    let Some(mut inner) = item.fields() else {
-        return (true, name);
-    };
+    let Some(mut inner) = item.fields() else { return (true, name) };
     let inner_name = inner.text("name");
     inner.finish();
     if !name.is_empty() && !inner_name.is_empty() {
@@ -133,9 +129,7 @@ fn network_driver(text: &str) -> Result<Option<NetworkDriver>, &'static str> {
 }
 
 fn pools(item: &Item) -> Vec<AddressPool> {
-    let Some(mut fields) = item.fields() else {
-        return vec![];
-    };
+    let Some(mut fields) = item.fields() else { return vec![] };
     fields.choice("driver", &["default"]);
     fields.unsupported("options", &[], "the default driver has none: remove it");
     let pools = fields

@@ -37,9 +37,7 @@ fn ports(item: &Item, default_mode: PublishMode) -> Vec<PublishedPort> {
         let with_mode = |port| PublishedPort { mode: default_mode, ..port };
         return ports.into_iter().map(with_mode).collect();
     }
-    let Some(mut fields) = item.fields() else {
-        return vec![];
-    };
+    let Some(mut fields) = item.fields() else { return vec![] };
     let address = fields.parse("host_ip", |text| text.parse::<std::net::IpAddr>());
     let name = fields.text("name");
     let mode = match fields.choice("mode", &["ingress", "host"]) {

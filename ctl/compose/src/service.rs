@@ -191,9 +191,7 @@ fn logging(fields: &mut Fields) -> Option<types::LogDriver> {
 }
 
 fn depends_on(fields: &mut Fields) -> Vec<Dependency> {
-    let Some(item) = fields.get("depends_on") else {
-        return vec![];
-    };
+    let Some(item) = fields.get("depends_on") else { return vec![] };
     if item.node.map().is_none() {
         let items = item.items();
         let names = items.iter().filter_map(Item::text);

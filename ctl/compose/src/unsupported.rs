@@ -120,9 +120,7 @@ pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
     let networks = fields.get("networks").filter(|item| item.node.map().is_some());
     for (_, network) in networks.iter().flat_map(|item| item.entries()) {
         // This reports a network that is not a map, also if it is not in a stack.
-        let Some(mut fields) = network.fields() else {
-            continue;
-        };
+        let Some(mut fields) = network.fields() else { continue };
         if !is_stack {
             continue;
         }

@@ -92,9 +92,7 @@ fn with_advice(mut error: Error, arguments: &[OsString]) -> Error {
         ErrorKind::InvalidValue => (ContextKind::InvalidValue, ContextKind::SuggestedValue),
         _ => return error,
     };
-    let Some(ContextValue::String(word)) = error.get(invalid_kind).cloned() else {
-        return error;
-    };
+    let Some(ContextValue::String(word)) = error.get(invalid_kind).cloned() else { return error };
     let arguments = arguments.iter().filter_map(|argument| argument.to_str());
     let is_compose = arguments.clone().any(|argument| argument == "compose");
     let advice = match error.kind() {

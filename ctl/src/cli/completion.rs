@@ -48,9 +48,7 @@ fn with_name_completion(command: clap::Command) -> clap::Command {
 
 /// The names of the objects that an `ls` command lists. Without a daemon there are none.
 fn list_names(list: &str, format: &str) -> Vec<CompletionCandidate> {
-    let Ok(program) = std::env::current_exe() else {
-        return Vec::new();
-    };
+    let Ok(program) = std::env::current_exe() else { return Vec::new() };
     let output = Command::new(program)
         .args(list.split(' '))
         .args(["--format", format])

@@ -150,9 +150,7 @@ impl Cp {
 /// Replaces the container ID in a "no such file" error by the key that the user typed. The error
 /// has the ID because a manager forwards requests by ID.
 fn with_container_key(error: Error, location: &Location) -> Error {
-    let Location::Container { key, .. } = location else {
-        return error;
-    };
+    let Location::Container { key, .. } = location else { return error };
     match error.to_string().rsplit_once(" in container ") {
         Some((start, _)) if error.reason() == Some(Reason::NoFile) => {
             Error::Failed(format!("{start} in container {key}"))

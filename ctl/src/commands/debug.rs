@@ -125,9 +125,7 @@ fn page(topic: &Value) -> String {
         output::push_line(&mut page, format!("{}: {}", split_camel_case(name), cell(value)));
     }
     for rows in fields().filter_map(|(_, value)| value.as_array()) {
-        let Some(Value::Object(first_row)) = rows.first() else {
-            continue;
-        };
+        let Some(Value::Object(first_row)) = rows.first() else { continue };
         let header = first_row.keys().map(|name| split_camel_case(name).to_uppercase()).collect();
         let cells = |row: &Value| -> Vec<String> {
             row.as_object().into_iter().flatten().map(|(_, value)| cell(value)).collect()

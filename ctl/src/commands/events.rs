@@ -86,9 +86,7 @@ impl Events {
 
     /// The text for an event: Docker's line, or the output of `--format`.
     fn describe(&self, event: &Event) -> Result<String, Error> {
-        let Some(format) = &self.format else {
-            return Ok(line(event) + "\n");
-        };
+        let Some(format) = &self.format else { return Ok(line(event) + "\n") };
         objects(&[document(event)], Some(format))
     }
 }
@@ -128,9 +126,7 @@ fn line(event: &Event) -> String {
 /// Converts `--since` or `--until` to Unix nanoseconds. In the request, 0 means an absent flag, so
 /// the epoch itself becomes 1.
 fn time_flag_nanos(flag: &str, text: Option<&str>, now: Timestamp) -> Result<u64, Error> {
-    let Some(text) = text else {
-        return Ok(0);
-    };
+    let Some(text) = text else { return Ok(0) };
     let point = timestamp::point(text, now).map_err(|problem| {
         Error::Usage(format!("invalid value {text:?} for --{flag}: {problem}"))
     })?;

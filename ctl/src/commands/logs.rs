@@ -56,9 +56,7 @@ impl Logs {
         }
         let request = ListRequest { all: true, ..ListRequest::default() };
         // An older daemon fails here, because it has no local containers.
-        let Ok(list) = connection.local_containers()?.list(request).await else {
-            return Ok(());
-        };
+        let Ok(list) = connection.local_containers()?.list(request).await else { return Ok(()) };
         let has_same_name = |container: &&Container| {
             !container.is_task && self.logs.keys().contains(&container.name)
         };

@@ -112,9 +112,7 @@ impl Screen {
     ) -> Result<(), Error> {
         let stdout = std::io::stdout();
         let size = if stdout.is_terminal() { terminal_size_of(&stdout) } else { None };
-        let Some((width, height)) = size else {
-            return Ok(output::write(text)?);
-        };
+        let Some((width, height)) = size else { return Ok(output::write(text)?) };
         let problems = problems.map(|problem| format!("warning: {problem}"));
         let lines: Vec<String> = text.lines().map(str::to_owned).chain(problems).collect();
         // The cursor cannot return to lines that have left the screen.

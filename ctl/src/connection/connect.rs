@@ -108,9 +108,7 @@ impl Host {
 
     /// Whether the certificate of the context only permits reading.
     pub(crate) fn is_reader(&self) -> Result<bool, Error> {
-        let Transport::Context(document) = &self.transport else {
-            return Ok(false);
-        };
+        let Transport::Context(document) = &self.transport else { return Ok(false) };
         Ok(document.endpoint.credential()?.is_some_and(|credential| {
             credential.identity().role == types::access::ClientRole::Reader
         }))
@@ -139,9 +137,7 @@ impl Host {
             },
         };
         let connection = Connection { permits_stale: self.permits_stale, ..connection? };
-        let Some(node) = &self.node else {
-            return Ok(connection);
-        };
+        let Some(node) = &self.node else { return Ok(connection) };
         connection.check_reaches_nodes().await?;
         Ok(connection.on_node(node))
     }

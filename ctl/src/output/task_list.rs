@@ -216,9 +216,7 @@ impl Nodes {
         if !task.holds_resources() {
             return "";
         }
-        let Some((_, status)) = task.node_id.and_then(|id| self.0.get(&id)) else {
-            return "";
-        };
+        let Some((_, status)) = task.node_id.and_then(|id| self.0.get(&id)) else { return "" };
         match status.state {
             NodeState::Down => " (node down)",
             _ if status.is_unreachable => " (node unreachable)",

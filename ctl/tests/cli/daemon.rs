@@ -198,9 +198,7 @@ async fn orchestrate(
 }
 
 fn reconcile(state: &State, service: &Service, shared: &Shared) -> Vec<Action> {
-    let ServiceMode::Replicated { replicas } = service.spec.mode else {
-        return vec![];
-    };
+    let ServiceMode::Replicated { replicas } = service.spec.mode else { return vec![] };
     let starts_update = service.previous_spec.is_some() && service.update_status.is_none();
     if starts_update && let Some(reason) = shared.pause_reason.lock().clone() {
         let status =

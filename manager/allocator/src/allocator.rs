@@ -149,9 +149,7 @@ impl<'a> AllocationPass<'a> {
     fn allocate_services(&mut self, dirty: &mut BTreeSet<ServiceId>) -> Vec<Action> {
         let mut actions = vec![];
         dirty.retain(|id| {
-            let Some(service) = self.state.service(*id) else {
-                return false;
-            };
+            let Some(service) = self.state.service(*id) else { return false };
             if service::has_endpoint(service, self.ingress) {
                 return false;
             }

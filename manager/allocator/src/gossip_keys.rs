@@ -23,9 +23,7 @@ impl Planner for GossipKeys {
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
-        let Some(cluster) = context.state.cluster() else {
-            return plan;
-        };
+        let Some(cluster) = context.state.cluster() else { return plan };
         let due = cluster.gossip_keys_at.plus(PERIOD);
         if cluster.gossip_keys.len() == KEY_COUNT && context.now < due {
             plan.wake_at_latest(due);

@@ -25,9 +25,7 @@ impl AllocationPass<'_> {
     /// Plans the next step of the move. Returns true if no step is needed or possible, so that the
     /// check can rest until a node or the network changes.
     pub(crate) fn move_ingress(&mut self, plan: &mut Plan) -> bool {
-        let Some(ingress) = self.ingress else {
-            return true;
-        };
+        let Some(ingress) = self.ingress else { return true };
         let conflicts = |subnet: &&Subnet| {
             let nodes = self.state.nodes().map(|node| -> &Node { node });
             // A subnet in 240.0.0.0/4, where a move leads, stays: otherwise a malicious node could
@@ -43,9 +41,7 @@ impl AllocationPass<'_> {
             return true;
         }
         if ingress.subnets.first().is_some_and(|first| conflicting_vnis.contains(&first.vni)) {
-            let Some(mut subnets) = self.replacement_subnets(ingress) else {
-                return true;
-            };
+            let Some(mut subnets) = self.replacement_subnets(ingress) else { return true };
             subnets.extend(&ingress.subnets);
             plan.transactions.push(vec![with_subnets(ingress, subnets)]);
             return false;

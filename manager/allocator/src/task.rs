@@ -34,9 +34,7 @@ fn add_attachments(
 ) -> Result<(), AllocationError> {
     let owner = AddressOwner::Task(task.id);
     for requested in &task.spec.networks {
-        let Some(network) = pass.network(&requested.target)? else {
-            continue;
-        };
+        let Some(network) = pass.network(&requested.target)? else { continue };
         // Nodes allocate the addresses of node-local networks.
         let addresses =
             if network.spec.driver.is_global() { pass.allocate(network, owner)? } else { vec![] };

@@ -363,9 +363,7 @@ impl Batch {
             .services()
             .filter(|service| selected.is_none_or(|selected| selected.contains(&service.id)));
         for service in candidates {
-            let Some(changed) = with_version(service, id, newest) else {
-                continue;
-            };
+            let Some(changed) = with_version(service, id, newest) else { continue };
             let size = proto::objects::Service::from(&changed).encoded_len();
             let is_full = actions.len() >= TRANSACTION_ACTIONS_MAX || size > free_bytes;
             if is_full && !actions.is_empty() {

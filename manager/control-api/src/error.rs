@@ -132,9 +132,7 @@ impl Error {
 
     /// Converts the error of a proposal into the error of the request.
     pub(crate) fn from_propose(error: ProposeError) -> Self {
-        let ProposeError::Refused(refusal) = error else {
-            return Self::Propose(error);
-        };
+        let ProposeError::Refused(refusal) = error else { return Self::Propose(error) };
         let Refusal { reason, object, .. } = &refusal;
         // For a conflict, `object` is a complete message. Otherwise it is a kind and a name.
         if *reason == RefusalReason::Conflict {

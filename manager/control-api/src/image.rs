@@ -170,9 +170,7 @@ impl ControlApi {
     /// Waits until this node has reported the image to which the tag now refers in its image store.
     /// Otherwise an update right after a build would pin the previous image.
     async fn await_own_report(&self, name: &Reference) {
-        let Some(own_images) = &self.own_images else {
-            return;
-        };
+        let Some(own_images) = &self.own_images else { return };
         let canonical = name.canonical();
         let is_current = self.wait_until_found(|state| {
             let this_node = state.node(self.status.self_id());
@@ -215,9 +213,7 @@ impl ControlApi {
             return self.open_credentials(sealed).map(Some);
         }
         let cluster = self.stored_cluster()?;
-        let Some(login) = cluster.access.registries.get(name.domain()) else {
-            return Ok(None);
-        };
+        let Some(login) = cluster.access.registries.get(name.domain()) else { return Ok(None) };
         let context = RegistryLogin::context(name.domain());
         let key = self.store_key().await?;
         let json = key.open(&context, login.credentials.bytes());

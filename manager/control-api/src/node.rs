@@ -200,9 +200,7 @@ impl ControlApi {
                 "attempting to demote the last manager of the swarm".to_owned(),
             ));
         }
-        let Some(manager) = node.manager_status.as_ref() else {
-            return Ok(());
-        };
+        let Some(manager) = node.manager_status.as_ref() else { return Ok(()) };
         let is_down = |raft_id: u64| {
             state.nodes().any(|node| {
                 matches!(node.status.state, NodeState::Down | NodeState::Disconnected)

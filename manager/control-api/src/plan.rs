@@ -100,9 +100,7 @@ fn object_plans(before: &State, after: &State, actions: &[Action]) -> Vec<Object
         seen.push(id);
         let old = before.object(id);
         let new = after.object(id);
-        let Some(object) = new.as_ref().or(old.as_ref()) else {
-            continue;
-        };
+        let Some(object) = new.as_ref().or(old.as_ref()) else { continue };
         let fields = match &new {
             Some(new) => {
                 let mut fields = fields::changes(old.as_ref(), new, after);

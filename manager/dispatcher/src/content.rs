@@ -107,9 +107,7 @@ impl Contents {
         key: ContentKey,
         task: TaskId,
     ) -> Option<wire::AssignmentChange> {
-        let ContentId::Secret(id) = key.id else {
-            return None;
-        };
+        let ContentId::Secret(id) = key.id else { return None };
         let secret = state.secret(id)?;
         let task = state.task(task)?;
         let seal_key = self.seal_key?;
@@ -190,9 +188,7 @@ impl Contents {
 
 /// Adds the task to the key of a secret from a driver, which may return another value per task.
 fn key_for(state: &State, task: &Task, key: ContentKey) -> ContentKey {
-    let ContentId::Secret(id) = key.id else {
-        return key;
-    };
+    let ContentId::Secret(id) = key.id else { return key };
     let has_driver = state.secret(id).is_some_and(|secret| secret.spec.driver.is_some());
     ContentKey { task: has_driver.then_some(task.id), ..key }
 }

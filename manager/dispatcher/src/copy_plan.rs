@@ -53,9 +53,7 @@ impl CopyPlan {
             else {
                 continue;
             };
-            let Ok(name) = name.clone().with_digest(digest) else {
-                continue;
-            };
+            let Ok(name) = name.clone().with_digest(digest) else { continue };
             let is_overdue = |node: &Node| overdue.contains(&(node.id, digest.to_owned()));
             let keepers = candidates.keepers(digest, &holders, is_overdue);
             for node in keepers.into_values() {

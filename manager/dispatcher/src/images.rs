@@ -106,9 +106,7 @@ impl Leadership {
         loop {
             let now = Instant::now();
             let selected = self.image_sources().select(digest, node, &failed, &holders, now);
-            let Source::Node(id) = selected else {
-                return None;
-            };
+            let Source::Node(id) = selected else { return None };
             if let Some(addr) = self.permit_reader(state, id, digest, node) {
                 return Some((id, addr));
             }

@@ -92,9 +92,7 @@ pub(crate) async fn remove_unlisted_tasks(
         let state = leadership.store.state();
         let tasks = state.tasks_on_node(node);
         let mut ended = tasks.filter(|task| task.is_local() && !listed.contains(&task.id));
-        let Some(task) = ended.next() else {
-            return Ok(());
-        };
+        let Some(task) = ended.next() else { return Ok(()) };
         let remove = Action::Remove { id: ObjectId::Task(task.id), version: None };
         match leadership.proposer.propose(vec![remove]).await {
             // A refusal means that the task was removed at the same time.
@@ -253,9 +251,7 @@ fn find_network<'a>(state: &'a State, key: &str) -> Result<&'a Network, String> 
 fn raise_level(state: &State) -> Result<Option<Action>, String> {
     let cluster = state.cluster();
     let cluster = cluster.filter(|cluster| cluster.feature_level < LOCAL_CONTAINER_LEVEL);
-    let Some(cluster) = cluster else {
-        return Ok(None);
-    };
+    let Some(cluster) = cluster else { return Ok(None) };
     let nodes = state.nodes().map(|node| -> &Node { node });
     if let Some(manager) = unsupporting_manager(nodes, LOCAL_CONTAINER_LEVEL) {
         return Err(format!(

@@ -59,9 +59,7 @@ impl Leadership {
 /// Waits until the events are stored, forever if there are none. Returns the number of their
 /// message. Cancel safe.
 pub(crate) async fn stored(events: &mut Option<PendingEvents>) -> Result<u64, Status> {
-    let Some(pending) = events else {
-        return std::future::pending().await;
-    };
+    let Some(pending) = events else { return std::future::pending().await };
     tokio::time::sleep_until(pending.due).await;
     let written = (&mut pending.written).await;
     let sequence = pending.sequence;

@@ -34,9 +34,7 @@ impl SentRouteKeys {
         seal_key: Option<&SealKey>,
     ) -> Vec<wire::RouteKeys> {
         let cluster = state.cluster().filter(|cluster| cluster.feature_level >= ROUTE_LEVEL);
-        let (Some(cluster), Some(seal_key)) = (cluster, seal_key) else {
-            return vec![];
-        };
+        let (Some(cluster), Some(seal_key)) = (cluster, seal_key) else { return vec![] };
         let has_proxy = state.node(node).is_some_and(|node| cluster.has_proxy(node));
         let chains: BTreeMap<_, _> = if has_proxy {
             let routes = state.routes();

@@ -64,9 +64,7 @@ impl Rpc for Dispatcher {
         let addr = transport::authorize::origin(&request)?
             .remote_addr
             .map(|addr| addr.ip().to_canonical());
-        let Some(leadership) = self.leadership() else {
-            return Err(self.not_leader());
-        };
+        let Some(leadership) = self.leadership() else { return Err(self.not_leader()) };
         let mut incoming = request.into_inner();
         let Registration { description, seal_key, own_addresses } =
             registration(&mut incoming).await?;

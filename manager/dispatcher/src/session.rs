@@ -515,9 +515,7 @@ impl Session {
         self.describe_at = now + lead + DESCRIPTION_INTERVAL_MIN;
         let state = self.leadership.store.state();
         wireguard_keys::keep_own(&mut description, self.node, &state);
-        let Some(node) = state.node(self.node) else {
-            return Ok(());
-        };
+        let Some(node) = state.node(self.node) else { return Ok(()) };
         scheduler::note_missing_volumes(
             &state,
             node,
@@ -544,9 +542,7 @@ impl Session {
 
 /// Waits until the batch is stored, forever if there is none. Cancel safe.
 async fn stored(batch: &mut Option<(u64, Written)>) -> Result<u64, Status> {
-    let Some((sequence, written)) = batch else {
-        return std::future::pending().await;
-    };
+    let Some((sequence, written)) = batch else { return std::future::pending().await };
     let result = written.await;
     let sequence = *sequence;
     *batch = None;

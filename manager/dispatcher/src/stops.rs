@@ -116,9 +116,7 @@ impl HeldStops {
 
     /// Waits for tasks that may stop now. Cancel safe.
     pub(crate) async fn released(&mut self) -> BTreeSet<TaskId> {
-        let Some(tasks) = self.waits.join_next().await else {
-            return std::future::pending().await;
-        };
+        let Some(tasks) = self.waits.join_next().await else { return std::future::pending().await };
         let tasks = tasks.unwrap_or_default().into_iter();
         tasks.filter(|task| self.tasks.remove(task)).collect()
     }

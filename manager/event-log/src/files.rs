@@ -227,9 +227,7 @@ impl State {
     fn write_block(&mut self, series: usize, count: usize) -> io::Result<()> {
         let next = self.unwritten.events().iter().take(count);
         let mut events = next.filter(|event| series_of(event) == series).peekable();
-        let Some(first) = events.peek().map(|event| event.index) else {
-            return Ok(());
-        };
+        let Some(first) = events.peek().map(|event| event.index) else { return Ok(()) };
         let events = events.map(|event| event.encoded(encode_event).to_vec());
         let message = WatchResponse { missed: 0, events: events.collect() };
         let block = sealed(&self.keys, message.encode_to_vec())?;

@@ -131,9 +131,7 @@ impl EventLog {
     }
 
     fn read(&self, query: EventQuery, now: Timestamp) -> Result<EventStream, Deleted> {
-        let Some(files) = &self.files else {
-            return self.journal.watch(query, now);
-        };
+        let Some(files) = &self.files else { return self.journal.watch(query, now) };
         let after = match (query.after, query.since) {
             (None, None) => return self.journal.watch(query, now),
             (None, Some(_)) => EventIndex::default(),

@@ -138,9 +138,7 @@ impl Inner {
         }
         self.publishers.remove(&node);
         for subscriber in self.subscriptions.values_mut() {
-            let Some(source) = subscriber.nodes.get_mut(&node) else {
-                continue;
-            };
+            let Some(source) = subscriber.nodes.get_mut(&node) else { continue };
             source.requested_on = None;
             // The lines of the other nodes no longer wait for the existing lines of this one.
             source.has_caught_up = true;
@@ -191,9 +189,7 @@ impl Inner {
     }
 
     pub(crate) fn unsubscribe(&mut self, id: u64) {
-        let Some(subscriber) = self.subscriptions.remove(&id) else {
-            return;
-        };
+        let Some(subscriber) = self.subscriptions.remove(&id) else { return };
         for (node, source) in subscriber.nodes {
             if !source.is_done && source.requested_on.is_some() {
                 send_message(&mut self.publishers, node, Message::Close(id.to_string()));
@@ -226,9 +222,7 @@ impl Inner {
     /// Stops waiting for nodes without a stream and, without `follow`, reports them as unavailable.
     /// Called after a delay, because nodes need a moment to reconnect to a new leader.
     pub(crate) fn mark_absent_unavailable(&mut self, id: u64) {
-        let Some(subscriber) = self.subscriptions.get_mut(&id) else {
-            return;
-        };
+        let Some(subscriber) = self.subscriptions.get_mut(&id) else { return };
         for (node, source) in &mut subscriber.nodes {
             if source.requested_on.is_some() || source.is_done {
                 continue;
@@ -259,12 +253,8 @@ impl Inner {
     ) -> Result<(), Status> {
         let Ok(id) = message.subscription_id.parse::<u64>() else { return Ok(()) };
         // The subscription may have been closed while the message was in transit.
-        let Some(subscriber) = self.subscriptions.get_mut(&id) else {
-            return Ok(());
-        };
-        let Some(source) = subscriber.nodes.get_mut(&node) else {
-            return Ok(());
-        };
+        let Some(subscriber) = self.subscriptions.get_mut(&id) else { return Ok(()) };
+        let Some(source) = subscriber.nodes.get_mut(&node) else { return Ok(()) };
         let spent = message.lines.iter().map(cost).sum();
         source.credit = source.credit.checked_sub(spent).ok_or_else(|| {
             Status::resource_exhausted("the node sent more lines than its credit allows")
@@ -273,9 +263,7 @@ impl Inner {
         let node_id = node.to_string();
         for mut line in message.lines {
             line.node_id.clone_from(&node_id);
-            let Ok(line) = TaskLogLine::try_from(line) else {
-                continue;
-            };
+            let Ok(line) = TaskLogLine::try_from(line) else { continue };
             let task = state.task(line.task_id);
             let is_own = task.is_some_and(|task| {
                 task.node_id == Some(node)
@@ -303,9 +291,7 @@ impl Inner {
 
     /// Returns the next batch of a subscription.
     pub(crate) fn take(&mut self, id: u64) -> ReadResult {
-        let Some(subscriber) = self.subscriptions.get_mut(&id) else {
-            return ReadResult::End;
-        };
+        let Some(subscriber) = self.subscriptions.get_mut(&id) else { return ReadResult::End };
         let lines = subscriber.next();
         for (node, source) in &mut subscriber.nodes {
             // Granted in halves, because a grant per message would double the number of messages.

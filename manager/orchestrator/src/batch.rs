@@ -42,9 +42,7 @@ struct SizeEstimator {
 
 impl SizeEstimator {
     fn estimate(&mut self, action: &Action) -> usize {
-        let Action::Create(Object::Task(task)) = action else {
-            return ACTION_BYTES;
-        };
+        let Action::Create(Object::Task(task)) = action else { return ACTION_BYTES };
         let spec = std::sync::Arc::as_ptr(&task.spec);
         let bytes = match self.last_spec {
             Some((last, bytes)) if last == spec => bytes,

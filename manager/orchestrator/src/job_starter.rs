@@ -44,9 +44,7 @@ impl Planner for JobStarter {
         let mut plan = Plan::default();
         self.dirty.retain(|id| {
             self.due_at.remove(id);
-            let Some(service) = state.service(*id) else {
-                return false;
-            };
+            let Some(service) = state.service(*id) else { return false };
             match step(state, service, now) {
                 // The job stays marked until the state shows that the run was stored.
                 Step::Store(job_status) => {
@@ -88,9 +86,7 @@ fn step(state: &State, service: &Service, now: Timestamp) -> Step {
         return Step::Wait(None);
     };
     // The control API accepts only valid schedules.
-    let Ok(calendar) = Calendar::new(schedule) else {
-        return Step::Wait(None);
-    };
+    let Ok(calendar) = Calendar::new(schedule) else { return Step::Wait(None) };
     let earliest = Timestamp(now.0.saturating_sub(nanos(schedule.window)));
     let from = status.scheduled_at.max(earliest);
     match calendar.last_between(from, now) {

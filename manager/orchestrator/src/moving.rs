@@ -26,9 +26,7 @@ pub(crate) fn continue_move(
         let old = slot.live().find(|task| task.id == moving.task && is_usable(task))?;
         Some((old, moving.to))
     });
-    let Some((old, target_node)) = current_move else {
-        return false;
-    };
+    let Some((old, target_node)) = current_move else { return false };
     // The old task stops when its replacement has this state. With stop-first, READY ensures that
     // the new node has the image before the interruption begins.
     let takeover = if context.starts_new_first() { TaskState::Running } else { TaskState::Ready };

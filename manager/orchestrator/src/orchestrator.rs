@@ -364,9 +364,7 @@ fn plan_size(state: &State, id: ServiceId) -> usize {
 
 /// True if a slot of a replicated service has several tasks that are meant to run.
 fn has_several_tasks(state: &State, id: ServiceId, key: SlotKey) -> bool {
-    let SlotKey::Number(number) = key else {
-        return false;
-    };
+    let SlotKey::Number(number) = key else { return false };
     let tasks = state.tasks_in_slot(id, number);
     tasks.filter(|task| task.is_runnable()).nth(1).is_some()
 }

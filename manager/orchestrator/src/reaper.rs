@@ -108,9 +108,7 @@ impl Reaper {
             let slots = tasks.map(|task| (service, SlotKey::of(task)));
             without_delaying_raft(state.tasks_count_of(service), || self.slots.extend(slots));
         }
-        let Some(scan_start) = self.scan_position.take() else {
-            return;
-        };
+        let Some(scan_start) = self.scan_position.take() else { return };
         for (count, task) in (1..=TASKS_PER_PLAN).zip(state.tasks_after(scan_start)) {
             if is_discarded(task) {
                 self.tasks.insert(task.id);
@@ -187,9 +185,7 @@ fn beyond_limit(state: &State, service: &Service, key: SlotKey) -> Vec<TaskId> {
 }
 
 fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<TaskId> {
-    let Some(history_limit) = history_limit(state, service, &tasks) else {
-        return vec![];
-    };
+    let Some(history_limit) = history_limit(state, service, &tasks) else { return vec![] };
     let surplus = tasks.len().saturating_sub(history_limit);
     // The first replacement of a live task (one that is meant to run) is kept, because its age
     // limits how long that task waits for a replacement.

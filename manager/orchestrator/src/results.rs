@@ -78,9 +78,7 @@ impl Planner for Results {
         let mut plan = Plan::default();
         let mut actions = vec![];
         for (id, check) in &mut self.open {
-            let Some(service) = context.state.service(*id) else {
-                continue;
-            };
+            let Some(service) = context.state.service(*id) else { continue };
             if check.next_at().is_some_and(|at| at <= context.now) {
                 let (rollout, due) = judge(context.state, service, context.now);
                 let tasks = u32::try_from(context.state.tasks_count_of(*id)).unwrap_or(u32::MAX);

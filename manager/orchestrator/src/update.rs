@@ -41,9 +41,7 @@ pub(crate) fn plan(
     running_since: &RunningSince,
     plan: &mut ServicePlan<'_>,
 ) {
-    let Some(slots_to_update) = next_slots(context, filled, running_since, plan) else {
-        return;
-    };
+    let Some(slots_to_update) = next_slots(context, filled, running_since, plan) else { return };
     let postponed = postponed_stops(context, filled);
     for (key, slot) in filled {
         if slots_to_update.contains(key) {

@@ -47,9 +47,7 @@ pub(crate) enum Removal {
 
 /// Plans adding member `id` at `addr`.
 pub(crate) fn plan_addition(members: &[Member], id: u64, addr: &str) -> Addition {
-    let Some(member) = members.iter().find(|m| m.id == id) else {
-        return Addition::Learner;
-    };
+    let Some(member) = members.iter().find(|m| m.id == id) else { return Addition::Learner };
     if member.addr != addr {
         return Addition::Readdress { promote: !member.voter };
     }

@@ -192,9 +192,7 @@ impl SnapshotFile {
         progress: &(dyn Fn(&'static str) + Send + Sync),
     ) -> Result<(), Error> {
         let mut current = self.current.lock();
-        let Some(snapshot) = current.clone() else {
-            return Ok(());
-        };
+        let Some(snapshot) = current.clone() else { return Ok(()) };
         let state = self.state(&snapshot)?;
         self.replace(&mut current, snapshot.header, Arc::unwrap_or_clone(state), progress)?;
         progress("the directory of the snapshot was synced");
@@ -255,9 +253,7 @@ impl SnapshotFile {
                 opened => opened.map(Some),
             },
         };
-        let Some(mut file) = opened.map_err(failed_to("open", &path))? else {
-            return Ok(None);
-        };
+        let Some(mut file) = opened.map_err(failed_to("open", &path))? else { return Ok(None) };
         let mut prefix = [0; PREFIX_BYTES];
         file.read_exact(&mut prefix).map_err(|_| self.corrupt("the file is too short"))?;
         let (magic, length) = prefix.split_at(MAGIC.len());

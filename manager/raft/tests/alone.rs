@@ -439,9 +439,7 @@ const CHILD_DIR_VARIABLE: &str = "SWARM_RAFT_TEST_DIR";
 /// number of recovered values, then every acknowledged one.
 #[test]
 fn child_process_that_writes_until_killed() {
-    let Ok(dir) = std::env::var(CHILD_DIR_VARIABLE) else {
-        return;
-    };
+    let Ok(dir) = std::env::var(CHILD_DIR_VARIABLE) else { return };
     runtime().block_on(async {
         let mut options = options(Path::new(&dir));
         // Small, so that the kill often interrupts snapshots and purges.

@@ -232,9 +232,7 @@ impl Rebalancer {
         let parallelism = service.spec.update_config.parallelism;
         let is_unlimited = parallelism == 0;
         while is_unlimited || busy < parallelism {
-            let Some((task, to)) = movable.take_next(projection, &is_target) else {
-                return false;
-            };
+            let Some((task, to)) = movable.take_next(projection, &is_target) else { return false };
             // The move waits for the best node: a move to the second best would cause another one
             // later.
             if projection.arrivals(to) >= ARRIVALS_MAX {

@@ -119,9 +119,7 @@ impl Branch<'_> {
             None => loop {
                 // The branch with the fewest tasks, or the first of equal ones.
                 let open = self.children.values_mut().filter(|branch| !branch.is_full);
-                let Some(branch) = open.min_by_key(|branch| branch.tasks) else {
-                    break None;
-                };
+                let Some(branch) = open.min_by_key(|branch| branch.tasks) else { break None };
                 if let Some(node) = branch.select(sorted, inputs) {
                     break Some(node);
                 }

@@ -50,15 +50,9 @@ impl Planner for RootRotator {
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
-        let Some(cluster) = context.state.cluster() else {
-            return plan;
-        };
-        let Some(next) = &cluster.root_ca.rotation else {
-            return plan;
-        };
-        let Some(issuer) = self.issuer(next) else {
-            return plan;
-        };
+        let Some(cluster) = context.state.cluster() else { return plan };
+        let Some(next) = &cluster.root_ca.rotation else { return plan };
+        let Some(issuer) = self.issuer(next) else { return plan };
         let on_old_root: Vec<_> =
             context.state.nodes().filter(|node| !is_issued_by(node, &issuer)).collect();
         if on_old_root.iter().all(|node| next.skip_unreachable && is_down(node)) {

@@ -19,9 +19,7 @@ pub(super) async fn store_factor(context: &LoopContext) {
     let stored = || store.state().cluster().map_or(1, |cluster| cluster.timeout_factor.max(1));
     loop {
         let changed = status.wait_for(|status| status.timeout_factor != stored()).await;
-        let Ok(timeout_factor) = changed.map(|status| status.timeout_factor) else {
-            return;
-        };
+        let Ok(timeout_factor) = changed.map(|status| status.timeout_factor) else { return };
         tokio::time::sleep(SETTLE_TIME).await;
         let cluster = store.state().cluster().cloned();
         let has_lasted = status.borrow().timeout_factor == timeout_factor;

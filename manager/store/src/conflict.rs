@@ -85,9 +85,7 @@ impl State {
         let taken = holders.find(|(holder, mode)| {
             *holder != id && !(port.mode == PublishMode::Host && *mode == PublishMode::Host)
         });
-        let Some((holder, _)) = taken else {
-            return Ok(());
-        };
+        let Some((holder, _)) = taken else { return Ok(()) };
         let owner = self
             .service(holder)
             .map_or_else(|| holder.to_string(), |service| service.spec.name.clone());
@@ -176,9 +174,7 @@ impl State {
 
     /// Checks whether a network can be removed. No service or task may use it.
     pub fn check_network_removal(&self, id: NetworkId) -> Checked {
-        let Some(network) = self.network(id) else {
-            return Ok(());
-        };
+        let Some(network) = self.network(id) else { return Ok(()) };
         let mut services: Vec<_> = self.services_on_network(id).collect();
         if network.spec.ingress {
             let is_in_mesh = |port: PublishedPort| port.mode == PublishMode::Ingress;

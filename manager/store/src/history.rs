@@ -150,9 +150,7 @@ impl State {
             self.forget_history(new.id());
             return;
         };
-        let Some(mut earlier) = replaced_entry(old, new, present) else {
-            return;
-        };
+        let Some(mut earlier) = replaced_entry(old, new, present) else { return };
         if earlier.bytes() > bytes_max / 2 {
             earlier = Earlier::new(earlier.deployment, earlier.outcome);
         }

@@ -72,9 +72,7 @@ where
             // A forwarded request was already recorded by the manager that received it first.
             users.contains(&origin.peer.caller()) && origin.forwarded_by.is_none()
         });
-        let Some(&origin) = origin else {
-            return self.inner.call(request).boxed();
-        };
+        let Some(&origin) = origin else { return self.inner.call(request).boxed() };
         let row = rpcs::find(request.uri().path());
         let Some(Recording::OnArrival { kind, names }) = row.map(|row| &row.recording) else {
             return self.inner.call(request).boxed();

@@ -64,9 +64,7 @@ fn message_length(buffer: &[u8]) -> Option<usize> {
 
 /// The program and the arguments in the first message of `Exec`.
 pub(super) fn arguments(message: &[u8]) -> Option<Vec<String>> {
-    let Exec::Start(start) = ExecRequest::decode(message).ok()?.request? else {
-        return None;
-    };
+    let Exec::Start(start) = ExecRequest::decode(message).ok()?.request? else { return None };
     Some(start.args)
 }
 
@@ -83,17 +81,13 @@ fn command(message: &[u8]) -> Option<String> {
 }
 
 fn image_names(message: &[u8]) -> Option<String> {
-    let Build::Start(start) = BuildRequest::decode(message).ok()?.request? else {
-        return None;
-    };
+    let Build::Start(start) = BuildRequest::decode(message).ok()?.request? else { return None };
     Some(start.names.join(" "))
 }
 
 fn port(message: &[u8]) -> Option<String> {
     let request = ForwardRequest::decode(message).ok()?.request?;
-    let Forward::Start(start) = request else {
-        return None;
-    };
+    let Forward::Start(start) = request else { return None };
     let protocol = if start.is_udp { "udp" } else { "tcp" };
     Some(format!("{}/{protocol}", start.port))
 }

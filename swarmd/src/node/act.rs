@@ -55,9 +55,7 @@ impl NodeActor {
     // --- Agent ---
 
     fn start_agent(&mut self) {
-        let Ok(identity) = self.identity() else {
-            return;
-        };
+        let Ok(identity) = self.identity() else { return };
         self.facts.has_agent = true;
         let environment = &self.environment;
         let permissions = ContainerPermissions::default();
@@ -123,9 +121,7 @@ impl NodeActor {
         self.stop(Absence::Temporary).await;
         self.facts.has_agent = false;
         self.facts.has_new_address = false;
-        let Some(settings) = self.new_settings.take() else {
-            return;
-        };
+        let Some(settings) = self.new_settings.take() else { return };
         tracing::warn!(
             from = self.settings.advertise_addr,
             to = settings.advertise_addr,
@@ -160,9 +156,7 @@ impl NodeActor {
     }
 
     async fn issue_own_certificate(&mut self) {
-        let (Ok(identity), Some(manager)) = (self.identity(), &self.manager) else {
-            return;
-        };
+        let (Ok(identity), Some(manager)) = (self.identity(), &self.manager) else { return };
         match certificate::reissue_self(&identity, manager.signer()).await {
             Ok(issued) => self.adopt_issued(issued).await,
             Err(error) => self.renewal_failed(chain(&error), RenewalCause::ThisNode),
@@ -342,9 +336,7 @@ impl NodeActor {
     // --- Leaving and stopping ---
 
     async fn leave_raft_group(&self) {
-        let (Ok(identity), Some(manager)) = (self.identity(), &self.manager) else {
-            return;
-        };
+        let (Ok(identity), Some(manager)) = (self.identity(), &self.manager) else { return };
         let leaving = demote(&identity, manager);
         if tokio::time::timeout(LEAVE_GROUP_TIMEOUT, leaving).await.is_err() {
             tracing::warn!("timed out leaving the Raft group, leaving anyway");
@@ -383,9 +375,7 @@ async fn demote(identity: &Identity, manager: &RunningManager) {
     let proposer = manager.inner().proposer();
     loop {
         let state = manager.inner().store().state();
-        let Some(node) = state.node(identity.node_id()) else {
-            return;
-        };
+        let Some(node) = state.node(identity.node_id()) else { return };
         let mut changed = Node::clone(node);
         changed.spec.role = NodeRole::Worker;
         match proposer.propose(vec![store::Action::Update(changed.into())]).await {

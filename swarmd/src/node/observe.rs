@@ -55,9 +55,7 @@ impl NodeActor {
         // After a recovery of the cluster, a replaced manager is still a member of its old group.
         // Only the announcements of the new managers reveal that, so they override the above.
         self.observe_announcements();
-        let Some(manager) = &self.manager else {
-            return;
-        };
+        let Some(manager) = &self.manager else { return };
         // `None` while the manager works. A failed background task ends it too.
         let end_state = manager.ended().now_or_never();
         let status = manager.inner().raft().current_status();

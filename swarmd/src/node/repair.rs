@@ -44,9 +44,7 @@ impl NodeActor {
                 tracing::error!(error = chain(&error), "failed to save the last recovery");
             }
         }
-        let Some(manager) = &self.manager else {
-            return;
-        };
+        let Some(manager) = &self.manager else { return };
         let manager = manager.inner();
         let state = manager.store().state();
         let predates_recovery = state

@@ -55,9 +55,7 @@ impl Comparisons {
     /// The median of the rounds, or their largest value if the name ends with `max`. A name that is
     /// a number yields that number.
     fn value(&self, name: &str) -> Option<f64> {
-        let Some((_, values)) = self.0.get(name) else {
-            return name.parse().ok();
-        };
+        let Some((_, values)) = self.0.get(name) else { return name.parse().ok() };
         Some(values[if name.ends_with("max") { values.len() - 1 } else { values.len() / 2 }])
     }
 

@@ -196,9 +196,7 @@ fn unpack_without_store(layers: &[PathBuf], dir: &Path) -> Result<()> {
                 scope.spawn(|| {
                     loop {
                         let next = queue.lock().next();
-                        let Some((number, layer)) = next else {
-                            return Ok(());
-                        };
+                        let Some((number, layer)) = next else { return Ok(()) };
                         let packed = harness::image::packed(layer);
                         let file = BufReader::new(File::open(packed)?);
                         let mut reader =

@@ -229,9 +229,7 @@ impl Results {
     pub(crate) fn summary(&self) {
         eprintln!("# {:<30} {:>10} {:>12} {:>12}", "result", "measured", "target", "Docker");
         for target in TARGETS {
-            let Some((value, unit)) = self.ours.get(target.name) else {
-                continue;
-            };
+            let Some((value, unit)) = self.ours.get(target.name) else { continue };
             let is_rate = is_rate(unit);
             let is_met = if is_rate { *value >= target.bound } else { *value <= target.bound };
             let peer_value = self.peer.get(target.name);

@@ -113,9 +113,7 @@ pub(crate) fn unique(key: String, is_taken: impl Fn(&String) -> bool) -> String 
 
 /// Whether a text matches a pattern in which `*` stands for any characters.
 pub(crate) fn matches(pattern: &str, text: &str) -> bool {
-    let Some((start, pattern)) = pattern.split_once('*') else {
-        return pattern == text;
-    };
+    let Some((start, pattern)) = pattern.split_once('*') else { return pattern == text };
     text.strip_prefix(start).is_some_and(|text| {
         let mut starts = text.char_indices().map(|(index, _)| index).chain([text.len()]);
         starts.any(|index| matches(pattern, &text[index..]))

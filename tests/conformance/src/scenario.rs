@@ -59,9 +59,7 @@ impl Suite {
         let mut scenarios = vec![];
         let mut names = HashSet::new();
         for section in &sections {
-            let Some(title) = section.heading.strip_prefix("== ") else {
-                continue;
-            };
+            let Some(title) = section.heading.strip_prefix("== ") else { continue };
             for (name, each) in variants(title) {
                 ensure!(names.insert(name.clone()), "two scenarios are named {name}");
                 let mut steps = vec![];

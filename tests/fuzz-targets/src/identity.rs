@@ -24,9 +24,7 @@ pub(crate) fn unlock_key(data: &[u8]) {
 }
 
 pub(crate) fn key_file(data: &[u8]) {
-    let Ok(file) = KeyFile::parse(&String::from_utf8_lossy(data)) else {
-        return;
-    };
+    let Ok(file) = KeyFile::parse(&String::from_utf8_lossy(data)) else { return };
     let written = file.to_text();
     let reparsed = KeyFile::parse(&written).expect("written data is valid");
     assert_eq!(*reparsed.to_text(), *written);

@@ -18,9 +18,7 @@ pub(crate) fn image_reference(data: &[u8]) {
 /// The first byte selects the media type in the response.
 pub(crate) fn manifest(data: &[u8]) {
     let media_types = ["", oci::manifest::OCI_INDEX, oci::manifest::OCI_MANIFEST];
-    let Some((selector, document)) = data.split_first() else {
-        return;
-    };
+    let Some((selector, document)) = data.split_first() else { return };
     let media_type = media_types[usize::from(*selector) % media_types.len()];
     match Document::parse(document, media_type, "the manifest") {
         Ok(Document::Index(index)) => drop(index.best(&Platform::current())),

@@ -67,9 +67,7 @@ fn convert(path: &str, body: &[u8]) {
 }
 
 fn check_service_spec(spec: Option<objects::ServiceSpec>) {
-    let Some(Ok(spec)) = spec.map(ServiceSpec::try_from) else {
-        return;
-    };
+    let Some(Ok(spec)) = spec.map(ServiceSpec::try_from) else { return };
     let converted_back = ServiceSpec::try_from(objects::ServiceSpec::from(&spec));
     let has_no_nan = |spec: &ServiceSpec| {
         // NaN is not equal to itself, so a spec with that ratio cannot be compared.

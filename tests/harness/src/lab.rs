@@ -406,9 +406,7 @@ fn addresses_of_hub(subnet: Subnet) -> [IpAddr; 2] {
 
 /// Removes a cgroup, children first.
 fn remove_cgroup(dir: &Path) {
-    let Ok(entries) = std::fs::read_dir(dir) else {
-        return;
-    };
+    let Ok(entries) = std::fs::read_dir(dir) else { return };
     for entry in entries.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_cgroup(&entry.path());

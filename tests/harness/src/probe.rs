@@ -81,9 +81,7 @@ impl Probe {
         let mut probes = Vec::new();
         for line in list.lines() {
             let words: Vec<&str> = line.split(' ').collect();
-            let [task, name, node, desired, current, ..] = words[..] else {
-                continue;
-            };
+            let [task, name, node, desired, current, ..] = words[..] else { continue };
             let has_ended =
                 ["Complete", "Failed", "Shutdown", "Rejected", "Orphaned"].contains(&current);
             if desired == "Running" && current == "Running" {

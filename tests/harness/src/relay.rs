@@ -128,9 +128,7 @@ fn complete_checksum(packet: &mut [u8]) {
         17 => 6,
         _ => return,
     };
-    let Some(field) = content.get_mut(checksum_offset..checksum_offset + 2) else {
-        return;
-    };
+    let Some(field) = content.get_mut(checksum_offset..checksum_offset + 2) else { return };
     field.fill(0);
     let word = |pair: &[u8]| usize::from(pair[0]) << 8 | usize::from(*pair.get(1).unwrap_or(&0));
     // The sum includes the pseudo-header: both addresses, the protocol and the length.

@@ -29,9 +29,7 @@ fn lab(host: HostOptions) -> Option<Lab> {
 
 #[test]
 fn lab_removes_all_resources() {
-    let Some(mut lab) = lab(HostOptions::default()) else {
-        return;
-    };
+    let Some(mut lab) = lab(HostOptions::default()) else { return };
     let dir = lab.dir().to_owned();
     for _ in 0..2 {
         let index = lab.add_node().unwrap();

@@ -86,9 +86,7 @@ impl Exchange<'_> {
     fn manifest(&self) -> Response {
         let repository = self.data.content.existing(&self.request.repository);
         let manifest = repository.and_then(|stored| stored.manifest(&self.request.reference));
-        let Some((digest, media_type, document)) = manifest else {
-            return self.not_found();
-        };
+        let Some((digest, media_type, document)) = manifest else { return self.not_found() };
         let is_accepted = self.request.headers.get_all(ACCEPT).iter().any(|value| {
             let accepted = value.to_str().unwrap_or_default();
             accepted.contains(&media_type) || accepted.contains("*/*")
@@ -171,9 +169,7 @@ impl Exchange<'_> {
             }
             content.existing(&self.request.repository)?.blobs.get(&digest)
         });
-        let Some(blob) = blob else {
-            return self.not_found();
-        };
+        let Some(blob) = blob else { return self.not_found() };
         let size = blob.len();
         let response = match self.range(size) {
             None => Response::new(StatusCode::OK, blob.clone()),
@@ -208,9 +204,7 @@ impl Exchange<'_> {
     /// One page of tags.
     fn tags(&self) -> Response {
         let name = &self.request.repository;
-        let Some(repository) = self.data.content.existing(name) else {
-            return self.not_found();
-        };
+        let Some(repository) = self.data.content.existing(name) else { return self.not_found() };
         let last = self.request.query("last").unwrap_or_default();
         let requested = self.request.query("n").and_then(|n| n.parse().ok());
         let count = requested.unwrap_or(usize::MAX).min(self.settings.page_size);

@@ -194,9 +194,7 @@ impl Fault {
 
 /// Whether `text` matches a pattern in which `*` means any text.
 pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once('*') else {
-        return pattern == text;
-    };
+    let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
     text.strip_prefix(start).is_some_and(|text| {
         (0..=text.len()).any(|at| text.get(at..).is_some_and(|text| matches_pattern(rest, text)))
     })

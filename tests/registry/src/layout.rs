@@ -43,9 +43,7 @@ fn add_manifest(
         let digest = entry["digest"].as_str()?;
         files.get(&format!("blobs/{}", digest.replace(':', "/")))
     };
-    let Some(manifest) = blob_of(entry) else {
-        return Ok(None);
-    };
+    let Some(manifest) = blob_of(entry) else { return Ok(None) };
     let fields: Value = serde_json::from_slice(manifest)?;
     for image in fields["manifests"].as_array().into_iter().flatten() {
         add_manifest(content, repository, image, files)?;

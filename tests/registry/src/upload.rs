@@ -17,9 +17,7 @@ impl Exchange<'_> {
         }
         let id = &self.request.reference;
         let state_in_url = self.request.query("state");
-        let Some(received) = self.data.uploads.get_mut(id) else {
-            return self.not_found();
-        };
+        let Some(received) = self.data.uploads.get_mut(id) else { return self.not_found() };
         // The `state` in each upload URL is the number of bytes received, so a client that does not
         // use the location from the latest response is detected.
         if state_in_url != Some(received.len().to_string()) {

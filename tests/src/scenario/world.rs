@@ -282,9 +282,7 @@ impl World {
 
     /// Sets the state of a node. Its worker only reaches the managers in state READY.
     pub fn set_node_state(&mut self, id: NodeId, state: NodeState) {
-        let Some(node) = self.state.node(id) else {
-            return;
-        };
+        let Some(node) = self.state.node(id) else { return };
         let status = NodeStatus { state, ..node.status.clone() };
         self.workers.set_reachable(id, state == NodeState::Ready);
         self.must_commit(vec![Action::NodeStatus { node: id, status, description: None }]);
@@ -296,9 +294,7 @@ impl World {
     }
 
     pub fn edit_node(&mut self, id: NodeId, edit: impl FnOnce(&mut Node)) {
-        let Some(node) = self.state.node(id) else {
-            return;
-        };
+        let Some(node) = self.state.node(id) else { return };
         let mut node = Node::clone(node);
         edit(&mut node);
         self.must_commit(vec![Action::Update(node.into())]);
@@ -336,9 +332,7 @@ impl World {
 
     /// Updates the spec of a service like a user.
     pub fn update_service(&mut self, id: ServiceId, edit: impl FnOnce(&mut ServiceSpec)) {
-        let Some(service) = self.state.service(id) else {
-            return;
-        };
+        let Some(service) = self.state.service(id) else { return };
         let mut spec = service.spec.clone();
         edit(&mut spec);
         let mut changed = service.with_spec(spec);
@@ -373,9 +367,7 @@ impl World {
         change: impl FnOnce(&Service, Timestamp) -> Option<Service>,
     ) -> bool {
         let changed = self.state.service(id).and_then(|service| change(service, self.now));
-        let Some(changed) = changed else {
-            return false;
-        };
+        let Some(changed) = changed else { return false };
         self.must_commit(vec![Action::Update(changed.into())]);
         true
     }

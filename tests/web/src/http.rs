@@ -49,9 +49,7 @@ pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Opt
         if !wait_for_request(&mut reader, service)? {
             return Ok(None);
         }
-        let Some(request) = read_request(&mut reader)? else {
-            return Ok(None);
-        };
+        let Some(request) = read_request(&mut reader)? else { return Ok(None) };
         log(&format!("{} {}", peer.ip().to_canonical(), request.line));
         if let Some(key) = &request.websocket_key {
             return crate::websocket::echo(reader, key).map(|()| None);

@@ -133,9 +133,7 @@ fn accept(service: &Arc<Service>, client: TcpStream) {
 fn handle_signals(service: Arc<Service>) -> std::io::Result<()> {
     let mut signals = signal_hook::iterator::Signals::new([SIGTERM, SIGINT])?;
     std::thread::spawn(move || {
-        let Some(signal) = signals.forever().next() else {
-            return;
-        };
+        let Some(signal) = signals.forever().next() else { return };
         log(&format!("signal {signal}, bye"));
         service.is_stopping.store(true, Ordering::Relaxed);
         let start = Instant::now();

@@ -51,13 +51,9 @@ fn sctp_socket(addr: SocketAddr) -> rustix::io::Result<OwnedFd> {
 /// Handles one message per client. `TcpStream` only wraps the descriptor, so it also serves SCTP.
 fn serve_sctp(socket: &OwnedFd, service: &Service) {
     loop {
-        let Ok(client) = accept(socket) else {
-            continue;
-        };
+        let Ok(client) = accept(socket) else { continue };
         let mut client = TcpStream::from(client);
-        let Ok(from) = client.peer_addr() else {
-            continue;
-        };
+        let Ok(from) = client.peer_addr() else { continue };
         let mut message = [0; MESSAGE_BYTES_MAX];
         if client.read(&mut message).is_ok_and(|length| length > 0) {
             drop(client.write_all(service.whoami(from).as_bytes()));

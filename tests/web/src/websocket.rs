@@ -25,9 +25,7 @@ pub(crate) fn echo(mut client: BufReader<TcpStream>, key: &str) -> io::Result<()
         let mut head = [0; 6];
         client.read_exact(&mut head)?;
         // The second byte has the mask bit (0x80) and a length up to 125. The masking key follows.
-        let [FINAL_TEXT_FRAME, second @ 0x80..=0xfd, mask @ ..] = head else {
-            return Ok(());
-        };
+        let [FINAL_TEXT_FRAME, second @ 0x80..=0xfd, mask @ ..] = head else { return Ok(()) };
         let length = second & 0x7f;
         // The response is the same frame without the mask.
         let mut frame = vec![FINAL_TEXT_FRAME, length];

@@ -80,9 +80,7 @@ impl Attaching {
 
     /// Waits for the deadline of an empty request, if any, and then marks the leader as too old.
     pub(crate) async fn expired(&mut self) {
-        let Support::ExpectedUntil(end) = self.support else {
-            return std::future::pending().await;
-        };
+        let Support::ExpectedUntil(end) = self.support else { return std::future::pending().await };
         tokio::time::sleep_until(end).await;
         self.support = Support::Missing;
     }

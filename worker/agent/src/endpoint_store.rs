@@ -179,9 +179,7 @@ pub fn saved_endpoints(state: &Files) -> Option<EndpointTable> {
 }
 
 fn read(files: &Files) -> Result<Option<EndpointTable>, String> {
-    let Some(bytes) = files.read(FILE).map_err(|error| error.to_string())? else {
-        return Ok(None);
-    };
+    let Some(bytes) = files.read(FILE).map_err(|error| error.to_string())? else { return Ok(None) };
     let mut set = wire::Assignments::default();
     let decoded = set.merge(bytes.as_slice());
     let mut endpoints = EndpointTable::default();

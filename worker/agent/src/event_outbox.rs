@@ -179,9 +179,7 @@ impl NodeEvents {
     /// Writes the file, unless the backlog still has the extent `saved`. Returns the extent that
     /// the file now has, or `None` if there is no directory to write to. Blocks.
     fn save(&self, saved: Option<Extent>) -> std::io::Result<Option<Extent>> {
-        let Some(dir) = self.existing_dir() else {
-            return Ok(None);
-        };
+        let Some(dir) = self.existing_dir() else { return Ok(None) };
         let mut backlog = self.backlog.lock();
         let extent = Some(backlog.extent());
         if extent != saved {
@@ -222,9 +220,7 @@ impl Outbox {
             Some(batch) => batch,
             None => self.follower.next().await,
         };
-        let Some(first) = batch.events.first() else {
-            return vec![];
-        };
+        let Some(first) = batch.events.first() else { return vec![] };
         // The journal has dropped `batch.missed` events before `first`. The backlog may have some.
         let before = first.index.previous();
         let time = first.time;

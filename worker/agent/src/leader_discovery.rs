@@ -122,9 +122,7 @@ pub(crate) async fn search(
                 () = &mut pause => break,
                 Some(ended) = attempts.join_next() => ended,
             };
-            let Some((addr, result)) = joined(ended) else {
-                continue;
-            };
+            let Some((addr, result)) = joined(ended) else { continue };
             in_progress.remove(&addr);
             match result {
                 Ok(session) => return session,

@@ -45,9 +45,7 @@ impl LoadMeter {
                     (Instant::now(), times)
                 });
             }
-            let Some(reading) = self.pending.join_next().await.and_then(joined) else {
-                break;
-            };
+            let Some(reading) = self.pending.join_next().await.and_then(joined) else { break };
             let report = self.last_reading.as_ref().map(|last| report(&self.tasks, last, &reading));
             self.last_reading = Some(reading);
             if let Some(report) = report {

@@ -63,9 +63,7 @@ async fn serve_stream(
                 continue;
             }
         };
-        let Some(message) = message else {
-            return Ok(());
-        };
+        let Some(message) = message else { return Ok(()) };
         match message.message {
             Some(Message::Open(subscription)) => {
                 let id = subscription.id.clone();

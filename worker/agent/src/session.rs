@@ -332,9 +332,7 @@ impl Session<'_> {
 
     /// Requests addresses for the local containers on networks of the swarm, once they are known.
     fn send_containers(&mut self, containers: &ConnectedContainers) -> Result<(), Ended> {
-        let Some(all) = containers else {
-            return Ok(());
-        };
+        let Some(all) = containers else { return Ok(()) };
         if let Err(refusals) = self.attaching.request(containers, Instant::now()) {
             self.context.networks.set_attachments(containers, refusals);
             return Ok(());

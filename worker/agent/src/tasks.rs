@@ -150,9 +150,7 @@ impl Tasks {
     /// Passes a task to its runner, or returns it if it has none yet.
     fn update_if_known(&self, task: Task, is_complete: bool) -> Option<Task> {
         let entries = self.shared.entries.lock();
-        let Some(entry) = entries.get(&task.id) else {
-            return Some(task);
-        };
+        let Some(entry) = entries.get(&task.id) else { return Some(task) };
         // A complete set contains the statuses that the managers have stored. If one differs from
         // the observed status, a report was lost, so it is sent again.
         if is_complete {

@@ -22,17 +22,13 @@ impl Builds {
 
     /// The size of the cache, which is empty on a node without a builder.
     pub async fn usage(&self) -> CacheUsage {
-        let Ok(builder) = self.builder().cloned() else {
-            return CacheUsage::default();
-        };
+        let Ok(builder) = self.builder().cloned() else { return CacheUsage::default() };
         blocking(move || builder.usage()).await
     }
 
     /// Empties the cache, except for `kept`. Returns the number of bytes that became free.
     pub async fn prune(&self, kept: KeptCache) -> Result<u64, crate::Error> {
-        let Ok(builder) = self.builder().cloned() else {
-            return Ok(0);
-        };
+        let Ok(builder) = self.builder().cloned() else { return Ok(0) };
         blocking(move || builder.prune_except(kept))
             .await
             .map_err(|error| ErrorKind::Internal.error(failure::chain(&error)))

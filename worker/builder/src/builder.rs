@@ -215,9 +215,7 @@ async fn plan_with_base_images(
 /// Removes the content of all cache mounts of a plan.
 async fn clear_cache_mounts(resources: &Arc<BuildResources>, plan: &Plan) -> Result<(), Error> {
     for step in &plan.steps {
-        let Operation::Run(run) = &step.operation else {
-            continue;
-        };
+        let Operation::Run(run) = &step.operation else { continue };
         for mount in &run.mounts {
             if mount.kind == MountKind::Cache {
                 let resources = Arc::clone(resources);
@@ -252,9 +250,7 @@ fn plan_options(request: &BuildRequest) -> Result<PlanOptions, Error> {
 
 /// Parses `SOURCE_DATE_EPOCH`, the fixed time of a reproducible build. `None` if unset or empty.
 fn parse_epoch(plan: &Plan) -> Result<Option<Timestamp>, Error> {
-    let Some(text) = plan.epoch.as_ref().filter(|text| !text.is_empty()) else {
-        return Ok(None);
-    };
+    let Some(text) = plan.epoch.as_ref().filter(|text| !text.is_empty()) else { return Ok(None) };
     match text.parse::<u64>() {
         // The limit, in the year 2242, keeps the time within the range of a `Timestamp`.
         Ok(seconds) if seconds < 1 << 33 => Ok(Some(Timestamp::from_secs(seconds))),

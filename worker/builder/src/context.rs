@@ -154,9 +154,7 @@ fn lock_and_compare(directory: &Path, listing: &Listing) -> Result<(LockedCopy, 
         let directory = directory.join(format!("{}-{number}", &origin[..32]));
         let failed = |error| Error::file("use the directory", &directory, error);
         files::create_private_dir(&directory).map_err(failed)?;
-        let Some(lock) = files::lock(&directory.join("lock")).map_err(failed)? else {
-            continue;
-        };
+        let Some(lock) = files::lock(&directory.join("lock")).map_err(failed)? else { continue };
         let json = std::fs::read(directory.join(INDEX)).unwrap_or_default();
         let mut index: Index = serde_json::from_slice(&json).unwrap_or_default();
         // Earlier files are only reused if the client names its directory and an index exists.

@@ -378,13 +378,9 @@ impl<'a> Copier<'a> {
         let path = entry.path.clone();
         let names =
             archive::confined(&path).map_err(|error| Error::Refused(error.reason().to_owned()))?;
-        let Some((&name, parents)) = names.split_last() else {
-            return Ok(());
-        };
+        let Some((&name, parents)) = names.split_last() else { return Ok(()) };
         self.tree.enter(parents)?;
-        let Some(write) = write else {
-            return Ok(self.tree.create_other(parents, name, &entry)?);
-        };
+        let Some(write) = write else { return Ok(self.tree.create_other(parents, name, &entry)?) };
         let mut file = self.tree.file(name)?;
         let failed = |error| {
             let path = String::from_utf8_lossy(&path).into_owned();

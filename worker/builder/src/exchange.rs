@@ -139,14 +139,10 @@ pub(crate) fn write_step(
     key: Digest,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let Some(result) = resources.step_cache.get(key) else {
-        return Ok(());
-    };
+    let Some(result) = resources.step_cache.get(key) else { return Ok(()) };
     let no_wait = Duration::ZERO;
     let archive = resources.images().open_layer(result.layer.digest(), no_wait)?;
-    let Some(archive) = archive else {
-        return Ok(());
-    };
+    let Some(archive) = archive else { return Ok(()) };
     let time = result.created.0.to_be_bytes();
     let sent = io::copy(&mut time.as_slice().chain(archive), out);
     sent.map(drop).map_err(|error| Error::file("send", "the layer".as_ref(), error))

@@ -130,9 +130,7 @@ impl<'a> Solver<'a> {
                 }
                 !starts
             });
-            let Some((step, result)) = running.next().await else {
-                return Ok(());
-            };
+            let Some((step, result)) = running.next().await else { return Ok(()) };
             let result = result.map_err(|error| error.at(steps[step].lines))?;
             self.results[step].get_or_init(|| result);
         }

@@ -233,9 +233,7 @@ impl Controller for ContainerController {
     }
 
     async fn shutdown(&self) -> Result<(), Error> {
-        let Some(container) = self.inner.find_after_creation().await? else {
-            return Ok(());
-        };
+        let Some(container) = self.inner.find_after_creation().await? else { return Ok(()) };
         let inner = Arc::clone(&self.inner);
         let task = self.inner.task();
         let find_signal = move || match inner.shared.records.get(inner.id) {
@@ -257,9 +255,7 @@ impl Controller for ContainerController {
     }
 
     async fn terminate(&self) -> Result<(), Error> {
-        let Some(container) = self.inner.find_after_creation().await? else {
-            return Ok(());
-        };
+        let Some(container) = self.inner.find_after_creation().await? else { return Ok(()) };
         let exit = creation::kill_and_wait(&container).await?;
         self.inner.note_exit(&exit).await;
         Ok(())
@@ -395,9 +391,7 @@ impl Inner {
 
     /// Records that the program is about to start. Blocks.
     fn record_start(&self) -> Result<(), Error> {
-        let Some(record) = self.shared.records.get(self.id) else {
-            return Ok(());
-        };
+        let Some(record) = self.shared.records.get(self.id) else { return Ok(()) };
         let started = Record { is_started: true, started_at: Timestamp::now(), ..record };
         let written = self.shared.records.put(self.id, &started);
         written.map_err(|error| Error::Fatal(format!("failed to record the start: {error}")))

@@ -141,9 +141,7 @@ impl Facts {
             health: has_check.then(|| shared.health.get(self.task.id)),
             ..State::default()
         };
-        let Some(exit) = &self.exit else {
-            return state;
-        };
+        let Some(exit) = &self.exit else { return state };
         State {
             oom_killed: exit.oom_killed,
             exit_code: exit.code,

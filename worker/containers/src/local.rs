@@ -46,9 +46,7 @@ impl ContainerExecutor {
     /// Checks the signatures of a new container's image and of the images that it mounts, if the
     /// swarm requires signatures.
     pub async fn verify_local(&self, spec: &ContainerSpec, image: ImageId) -> Result<(), Error> {
-        let Some(puller) = &self.shared.puller else {
-            return Ok(());
-        };
+        let Some(puller) = &self.shared.puller else { return Ok(()) };
         // The creation of the container reports a missing image.
         let mounted = plan::images(&spec.mounts).filter_map(|mounted| {
             Some((self.shared.images.resolve(&mounted.image).ok()?, mounted.image))

@@ -103,9 +103,7 @@ pub(crate) fn update_resolver(
 ) -> std::io::Result<()> {
     let node = host_resolv_conf();
     let reachable = reachable_resolv_conf();
-    let Some(dns) = resolver(task, sandbox, &node, &reachable) else {
-        return Ok(());
-    };
+    let Some(dns) = resolver(task, sandbox, &node, &reachable) else { return Ok(()) };
     let current_servers = ResolvConf::parse(&std::fs::read_to_string(path)?).servers;
     // No program has edited the file if it has the servers that the daemon writes: the embedded DNS
     // server on user-defined networks, or those for a container without such networks.

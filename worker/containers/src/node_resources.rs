@@ -60,9 +60,7 @@ impl NodeResources {
     ) -> Result<ReservedNames, String> {
         let mut selected = ReservedNames::new();
         for (kind, number) in &requested.0 {
-            let Some(Amount::Names(names)) = self.0.get(kind) else {
-                continue;
-            };
+            let Some(Amount::Names(names)) = self.0.get(kind) else { continue };
             let is_free = |name: &&String| {
                 let mut used = used.clone().filter_map(|names| names.get(kind)).flatten();
                 !used.any(|taken| taken == *name)

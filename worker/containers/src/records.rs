@@ -124,9 +124,7 @@ impl Records {
             Self { dir: dir.to_owned(), claims: Mutex::default(), reserved: Mutex::default() };
         for entry in std::fs::read_dir(dir).map_err(failed())? {
             let name = entry.map_err(failed())?.file_name();
-            let Some(task) = name.to_str().and_then(task_of) else {
-                continue;
-            };
+            let Some(task) = name.to_str().and_then(task_of) else { continue };
             if let Some(record) = records.get(task) {
                 records.claim_recorded(task, &record);
                 // If the container has exited meanwhile, its controller releases them later.

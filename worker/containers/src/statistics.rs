@@ -45,9 +45,7 @@ fn by_slot(
         // A container that is missing from `slots` is being removed.
         let slot = id.parse().ok().and_then(|task: TaskId| slots.get(&task));
         // Containers without a service belong to no series.
-        let Some(slot) = slot.filter(|slot| !slot.service.is_empty()) else {
-            continue;
-        };
+        let Some(slot) = slot.filter(|slot| !slot.service.is_empty()) else { continue };
         let sum = sums.entry(slot).or_default();
         sum.containers += 1;
         sum.cpu += usage.cpu;

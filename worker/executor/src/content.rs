@@ -125,9 +125,7 @@ impl Contents {
             version,
             reason: if reason.is_empty() { String::new() } else { format!(": {reason}") },
         };
-        let Some((key, content)) = found else {
-            return Err(waiting(""));
-        };
+        let Some((key, content)) = found else { return Err(waiting("")) };
         let data = match content.data {
             Data::Missing(reason) => return Err(waiting(&reason)),
             Data::Clear(data) => Plain::new(data.bytes().to_vec()),

@@ -49,9 +49,7 @@ impl ImageStore {
     /// other nodes by digest, without a tag. An image that was tagged before is not changed: it
     /// may have lost the tag to a newer image, and must not take it back.
     pub fn tag_copy(&self, name: &Reference) -> Result<(), Error> {
-        let (Some(id), Some(_tag)) = (self.find(name), name.tag()) else {
-            return Ok(());
-        };
+        let (Some(id), Some(_tag)) = (self.find(name), name.tag()) else { return Ok(()) };
         let is_copy = {
             let state = self.dir.state();
             let image = state.database.images.get(&id);

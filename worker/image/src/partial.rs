@@ -47,9 +47,7 @@ pub(crate) fn find(dir: &Path, digest: Digest) -> Option<StagedLayer> {
 
 /// Removes layers that are old or possibly incomplete.
 pub(crate) fn sweep(dir: &Path) {
-    let Ok(entries) = std::fs::read_dir(dir) else {
-        return;
-    };
+    let Ok(entries) = std::fs::read_dir(dir) else { return };
     for path in entries.filter_map(|entry| Some(entry.ok()?.path())) {
         let modified = path.metadata().and_then(|metadata| metadata.modified());
         // A time in the future counts as new.

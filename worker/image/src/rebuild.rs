@@ -77,9 +77,7 @@ impl ImageStore {
     fn rebuild(&self, id: ImageId) -> Result<(), Error> {
         // The pins protect the layers from removal while their files are read.
         let mut pins = Pins::new(self.dir.clone());
-        let Some(image) = self.dir.state().database.images.get(&id).cloned() else {
-            return Ok(());
-        };
+        let Some(image) = self.dir.state().database.images.get(&id).cloned() else { return Ok(()) };
         for &layer in &image.layers {
             if !pins.pin(layer) {
                 tracing::warn!(image = %id, %layer, "image is incomplete: load it again");
@@ -118,9 +116,7 @@ impl ImageStore {
     fn add_rebuilt_manifest(&self, id: ImageId) -> Result<(), Error> {
         let mut state = self.dir.state();
         let mut database = state.database.clone();
-        let Some(image) = database.images.get(&id) else {
-            return Ok(());
-        };
+        let Some(image) = database.images.get(&id) else { return Ok(()) };
         let records = image.layers.iter().map(|layer| {
             let record = database.layers.get(layer)?;
             let diff_id = record.rebuilt_digest(*layer).unwrap_or(*layer);

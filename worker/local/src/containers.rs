@@ -67,9 +67,7 @@ impl LocalContainers {
                 files::remove(&path).map_err(failed_to("remove", &path))?;
                 continue;
             };
-            let Ok(id) = name.parse::<TaskId>() else {
-                continue;
-            };
+            let Ok(id) = name.parse::<TaskId>() else { continue };
             let container = LocalContainer::read(&path).map_err(failed_to("read", &path));
             let registered = container.map_err(Error::from).and_then(|container| {
                 register(&executor, &container)?;

@@ -20,9 +20,7 @@ impl LocalContainers {
         container: &LocalContainer,
         change: impl FnOnce(&str) -> String + Send + 'static,
     ) {
-        let Ok(Some(running)) = self.running_container(container).await else {
-            return;
-        };
+        let Ok(Some(running)) = self.running_container(container).await else { return };
         let path = running.etc_dir().join("hosts");
         if let Err(error) = blocking(move || rewrite(&path, change)).await {
             let name = &container.name;

@@ -125,9 +125,7 @@ impl LocalContainers {
         let has_variables =
             container.networks().is_ok_and(|own_networks| !own_networks.has_user_defined_network());
         for (alias, other) in self.bridge_links(container) {
-            let Some(entry) = self.host_entry(alias, &other) else {
-                continue;
-            };
+            let Some(entry) = self.host_entry(alias, &other) else { continue };
             if has_variables {
                 let images = self.shared.executor.images().clone();
                 let image = other.image;

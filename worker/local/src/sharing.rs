@@ -29,9 +29,7 @@ impl LocalContainers {
         if spec.ipc_mode == IpcMode::Unset {
             spec.ipc_mode = IpcMode::Private;
         }
-        let IpcMode::Container(key) = &spec.ipc_mode else {
-            return Ok(());
-        };
+        let IpcMode::Container(key) = &spec.ipc_mode else { return Ok(()) };
         let other = self.entry(key)?.get();
         if matches!(other.spec.ipc_mode, IpcMode::Private | IpcMode::None) {
             return Err(Error::Invalid(format!(

@@ -104,9 +104,7 @@ impl LocalContainers {
         let _guard = entry.operation_lock.lock().await;
         let container = entry.get();
         let runtime = self.shared.executor.runtime();
-        let Some(found) = runtime.attach(container.id.as_str()).await? else {
-            return Ok(false);
-        };
+        let Some(found) = runtime.attach(container.id.as_str()).await? else { return Ok(false) };
         let controller = self.controller(&container, own_options(&container))?;
         match found.phase().await? {
             Phase::Exited => return Ok(false),
@@ -255,9 +253,7 @@ impl LocalContainers {
             if !is_waiting(&container) {
                 return;
             }
-            let Err(error) = self.begin_run(entry, container.restart_count()).await else {
-                return;
-            };
+            let Err(error) = self.begin_run(entry, container.restart_count()).await else { return };
             if entry.get().status.goal != Goal::Running {
                 return;
             }

@@ -40,9 +40,7 @@ impl Deletions {
             drop(Socket::open().and_then(|mut socket| socket.execute(&request)));
         };
         let builder = thread::Builder::new().name("link-deletion".to_owned());
-        let Ok(thread) = builder.spawn(delete) else {
-            return Ok(());
-        };
+        let Ok(thread) = builder.spawn(delete) else { return Ok(()) };
         for name in names {
             while !thread.is_finished() && observe::index_of(socket, name).is_ok() {
                 thread::sleep(CHECK_INTERVAL);

@@ -84,9 +84,7 @@ impl NetworkInputs {
     /// subnets stay omitted until the managers move the network.
     #[must_use]
     pub(crate) fn without_conflict(self: &Arc<Self>, machine: &BTreeSet<IpAddr>) -> Arc<Self> {
-        let Some(ingress) = self.ingress() else {
-            return Arc::clone(self);
-        };
+        let Some(ingress) = self.ingress() else { return Arc::clone(self) };
         let is_used =
             |subnet: &&Subnet| machine.iter().any(|address| subnet.subnet.contains(address));
         let used = ingress.subnets.iter().filter(is_used);

@@ -84,9 +84,7 @@ pub(crate) fn tcp_listeners_of(pid: u32) -> Vec<SocketAddr> {
 /// Whether two ports have an address in common. `None` stands for all addresses, and an unspecified
 /// address for those of its family.
 pub(crate) fn overlap(first: Option<IpAddr>, second: Option<IpAddr>) -> bool {
-    let (Some(first), Some(second)) = (first, second) else {
-        return true;
-    };
+    let (Some(first), Some(second)) = (first, second) else { return true };
     first.is_ipv4() == second.is_ipv4()
         && (first == second || first.is_unspecified() || second.is_unspecified())
 }

@@ -123,9 +123,7 @@ impl KernelNetwork {
     /// Returns the MTU of the route to an address, if it has one.
     pub(crate) fn route_mtu(&mut self, address: IpAddr) -> Option<u32> {
         let route = self.socket.get(message::route_to(address)).ok()?;
-        let RouteNetlinkMessage::NewRoute(route) = route else {
-            return None;
-        };
+        let RouteNetlinkMessage::NewRoute(route) = route else { return None };
         route.attributes.iter().find_map(|attribute| match attribute {
             RouteAttribute::Metrics(metrics) => metrics.iter().find_map(|metric| match metric {
                 RouteMetric::Mtu(mtu) => Some(*mtu),

@@ -25,9 +25,7 @@ pub fn offload_findings() -> Vec<Finding> {
 
 /// `features` returns the output of `ethtool -k` for a device.
 fn findings(devices: &Path, features: impl Fn(&str) -> String) -> Vec<Finding> {
-    let Ok(entries) = std::fs::read_dir(devices) else {
-        return Vec::new();
-    };
+    let Ok(entries) = std::fs::read_dir(devices) else { return Vec::new() };
     let finding = |entry: std::fs::DirEntry| {
         let driver = std::fs::read_link(entry.path().join("device/driver")).ok()?;
         let name = entry.file_name().into_string().ok()?;

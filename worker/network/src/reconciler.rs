@@ -393,9 +393,7 @@ impl Reconciler {
     /// Applies the difference between the desired and the assumed state, without reading the kernel
     /// state. Returns rejected changes.
     fn advance(&mut self) -> Vec<FailedChange> {
-        let Some(inputs) = self.inputs.clone() else {
-            return Vec::new();
-        };
+        let Some(inputs) = self.inputs.clone() else { return Vec::new() };
         let Some(assumed) = self.assumed.take() else {
             // The first pass must read the kernel state.
             return match self.pass() {

@@ -101,9 +101,7 @@ impl RelayedPorts {
         if ports.is_empty() {
             return Vec::new();
         }
-        let Some(process) = record.process else {
-            return Vec::new();
-        };
+        let Some(process) = record.process else { return Vec::new() };
         let servers = self.containers.entry(record.sandbox.task).or_insert_with(|| Servers {
             sockets: Vec::new(),
             known_since: now,
@@ -139,9 +137,7 @@ impl RelayedPorts {
         server: SocketAddr,
         reserved: &ReservedPorts,
     ) -> io::Result<()> {
-        let Some(socket) = reserved.socket(&port) else {
-            return Ok(());
-        };
+        let Some(socket) = reserved.socket(&port) else { return Ok(()) };
         if self.relays.contains_key(&port) {
             return Ok(());
         }

@@ -72,9 +72,7 @@ struct PortInUse;
 
 /// Binds a port; `None` if the address or protocol does not exist.
 fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
-    let Some(transport) = port.port else {
-        return Ok(None);
-    };
+    let Some(transport) = port.port else { return Ok(None) };
     let family = if port.address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let (kind, protocol) = match transport.protocol {
         Protocol::Tcp => (SocketType::STREAM, ipproto::TCP),

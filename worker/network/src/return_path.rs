@@ -36,9 +36,7 @@ pub(crate) fn install(
     sandbox: &Sandbox,
     uses_egress_hook: bool,
 ) -> Result<(Option<ReturnPath>, ReplyRoute), Error> {
-    let Some(ingress) = sandbox.ingress() else {
-        return Ok((None, ReplyRoute::Direct));
-    };
+    let Some(ingress) = sandbox.ingress() else { return Ok((None, ReplyRoute::Direct)) };
     let proxy = ingress.mesh_gateways.iter().find_map(|gateway| match *gateway {
         IpAddr::V4(real) => ingress.proxy_address.map(|shown| ProxyAddress { real, shown }),
         IpAddr::V6(_) => None,

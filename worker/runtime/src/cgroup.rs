@@ -136,9 +136,7 @@ impl Cgroup {
         let mut dirs = Vec::new();
         for hierarchy in &hierarchies.hierarchies {
             let subject = || format!("{parent}/{id} of {hierarchy}");
-            let Some(parent_dir) = hierarchy.open_parent(parent)? else {
-                continue;
-            };
+            let Some(parent_dir) = hierarchy.open_parent(parent)? else { continue };
             match open_dir(&parent_dir, id) {
                 Ok(fd) => dirs.push(CgroupDir {
                     controllers: hierarchy.controllers.clone(),

@@ -50,9 +50,7 @@ pub struct SelinuxLabels {
 /// Sets the labels of the program that this process or its child executes next. Must be called
 /// before this process enters the container, whose `/proc` can be manipulated (CVE-2019-16884).
 pub(crate) fn confine_next_program(labels: Option<&SelinuxLabels>) -> Result<()> {
-    let Some(process) = labels.and_then(|labels| labels.process.as_deref()) else {
-        return Ok(());
-    };
+    let Some(process) = labels.and_then(|labels| labels.process.as_deref()) else { return Ok(()) };
     let write = |path: &str| -> rustix::io::Result<()> {
         let flags = OFlags::WRONLY | OFlags::CLOEXEC;
         let attribute = openat(CWD, path, flags, Mode::empty())?;
@@ -93,9 +91,7 @@ pub(crate) fn relabel(
     relabel: Relabel,
     labels: Option<&SelinuxLabels>,
 ) -> Result<()> {
-    let Some(label) = labels.and_then(|labels| labels.of_mount(relabel)) else {
-        return Ok(());
-    };
+    let Some(label) = labels.and_then(|labels| labels.of_mount(relabel)) else { return Ok(()) };
     let canonical = source.canonicalize().during(Step::Mount, source.display())?;
     if is_system_path(&canonical) {
         let reason = "other programs of the node need the SELinux labels of this directory";

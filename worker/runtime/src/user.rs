@@ -162,9 +162,7 @@ fn each_line(
     path: &str,
     mut each: impl FnMut(&str) -> ControlFlow<()>,
 ) -> Result<()> {
-    let Some(file) = open(path)? else {
-        return Ok(());
-    };
+    let Some(file) = open(path)? else { return Ok(()) };
     let mut reader = BufReader::with_capacity(4096, file.take(FILE_BYTES_MAX));
     let mut line = Vec::new();
     loop {

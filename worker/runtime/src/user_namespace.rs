@@ -190,9 +190,7 @@ impl UserNamespace {
 
     /// Enters the container's own network namespace, if there is one.
     pub(crate) fn enter_network(&self) -> rustix::io::Result<()> {
-        let Some(network) = &self.network else {
-            return Ok(());
-        };
+        let Some(network) = &self.network else { return Ok(()) };
         move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))
     }
 

@@ -181,9 +181,7 @@ impl Import {
         let shared = &self.store.shared;
         let name = &self.reservation.name;
         let state = shared.lock();
-        let Some(volume) = state.volumes.get(name).cloned() else {
-            return Ok(None);
-        };
+        let Some(volume) = state.volumes.get(name).cloned() else { return Ok(None) };
         // An anonymous volume belongs to its task, so this check always fails for it.
         if volume.owner.is_some() {
             state.check_unused(&volume)?;

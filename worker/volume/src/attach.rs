@@ -243,9 +243,7 @@ impl VolumeStore {
     /// image. Must be called before its program starts. Blocks.
     pub fn complete(&self, task: TaskId) -> Result<(), Error> {
         let mut state = self.shared.lock();
-        let Some(user) = state.users.get_mut(&task) else {
-            return Ok(());
-        };
+        let Some(user) = state.users.get_mut(&task) else { return Ok(()) };
         user.has_container = true;
         let names = user.volumes.clone();
         let volumes = names

@@ -76,9 +76,7 @@ impl Directory {
         }
         let tasks = self.root.join(TASKS);
         for task in entry_names(&tasks)? {
-            let Ok(owner) = task.parse::<TaskId>() else {
-                continue;
-            };
+            let Ok(owner) = task.parse::<TaskId>() else { continue };
             for name in entry_names(&tasks.join(&task))? {
                 volumes.push(Volume { owner: Some(owner), ..default_volume(name) });
             }

@@ -209,9 +209,7 @@ impl Plugins {
 
     /// Whether a plugin responds that it does not have a volume.
     async fn is_unknown(&self, driver: &str, name: &str) -> bool {
-        let Ok(plugin) = self.plugin(driver, "find a volume").await else {
-            return false;
-        };
+        let Ok(plugin) = self.plugin(driver, "find a volume").await else { return false };
         matches!(plugin.has_volume(name, self.options.query_max).await, Ok(false))
     }
 

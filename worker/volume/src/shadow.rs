@@ -81,9 +81,7 @@ impl Shadow {
 
     /// Copies the changes since the previous pass. `now_secs` is `None` for the last pass.
     fn pass(&mut self, now_secs: Option<i64>) -> Result<(), Error> {
-        let Some((sender, receiver)) = &mut self.mirror else {
-            return Ok(());
-        };
+        let Some((sender, receiver)) = &mut self.mirror else { return Ok(()) };
         let source = &self.source;
         let (reader, writer) = io::pipe().map_err(failed_to("copy", source))?;
         std::thread::scope(|scope| {

@@ -434,9 +434,7 @@ impl VolumeStore {
                 store.size(&found)
             });
             // Only volumes with their files in this store have a size.
-            let Some(size) = size.await else {
-                continue;
-            };
+            let Some(size) = size.await else { continue };
             match self.remove(&name).await {
                 Ok(()) => {
                     removed.push(name);

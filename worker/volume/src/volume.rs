@@ -110,9 +110,7 @@ impl Volume {
 
     /// Fails while a move forbids its use.
     pub(crate) fn check_unfenced(&self) -> Result<(), Error> {
-        let Some(fence) = self.fence else {
-            return Ok(());
-        };
+        let Some(fence) = self.fence else { return Ok(()) };
         let direction = if fence.is_incoming { "from" } else { "to" };
         Err(Error::Busy {
             volume: self.name.clone(),

@@ -91,9 +91,7 @@ impl Client for Caller {
     }
 
     async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
-        let Some(session) = &self.session else {
-            return Ok(None);
-        };
+        let Some(session) = &self.session else { return Ok(None) };
         let secret = session.secret(id).await.map_err(|status| reason(&status))?;
         Ok(secret.map(Zeroizing::new))
     }

@@ -202,9 +202,7 @@ impl Control {
             Some(request.options.clone())
         };
         // A client that only lints or reads the capabilities describes no build, so nothing runs.
-        let Some(attributes) = attributes else {
-            return Ok(Delivered::default());
-        };
+        let Some(attributes) = attributes else { return Ok(Delivered::default()) };
         let mut job = job(request, &attributes).map_err(Status::unknown)?;
         for (name, input) in std::mem::take(&mut job.options.inputs) {
             let missing =

@@ -30,9 +30,7 @@ pub(crate) struct Delivered {
 impl Delivered {
     /// The metadata for the client.
     pub(super) fn attributes(&self) -> Attributes {
-        let Some(image) = self.image else {
-            return Attributes::new();
-        };
+        let Some(image) = self.image else { return Attributes::new() };
         let names: Vec<String> = self.names.iter().map(Reference::canonical).collect();
         let all = [
             ("containerimage.config.digest", image.to_string()),
@@ -113,9 +111,7 @@ impl Delivery<'_> {
     /// Exports the outputs and the cache. An image without a name or an image output is removed
     /// afterwards, unless it is among the `earlier_images` that existed before the build.
     pub(super) async fn run(self, earlier_images: BTreeSet<ImageId>) -> Result<Delivered, String> {
-        let Some(image) = self.built.image else {
-            return Ok(Delivered::default());
-        };
+        let Some(image) = self.built.image else { return Ok(Delivered::default()) };
         let store = &self.api.machine.images;
         let names = &self.options.request.names;
         let is_kept = !names.is_empty() || self.outputs.iter().any(is_image);

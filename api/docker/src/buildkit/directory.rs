@@ -64,9 +64,7 @@ impl Directory {
         let mut listed = vec![];
         let mut bytes = 0;
         for id in 0.. {
-            let Some(stat) = directory.receive(Packet::STAT).await?.stat else {
-                break;
-            };
+            let Some(stat) = directory.receive(Packet::STAT).await?.stat else { break };
             bytes += OVERHEAD_BYTES + stat.path.len() + stat.link.len();
             if bytes > LIST_BYTES_MAX {
                 return Err("the context has too many files: add a .dockerignore file".to_owned());
@@ -94,9 +92,7 @@ impl Directory {
         if listed.iter().any(is_directory) {
             return Ok(None);
         }
-        let Some(position) = listed.iter().position(is_file) else {
-            return Ok(None);
-        };
+        let Some(position) = listed.iter().position(is_file) else { return Ok(None) };
         let (id, _) = directory.files[position];
         directory.send(Packet::REQUEST, id);
         let mut text = vec![];

@@ -120,9 +120,7 @@ impl Job {
                 parts.map(|part| part.map(|part| part.data.into()).map_err(|error| reason(&error)));
             caller.state.lock().archive = Some(chunks.boxed());
         }
-        let Some(directory) = &self.options.dockerfile_directory else {
-            return Ok(());
-        };
+        let Some(directory) = &self.options.dockerfile_directory else { return Ok(()) };
         let request = &mut self.options.request;
         let path = &request.dockerfile_path;
         let mut text = Directory::text(session, directory, path).await?;

@@ -27,9 +27,7 @@ pub(super) fn definition(build: &str) -> Definition {
 
 /// The ID of the build for which a graph stands; `None` if the client has created the graph.
 pub(super) fn build_of(definition: &Definition) -> Option<String> {
-    let [source, _result] = definition.operations.as_slice() else {
-        return None;
-    };
+    let [source, _result] = definition.operations.as_slice() else { return None };
     let source = Operation::decode(source.as_slice()).ok()?.source?;
     source.name.strip_prefix(SCHEME).map(str::to_owned)
 }

@@ -68,9 +68,7 @@ impl Findings<'_> {
                     format!("FROM --platform flag should not use constant value {platform:?}");
                 self.add(Rule::FromPlatformFlagConstDisallowed, &stage.from, message);
             }
-            let Some(name) = &from.name else {
-                continue;
-            };
+            let Some(name) = &from.name else { continue };
             let written = &from.written_name;
             if written != name {
                 let message = format!("Stage name '{written}' should be lowercase");

@@ -44,9 +44,7 @@ pub(crate) fn opened_heredocs(arguments: &str, escape: char) -> Vec<Heredoc> {
     while let Some(word) = words.next() {
         // A file descriptor can precede the operator: `3<<EOF`.
         let operator = word.trim_start_matches(|c: char| c.is_ascii_digit());
-        let Some(rest) = operator.strip_prefix("<<") else {
-            continue;
-        };
+        let Some(rest) = operator.strip_prefix("<<") else { continue };
         let (strips_tabs, mut name) = match rest.strip_prefix('-') {
             Some(rest) => (true, rest),
             None => (false, rest),

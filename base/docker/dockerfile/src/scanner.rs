@@ -100,9 +100,7 @@ pub(crate) fn directives(text: &str) -> Result<Directives, Error> {
     let mut seen: Vec<String> = Vec::new();
     for (at, line) in text.lines().enumerate() {
         let directive = line.trim().strip_prefix('#');
-        let Some((name, value)) = directive.and_then(|text| text.split_once('=')) else {
-            break;
-        };
+        let Some((name, value)) = directive.and_then(|text| text.split_once('=')) else { break };
         let name = name.trim().to_lowercase();
         let value = value.trim();
         let fail = |message: String| Err(Error::new(Lines::at(at + 1), message));

@@ -40,9 +40,7 @@ pub(crate) struct Pairs {
 /// Parses `A=b C="d e"`, or the old form `A all the rest`. `instruction` is the name for errors.
 pub(crate) fn pairs(instruction: &str, text: &str, escape: char) -> Result<Pairs, String> {
     let words = words(text, escape);
-    let Some(first) = words.first() else {
-        return Ok(Pairs::default());
-    };
+    let Some(first) = words.first() else { return Ok(Pairs::default()) };
     if !first.contains('=') {
         let (name, value) = text
             .split_once(char::is_whitespace)

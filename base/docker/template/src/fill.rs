@@ -79,9 +79,7 @@ fn placeholder(operands: &[Operand], at: usize) -> Result<Placeholder<'_>, Templ
         [function, arguments @ ..] => (function, arguments),
         [] => return Err(unsupported(at)),
     };
-    let OperandKind::Function(name) = &function.kind else {
-        return Err(unsupported(at));
-    };
+    let OperandKind::Function(name) = &function.kind else { return Err(unsupported(at)) };
     let text = arguments.last().and_then(literal);
     match (arguments, text) {
         ([_], Some(text)) if function.fields.is_empty() => Ok(Placeholder::Call(name, text)),

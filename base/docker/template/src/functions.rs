@@ -54,9 +54,7 @@ pub(super) fn label(row: &Value, name: &str) -> String {
     let labels = row["Labels"].as_str().unwrap_or_default();
     let mut parts = labels.split(',');
     let mut values = parts.by_ref().filter_map(|part| part.split_once('='));
-    let Some((_, value)) = values.find(|(found, _)| *found == name) else {
-        return String::new();
-    };
+    let Some((_, value)) = values.find(|(found, _)| *found == name) else { return String::new() };
     let rest = parts.take_while(|part| !part.contains('='));
     rest.fold(value.to_owned(), |value, part| format!("{value},{part}"))
 }

@@ -273,9 +273,7 @@ impl Parser {
                 Kind::Text(_) | Kind::Open | Kind::Close | Kind::Pipe | Kind::RightParen
             )
         };
-        let Some(Token { kind, at, .. }) = self.next_if(starts_operand) else {
-            return Ok(None);
-        };
+        let Some(Token { kind, at, .. }) = self.next_if(starts_operand) else { return Ok(None) };
         let mut fields = vec![];
         let kind = match kind {
             Kind::Dot => OperandKind::Dot,

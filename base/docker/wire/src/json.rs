@@ -172,9 +172,7 @@ impl<'de> SeqAccess<'de> for Elements {
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, Mismatch> {
-        let Some(value) = self.values.next() else {
-            return Ok(None);
-        };
+        let Some(value) = self.values.next() else { return Ok(None) };
         let index = self.index;
         self.index += 1;
         let element = seed.deserialize(GoValue(value));
@@ -215,9 +213,7 @@ impl<'de> MapAccess<'de> for Entries {
         // is an enum.
         let is_unset = |value: &Value| value.is_null() || value.as_str() == Some("");
         let next = self.entries.find(|(_, value)| !is_struct || !is_unset(value));
-        let Some((key, value)) = next else {
-            return Ok(None);
-        };
+        let Some((key, value)) = next else { return Ok(None) };
         let key = self.field_name(key);
         self.pending = Some((key.clone(), value));
         let key: StringDeserializer<Mismatch> = key.into_deserializer();

@@ -139,9 +139,7 @@ impl<R: Read> TarReader<R> {
 
     /// Skips a hole of a sparse file at the current position. Returns its size.
     pub fn skip_hole(&mut self) -> u64 {
-        let Some(sparse) = &mut self.sparse else {
-            return 0;
-        };
+        let Some(sparse) = &mut self.sparse else { return 0 };
         match sparse.next_part() {
             Part::Data(_) => 0,
             Part::Hole(bytes) => {

@@ -36,9 +36,7 @@ pub fn verify(
     let mut reason = Unverified::Unsigned;
     for signature in signatures.iter().filter(|signature| signature.message.len() <= BYTES_MAX) {
         let approved = message::approved_digest(&signature.message);
-        let Some(digest) = approved.filter(|digest| digests.contains(digest)) else {
-            continue;
-        };
+        let Some(digest) = approved.filter(|digest| digests.contains(digest)) else { continue };
         if let Some(key) = keys.iter().find(|key| key.has_signed(signature)) {
             return Ok(Verified { signature: signature.clone(), key: key.clone(), digest });
         }

@@ -135,9 +135,7 @@ impl NodeFiles {
     /// The subject of the certificate on disk, which is readable even if the key is locked. `None`
     /// if there is no certificate.
     pub fn subject(&self) -> Result<Option<Subject>, FilesError> {
-        let Some(chain) = self.read(NODE_CERT)? else {
-            return Ok(None);
-        };
+        let Some(chain) = self.read(NODE_CERT)? else { return Ok(None) };
         let subject = || {
             let chain = certificates("the node certificate", &chain)?;
             Ok::<_, Error>(parse_leaf(&chain[0])?.subject)
@@ -151,9 +149,7 @@ impl NodeFiles {
 
     /// Reads the identity. `None` if this node has none.
     pub fn load(&self) -> Result<Option<Identity>, FilesError> {
-        let Some(key_file) = self.key_file()? else {
-            return Ok(None);
-        };
+        let Some(key_file) = self.key_file()? else { return Ok(None) };
         let read_required = |name| {
             self.read(name)?.ok_or_else(|| FilesError::Missing { path: self.dir.join(name) })
         };
@@ -188,9 +184,7 @@ impl NodeFiles {
     /// # Errors
     /// The file cannot be read, is damaged, or is locked and the unlock key is not known.
     pub fn key_file(&self) -> Result<Option<KeyFile>, FilesError> {
-        let Some(file) = self.stored_key_file()? else {
-            return Ok(None);
-        };
+        let Some(file) = self.stored_key_file()? else { return Ok(None) };
         if !file.is_locked() {
             return Ok(Some(file));
         }
@@ -203,9 +197,7 @@ impl NodeFiles {
 
     /// The key file as stored on disk.
     fn stored_key_file(&self) -> Result<Option<KeyFile>, FilesError> {
-        let Some(bytes) = self.read(NODE_KEY)? else {
-            return Ok(None);
-        };
+        let Some(bytes) = self.read(NODE_KEY)? else { return Ok(None) };
         let text = std::str::from_utf8(&bytes)
             .map_err(|e| KeyFileError::Pem(e.to_string()))
             .map_err(|source| self.bad_key_file(source))?;
@@ -331,9 +323,7 @@ impl NodeFiles {
 
     /// True if the key on disk matches this certificate chain.
     fn key_belongs_to(&self, chain: &[u8]) -> Result<bool, FilesError> {
-        let Some(key_file) = self.key_file()? else {
-            return Ok(false);
-        };
+        let Some(key_file) = self.key_file()? else { return Ok(false) };
         let belongs = || {
             let leaf = parse_leaf(&certificates("the staged certificate", chain)?[0])?;
             let key = PrivateKey::from_pem(&key_file.key_pem())?;

@@ -206,13 +206,9 @@ impl KeyFile {
     }
 
     fn data_key(&self, header: &'static str) -> Result<Option<DataKey>, KeyFileError> {
-        let Some(text) = self.header(header) else {
-            return Ok(None);
-        };
+        let Some(text) = self.header(header) else { return Ok(None) };
         let damaged = KeyFileError::DataKey { header };
-        let Ok(bytes) = STANDARD.decode(text).map(Zeroizing::new) else {
-            return Err(damaged);
-        };
+        let Ok(bytes) = STANDARD.decode(text).map(Zeroizing::new) else { return Err(damaged) };
         bytes.as_slice().try_into().map(|bytes| Some(DataKey::new(bytes))).map_err(|_| damaged)
     }
 

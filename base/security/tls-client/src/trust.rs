@@ -48,9 +48,7 @@ impl TrustedCertificates {
     /// Whether a server may use a certificate that is itself trusted, or a CA certificate that a
     /// trusted CA has issued.
     fn accepts_as_exception(&self, der: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let Some(certificate) = parse(der) else {
-            return false;
-        };
+        let Some(certificate) = parse(der) else { return false };
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let is_current =
             ASN1Time::from_timestamp(now).is_ok_and(|now| certificate.validity().is_valid_at(now));

@@ -201,9 +201,7 @@ impl Recent {
         self.text_bytes += event.bytes();
         self.events.push_back(Arc::new(Recorded::new(event)));
         while self.events.len() > EVENTS_MAX || self.text_bytes > BYTES_MAX {
-            let Some(event) = self.events.pop_front() else {
-                return;
-            };
+            let Some(event) = self.events.pop_front() else { return };
             self.text_bytes -= event.bytes();
             self.dropped += 1;
             self.last_dropped = event.index;

@@ -116,9 +116,7 @@ impl Channel {
 
     /// Removes the first complete frame from the received data.
     fn take_frame(&mut self) -> io::Result<Option<Frame>> {
-        let Some(header) = self.received.first_chunk::<HEADER_BYTES>() else {
-            return Ok(None);
-        };
+        let Some(header) = self.received.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let [a, b, c, d, count] = *header;
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
         let count = usize::from(count);

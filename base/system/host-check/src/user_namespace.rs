@@ -7,9 +7,7 @@ const CHECK_NAME: &str = "user-namespace";
 
 pub(crate) fn check() -> Vec<Finding> {
     // The highest ID that the user namespace maps. It is `None` outside of such a namespace.
-    let Some(last_id) = this_process::last_id() else {
-        return Vec::new();
-    };
+    let Some(last_id) = this_process::last_id() else { return Vec::new() };
     let mut findings = vec![Finding::warning(
         CHECK_NAME,
         format!(

@@ -68,9 +68,7 @@ impl Span {
         name: &'static str,
         started_at: Timestamp,
     ) -> Self {
-        let Some(parent) = parent else {
-            return Self::default();
-        };
+        let Some(parent) = parent else { return Self::default() };
         let is_remote = true;
         let parent = SpanContext::new(
             TraceId::from_bytes(parent.trace_id),

@@ -75,9 +75,7 @@ impl Value for DeviceRule {}
 
 fn parse_rule(text: &str) -> Option<DeviceRule> {
     let words: Vec<&str> = text.split(' ').collect();
-    let [kind, numbers, access] = words[..] else {
-        return None;
-    };
+    let [kind, numbers, access] = words[..] else { return None };
     let (major, minor) = numbers.split_once(':')?;
     if !is_access(access) {
         return None;

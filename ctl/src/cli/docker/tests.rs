@@ -118,9 +118,7 @@ fn only_the_listed_flags_of_docker_are_missing() {
     for (names, flags) in recorded_commands() {
         // Docker lists each command of buildx also under `builder`; both yield one entry.
         let name = names[0].replace("buildx ", "builder ");
-        let Some(command) = equivalent(&program, &name) else {
-            continue;
-        };
+        let Some(command) = equivalent(&program, &name) else { continue };
         let flags: Vec<&str> =
             flags.split_whitespace().filter(|flag| !has_flag(command, flag)).collect();
         if !flags.is_empty() {

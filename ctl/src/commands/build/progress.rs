@@ -152,9 +152,7 @@ impl Progress {
     }
 
     pub(super) fn output(&mut self, output: &wire::Output) {
-        let Some(step) = self.running.get_mut(&output.step) else {
-            return;
-        };
+        let Some(step) = self.running.get_mut(&output.step) else { return };
         if self.mode == ProgressMode::Rawjson {
             return output::note(raw_json::output(step.shown_number, output));
         }

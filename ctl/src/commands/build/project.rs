@@ -73,9 +73,7 @@ async fn build_one(
     flags: &[&str],
     base_images: &BTreeMap<String, String>,
 ) -> Result<Option<String>, Error> {
-    let Some(section) = &service.build else {
-        return Ok(None);
-    };
+    let Some(section) = &service.build else { return Ok(None) };
     let failed =
         |problem: &str| Error::Failed(format!("services.{}.build: {problem}", service.name));
     let tag = format!("--tag={}", service.image());
@@ -122,12 +120,8 @@ async fn build_one(
 /// Whether a command that runs a service builds its image first. If the sources are missing, as is
 /// common on a server, an existing image is used with a warning.
 pub(crate) async fn needs_build(connection: &Connection, service: &Service) -> Result<bool, Error> {
-    let Some(section) = &service.build else {
-        return Ok(false);
-    };
-    let Some(missing) = missing_source(section) else {
-        return Ok(true);
-    };
+    let Some(section) = &service.build else { return Ok(false) };
+    let Some(missing) = missing_source(section) else { return Ok(true) };
     // Without `image` in the compose file, no registry has the image, so the node must have it. If
     // that cannot be checked (a remote client), the build runs and reports the missing sources.
     if !service.names_image {

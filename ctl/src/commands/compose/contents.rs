@@ -60,9 +60,7 @@ fn store(directory: &Path, file: &ContainerFile) -> std::io::Result<PathBuf> {
 /// Removes the contents of a project.
 pub(super) fn remove(project: &str) -> Result<(), Error> {
     // Without a home directory, nothing was stored.
-    let Ok(directory) = directory(project) else {
-        return Ok(());
-    };
+    let Ok(directory) = directory(project) else { return Ok(()) };
     match std::fs::remove_dir_all(&directory) {
         Err(source) if source.kind() != ErrorKind::NotFound => {
             Err(Error::File { path: directory, source })

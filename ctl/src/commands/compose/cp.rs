@@ -40,9 +40,7 @@ impl CopyFiles {
             let container = existing.container(service, self.index)?;
             copy.source = format!("{}:{path}", container.name).into();
         }
-        let Some((service, path)) = to else {
-            return Box::pin(copy.run(host)).await;
-        };
+        let Some((service, path)) = to else { return Box::pin(copy.run(host)).await };
         // Without `--index`, this lookup only ensures that the service has a container.
         let mut targets = vec![existing.container(service, self.index)?];
         if self.index.is_none() {

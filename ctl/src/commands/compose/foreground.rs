@@ -66,9 +66,7 @@ impl Foreground {
                 end = followers.join_next() => end,
                 () = interrupts.next() => break,
             };
-            let Some(end) = end else {
-                return self.exit(application, services, None).await;
-            };
+            let Some(end) = end else { return self.exit(application, services, None).await };
             let (container, code) = end.map_err(|error| Error::Failed(error.to_string()))??;
             let service = service_of(&container).unwrap_or_default();
             let is_job = application.is_job(service);

@@ -170,9 +170,7 @@ fn blocked_paths(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> 
         paths.iter().map(|path| (path.from, path.to, &path.port)).collect();
     let mut findings = vec![];
     for path in paths {
-        let (Some(from), Some(to)) = (names.get(&path.from), names.get(&path.to)) else {
-            continue;
-        };
+        let (Some(from), Some(to)) = (names.get(&path.from), names.get(&path.to)) else { continue };
         let port = &path.port;
         let is_one_way = !blocked_directions.contains(&(path.to, path.from, port));
         let finding = match path.packet_bytes {

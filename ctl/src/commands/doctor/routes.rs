@@ -28,9 +28,7 @@ pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<NamedFinding> {
 }
 
 pub(crate) fn of_proxies(list: &RouteList) -> Vec<NamedFinding> {
-    let Some(first) = list.routes.first() else {
-        return vec![];
-    };
+    let Some(first) = list.routes.first() else { return vec![] };
     if list.proxies.is_empty() {
         let remedy = "change it with `swarmctl update --route-constraint`, or the labels of a node";
         let finding = Finding::error(

@@ -29,9 +29,7 @@ impl PlatformFlag {
         connection: &Connection,
         key: &str,
     ) -> Result<(), Error> {
-        let Some(wanted) = self.wanted() else {
-            return Ok(());
-        };
+        let Some(wanted) = self.wanted() else { return Ok(()) };
         let image = Box::pin(inspect::find(connection, key.to_owned())).await?;
         let parts: Vec<&str> = ["Os", "Architecture", "Variant"]
             .into_iter()
@@ -46,9 +44,7 @@ impl PlatformFlag {
 
     /// Fails if the node stores images for another platform.
     pub(crate) async fn check_node(&self, connection: &Connection) -> Result<(), Error> {
-        let Some(wanted) = self.wanted() else {
-            return Ok(());
-        };
+        let Some(wanted) = self.wanted() else { return Ok(()) };
         match Box::pin(platform_of(connection)).await?.as_str() {
             "" => Err(Error::Failed(
                 "this daemon does not report its platform: upgrade it, or omit --platform"

@@ -48,9 +48,7 @@ pub(super) struct Platform {
 
 impl List {
     pub(super) fn find(name: &Reference) -> Result<Option<Self>, Error> {
-        let Some(dir) = dir() else {
-            return Ok(None);
-        };
+        let Some(dir) = dir() else { return Ok(None) };
         let path = dir.join(file_name(name));
         let list: std::io::Result<Self> = std::fs::read(&path)
             .and_then(|bytes| serde_json::from_slice(&bytes).map_err(std::io::Error::other));

@@ -108,9 +108,7 @@ impl Scopes {
 
     /// The networks of the local node, including the predefined ones.
     pub(super) async fn local_networks(&self) -> Result<Vec<LocalNetwork>, Error> {
-        let Some(local) = &self.local else {
-            return Ok(vec![]);
-        };
+        let Some(local) = &self.local else { return Ok(vec![]) };
         match local.list(ListNetworksRequest {}).await {
             Ok(listed) => Ok(listed.networks),
             // An older daemon has only networks of the swarm, and denies this unknown request.

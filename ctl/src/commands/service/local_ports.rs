@@ -19,9 +19,7 @@ pub(super) async fn warn(connection: &Connection, service: &Service) {
         return;
     }
     // Errors are ignored, because they would suggest that the creation of the service has failed.
-    let Ok(client) = connection.local_containers() else {
-        return;
-    };
+    let Ok(client) = connection.local_containers() else { return };
     if let Ok(list) = client.list(ListRequest::default()).await {
         warnings(&ports, &list.containers).for_each(output::note);
     }

@@ -66,9 +66,7 @@ pub(crate) enum Convergence {
 impl Progress {
     /// Parses a message of `WatchService`. Returns `None` if the service was removed.
     pub(crate) fn read(view: ServiceProgress) -> Result<Option<Self>, Error> {
-        let Some(service) = view.service else {
-            return Ok(None);
-        };
+        let Some(service) = view.service else { return Ok(None) };
         let ServiceView { service, desired_tasks, running_tasks, .. } = service.try_into()?;
         let stable = usize::try_from(running_tasks).unwrap_or(usize::MAX);
         let has_failed = |task: &&TaskProgress| {

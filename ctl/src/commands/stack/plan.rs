@@ -78,9 +78,7 @@ impl Plan {
 /// Shows [`BUILD_LABEL`] as a change of the image. `images_to_build` is keyed by service name.
 fn show_builds(plan: &mut ChangePlan, images_to_build: &BTreeMap<String, &str>) {
     for object in plan.objects.iter_mut().filter(|object| is_service(object)) {
-        let Some(image) = images_to_build.get(&object.name) else {
-            continue;
-        };
+        let Some(image) = images_to_build.get(&object.name) else { continue };
         // If the plan has no change of the image, the old one has the same name as the new one.
         let old = match object.fields.iter().find(|change| change.field == IMAGE_FIELD) {
             Some(change) => change.old.clone(),

@@ -105,9 +105,7 @@ impl DeployFlags {
     /// resolve its tag to another image in a registry.
     pub(super) fn pin_image(&self, service: &mut ServiceSpec, digest: &str) {
         let image = &mut Arc::make_mut(&mut service.task).container.image;
-        let Ok(ImageName::Reference(name)) = image.value() else {
-            return;
-        };
+        let Ok(ImageName::Reference(name)) = image.value() else { return };
         let pinned = format!("{}@{digest}", name.clone().with_default_tag());
         *image = pinned.as_str().into();
         if matches!(self.resolve_image, ResolveImage::Changed) {

@@ -60,9 +60,7 @@ impl Prune {
         let connection = self.node.connect(host).await?;
         if !self.flags.force {
             let unused = Unused::find(&connection, &self, &selection).await?;
-            let Some(unused) = unused.describe(self.node.key()) else {
-                return print_reclaimed(0);
-            };
+            let Some(unused) = unused.describe(self.node.key()) else { return print_reclaimed(0) };
             output::note_text(unused);
             if !output::confirm("This cannot be undone.")? {
                 return Ok(());

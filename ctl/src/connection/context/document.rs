@@ -95,9 +95,7 @@ impl Document {
 impl Endpoint {
     /// Credentials for remote managers. `None` for a socket.
     pub(crate) fn credential(&self) -> Result<Option<identity::ClientCredential>, Error> {
-        let Self::Remote { root, certificate, key, .. } = self else {
-            return Ok(None);
-        };
+        let Self::Remote { root, certificate, key, .. } = self else { return Ok(None) };
         let invalid =
             |error: identity::Error| Error::Failed(format!("invalid context credentials: {error}"));
         let key = identity::PrivateKey::from_pem(key).map_err(invalid)?;

@@ -174,12 +174,8 @@ fn next_version(state: &State) -> Version {
 
 /// The same action, with a parallelism that limits the steps of updates.
 fn with_few_steps(action: Action) -> Action {
-    let Action::Update(Object::Service(service)) = &action else {
-        return action;
-    };
-    let ServiceMode::Replicated { replicas } = service.spec.mode else {
-        return action;
-    };
+    let Action::Update(Object::Service(service)) = &action else { return action };
+    let ServiceMode::Replicated { replicas } = service.spec.mode else { return action };
     let at_once = replicas.div_ceil(UPDATE_STEPS_MAX);
     let mut service = Service::clone(service);
     for config in [&mut service.spec.update_config, &mut service.spec.rollback_config] {

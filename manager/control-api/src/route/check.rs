@@ -65,9 +65,7 @@ pub(super) fn secret_chain(state: &State, route: &Route) -> Result<Option<Chain>
     // store that key, so nothing can be checked then.
     let key =
         state.cluster().and_then(|cluster| StoreKey::try_from(cluster.content_key.bytes()).ok());
-    let (Tls::Secret(name), Some(key)) = (&route.tls, key) else {
-        return Ok(None);
-    };
+    let (Tls::Secret(name), Some(key)) = (&route.tls, key) else { return Ok(None) };
     let chain = state
         .chain(route)
         .ok_or_else(|| format!("secret {name} has a driver, but routes need stored content"))?;

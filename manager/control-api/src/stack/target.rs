@@ -27,9 +27,7 @@ pub(super) struct Target {
 /// The deployment with this number, or else the latest one that worked. `None` if there is no
 /// earlier one.
 pub(super) fn select(state: &State, name: &str, to: Option<u64>) -> Result<Option<Target>, Error> {
-    let Some(stack) = state.stack_by_name(name) else {
-        return Ok(None);
-    };
+    let Some(stack) = state.stack_by_name(name) else { return Ok(None) };
     let entries = state.history(ObjectId::Stack(stack.id));
     let present = stack.deployment.clone().unwrap_or_default();
     let earlier = match to {
@@ -103,9 +101,7 @@ fn use_present_networks(state: &State, objects: &mut StackObjects) {
         let present = state
             .network_by_name(&network.spec.name)
             .filter(|other| other.id != network.id && other.spec == network.spec);
-        let Some(present) = present else {
-            continue;
-        };
+        let Some(present) = present else { continue };
         for spec in &mut objects.services {
             for attachment in &mut Arc::make_mut(&mut spec.task).networks {
                 if attachment.target.id() == Some(network.id) {

@@ -146,9 +146,7 @@ impl StreamTask {
     }
 
     fn deliver(&self, response: pb::AppendEntriesResponse) {
-        let Some(sent) = self.unanswered.0.lock().pop_front() else {
-            return;
-        };
+        let Some(sent) = self.unanswered.0.lock().pop_front() else { return };
         let round_trip = sent.is_measured.then(|| sent.at.elapsed());
         self.shared.timeouts.record_contact(self.member, round_trip);
         // This fails if the response is so late that the sender of the heartbeat no longer waits.

@@ -259,9 +259,7 @@ impl PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let Some(first) = input.next().await else {
-            return Ok(Box::pin(futures::stream::empty()));
-        };
+        let Some(first) = input.next().await else { return Ok(Box::pin(futures::stream::empty())) };
         let rest = self.shared.timeouts.clock.scope_stream(input);
         let input = futures::stream::once(async { first }).chain(rest);
         let unanswered = Arc::new(AtomicUsize::new(0));
@@ -307,9 +305,7 @@ impl PeerClient {
         unanswered: &AtomicUsize,
     ) -> RpcResult<Option<StreamAppendResult<TypeConfig>>> {
         let response = self.receive(addr, responses, unanswered).await.transpose();
-        let Some(response) = response else {
-            return Ok(None);
-        };
+        let Some(response) = response else { return Ok(None) };
         let response = self.record_outcome(RPCTypes::AppendEntries, Lane::Entries, response)?;
         unanswered.fetch_sub(1, Ordering::Relaxed);
         let result = codec::append_result(response).map_err(|e| Self::malformed(&e))?;

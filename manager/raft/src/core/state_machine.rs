@@ -175,9 +175,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<OpenraftSnapshot>> {
-        let Some(snapshot) = self.snapshots.current() else {
-            return Ok(None);
-        };
+        let Some(snapshot) = self.snapshots.current() else { return Ok(None) };
         let meta = codec::meta_from_pb(&snapshot.header).map_err(io::Error::other)?;
         Ok(Some(openraft::Snapshot { meta, snapshot }))
     }

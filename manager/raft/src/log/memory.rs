@@ -78,9 +78,7 @@ impl AttachedDisk {
     /// Copies the snapshot, if there is one, to a memfd.
     pub(crate) fn snapshot(&self) -> io::Result<Option<File>> {
         let content = self.content()?;
-        let Some(bytes) = &content.snapshot else {
-            return Ok(None);
-        };
+        let Some(bytes) = &content.snapshot else { return Ok(None) };
         let mut file = new_file()?;
         file.write_all(bytes)?;
         file.rewind()?;

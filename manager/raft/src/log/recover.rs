@@ -94,9 +94,7 @@ impl Reader<'_> {
 
     /// Decrypts and decodes the metadata record `name`, if it exists.
     fn value<M: Message + Default>(&self, name: &[u8]) -> Result<Option<M>, Error> {
-        let Some(sealed) = self.metadata.get(name) else {
-            return Ok(None);
-        };
+        let Some(sealed) = self.metadata.get(name) else { return Ok(None) };
         let plain =
             self.sealer.open(name, sealed).map_err(|e| self.corrupt(name, e.to_string()))?;
         let value = M::decode(plain.as_slice()).map_err(|e| self.corrupt(name, e.to_string()))?;

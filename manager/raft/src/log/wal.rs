@@ -325,9 +325,7 @@ impl Writer {
     }
 
     fn has_to_purge(&self) -> bool {
-        let Some(upto) = self.purge_upto else {
-            return false;
-        };
+        let Some(upto) = self.purge_upto else { return false };
         self.on_disk.first_key_value().is_some_and(|(first, _)| *first <= upto)
     }
 

@@ -263,9 +263,7 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<VolumeUser<'s>> {
     let node_volumes = volumes_of(state, node);
     let mut users = vec![];
     for task in state.tasks_on_node(node.id) {
-        let Some(service) = state.service(task.service_id) else {
-            continue;
-        };
+        let Some(service) = state.service(task.service_id) else { continue };
         let has_current_mounts = service.spec.task.container.mounts == task.spec.container.mounts;
         let successor_may_mount = has_current_mounts && !service.spec.mode.is_global();
         if task.is_runnable() || successor_may_mount {

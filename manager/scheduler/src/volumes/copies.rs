@@ -41,9 +41,7 @@ impl Copies<'_> {
     /// Whether the task `earlier`, which predates the recovery, had the volume on a node that now
     /// reports that it has none.
     pub(super) fn has_left_since_backup(&self, earlier: &Task, node: &Node) -> bool {
-        let Some(description) = &node.description else {
-            return false;
-        };
+        let Some(description) = &node.description else { return false };
         // During the switch of a move, the source no longer reports the volume either. The volume
         // has not left unnoticed then: the stored move names the node that has it.
         let is_switching = self

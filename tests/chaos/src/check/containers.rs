@@ -27,9 +27,7 @@ pub(super) fn volume(history: &History) -> Findings {
 pub(super) fn stops(history: &History) -> Findings {
     let mut findings = Vec::new();
     for container in &history.containers {
-        let Some(at) = container.terminated.or(container.end) else {
-            continue;
-        };
+        let Some(at) = container.terminated.or(container.end) else { continue };
         let mut faults = history.faults.iter();
         let mut work = history.work.iter();
         let has_reason = (container.has_exited && container.terminated.is_none())

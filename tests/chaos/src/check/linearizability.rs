@@ -65,9 +65,7 @@ pub(super) fn check(history: &History) -> Findings {
 fn writes(history: &History) -> BTreeMap<u64, Group> {
     let mut groups = BTreeMap::from([(0, Group::default())]);
     for operation in &history.operations {
-        let Call::Write(value) = operation.call else {
-            continue;
-        };
+        let Call::Write(value) = operation.call else { continue };
         let first_end = match operation.outcome {
             Outcome::Done => operation.span.end,
             Outcome::Unknown(_) => Time::MAX,

@@ -71,9 +71,7 @@ pub(super) fn leaderless(history: &History) -> Vec<Span> {
     let mut confirmed_at = Time::ZERO;
     let mut leader = None;
     for sample in &history.leaders {
-        let Some(current) = sample.leader else {
-            continue;
-        };
+        let Some(current) = sample.leader else { continue };
         let span = Span::new(confirmed_at, sample.at);
         if span.length() > SLACK || leader.is_some_and(|previous| previous != current) {
             spans.push(span);

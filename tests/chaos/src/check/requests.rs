@@ -45,9 +45,7 @@ fn is_from_unknown_task(history: &History, request: &Request) -> bool {
         return false;
     }
     let mut tasks = outages::with_role(history, Role::Web);
-    let Some(task) = tasks.find(|task| response.contains(&task.name)) else {
-        return false;
-    };
+    let Some(task) = tasks.find(|task| response.contains(&task.name)) else { return false };
     database_nodes(history, request.span).any(|node| {
         let spans = outages::spans(history, node, &[Effect::NoDaemon]);
         spans.iter().any(|off| {

@@ -139,9 +139,7 @@ pub(super) fn request(cluster: &Cluster, node: usize, line: &str) -> Result<Stri
 /// Records one random call: it creates a numbered config, or writes or reads the config `register`.
 fn use_store(cluster: &Cluster, client: usize, turn: u64, random: &mut Random) {
     let managers = cluster.roles().managers.clone();
-    let Some(&manager) = managers.get(random.below(managers.len().max(1))) else {
-        return;
-    };
+    let Some(&manager) = managers.get(random.below(managers.len().max(1))) else { return };
     // Starting swarmctl costs much more than a call of Docker's API.
     let uses_docker = random.below(4) > 0;
     let number = unique_number(client, turn);
@@ -211,9 +209,7 @@ fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     }
     let at = cluster.clock.now();
     cluster.history().leaders.push(LeaderSample { at, leader });
-    let Some(leader) = leader else {
-        return;
-    };
+    let Some(leader) = leader else { return };
     cluster.roles().leader = leader;
     if let Some(run) = last_job_run(cluster, *manager) {
         let mut history = cluster.history();

@@ -41,9 +41,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
     for service in items(&services) {
         let spec = &service["Spec"];
         // The tasks of the job come and go.
-        let Some(replicas) = spec["Mode"]["Replicated"]["Replicas"].as_u64() else {
-            continue;
-        };
+        let Some(replicas) = spec["Mode"]["Replicated"]["Replicas"].as_u64() else { continue };
         let name = text(&spec["Name"]);
         let service_tasks = items(&tasks).iter().filter(|task| task["ServiceID"] == service["ID"]);
         let mut count = 0;

@@ -305,9 +305,7 @@ impl ActiveFault {
             let is_database = victim.container.role == Role::Database;
             nodes.contains(&victim.container.node) && (is_database || target != Target::Database)
         });
-        let Some(victim) = victims.get(self.random.below(victims.len().max(1))) else {
-            return;
-        };
+        let Some(victim) = victims.get(self.random.below(victims.len().max(1))) else { return };
         let mut process = Some(victim.pid);
         // `NSpid` lists the PID in each nested namespace. The PID in the node is the last one for a
         // shim, and the one before the last for a container.

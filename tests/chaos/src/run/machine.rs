@@ -25,9 +25,7 @@ pub(super) fn tree(root: &Path) -> Vec<PathBuf> {
         let metadata = path.symlink_metadata().ok();
         metadata.filter(|found| found.is_dir()).map(|dir| dir.dev())
     };
-    let Some(root_device) = device(root) else {
-        return Vec::new();
-    };
+    let Some(root_device) = device(root) else { return Vec::new() };
     let mut paths = vec![root.to_owned()];
     let mut next = 0;
     while let Some(path) = paths.get(next).cloned() {

@@ -77,9 +77,7 @@ impl<'a> Operator<'a> {
     pub(super) fn run(&mut self, schedule: &Schedule) {
         let cluster = self.cluster;
         for step in &schedule.steps {
-            let Action::Work { kind, choice } = step.action else {
-                continue;
-            };
+            let Action::Work { kind, choice } = step.action else { continue };
             if duty_of(kind) != self.duty {
                 continue;
             }

@@ -46,9 +46,7 @@ mod slow {
     #[test]
     #[expect(clippy::too_many_lines, reason = "one scenario in sequential steps")]
     fn two_root_rotations_restart_no_task() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         lab.form_swarm(MANAGERS, WORKERS).unwrap();
         lab.wait_nodes_ready(NODES);
         lab.load_examples().unwrap();
@@ -133,9 +131,7 @@ mod slow {
 fn certificate_renewal_interrupts_no_write() {
     let validity_s = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(VALIDITY_DEFAULT_S);
     let renewals = number_from_env("SWARM_TEST_RENEWALS").unwrap_or(short_or_long(2, 5));
-    let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else { return };
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     lab.wait_nodes_ready(NODES);
     // A root rotation renews all certificates, with the new short validity.

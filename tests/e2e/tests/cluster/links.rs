@@ -22,9 +22,7 @@ mod slow {
 
     #[test]
     fn daemons_keep_their_leader_behind_a_relay_that_delays_and_drops() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         lab.form_swarm(MANAGERS, 0).unwrap();
         let _relay = lab.relay(ROUND_TRIP, LOST_PERCENT).unwrap();
         // The sudden delay can cause elections, so they count only after the timeouts have grown.

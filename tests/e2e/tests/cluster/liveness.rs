@@ -101,9 +101,7 @@ fn task_on(probes: &[Probe], node: usize) -> &Probe {
 
 #[test]
 fn unresponsive_node_gets_no_connections_until_it_returns() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let probes = start(&mut lab);
     let client = task_on(&probes, 1);
     let web = vip(client);
@@ -173,9 +171,7 @@ fn node_without_gossip_keeps_its_tasks() {
     if !harness::has_package("nft", "nftables") {
         return;
     }
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let probes = start(&mut lab);
     let create = "service create -d --name only --network net --constraint node.hostname==n4 web:1";
     lab.node(0).run(create);

@@ -20,9 +20,7 @@ mod slow {
 
     #[test]
     fn five_daemons_survive_random_membership_commands() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
         let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(15, 200));
         // The output is visible if the test fails.
@@ -140,9 +138,7 @@ impl Sequence<'_> {
         }
         let machine = self.random.below(MACHINES);
         let event = self.random.below(8);
-        let Some(id) = self.id(machine) else {
-            return self.join(machine);
-        };
+        let Some(id) = self.id(machine) else { return self.join(machine) };
         let manager = self.random_manager();
         match event {
             0..=2 => self.run_command(manager, &format!("node promote {id}")),

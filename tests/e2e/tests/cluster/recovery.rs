@@ -132,9 +132,7 @@ mod slow {
 
     #[test]
     fn workers_reconnect_to_a_restored_swarm_at_another_address() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         lab.form_swarm(1, 2).unwrap();
         run_web(&lab, 0);
         let key = lab.dir().join("key");
@@ -189,9 +187,7 @@ mod slow {
 
     #[test]
     fn survivor_recovers_the_swarm_after_each_loss() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
         // The second round also loses the disks.
         let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, 3));
@@ -369,9 +365,7 @@ fn replace_machines(lab: &mut Lab, survivor: usize, lost: &[usize]) {
 
 #[test]
 fn damaged_log_is_repaired_while_there_is_a_quorum() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(3, 0).unwrap();
     wait_nodes(&lab, 0, &[(0, true), (1, true), (2, true)]);
     let snapshot = lab.node(1).dir().join("state/raft/snapshot");
@@ -409,9 +403,7 @@ fn wait_until_worker(node: &Node) {
 /// The daemon is killed at several moments after the machine has received its identity.
 #[test]
 fn interrupted_creation_of_a_swarm_is_completed_or_undone() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let node = lab.add_node().unwrap();
     let node = lab.node(node);
     let key = node.state_dir().join("certificates/swarm-node.key");

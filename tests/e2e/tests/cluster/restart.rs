@@ -25,9 +25,7 @@ fn containers(lab: &Lab) -> Result<BTreeMap<String, Vec<u32>>> {
 
 #[test]
 fn containers_survive_daemon_restarts() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     Demo::new(&mut lab, &mut Silent, None).form().unwrap();
     lab.load_examples().unwrap();
     Demo::new(&mut lab, &mut Silent, None).create_web().unwrap();
@@ -69,9 +67,7 @@ mod slow {
     fn services_do_not_notice_the_loss_of_daemons() {
         /// Longer than the disconnect grace period and the time to elect a leader.
         const OUTAGE: Duration = Duration::from_secs(5);
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         Demo::new(&mut lab, &mut Silent, None).form().unwrap();
         lab.load_examples().unwrap();
         for command in [
@@ -126,9 +122,7 @@ fn wait_states(manager: &Node, states: &[&str]) {
 #[test]
 fn container_exit_during_daemon_restart_is_detected() {
     // Also tests the daemon on a host with all properties that the lab can imitate.
-    let Some(mut lab) = harness::lab_on(HostOptions::real(), &[]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_on(HostOptions::real(), &[]) else { return };
     lab.form_swarm(1, 0).unwrap();
     lab.load_examples().unwrap();
     lab.node(0).run("service create -d --name one --restart-delay 0s web:1");

@@ -67,9 +67,7 @@ fn assert_nothing_lost(what: &str, outcome: &Outcome) {
 
 #[test]
 fn rolling_updates_lose_no_request() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let addresses = start_service(&mut lab);
 
     let load = Load::start(&lab, &addresses);
@@ -117,9 +115,7 @@ fn rolling_updates_lose_no_request() {
 
 #[test]
 fn draining_nodes_loses_no_request() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let addresses = start_service(&mut lab);
     let load = Load::start(&lab, &addresses);
     wait_for_more_responses(&load);
@@ -142,9 +138,7 @@ mod slow {
 
     #[test]
     fn returning_node_keeps_its_tasks_and_loses_no_request() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         let addresses = start_service(&mut lab);
         let ctl = |line: &str| lab.node(0).ctl(&words(line));
         ctl("update --disconnect-grace 5m").unwrap();

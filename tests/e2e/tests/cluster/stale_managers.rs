@@ -31,9 +31,7 @@ mod slow {
 
     #[test]
     fn worker_survives_renewal_through_a_partitioned_manager() {
-        let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else {
-            return;
-        };
+        let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else { return };
         lab.form_swarm(MANAGERS, 0).unwrap();
         let worker = lab.add_node().unwrap();
         lab.node(worker).start_daemon().unwrap();

@@ -27,9 +27,7 @@ fn audit_log(node: &Node) -> String {
 
 #[test]
 fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
-        return;
-    };
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
     lab.form_swarm(2, 0).unwrap();
     let first = lab.node(0);
     let second = lab.node(1);

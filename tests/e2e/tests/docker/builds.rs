@@ -37,9 +37,7 @@ fn run_script(node: &Node, image: &str, script: &str) -> String {
 
 #[test]
 fn docker_cli_builds_images() {
-    let Some((lab, docker)) = start(&[Client::Buildx]) else {
-        return;
-    };
+    let Some((lab, docker)) = start(&[Client::Buildx]) else { return };
     let node = lab.node(0);
     for case in ["check-only", "dockerignore", "run-fails", "run-secret"] {
         assert_eq!(recorded::differences(&docker, node, case), [""; 0]);

@@ -6,15 +6,11 @@ use harness::{has_containers, wait_until};
 
 #[test]
 fn docker_cli_creates_a_swarm_and_runs_a_service() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
-        return;
-    };
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
     lab.add_node().unwrap();
     let node = lab.node(0);
     node.start_daemon().unwrap();
-    let Some(docker) = Docker::new(node) else {
-        return;
-    };
+    let Some(docker) = Docker::new(node) else { return };
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     assert_eq!(http::request(node, "GET /_ping", "").unwrap().text(), "OK");
     let (_, error) = docker.fails("docker node ls").unwrap();

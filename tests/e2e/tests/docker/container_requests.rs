@@ -14,9 +14,7 @@ use crate::docker::containers::{check_transcript, machine};
 
 #[test]
 fn invalid_requests_and_clients_leave_nothing_behind() {
-    let Some(lab) = machine(&[]) else {
-        return;
-    };
+    let Some(lab) = machine(&[]) else { return };
     let node = lab.node(0);
     let docker = Docker::new(node).unwrap();
     docker.sh("docker run -d --name up box; docker create --name new box").unwrap();

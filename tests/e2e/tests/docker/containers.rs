@@ -48,9 +48,7 @@ pub(crate) fn machine(daemon_args: &[&str]) -> Option<Lab> {
 }
 
 pub(crate) fn use_containers(cli: Client) {
-    let Some(lab) = machine(&[]) else {
-        return;
-    };
+    let Some(lab) = machine(&[]) else { return };
     if let Some(docker) = Docker::with(lab.node(0), cli, &[]) {
         check_transcript(&docker, include_str!("containers/commands.txt"));
         check_transcript(&docker, include_str!("containers/terminals.txt"));
@@ -64,9 +62,7 @@ fn docker_cli_uses_containers() {
 
 #[test]
 fn docker_cli_reaches_the_tasks_of_other_nodes() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
-        return;
-    };
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
     lab.form_swarm(1, 1).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let (Some(manager), Some(worker)) = (Docker::new(lab.node(0)), Docker::new(lab.node(1))) else {

@@ -11,15 +11,11 @@ use serde_json::json;
 
 #[test]
 fn docker_cli_manages_images_and_volumes() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
-        return;
-    };
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
     lab.add_node().unwrap();
     let node = lab.node(0);
     node.start_daemon().unwrap();
-    let Some(docker) = Docker::new(node) else {
-        return;
-    };
+    let Some(docker) = Docker::new(node) else { return };
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let settings = Settings { auth: Auth::Basic, ..Settings::default() };
     let registry = LabRegistry::start(&lab, settings).unwrap();

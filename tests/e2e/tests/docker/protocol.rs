@@ -15,9 +15,7 @@ const SERVICE: &str = r#"{"Name":"web","Mode":{"Replicated":{"Replicas":0}},"Tas
 
 #[test]
 fn invalid_requests_to_dockers_api_change_nothing() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
-        return;
-    };
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
     lab.form_swarm(1, 0).unwrap();
     let node = lab.node(0);
     // These clients stay silent while the others are served.
@@ -171,18 +169,14 @@ fn only_permitted_users_reach_dockers_sockets() {
     std::fs::set_permissions(dir.path(), everyone()).unwrap();
     let socket = dir.path().join("docker.sock");
     let options = ["--docker-socket", socket.to_str().unwrap(), "--group", "4242"];
-    let Some(mut lab) = harness::lab_with(&options) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_with(&options) else { return };
     for index in 0..2 {
         lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
         // Requests wait until the daemon has started.
         lab.node(index).ctl(&["info"]).unwrap();
     }
-    let Some(docker) = Docker::new(lab.node(0)) else {
-        return;
-    };
+    let Some(docker) = Docker::new(lab.node(0)) else { return };
     // The CLI is copied, because other users cannot enter Cargo's target directory.
     docker.sh(&format!("cp $(command -v docker) {}", dir.path().display())).unwrap();
     let info_as_group = |gid: u32| {

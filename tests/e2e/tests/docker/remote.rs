@@ -29,9 +29,7 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let manager = lab.node(0);
     let worker = lab.node(1);
-    let Some(docker) = Docker::new(manager) else {
-        return;
-    };
+    let Some(docker) = Docker::new(manager) else { return };
     create_client(manager, &docker, "operator", "operator").unwrap();
     create_client(manager, &docker, "reader", "reader").unwrap();
     let again = create_client(manager, &docker, "reader", "reader").unwrap_err();

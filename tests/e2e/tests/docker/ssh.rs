@@ -18,13 +18,9 @@ exec nsenter --target NODE_PID --mount --net --pid=/proc/NODE_PID/ns/pid_for_chi
 
 #[test]
 fn link_to_swarmctl_serves_ssh_and_scripts() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     let node = lab.node(0);
-    let Some(docker) = Docker::new(node) else {
-        return;
-    };
+    let Some(docker) = Docker::new(node) else { return };
     let programs = docker.dir().join("programs");
     fs::create_dir(&programs).unwrap();
     symlink(&lab.programs().swarmctl, programs.join("docker")).unwrap();

@@ -31,9 +31,7 @@ fn addresses(tasks: &[Probe]) -> BTreeMap<String, IpAddr> {
 
 #[test]
 fn subnets_are_connected_and_exhaustion_is_reported() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(3, 0).unwrap();
     lab.wait_nodes_ready(3);
     lab.load_examples().unwrap();
@@ -138,9 +136,7 @@ fn wait_published_everywhere(lab: &Lab, port: u16) {
 
 #[test]
 fn swarm_within_the_default_address_pool_keeps_its_connections() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab, 5, &[]);
     let create = "service create -d --name web --replicas 3 --publish 8080:8080 web:1";
     lab.node(0).run(create);
@@ -178,9 +174,7 @@ fn swarm_within_the_default_address_pool_keeps_its_connections() {
 
 #[test]
 fn ingress_network_moves_away_from_addresses_of_nodes() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab, 3, &["--default-addr-pool", "10.50.0.0/16"]);
     let create = "service create -d --name web --mode global --publish 8080:8080 web:1";
     lab.node(0).run(create);

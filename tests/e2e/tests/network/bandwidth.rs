@@ -31,9 +31,7 @@ fn transfer(from: &Probe, to: &Probe, bytes: usize) -> Duration {
 
 #[test]
 fn bandwidth_is_limited_on_all_networks_together() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     let node = lab.node(0);
     lab.load_example("1").unwrap();
     for (name, subnet) in ["one", "two"].into_iter().zip(SUBNETS) {

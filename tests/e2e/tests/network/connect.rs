@@ -66,9 +66,7 @@ fn check_refusals(lab: &Lab) {
 
 #[test]
 fn running_tasks_are_connected_and_disconnected() {
-    let Some(lab) = swarm() else {
-        return;
-    };
+    let Some(lab) = swarm() else { return };
     lab.node(0).run(&format!("network create --attachable --subnet {SIDE} side"));
     lab.node(0).run("network create --subnet 10.61.0.0/24 plain");
     // Service `bare` has no network, `on` is on `plain`, and `stack` uses the network of the host.
@@ -152,9 +150,7 @@ fn serve_names(socket: UdpSocket) {
 
 #[test]
 fn service_dns_settings_are_used() {
-    let Some(lab) = swarm() else {
-        return;
-    };
+    let Some(lab) = swarm() else { return };
     let server = name_server(&lab).ip();
     lab.node(0).run(&format!("network create --subnet {SIDE} plain"));
     let names = format!(
@@ -201,9 +197,7 @@ fn wait_listed(lab: &Lab, service: &str, columns: &str, wanted: &str) -> String 
 
 #[test]
 fn host_ports_are_allocated_and_conflicts_rejected() {
-    let Some(lab) = swarm() else {
-        return;
-    };
+    let Some(lab) = swarm() else { return };
     let create = "service create -d --constraint node.hostname==n1 --name";
     let publish = "--publish target=8080,mode=host web:1";
     lab.node(0).run(&format!("{create} chosen {publish}"));

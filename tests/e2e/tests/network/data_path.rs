@@ -72,9 +72,7 @@ fn fetch_through_first(lab: &Lab) -> Result<String> {
 
 #[test]
 fn container_traffic_uses_the_data_path_address() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     for _ in 0..2 {
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
@@ -121,9 +119,7 @@ fn container_traffic_uses_the_data_path_address() {
 fn nodes_do_not_route_and_ignore_router_advertisements() {
     let host =
         HostOptions { ipv6_autoconf: true, second_interface: true, ..HostOptions::default() };
-    let Some(mut lab) = harness::lab_on(host, &[]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_on(host, &[]) else { return };
     lab.form_swarm(1, 0).unwrap();
     lab.wait_nodes_ready(1);
     lab.load_examples().unwrap();

@@ -70,9 +70,7 @@ fn wait_closed(lab: &Lab, port: u16) {
 
 #[test]
 fn only_healthy_tasks_receive_requests() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     form(&mut lab);
     let dir = lab.dir().join("ready");
     std::fs::create_dir(&dir).unwrap();
@@ -110,9 +108,7 @@ fn only_healthy_tasks_receive_requests() {
 
 #[test]
 fn stopping_tasks_complete_their_requests() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     form(&mut lab);
     let create = "service create -d --name web --replicas 2 --constraint node.hostname!=n1 \
                   --replicas-max-per-node 1 --env NAME={{.Node.Hostname}}/{{.Task.ID}} \

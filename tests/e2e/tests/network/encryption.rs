@@ -168,9 +168,7 @@ const PLAIN: &str = "10.91.2.0/24";
 
 #[test]
 fn encrypted_networks_never_send_plaintext() {
-    let Some(mut lab) = harness::lab_with(&["--wireguard-key-period", "10"]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_with(&["--wireguard-key-period", "10"]) else { return };
     let capture = lab.outside(Capture::start).unwrap();
     // The tasks of a node must not be replaced while its daemon is stopped.
     form(&mut lab, &["--disconnect-grace", "300s"]).unwrap();
@@ -253,9 +251,7 @@ fn check_capture(lab: &Lab, capture: &Capture, secret: &str, plaintext: &str) {
 
     let file = lab.dir().join("wire.pcap");
     capture.write(&file).unwrap();
-    let Some(networks) = tshark(&file, "vxlan", &["vxlan.vni"]) else {
-        return;
-    };
+    let Some(networks) = tshark(&file, "vxlan", &["vxlan.vni"]) else { return };
     // tshark can decode the VXLAN packets of the plain network.
     assert_eq!(sorted_unique(networks), [plain.to_string()]);
     for protocol in ["tcp", "udp"] {
@@ -275,9 +271,7 @@ fn check_capture(lab: &Lab, capture: &Capture, secret: &str, plaintext: &str) {
 
 #[test]
 fn encrypt_all_applies_to_every_network() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let capture = lab.outside(Capture::start).unwrap();
     form(&mut lab, &["--encrypt-all"]).unwrap();
     let secret = marker("secret");

@@ -31,9 +31,7 @@ fn forward(lab: &Lab, from: SocketAddr, to: SocketAddr) {
 
 #[test]
 fn manager_advertises_a_load_balancer() {
-    let Some(Some(mut lab)) = has_containers().then(harness::lab) else {
-        return;
-    };
+    let Some(Some(mut lab)) = has_containers().then(harness::lab) else { return };
     for _ in 0..2 {
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();

@@ -140,9 +140,7 @@ fn container_keeps_its_port(lab: &Lab) {
 
 #[test]
 fn local_networks_survive_restart_init_and_leave() {
-    let Some(lab) = machine() else {
-        return;
-    };
+    let Some(lab) = machine() else { return };
     let node = lab.node(0);
     start_containers(node);
     let mut stream = connect(node, 7070);
@@ -196,9 +194,7 @@ fn local_networks_survive_restart_init_and_leave() {
 
 #[test]
 fn network_commands_do_only_what_was_requested() {
-    let Some(lab) = machine() else {
-        return;
-    };
+    let Some(lab) = machine() else { return };
     let node = lab.node(0);
     node.run("network create early");
     // Also shows that containers start in a swarm without another address.

@@ -87,9 +87,7 @@ fn calls_from_outside(lab: &Lab, port: u16, tasks: usize, call: Call) {
 
 #[test]
 fn published_ports_work_on_every_node_and_keep_client_addresses() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     form(&mut lab);
     // The last node has no task.
     let idle = lab.node(NODES - 1).name().to_owned();
@@ -176,9 +174,7 @@ fn from_containers_of_other_networks(lab: &Lab) {
 
 #[test]
 fn published_ports_respect_their_options() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 2).unwrap();
     lab.wait_nodes_ready(3);
     lab.load_examples().unwrap();
@@ -394,9 +390,7 @@ const BULK_BYTES: usize = 2_000_000;
 
 #[test]
 fn large_transfers_work_across_different_mtus() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 2).unwrap();
     lab.node(1).set_mtu(1400).unwrap();
     lab.wait_nodes_ready(3);

@@ -68,9 +68,7 @@ fn assert_unreachable(task: &Probe, address: IpAddr) {
 #[test]
 fn tasks_on_different_nodes_reach_each_other_by_name() {
     const FRONT: &str = "10.50.0.0/24";
-    let Some(lab) = swarm(1, 2) else {
-        return;
-    };
+    let Some(lab) = swarm(1, 2) else { return };
     lab.node(0).run("network create -d overlay --subnet 10.50.0.0/24 front");
     lab.node(0).run("network create -d overlay --subnet 10.51.0.0/24 back");
     let create = "service create -d --replicas-max-per-node 1";
@@ -175,9 +173,7 @@ fn without_a_daemon(lab: &Lab, a: &[Probe], b: &[Probe], vip: IpAddr) {
 #[test]
 fn services_use_ipv4_and_ipv6() {
     const SUBNETS: [&str; 2] = ["10.60.0.0/24", "fd60::/64"];
-    let Some(lab) = swarm(1, 1) else {
-        return;
-    };
+    let Some(lab) = swarm(1, 1) else { return };
     lab.node(0)
         .run("network create -d overlay --ipv6 --subnet 10.60.0.0/24 --subnet fd60::/64 both");
     let create = "service create -d --replicas 2 --replicas-max-per-node 1 --network both";
@@ -209,9 +205,7 @@ fn services_use_ipv4_and_ipv6() {
 
 #[test]
 fn killed_daemons_leave_no_network_resources() {
-    let Some(lab) = swarm(1, 1) else {
-        return;
-    };
+    let Some(lab) = swarm(1, 1) else { return };
     let mut random = Random::new(0x5eed);
     for round in 0..short_or_long(2, 6) {
         lab.node(0).run("network create -d overlay --ipv6 net");

@@ -34,9 +34,7 @@ mod slow {
 
     #[test]
     fn cluster_converges_after_every_partition() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
         let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, ROUNDS));
         let minutes: Option<u64> = number_from_env("SWARM_TEST_MINUTES");
@@ -322,9 +320,7 @@ fn check_service(client: &Probe, network: &str, service: &ServiceTasks) -> Resul
         let whoami = client.whoami(SocketAddr::new(*address, WEB_PORT))?;
         ensure!(&whoami["host"] == host, "{address} is {host}, {whoami:?} answers");
     }
-    let Some(vip) = service.vip else {
-        return Ok(());
-    };
+    let Some(vip) = service.vip else { return Ok(()) };
     // One connection per task; load balancing selects the task.
     for _ in &service.tasks {
         let whoami = client.whoami(SocketAddr::new(vip, WEB_PORT))?;
@@ -342,9 +338,7 @@ fn vip(lab: &Lab, service: &str, network: &str) -> Result<Option<IpAddr>> {
     let service = lab.node(0).ctl_json(&inspect)?;
     let vips = service["Endpoint"]["VirtualIPs"].as_array();
     let vip = vips.into_iter().flatten().find(|vip| vip["NetworkID"] == network);
-    let Some(address) = vip.and_then(|vip| vip["Addr"].as_str()) else {
-        return Ok(None);
-    };
+    let Some(address) = vip.and_then(|vip| vip["Addr"].as_str()) else { return Ok(None) };
     let address = address.split('/').next().unwrap_or(address);
     Ok(Some(address.parse()?))
 }

@@ -105,9 +105,7 @@ fn third_node_receives_four_of_twelve_tasks_without_a_lost_request() {
 #[test]
 fn docker_stack_deploy_uses_the_labels() {
     let Some(lab) = swarm(1, 0) else { return };
-    let Some(docker) = Docker::new(lab.node(0)) else {
-        return;
-    };
+    let Some(docker) = Docker::new(lab.node(0)) else { return };
     let file = lab.dir().join("shop.yaml");
     std::fs::write(lab.dir().join("key"), "unchanged").unwrap();
     let deploy = |version: u32, steps: &str| {

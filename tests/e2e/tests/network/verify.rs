@@ -38,9 +38,7 @@ fn run(words: &str) -> Result<()> {
 
 #[test]
 fn network_verify_reports_and_repairs_differences() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(2, 1).unwrap();
     lab.wait_nodes_ready(3);
     lab.load_examples().unwrap();

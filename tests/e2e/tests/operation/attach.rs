@@ -6,9 +6,7 @@ use super::terminal::{Terminal, has_terminals};
 
 #[test]
 fn user_attaches_to_containers_waits_for_them_and_inspects_them() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     cases!(
         lab.node(0),
         [

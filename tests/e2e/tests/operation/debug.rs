@@ -45,9 +45,7 @@ fn bundle_contains_the_state_but_no_secrets() {
         "password-in-environment-7716",
         "password-in-argument-9902",
     ];
-    let Some(mut lab) = harness::lab_with(&["--log", "debug"]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_with(&["--log", "debug"]) else { return };
     lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     lab.wait_nodes_ready(2);
     lab.load_examples().unwrap();
@@ -92,9 +90,7 @@ fn bundle_contains_the_state_but_no_secrets() {
 
 #[test]
 fn topics_are_shown_and_the_log_level_changes() {
-    let Some(mut lab) = harness::lab_with(&["--log-format", "json"]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_with(&["--log-format", "json"]) else { return };
     lab.form_swarm(1, 1).unwrap();
     let manager = lab.node(0);
     let worker = lab.node(1);
@@ -174,9 +170,7 @@ impl FakeSystemd {
 
 #[test]
 fn systemd_is_notified() {
-    let Some(systemd) = FakeSystemd::new(Duration::from_millis(200)) else {
-        return;
-    };
+    let Some(systemd) = FakeSystemd::new(Duration::from_millis(200)) else { return };
     let next = || systemd.next();
     assert_eq!(next(), "READY=1");
     // The daemon feeds the watchdog repeatedly, not only once after its start.
@@ -188,9 +182,7 @@ fn systemd_is_notified() {
 #[test]
 fn systemd_is_not_notified_while_the_node_hangs() {
     let watchdog = Duration::from_millis(400);
-    let Some(systemd) = FakeSystemd::new(watchdog) else {
-        return;
-    };
+    let Some(systemd) = FakeSystemd::new(watchdog) else { return };
     let node = systemd.lab.node(0);
     let key = node.dir().join("state/certificates/swarm-node.key");
     systemd.discard_during(|node| {

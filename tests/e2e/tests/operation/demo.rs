@@ -4,8 +4,6 @@ use harness::demo::{Demo, Silent};
 
 #[test]
 fn demo_succeeds() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     Demo::new(&mut lab, &mut Silent, None).run().unwrap();
 }

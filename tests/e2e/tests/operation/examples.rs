@@ -211,9 +211,7 @@ mod slow {
         else {
             return;
         };
-        let Some(mut lab) = harness::lab_with(&["--metrics-addr", "0.0.0.0:9323"]) else {
-            return;
-        };
+        let Some(mut lab) = harness::lab_with(&["--metrics-addr", "0.0.0.0:9323"]) else { return };
         let workers = short_or_long(1, 4);
         lab.form_swarm(1, workers).unwrap();
         let web = lab.dir().join("web.tar");

@@ -20,9 +20,7 @@ fn error_of(node: &Node, args: &[&str]) -> String {
 
 #[test]
 fn files_are_copied_from_and_to_containers() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     let node = lab.node(0);
     node.run("service create --name web --replicas 2 busybox:1");
     let dir = tempfile::tempdir().unwrap();

@@ -16,9 +16,7 @@ fn recommended_commands(node: &Node) -> Vec<String> {
 
 #[test]
 fn closed_ports_are_named_with_commands_that_open_them() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     if !harness::has_package("iptables", "iptables") || !harness::has_package("nft", "nftables") {
         return;
     }

@@ -29,9 +29,7 @@ fn change_address(node: &Node, last_octet: u8) {
 
 #[test]
 fn changed_addresses_are_used_by_all_nodes() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab, 3, 1);
     lab.node(0).run("network create -d overlay --subnet 10.50.0.0/24 net");
     lab.node(0).run("service create -d --name web --mode global --network net web:1");
@@ -87,9 +85,7 @@ mod slow {
 
     #[test]
     fn encrypted_network_without_tunnel_rejects_tasks() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         start(&mut lab, 1, 1);
         // An empty, read-only tmpfs hides `/dev/net/tun`, and prevents its creation.
         let mut mount = lab.node(1).command("mount").unwrap();
@@ -111,9 +107,7 @@ mod slow {
 
     #[test]
     fn doctor_finds_firewalls_in_each_direction() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         start(&mut lab, 1, 2);
         assert_eq!(doctor(&lab), Vec::<String>::new());
 
@@ -160,9 +154,7 @@ fn overloaded_node_keeps_its_tasks() {
     const OVERLOAD: Duration = Duration::from_secs(8);
     const STOPPED: Duration = Duration::from_millis(900);
     const RUNNING: Duration = Duration::from_millis(100);
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab, 1, 1);
     lab.node(0).run("update --disconnect-grace 4s");
     lab.node(0)
@@ -189,9 +181,7 @@ fn overloaded_node_keeps_its_tasks() {
 
 #[test]
 fn copied_node_does_not_start() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab, 1, 1);
     let node = lab.node(1);
     node.stop_daemon(Signal::TERM).unwrap();

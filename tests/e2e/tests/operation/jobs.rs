@@ -5,9 +5,7 @@ use harness::{HostOptions, Node, cases, wait_ok};
 
 #[test]
 fn jobs_and_plans_report_their_results() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     cases!(
         lab.node(0),
         [

@@ -72,9 +72,7 @@ fn free_bytes(node: &Node) -> u64 {
 #[test]
 fn full_disk_is_recovered_by_removing_the_service() {
     let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-    let Some(lab) = lab_with_busybox(host, &[]) else {
-        return;
-    };
+    let Some(lab) = lab_with_busybox(host, &[]) else { return };
     let node = lab.node(0);
     let before = free_bytes(node);
     // The script also takes blocks that become free later.
@@ -112,9 +110,7 @@ mod slow {
 
     #[test]
     fn manager_works_while_its_containers_attack() {
-        let Some(lab) = lab_with_busybox(HostOptions::default(), &[]) else {
-            return;
-        };
+        let Some(lab) = lab_with_busybox(HostOptions::default(), &[]) else { return };
         let node = lab.node(0);
         create_service(node, "calm", "busybox sleep 1000");
         wait_running(node, "calm");
@@ -142,9 +138,7 @@ mod slow {
 fn health_check_cannot_leave_its_container() {
     // The attack needs the cgroup file systems as systemd mounts them.
     let host = HostOptions { systemd_cgroups: true, ..HostOptions::default() };
-    let Some(lab) = lab_with_busybox(host, &[]) else {
-        return;
-    };
+    let Some(lab) = lab_with_busybox(host, &[]) else { return };
     let node = lab.node(0);
     // As in CVE-2024-21626, the container links its working directory to each descriptor of the
     // process that enters it for the check. A leaked one would lead to the files of the node.

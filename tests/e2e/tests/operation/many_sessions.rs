@@ -22,9 +22,7 @@ const MEMORY_GROWTH_KIB_MAX: u64 = 32 << 10;
 
 #[test]
 fn many_sessions_leave_nothing_behind() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     check_sessions(lab.node(0), lab.node(0), short_or_long(60, 200));
 }
 

@@ -54,9 +54,7 @@ fn follow_page(lab: &Lab, page: &str) -> String {
 fn full_disk() {
     const DISK_MIB: u32 = 256;
     let host = HostOptions { state_disk_mib: Some(DISK_MIB), ..HostOptions::default() };
-    let Some(mut lab) = harness::lab_on(host, &[]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_on(host, &[]) else { return };
     start(&mut lab);
     let node = lab.node(1);
     let state = node.dir().join("state");
@@ -86,9 +84,7 @@ fn full_disk() {
 
 #[test]
 fn stuck_update() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab);
     lab.node(0)
         .run("service create --name web --replicas 2 --update-monitor 1s --restart-delay 1s web:1");
@@ -103,9 +99,7 @@ fn stuck_update() {
 
 #[test]
 fn flapping_node() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab);
     lab.node(0).run("service create --name web --mode global web:1");
     lab.node(0).run("update --disconnect-grace 1s");
@@ -131,9 +125,7 @@ fn flapping_node() {
 #[test]
 fn address_conflict() {
     const OFFICE: &str = "10.50.0.9:8000";
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab);
     // The namespace outside the cluster plays a router, and a machine in an office behind it.
     let router = lab.outside_addresses()[0].to_string();
@@ -170,9 +162,7 @@ fn address_conflict() {
 /// faked for static programs. `large_clock_differences_are_reported` tests the message.
 #[test]
 fn clock_skew() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab);
     let transcript = follow_page(&lab, "troubleshooting.md#Wrong clock");
     assert!(!transcript.contains("that of the leader"), "{transcript}");

@@ -27,9 +27,7 @@ fn form_one_manager(lab: &mut Lab) {
 
 #[test]
 fn membership() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     form_one_manager(&mut lab);
     let index = lab.add_node().unwrap();
     lab.node(index).start_daemon().unwrap();
@@ -70,9 +68,7 @@ fn membership() {
 
 #[test]
 fn services() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     form_one_manager(&mut lab);
     let node = lab.node(0);
     node.run("service create -d --name taken --replicas 0 web:1");
@@ -161,9 +157,7 @@ const NETWORKS: &[(&str, i32, &str)] = &[
 
 #[test]
 fn networks() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     form_one_manager(&mut lab);
     let node = lab.node(0);
     for line in [
@@ -196,9 +190,7 @@ fn networks() {
 
 #[test]
 fn missing_image_rejects_the_task() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     form_one_manager(&mut lab);
     let node = lab.node(0);
     node.run("service create --name found web:1");
@@ -225,9 +217,7 @@ fn missing_image_rejects_the_task() {
 
 #[test]
 fn images() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     form_one_manager(&mut lab);
     let node = lab.node(0);
     let good = std::fs::read(lab.dir().join("web-1.tar")).unwrap(); // From `load_examples`.
@@ -255,9 +245,7 @@ fn images() {
 
 #[test]
 fn second_daemon_on_same_directory_is_rejected() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let index = lab.add_node().unwrap();
     let node = lab.node(index);
     node.start_daemon().unwrap();

@@ -101,9 +101,7 @@ fn check_rollback(lab: &Lab) {
 
 #[test]
 fn failed_deployments_name_the_cause_and_the_way_back() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     check_rejection(&lab);
     check_rollback(&lab);
 }

@@ -124,9 +124,7 @@ fn receive(collected: &Receiver<ResourceSpans>) -> Trace {
 
 #[test]
 fn trace_connects_a_command_with_the_start_of_its_container() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let address = SocketAddr::new(lab.outside_addresses()[0], 4317); // The port of OTLP.
     let listener = lab.outside(|| Ok(TcpListener::bind(address)?)).unwrap();
     let endpoint = format!("http://{address}");
@@ -191,9 +189,7 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
 /// A collector is optional, so the daemon starts, and its log also says what to do next.
 #[test]
 fn daemon_starts_without_a_supported_collector() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let environment = [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://collector:4318"),
         ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"),

@@ -66,12 +66,8 @@ fn digests(archive: &Path) -> BTreeSet<String> {
 
 #[test]
 fn skopeo_and_swarm_exchange_identical_images() {
-    let Some(package) = download(DockerRegistry::download) else {
-        return;
-    };
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(package) = download(DockerRegistry::download) else { return };
+    let Some(mut lab) = harness::lab() else { return };
     let archive = |name: &str| lab.dir().join(name).with_extension("tar");
     let [ours, theirs] = ["ours", "theirs"].map(archive);
     let [pushed, saved, copied] = ["pushed", "saved", "copied"].map(archive);

@@ -46,9 +46,7 @@ impl Shell<'_> {
 
 #[test]
 fn builds_use_other_nodes_caches_and_outputs() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     let base = lab.dir().join("busybox.tar");
     std::fs::write(&base, harness::busybox::archive(&[]).unwrap()).unwrap();
@@ -94,9 +92,7 @@ fn builds_use_other_nodes_caches_and_outputs() {
 #[test]
 fn builds_do_not_fill_the_disk() {
     let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-    let Some(mut lab) = harness::lab_on(host, &[]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_on(host, &[]) else { return };
     lab.form_swarm(1, 0).unwrap();
     let node = lab.node(0);
     let path = lab.dir().join("context");

@@ -6,9 +6,7 @@ use harness::wait_ok;
 
 #[test]
 fn built_image_runs_on_every_node() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     let context = lab.dir().join("context");
     std::fs::create_dir(&context).unwrap();

@@ -65,9 +65,7 @@ fn build(node: &Node, name: &str, file: &str) {
 
 #[test]
 fn deletions_keep_everything_else() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     let node = lab.node(0);
     build(node, "keep", "file");
     build(node, "app", "first");

@@ -21,9 +21,7 @@ CMD ["/bin/busybox", "sh", "/start"]
 
 #[test]
 fn edits_builds_and_updates_lose_no_request() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let manager = lab.node(0);

@@ -63,9 +63,7 @@ fn wait_version(lab: &Lab, version: &str) {
 
 #[test]
 fn built_service_runs_again_after_its_node_loses_power() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 3).unwrap(); // One manager and three workers.
     let builder = 3; // The last worker.
     let first_id = build(&lab, builder, "1");

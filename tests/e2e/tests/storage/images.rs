@@ -27,9 +27,7 @@ fn blob_downloads(registry: &LabRegistry) -> usize {
 
 #[test]
 fn image_is_downloaded_once_per_cluster() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 2).unwrap(); // One manager and two workers.
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let image = registry.add("team/web:1", &example_archive(&lab, "1")).unwrap();
@@ -55,9 +53,7 @@ fn image_is_downloaded_once_per_cluster() {
 
 #[test]
 fn image_of_one_node_runs_on_every_node() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 2).unwrap();
     let archive = example_archive(&lab, "1");
     let load = ["image", "load", &archive.to_string_lossy()];
@@ -68,9 +64,7 @@ fn image_of_one_node_runs_on_every_node() {
 
 #[test]
 fn pushed_layers_are_mounted_from_other_repositories() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 0).unwrap();
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     lab.load_example("1").unwrap();
@@ -89,9 +83,7 @@ fn pushed_layers_are_mounted_from_other_repositories() {
 
 #[test]
 fn unknown_image_is_reported_before_service_creation() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 0).unwrap();
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let image = format!("{}/nope:1", registry.host());
@@ -104,9 +96,7 @@ fn unknown_image_is_reported_before_service_creation() {
 
 #[test]
 fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 1).unwrap();
     let settings = Settings { auth: Auth::Bearer, ..Settings::default() };
     let registry = LabRegistry::start(&lab, settings).unwrap();

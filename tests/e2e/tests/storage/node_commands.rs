@@ -22,9 +22,7 @@ fn wait_output(node: &Node, command: &str, expected: &str) -> String {
 
 #[test]
 fn commands_follow_tasks_and_keep_their_data() {
-    let Some(mut lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     let index = lab.add_node().unwrap();
     lab.node(index).start_daemon().unwrap();
     lab.join(index, "worker").unwrap();

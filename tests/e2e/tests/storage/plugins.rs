@@ -118,9 +118,7 @@ fn has_leftovers(node: &Node) -> bool {
 
 #[test]
 fn managed_plugin_serves_volumes_across_restarts() {
-    let Some((mut lab, publisher)) = Publisher::with_swarm(0, &[]) else {
-        return;
-    };
+    let Some((mut lab, publisher)) = Publisher::with_swarm(0, &[]) else { return };
     let node = lab.node(0);
     refusals_install_nothing(node, &publisher);
     let name = publisher.name("team/rclone");

@@ -95,9 +95,7 @@ mod slow {
         /// Space for the archive of the layer, but not for its files as well.
         const FREE_BYTES: u64 = 48 << 20;
         let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-        let Some(mut lab) = harness::lab_on(host, &[]) else {
-            return;
-        };
+        let Some(mut lab) = harness::lab_on(host, &[]) else { return };
         lab.form_swarm(1, 0).unwrap(); // One manager and no workers.
         let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
         let (image, _) = add_image(&lab, &registry, 32 << 20);
@@ -121,9 +119,7 @@ mod slow {
 
     #[test]
     fn pulls_continue_after_killed_managers_and_lost_nodes() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         lab.form_swarm(3, 0).unwrap();
         let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
         let (image, layer) = add_image(&lab, &registry, 8 << 20);
@@ -156,9 +152,7 @@ fn full_disk_costs_no_image_of_a_rollback() {
     /// Less than the 5 % of the disk that a node needs free to accept new tasks.
     const FREE_BYTES: u64 = 8 << 20;
     let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-    let Some(mut lab) = harness::lab_on(host, &[]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_on(host, &[]) else { return };
     lab.form_swarm(1, 0).unwrap();
     let node = lab.node(0);
     for version in ["1", "2", "3"] {

@@ -103,9 +103,7 @@ fn memory_holds(pid: u32, needle: &[u8]) -> Result<bool> {
 fn files_holding(dir: &Path, needle: &[u8], found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
-        let Ok(kind) = entry.file_type() else {
-            continue;
-        };
+        let Ok(kind) = entry.file_type() else { continue };
         if kind.is_dir() {
             files_holding(&path, needle, found);
         } else if kind.is_file() && fs::read(&path).is_ok_and(|bytes| has_bytes(&bytes, needle)) {
@@ -131,9 +129,7 @@ fn copies(lab: &Lab, text: &str) -> Vec<String> {
 
 #[test]
 fn secrets_are_only_on_nodes_that_use_them() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     lab.load_examples().unwrap();
     let first_secret = marker("first");

@@ -83,9 +83,7 @@ fn private_registry(lab: &Lab) -> LabRegistry {
 
 #[test]
 fn nodes_run_only_signed_images() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     let registry = private_registry(&lab);
     let host = registry.host();
@@ -189,9 +187,7 @@ fn signatures_come_from_other_nodes(lab: &Lab, host: &str) {
 
 #[test]
 fn keys_can_apply_to_local_containers_and_builds() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 1).unwrap();
     let registry = private_registry(&lab);
     let host = registry.host();

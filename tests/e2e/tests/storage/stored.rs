@@ -93,9 +93,7 @@ impl Stored {
     }
 
     fn compare_without(&self, node: usize, kind: &str, file: &str, ignored: &[&str]) -> Result<()> {
-        let Ok(text) = std::fs::read_to_string(self.expected(file)) else {
-            return Ok(());
-        };
+        let Ok(text) = std::fs::read_to_string(self.expected(file)) else { return Ok(()) };
         let objects: Vec<Value> = serde_json::from_str(&text)?;
         for object in objects {
             let id = ["ID", "Id", "Name"]
@@ -247,9 +245,7 @@ fn stored_state_of_earlier_versions_opens() {
     };
     let short_run = all.iter().filter(is_in_short_run).cloned().collect();
     for archive in short_or_long(short_run, all) {
-        let Some(lab) = harness::lab() else {
-            return;
-        };
+        let Some(lab) = harness::lab() else { return };
         println!("{}", archive.display());
         let mut stored = Stored::unpack(lab, &archive).unwrap();
         let manager = stored.start_node(1, Some("manager")).unwrap();

@@ -185,9 +185,7 @@ impl Rules {
         state: &State,
     ) -> Result<(), Violation> {
         for service in state.services() {
-            let Some(seen) = self.services.get_mut(&service.id) else {
-                continue;
-            };
+            let Some(seen) = self.services.get_mut(&service.id) else { continue };
             let history = api.service_history(&service.spec.name).unwrap();
             check_results_stay(&history, &mut seen.results)?;
             for view in history.iter().filter(|view| view.outcome == Outcome::Succeeded) {

@@ -96,9 +96,7 @@ impl Containers {
 
     /// With `--network container:OWNER`, the owner, whose hostname applies after the first start.
     fn network_owner(&self, container: &LocalContainer) -> Option<Arc<LocalContainer>> {
-        let NetworkMode::Container(key) = &container.spec.network_mode else {
-            return None;
-        };
+        let NetworkMode::Container(key) = &container.spec.network_mode else { return None };
         if has_ever_started(container) { self.local().ok()?.get(key).ok() } else { None }
     }
 }

@@ -83,9 +83,7 @@ fn list(pids: &[i32], columns: &[&Column], machine: &Machine) -> ProcessList {
     let mut processes = vec![];
     for pid in pids {
         // A process can exit at any time.
-        let Some(process) = Process::read(*pid, arguments_bytes_left) else {
-            continue;
-        };
+        let Some(process) = Process::read(*pid, arguments_bytes_left) else { continue };
         arguments_bytes_left = arguments_bytes_left.saturating_sub(process.arguments.len());
         let values = columns.iter().map(|column| (column.value)(&process, machine));
         processes.push(values.collect());

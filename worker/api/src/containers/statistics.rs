@@ -135,9 +135,7 @@ impl Containers {
             // The container can have started since the measurement of another client.
             first = self.recent_measurement(Duration::ZERO).await?.visible(tasks_only);
         }
-        let Some(key) = unmatched_key(&first) else {
-            return Ok(first.selected(keys));
-        };
+        let Some(key) = unmatched_key(&first) else { return Ok(first.selected(keys)) };
         if !tasks_only && matches!(self.find(key).await, Ok(Some(_))) {
             return Err(ErrorKind::Conflict.error(format!("container {key} is not running")));
         }

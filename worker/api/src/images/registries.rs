@@ -147,9 +147,7 @@ impl Images {
         images: &[ImageId],
         credentials: Option<&Credentials>,
     ) -> Result<Digest, Error> {
-        let [image] = images else {
-            return self.push_index(name, images, credentials).await;
-        };
+        let [image] = images else { return self.push_index(name, images, credentials).await };
         let (no_progress, _) = mpsc::channel(1);
         let pushed = self.push_as(image.to_string(), name, credentials, no_progress).await?;
         Ok(pushed.digest)

@@ -66,9 +66,7 @@ pub(crate) fn unpack(
         let names = confined(&path).map_err(|error| {
             Error::Refused(format!("the archive {name} has a file that {}", error.reason()))
         })?;
-        let Some((&file_name, parents)) = names.split_last() else {
-            continue;
-        };
+        let Some((&file_name, parents)) = names.split_last() else { continue };
         // Replacing a link such as `/lib` would hide all files behind it.
         if entry.kind == Kind::Directory && tree.is_link_to_directory(parents, file_name)? {
             continue;

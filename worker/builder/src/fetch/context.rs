@@ -31,9 +31,7 @@ const TEXT_BYTES_MAX: u64 = 5 << 20;
 /// Gets the context, and completes the request with its Dockerfile and its `.dockerignore` file.
 /// `None` if the client has the files.
 pub(crate) async fn context(job: &mut Job<'_>) -> Result<Option<Arc<Context>>, Error> {
-    let Some(fetched) = receive(job).await? else {
-        return Ok(None);
-    };
+    let Some(fetched) = receive(job).await? else { return Ok(None) };
     let resources = Arc::clone(job.resources);
     let path = job.request.dockerfile_path.clone();
     let needs_dockerfile = job.request.dockerfile.is_empty();

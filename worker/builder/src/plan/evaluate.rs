@@ -88,9 +88,7 @@ impl<'a> Planner<'a> {
         for user_args in [&BTreeMap::new(), &self.options.args] {
             let mut scope = Scope::default();
             for at in &self.file.args {
-                let Instruction::Arg(definitions) = &at.value else {
-                    continue;
-                };
+                let Instruction::Arg(definitions) = &at.value else { continue };
                 limits::check_variables(scope.count() + definitions.len(), at.lines)?;
                 for (name, default) in definitions {
                     let value = match (user_args.get(name), default) {

@@ -77,9 +77,7 @@ impl Scope {
         let mut proxies = Vec::new();
         for name in PROXIES {
             let upper = name.to_uppercase();
-            let Some(value) = args.get(name).or_else(|| args.get(&upper)) else {
-                continue;
-            };
+            let Some(value) = args.get(name).or_else(|| args.get(&upper)) else { continue };
             for spelling in [name, upper.as_str()] {
                 if !self.values.contains_key(spelling) {
                     proxies.push(format!("{spelling}={value}"));

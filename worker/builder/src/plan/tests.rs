@@ -48,9 +48,7 @@ fn recorded_configurations_and_histories() {
     let mut compared = 0;
     for case in std::fs::read_dir(cases).unwrap() {
         let case = case.unwrap().path();
-        let Ok(text) = std::fs::read(case.join("Dockerfile")) else {
-            continue;
-        };
+        let Ok(text) = std::fs::read(case.join("Dockerfile")) else { continue };
         let expected = std::fs::read(case.join("expected.json")).unwrap();
         let expected: Value = serde_json::from_slice(&expected).unwrap();
         // Skips the cases that have flags (`args`) or a second build (`again`), or that fail.

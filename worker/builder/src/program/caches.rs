@@ -129,9 +129,7 @@ impl CacheMounts {
     }
 
     fn remove_unused(&self, path: &Path) -> Result<(), Error> {
-        let Ok(_lock) = self.lock_of(path.to_owned()).try_write_owned() else {
-            return Ok(());
-        };
+        let Ok(_lock) = self.lock_of(path.to_owned()).try_write_owned() else { return Ok(()) };
         files::remove_tree(path).map_err(|error| Error::file("empty the cache", path, error))
     }
 }

@@ -81,9 +81,7 @@ impl Solver<'_> {
 
     /// Extends the error for a missing file with its source, or the line that ignores the file.
     fn explain_missing(&self, copy: &CopyStep, error: Error) -> Error {
-        let Error::Missing { path, proposal } = error else {
-            return error;
-        };
+        let Error::Missing { path, proposal } = error else { return error };
         let ignore = Ignore::parse(&self.job.request.ignore).unwrap_or_default();
         let place = match &copy.from {
             Source::Context(name) if name.is_empty() => match ignore.line(&path) {

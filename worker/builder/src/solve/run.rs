@@ -51,9 +51,7 @@ impl Solver<'_> {
             Ok::<_, Error>((layer, ended))
         });
         let (layer, _ended) = added.await?;
-        let Some(error) = failure else {
-            return Ok(layer);
-        };
+        let Some(error) = failure else { return Ok(layer) };
         layers.push(layer);
         self.failed.get_or_init(|| Failed {
             step: step.clone(),

@@ -25,9 +25,7 @@ impl Facts {
         let interfaces = self.sandbox.iter().flat_map(|sandbox| &sandbox.interfaces);
         for interface in interfaces {
             // An interface without a network only carries outbound traffic.
-            let Some(id) = interface.network else {
-                continue;
-            };
+            let Some(id) = interface.network else { continue };
             let gateways = shared.networks.gateways(interface);
             let addresses = addresses(interface, &gateways, endpoint_id(self.task.id, id));
             let name = shared.networks.name(id);

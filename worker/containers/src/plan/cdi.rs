@@ -75,9 +75,7 @@ pub(super) fn inject(
 fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
     let mut descriptions = Vec::new();
     for directory in directories {
-        let Ok(entries) = std::fs::read_dir(directory) else {
-            continue;
-        };
+        let Ok(entries) = std::fs::read_dir(directory) else { continue };
         let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
         paths.sort();
         for path in paths {

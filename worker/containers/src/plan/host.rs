@@ -102,9 +102,7 @@ fn create_source(
     source: &MountSource,
     ids: Option<IdRange>,
 ) -> Result<(), Error> {
-    let MountSource::Bind { path, .. } = source else {
-        return Ok(());
-    };
+    let MountSource::Bind { path, .. } = source else { return Ok(()) };
     if !options.create_mountpoint || path.exists() {
         return Ok(());
     }

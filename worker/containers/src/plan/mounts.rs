@@ -53,9 +53,7 @@ pub(super) fn plan(
 /// Checks that the sources of bind mounts exist. Blocks.
 pub(super) fn check_sources(mounts: &[RuntimeMount]) -> Result<(), Error> {
     for mount in mounts {
-        let MountSource::Bind { path, .. } = &mount.source else {
-            continue;
-        };
+        let MountSource::Bind { path, .. } = &mount.source else { continue };
         if let Err(error) = std::fs::metadata(path) {
             let path = path.display();
             let reason = if error.kind() == std::io::ErrorKind::NotFound {

@@ -44,9 +44,7 @@ impl Resource for Image {
 
 /// Downloads the images of a task and their signatures, if the node does not have them.
 pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(), Error> {
-    let Some(puller) = &shared.puller else {
-        return Ok(());
-    };
+    let Some(puller) = &shared.puller else { return Ok(()) };
     // Images use most of the disk, so space is checked before the download too.
     let has_room = shared.make_room(task.id).await;
     has_room.map_err(Error::Fatal)?;

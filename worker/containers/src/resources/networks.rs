@@ -81,9 +81,7 @@ impl Resource for Networks {
             // If an earlier daemon has created the container, this returns its reservation.
             preparation.sandbox = networks.reserve(&preparation.task).await?;
         }
-        let Some(sandbox) = &preparation.sandbox else {
-            return Ok(());
-        };
+        let Some(sandbox) = &preparation.sandbox else { return Ok(()) };
         let attached =
             networks.attach(sandbox, container.pid(), &preparation.task.spec.container.dns);
         Span::child("attach networks").run(attached).await?;

@@ -151,9 +151,7 @@ impl Machine {
 
     /// Runs code in the node's network namespace.
     pub(crate) fn in_network<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
-        let Some(network) = &self.network else {
-            return work();
-        };
+        let Some(network) = &self.network else { return work() };
         let runtime = tokio::runtime::Handle::current();
         let inside = || {
             let _runtime = runtime.enter();

@@ -56,9 +56,7 @@ impl<R: Read> Input<R> {
     }
 
     fn read_source(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let Some(source) = &mut self.source else {
-            return Ok(0);
-        };
+        let Some(source) = &mut self.source else { return Ok(0) };
         loop {
             match source.read(buf) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -144,9 +144,7 @@ impl ImagePuller {
 
     /// Lets the [`ImageSources`] select those of `images` that can be removed for a task's image.
     pub async fn removable(&self, task: TaskId, images: Vec<ImageSummary>) -> Vec<ImageId> {
-        let Some(sources) = self.shared.sources.borrow().clone() else {
-            return vec![];
-        };
+        let Some(sources) = self.shared.sources.borrow().clone() else { return vec![] };
         if images.is_empty() {
             return vec![];
         }

@@ -189,9 +189,7 @@ impl RegistrySignatures<'_> {
                 continue;
             }
             let content = self.client.document(self.repository, layer, self.credentials);
-            let Some(content) = unless_missing(content.await)? else {
-                continue;
-            };
+            let Some(content) = unless_missing(content.await)? else { continue };
             signatures.extend(if is_bundle {
                 signature::from_bundle(&content)
             } else {

@@ -115,9 +115,7 @@ async fn run(options: Options, daemon_connection: UnixStream) -> Result<()> {
 
 /// Answers the daemon's first request with the reason why this process cannot start.
 async fn refuse(channel: &mut Channel, error: &anyhow::Error) {
-    let Ok(Some(frame)) = channel.receive().await else {
-        return;
-    };
+    let Ok(Some(frame)) = channel.receive().await else { return };
     let answer = Response {
         id: frame.decode::<Request>().map_or(0, |request| request.id),
         kind: Some(ResponseKind::Refused(format!("{error:#}"))),

@@ -357,9 +357,7 @@ fn write_elements<'a>(
             a.string(1, table).string(2, map).nest(3, |list| {
                 let start = list.0.len();
                 while list.0.len() - start < CHUNK_BYTES_MAX {
-                    let Some((key, value)) = elements.next() else {
-                        break;
-                    };
+                    let Some((key, value)) = elements.next() else { break };
                     list.nest(1, |element| write_element(element, key, value));
                 }
             });

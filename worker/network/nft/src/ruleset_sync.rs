@@ -442,14 +442,10 @@ fn plan_one(
     after: Option<&Compiled>,
     changes: &mut Vec<TableChange>,
 ) {
-    let Some(any_version) = after.or(before) else {
-        return;
-    };
+    let Some(any_version) = after.or(before) else { return };
     let name = (any_version.family, table.to_owned());
     for compiled in [before, after].into_iter().flatten() {
-        let Some(backend_chain) = compiled.backend_chain else {
-            continue;
-        };
+        let Some(backend_chain) = compiled.backend_chain else { continue };
         let backends_of = |other: Option<&Compiled>| {
             other
                 .filter(|other| other.backend_chain == Some(backend_chain))

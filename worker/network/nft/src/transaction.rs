@@ -316,9 +316,7 @@ fn read_dump(
     let mut buffer = Buffer::new();
     let mut is_consistent = true;
     loop {
-        let Some(datagram) = socket.receive(&mut buffer)? else {
-            return Err(Error::Unanswered);
-        };
+        let Some(datagram) = socket.receive(&mut buffer)? else { return Err(Error::Unanswered) };
         for response in Responses(datagram) {
             is_consistent &=
                 response.flags & NLM_F_DUMP_INTERRUPTED == 0 || response.kind == NLMSG_ERROR;

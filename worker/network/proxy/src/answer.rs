@@ -165,9 +165,7 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
 /// Whether a connection with TLS may serve a host. Browsers use one connection for all hosts of its
 /// certificate.
 fn is_covered(state: &State, routes: &Routes, peer: &Peer, host: &Host) -> bool {
-    let Some(name) = &peer.server_name else {
-        return host.has_tls;
-    };
+    let Some(name) = &peer.server_name else { return host.has_tls };
     routes.host(name).is_some_and(|handshake_host| {
         std::ptr::eq(handshake_host, host)
             || host.has_tls && state.keys.load().are_same(&handshake_host.name, &host.name, state)

@@ -133,9 +133,7 @@ async fn handshake(
         server_name: None,
         logins: Arc::default(),
     };
-    let Some(tls) = tls else {
-        return Some((peer, Box::pin(stream)));
-    };
+    let Some(tls) = tls else { return Some((peer, Box::pin(stream))) };
     let stream = tls.accept(stream).await.ok()?;
     let (_, session) = stream.get_ref();
     let name = session.server_name();

@@ -22,9 +22,7 @@ pub fn authority(uri: &Uri, headers: &HeaderMap) -> Result<HeaderValue, Refusal>
     if values.next().is_some() {
         return Err(Refusal::Host);
     }
-    let Some(authority) = uri.authority() else {
-        return header.cloned().ok_or(Refusal::Host);
-    };
+    let Some(authority) = uri.authority() else { return header.cloned().ok_or(Refusal::Host) };
     let authority = HeaderValue::from_str(authority.as_str()).map_err(|_| Refusal::Host)?;
     match header {
         Some(header) if host(header)? != host(&authority)? => Err(Refusal::Host),
@@ -90,9 +88,7 @@ pub fn without_prefix(uri: &Uri, prefix: &str) -> Result<Uri, Refusal> {
 /// The token, if the path is that of an ACME challenge.
 pub(crate) fn challenge(path: &str) -> Result<Option<&str>, Refusal> {
     let rest = path.strip_prefix(CHALLENGES);
-    let Some(token) = rest.and_then(|rest| rest.strip_prefix('/')) else {
-        return Ok(None);
-    };
+    let Some(token) = rest.and_then(|rest| rest.strip_prefix('/')) else { return Ok(None) };
     let is_valid = (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(is_base64url);
     if is_valid { Ok(Some(token)) } else { Err(Refusal::NoRoute) }
 }

@@ -92,9 +92,7 @@ impl Body for Upload {
             self.consent = None;
         }
         let is_http2 = self.is_http2;
-        let Some((body, progress)) = &mut self.body else {
-            return Poll::Ready(None);
-        };
+        let Some((body, progress)) = &mut self.body else { return Poll::Ready(None) };
         let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
             progress.lock().stage = Stage::AwaitsClient;
             return Poll::Pending;

@@ -88,9 +88,7 @@ pub(crate) fn desired(
     data_path: &[IpAddr],
     endpoints: &EndpointTable,
 ) -> DesiredGossip {
-    let Some(settings) = &endpoints.settings else {
-        return DesiredGossip::Off;
-    };
+    let Some(settings) = &endpoints.settings else { return DesiredGossip::Off };
     let own = data_path.iter().find(|address| address.is_ipv4());
     let (Some(node), Some(own)) = (node, own.or(data_path.first()).copied()) else {
         return DesiredGossip::Unchanged;

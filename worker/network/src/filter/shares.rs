@@ -45,9 +45,7 @@ impl Shares {
     }
 
     pub(super) fn weight(&self, task: &TaskEndpoint, network: NetworkId) -> u32 {
-        let Some(weights) = self.0.get(&(task.service, network)) else {
-            return task.weight.into();
-        };
+        let Some(weights) = self.0.get(&(task.service, network)) else { return task.weight.into() };
         let weight = if task.is_candidate { weights.candidate } else { weights.stable };
         u32::try_from(weight).unwrap_or(u32::MAX)
     }

@@ -130,9 +130,7 @@ fn remove_stale_devices(previous: &Record, current: &Record) -> Result<(), Error
     if removed.is_empty() {
         return Ok(());
     }
-    let Some(process) = current.process else {
-        return Ok(());
-    };
+    let Some(process) = current.process else { return Ok(()) };
     let namespace =
         namespace::of_process(process.pid).map_err(|_| Error::Gone(current.sandbox.task))?;
     container_side::remove(&namespace, &removed)

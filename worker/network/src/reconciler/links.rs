@@ -148,9 +148,7 @@ impl Links {
     /// "fragmentation needed", but that does not get through the NAT of a published port. With the
     /// real limit in its route, the node sends the ICMP message by itself.
     pub(super) fn limit_ingress_route(&mut self, inputs: &NetworkInputs) -> io::Result<()> {
-        let Some(ingress) = inputs.ingress() else {
-            return Ok(());
-        };
+        let Some(ingress) = inputs.ingress() else { return Ok(()) };
         let is_encrypted = ingress.spec.encrypted;
         let payload = self.underlay.payload(is_encrypted);
         let is_limited = payload < self.underlay.overlay_mtu(is_encrypted, requested_mtu(ingress));

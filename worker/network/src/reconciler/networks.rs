@@ -30,9 +30,7 @@ impl Reconciler {
     /// Rejects a request for a network whose bridge has a name from the user that is taken. This is
     /// checked at each use, because the machine can get a link with that name at any time.
     pub(super) fn check_bridge_names(&mut self, request: &NetworkRequest) -> Result<(), Error> {
-        let Some(inputs) = self.inputs.clone() else {
-            return Ok(());
-        };
+        let Some(inputs) = self.inputs.clone() else { return Ok(()) };
         for attachment in &request.attachments {
             if let Some(network) = inputs.network(attachment.network) {
                 self.check_bridge_name(network)?;
@@ -42,9 +40,7 @@ impl Reconciler {
     }
 
     fn check_bridge_name(&mut self, network: &Network) -> Result<(), Error> {
-        let Some(name) = named_bridge(&network.spec) else {
-            return Ok(());
-        };
+        let Some(name) = named_bridge(&network.spec) else { return Ok(()) };
         let mut others = self.reservations.networks.all().values();
         let is_taken_by_network = others.any(|other| {
             other.id != network.id && named_bridge(&other.spec).as_ref() == Some(&name)
@@ -100,9 +96,7 @@ impl Reservations {
     }
 
     fn remove_network(&mut self, id: NetworkId) -> Result<(), Error> {
-        let Some(network) = self.networks.all().get(&id) else {
-            return Ok(());
-        };
+        let Some(network) = self.networks.all().get(&id) else { return Ok(()) };
         let sandboxes = self.records.all().values().map(|record| &record.sandbox);
         let attached = sandboxes.filter(|sandbox| {
             let mut interfaces = sandbox.interfaces.iter();

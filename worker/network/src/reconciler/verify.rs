@@ -41,9 +41,7 @@ impl Reconciler {
         let start = Instant::now();
         let observed = self.links.observe()?;
         self.note_machine(&observed.machine);
-        let Some(inputs) = &self.inputs.clone() else {
-            return Ok(PassOutcome::default());
-        };
+        let Some(inputs) = &self.inputs.clone() else { return Ok(PassOutcome::default()) };
         let running = self.reservations.records.running();
         let mut outcome = self.pass_links(inputs, &running, observed)?;
         if let Err(error) = self.links.limit_ingress_route(inputs) {

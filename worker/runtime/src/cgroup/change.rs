@@ -86,9 +86,7 @@ impl Cgroup {
             }
         }
         for (file, value) in device_defaults {
-            let Some(dir) = self.dir_with_file(file) else {
-                continue;
-            };
+            let Some(dir) = self.dir_with_file(file) else { continue };
             // The line of a disk starts with `MAJOR:MINOR`.
             let lines = dir.read(file).unwrap_or_default();
             let devices = lines.lines().filter_map(|line| line.split(' ').next());

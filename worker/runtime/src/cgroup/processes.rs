@@ -34,9 +34,7 @@ impl Cgroup {
                 let path = paths.get(next_index)?.clone();
                 next_index += 1;
                 // The container can remove a nested cgroup at any time.
-                let Ok(dir) = open_dir(&top_dir.fd, &path) else {
-                    continue;
-                };
+                let Ok(dir) = open_dir(&top_dir.fd, &path) else { continue };
                 // A directory or an entry that cannot be read is skipped.
                 let entries = Dir::read_from(&dir).into_iter().flatten().filter_map(Result::ok);
                 for entry in entries.filter(|entry| entry.file_type() == FileType::Directory) {

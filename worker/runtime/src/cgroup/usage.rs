@@ -201,9 +201,7 @@ impl Hierarchies {
             if sources.is_empty() {
                 continue;
             }
-            let Some(dir) = hierarchy.open_parent(parent)? else {
-                continue;
-            };
+            let Some(dir) = hierarchy.open_parent(parent)? else { continue };
             let subject = || format!("{parent} of {hierarchy}");
             for entry in Dir::read_from(&dir).during(Step::Cgroup, subject())? {
                 let entry = entry.during(Step::Cgroup, subject())?;

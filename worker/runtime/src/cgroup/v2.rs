@@ -71,18 +71,14 @@ pub(super) fn enable_controllers(
 }
 
 pub(super) fn limit_devices(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
-    let Some(dir) = cgroup.dirs.first() else {
-        return Ok(());
-    };
+    let Some(dir) = cgroup.dirs.first() else { return Ok(()) };
     syscall::attach_device_program(&dir.fd, &device::program(&resources.devices))
         .during(Step::Cgroup, "device program")
 }
 
 /// Sets the limits. Returns those that the kernel does not support.
 pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
-    let Some(dir) = cgroup.dirs.first() else {
-        return Ok(BTreeSet::new());
-    };
+    let Some(dir) = cgroup.dirs.first() else { return Ok(BTreeSet::new()) };
     let write = |file: &str, value: String| dir.write(file, value, Step::Cgroup);
     if let Some(cpu) = resources.cpu {
         write("cpu.max", format!("{} {}", cpu.quota_us, cpu.period_us))?;

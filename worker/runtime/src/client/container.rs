@@ -242,9 +242,7 @@ impl Container {
     ) -> Result<ExecProcess, Error> {
         let request = Request::Spawn { program: program.clone() };
         let (connection, reply) = self.send_streams(&request, theirs).await?;
-        let Reply::Done { pid } = reply else {
-            return Err(self.error_of_reply(reply));
-        };
+        let Reply::Done { pid } = reply else { return Err(self.error_of_reply(reply)) };
         let mut process = ours.connect(connection, None).map_err(|error| self.io_error(error))?;
         process.pid = pid;
         Ok(process)
@@ -260,9 +258,7 @@ impl Container {
         let theirs = theirs.each_ref().map(|end| end.as_fd());
         let request = Request::Attach { has_input };
         let (connection, reply) = self.send_streams(&request, &theirs).await?;
-        let Reply::Attached { at_ns } = reply else {
-            return Err(self.error_of_reply(reply));
-        };
+        let Reply::Attached { at_ns } = reply else { return Err(self.error_of_reply(reply)) };
         let attached = ours.connect(connection, Some(at_ns));
         attached.map_err(|error| self.io_error(error))
     }

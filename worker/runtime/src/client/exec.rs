@@ -344,9 +344,7 @@ impl Input {
 
 /// Waits for output; `None` at its end. Never returns after that. Cancel safe.
 async fn read(stream: &mut Option<Stream>) -> Option<Vec<u8>> {
-    let Some(open) = stream else {
-        return std::future::pending().await;
-    };
+    let Some(open) = stream else { return std::future::pending().await };
     let read = open.read().await;
     // A terminal returns an error after the last process has closed it.
     let bytes = read.ok().filter(|bytes| !bytes.is_empty());

@@ -22,9 +22,7 @@ pub struct ContainerNetwork {
 impl ContainerNetwork {
     /// The network of the container with this init process; `None` if it has exited.
     pub(super) fn of(init: Process) -> io::Result<Option<Self>> {
-        let Some(pid) = Pid::from_raw(init.pid) else {
-            return Ok(None);
-        };
+        let Some(pid) = Pid::from_raw(init.pid) else { return Ok(None) };
         let process = match pidfd_open(pid, PidfdFlags::empty()) {
             Err(rustix::io::Errno::SRCH) => return Ok(None),
             process => process?,

@@ -60,9 +60,7 @@ impl OomKills {
     /// Waits for new kills. Never returns once the container has exited: see its exit status then.
     pub async fn next(&mut self) {
         while !self.take_new() {
-            let Some(notifier) = &self.notifier else {
-                return std::future::pending().await;
-            };
+            let Some(notifier) = &self.notifier else { return std::future::pending().await };
             // The descriptor need not be read: tokio polls it edge-triggered, so each notification
             // wakes this task once.
             match notifier.readable().await {

@@ -38,14 +38,10 @@ pub(super) fn read(shared: &Shared) -> Result<BTreeMap<String, ContainerStatisti
     let mut all = BTreeMap::new();
     for (id, usage) in shared.by_container(|parent| shared.hierarchies.usage(parent))? {
         let state = state::read::<ContainerProcesses>(&shared.dir(&id), STATE_FILE);
-        let Ok(Some(ContainerProcesses { init, .. })) = state else {
-            continue;
-        };
+        let Ok(Some(ContainerProcesses { init, .. })) = state else { continue };
         let proc_dir = PathBuf::from(format!("/proc/{}", init.pid));
         // A process that has exited has no network.
-        let Some(network) = network_namespace(&proc_dir) else {
-            continue;
-        };
+        let Some(network) = network_namespace(&proc_dir) else { continue };
         let traffic = if Some(network) == host_network {
             Traffic::default()
         } else {
@@ -70,9 +66,7 @@ fn parse_traffic(interfaces: &str) -> Traffic {
     let mut sum = Traffic::default();
     for line in interfaces.lines() {
         // The first two lines are titles without a colon.
-        let Some((name, counters)) = line.split_once(':') else {
-            continue;
-        };
+        let Some((name, counters)) = line.split_once(':') else { continue };
         if ["lo", RECEIVE_QUEUE, SEND_QUEUE].contains(&name.trim()) {
             continue;
         }

@@ -166,9 +166,7 @@ impl<'a, 'b> Comparison<'a, 'b> {
 
 /// A file in a directory; `None` if the directory or the file does not exist.
 fn child(directory: Option<&Node>, name: &[u8]) -> io::Result<Option<Node>> {
-    let Some(directory) = directory else {
-        return Ok(None);
-    };
+    let Some(directory) = directory else { return Ok(None) };
     match Node::at(directory, name) {
         Ok(node) => Ok(Some(node)),
         Err(error)

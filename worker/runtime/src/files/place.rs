@@ -90,16 +90,12 @@ impl ContainerFiles {
     fn enter_running() -> Result<Option<Self>> {
         let here = Path::new(".");
         let state = state::read::<ContainerProcesses>(here, STATE_FILE)?;
-        let Some(init) = state.map(|state| state.init) else {
-            return Ok(None);
-        };
+        let Some(init) = state.map(|state| state.init) else { return Ok(None) };
         if here.join(EXIT_FILE).exists() {
             return Ok(None);
         }
         let open = || -> std::io::Result<Option<(OwnedFd, ContainerRoot, Option<IdRange>)>> {
-            let Some(pid) = Pid::from_raw(init.pid) else {
-                return Ok(None);
-            };
+            let Some(pid) = Pid::from_raw(init.pid) else { return Ok(None) };
             let process = pidfd_open(pid, PidfdFlags::empty())?;
             // The root comes from the process, because the program can have called `chroot`.
             let root = ContainerRoot::at(format!("/proc/{}/root", init.pid))?;
@@ -112,9 +108,7 @@ impl ContainerFiles {
             Ok(init.exists().then_some((process, root, range)))
         };
         // The container can exit at any time.
-        let Ok(Some((process, root, range))) = open() else {
-            return Ok(None);
-        };
+        let Ok(Some((process, root, range))) = open() else { return Ok(None) };
         move_into_thread_name_spaces(process.as_fd(), ThreadNameSpaceType::MOUNT)
             .during(Step::Mount, "enter the container")?;
         Ok(Some(Self { root, ids: ids_of(range), range, _write_guard: None }))

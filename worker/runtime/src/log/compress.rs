@@ -41,9 +41,7 @@ impl Compressor {
 
     fn is_running(&self) -> bool {
         let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
-        let Some(exit_pipe) = &self.exit_pipe else {
-            return false;
-        };
+        let Some(exit_pipe) = &self.exit_pipe else { return false };
         let mut ended = [PollFd::new(exit_pipe, PollFlags::IN)];
         !poll(&mut ended, Some(&no_wait)).is_ok_and(|count| count > 0)
     }

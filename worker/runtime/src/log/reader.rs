@@ -197,9 +197,7 @@ impl Reader {
     /// The next record of the current file; `None` if it has no complete one yet.
     fn read_in_file(&mut self) -> io::Result<Option<Record>> {
         loop {
-            let Some(file) = &mut self.file else {
-                return Ok(None);
-            };
+            let Some(file) = &mut self.file else { return Ok(None) };
             let mut offset = self.position.offset;
             let Some(record) = read_record(file, &mut offset, &mut self.spare)? else {
                 // An incomplete record is read again later.
@@ -283,9 +281,7 @@ fn read_record(
     if !read_whole(file, &mut header)? {
         return Ok(None);
     }
-    let Some(header) = Header::decode(&header) else {
-        return Ok(None);
-    };
+    let Some(header) = Header::decode(&header) else { return Ok(None) };
     let mut text = std::mem::take(spare);
     text.resize(header.text_bytes, 0);
     if !read_whole(file, &mut text)? {

@@ -56,9 +56,7 @@ impl Writer {
 
     /// Continues the last file after its last complete record.
     fn resume(&mut self) -> io::Result<()> {
-        let Some(number) = file_numbers(&self.dir)?.pop() else {
-            return Ok(());
-        };
+        let Some(number) = file_numbers(&self.dir)?.pop() else { return Ok(()) };
         self.file_number = number;
         let (earlier_bytes, last_record_end) = end_of_file(&self.dir, number)?;
         if last_record_end > 0 {

@@ -27,9 +27,7 @@ pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) 
     // One empty tmpfs covers the first directory, and clones of it cover all further ones.
     let mut empty_dir: Option<OwnedFd> = None;
     for path in &expanded {
-        let Some(at) = root.find(Step::Mask, path)? else {
-            continue;
-        };
+        let Some(at) = root.find(Step::Mask, path)? else { continue };
         if !is_directory(&at).during(Step::Mask, path)? {
             let null = clone_tree(root.open_null(Step::Mask)?).during(Step::Mask, path)?;
             attach(&null, &at).during(Step::Mask, path)?;
@@ -47,9 +45,7 @@ pub(super) fn mask(root: &ContainerRoot, paths: &[String], label: Option<&str>) 
 
 /// Expands `parent/*/rest`: appends one path to `paths` for each directory that `*` matches.
 fn expand(root: &ContainerRoot, parent: &str, rest: &str, paths: &mut Vec<String>) -> Result<()> {
-    let Some(directory) = root.find(Step::Mask, parent)? else {
-        return Ok(());
-    };
+    let Some(directory) = root.find(Step::Mask, parent)? else { return Ok(()) };
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let directory = openat(directory, ".", flags, Mode::empty()).during(Step::Mask, parent)?;
     for entry in Dir::new(directory).during(Step::Mask, parent)? {
@@ -65,9 +61,7 @@ fn expand(root: &ContainerRoot, parent: &str, rest: &str, paths: &mut Vec<String
 /// Write-protects paths with everything mounted below them.
 pub(super) fn write_protect(root: &ContainerRoot, paths: &[String]) -> Result<()> {
     for path in paths {
-        let Some(at) = root.find(Step::Mask, path)? else {
-            continue;
-        };
+        let Some(at) = root.find(Step::Mask, path)? else { continue };
         let protect = || -> std::io::Result<()> {
             let leaf = if is_directory(&at)? { Leaf::Directory } else { Leaf::File };
             let mut copy = DetachedMount::new(clone_tree(&at)?, leaf);

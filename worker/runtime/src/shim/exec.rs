@@ -182,9 +182,7 @@ impl Execs {
 
     /// Answers the client that waits for this process.
     pub(super) fn on_process_exit(&mut self, pid: i32, status: WaitStatus, clients: &mut Clients) {
-        let Some(at) = self.0.iter().position(|exec| exec.pid == pid) else {
-            return;
-        };
+        let Some(at) = self.0.iter().position(|exec| exec.pid == pid) else { return };
         let mut exec = self.0.swap_remove(at);
         exec.read();
         // An error may have arrived right before the exit.

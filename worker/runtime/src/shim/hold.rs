@@ -39,9 +39,7 @@ impl HoldWatch {
 
     /// If a check is due, unpauses the container unless the daemon has touched the marker.
     pub(super) fn advance(&mut self, cgroup: &Cgroup, now_ms: u64) {
-        let Some(check) = self.next_check.take_if(|check| check.due_ms <= now_ms) else {
-            return;
-        };
+        let Some(check) = self.next_check.take_if(|check| check.due_ms <= now_ms) else { return };
         // The marker is removed first, so that a slow daemon never takes the hold for intact.
         if touched_at() == Some(check.last_touch) && std::fs::remove_file(HELD_FILE).is_ok() {
             // The container may have ended.

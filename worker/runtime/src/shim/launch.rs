@@ -162,9 +162,7 @@ fn clone_in_pid_ns(
     namespace: &Namespace,
     clone: impl FnOnce() -> rustix::io::Result<Forked>,
 ) -> rustix::io::Result<Forked> {
-    let Namespace::Join(path) = namespace else {
-        return clone();
-    };
+    let Namespace::Join(path) = namespace else { return clone() };
     let enter = |path: &Path| {
         let namespace = open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::ProcessID))

@@ -179,9 +179,7 @@ impl Supervisor {
     /// Reads the init process's channel, which reports a failed execution or closes on success.
     fn listen_to_init(&mut self) {
         let channel = self.channel.as_ref();
-        let Some(message) = channel.and_then(read_available_message) else {
-            return;
-        };
+        let Some(message) = channel.and_then(read_available_message) else { return };
         match message {
             Ok(Some(Message::Failed(fault))) => self.fault = Some(fault),
             Ok(Some(Message::Ready | Message::Terminal | Message::Program { .. })) => {}

@@ -32,9 +32,7 @@ async fn update_removes_limits() {
         ["blkio.throttle.read_bps_device", "io.max"],
     ];
     let Some(host) = Host::new() else { return };
-    let Ok(disk) = std::fs::metadata("/dev/loop0") else {
-        return skip("no loop device");
-    };
+    let Ok(disk) = std::fs::metadata("/dev/loop0") else { return skip("no loop device") };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let defaults = FILES.map(|file| read_cgroup_file(&host, file));
     let limits = Resources {

@@ -95,9 +95,7 @@ async fn crun_and_runc_agree() {
         assert_eq!(ours.status.code, 0, "{ours:?}");
         let ours = sections(&ours.stdout);
         for runtime in ["crun", "runc"] {
-            let Some(theirs) = run_with(&host, runtime, case, &spec, &data) else {
-                continue;
-            };
+            let Some(theirs) = run_with(&host, runtime, case, &spec, &data) else { continue };
             let theirs = sections(&theirs);
             for ((section, ours), (_, theirs)) in ours.iter().zip(&theirs) {
                 assert_eq!(

@@ -194,9 +194,7 @@ async fn size_of_written_files_is_limited() {
     let Some(host) = Host::in_memory() else { return };
     let refused = host.try_run(&limited(&host)).await.unwrap_err().to_string();
     assert!(refused.contains("mounted with the option prjquota"), "{refused}");
-    let Some(disk) = QuotaDisk::mount() else {
-        return skip("the kernel has no project quotas");
-    };
+    let Some(disk) = QuotaDisk::mount() else { return skip("the kernel has no project quotas") };
     let host = Host::on(&disk.root()).unwrap();
     match host.try_run(&limited(&host)).await {
         Ok(run) => {

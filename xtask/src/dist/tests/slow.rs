@@ -135,9 +135,7 @@ const BUILD_IN_ROOT: &str = r#"
 /// compiles the programs, which takes as long as all other tests.
 #[test]
 fn build_script_creates_an_archive_whose_demo_runs() {
-    let Some(programs) = programs_for_root().filter(|_| has_tool("mmdebstrap")) else {
-        return;
-    };
+    let Some(programs) = programs_for_root().filter(|_| has_tool("mmdebstrap")) else { return };
     let directory = Directory::new("build");
     let mut create = Command::new("mmdebstrap");
     create.args(["--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io"]);

@@ -106,9 +106,7 @@ impl RemoteClient {
                 continue;
             }
             let unanswered = self.pending.lock().take();
-            let Some((pending, turn)) = unanswered else {
-                return UNEXPECTED.to_owned();
-            };
+            let Some((pending, turn)) = unanswered else { return UNEXPECTED.to_owned() };
             match pending.answer(part).await {
                 Ok(next) => *self.pending.lock() = next.map(|next| (next, turn)),
                 Err(problem) => return problem,

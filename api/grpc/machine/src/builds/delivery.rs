@@ -52,9 +52,7 @@ impl Delivery {
     pub(super) async fn run(&self, client: &RemoteClient) -> Result<Built, Error> {
         let mut built = self.builder.build(self.request.clone(), client).await?;
         // A build that only checks its Dockerfile has no image.
-        let Some(image) = built.image else {
-            return Ok(built);
-        };
+        let Some(image) = built.image else { return Ok(built) };
         if let Some(cache) = built.cache {
             run_as_step(client, "export the cache", self.deliver_cache(client, cache)).await?;
         }

@@ -240,9 +240,7 @@ async fn send_to_program(
     mut requests: Streaming<ForwardRequest>,
 ) -> Result<io::Result<()>, Status> {
     while let Some(message) = requests.message().await? {
-        let Some(Part::Data(data)) = message.request else {
-            continue;
-        };
+        let Some(Part::Data(data)) = message.request else { continue };
         if data.is_empty() {
             return Err(Status::cancelled("the client has reset the connection"));
         }

@@ -179,9 +179,7 @@ fn has_mount(container: &Container, value: &str) -> bool {
 
 /// Whether the `number` of one of the container's ports is in the range `value`.
 fn has_port(container: &Container, value: &str, number: fn(&PublishedPort) -> u16) -> bool {
-    let Some(range) = PortRange::parse(value) else {
-        return false;
-    };
+    let Some(range) = PortRange::parse(value) else { return false };
     container.ports.iter().any(|port| {
         range.protocol == port.protocol
             && (range.first..=range.last).contains(&u32::from(number(port)))

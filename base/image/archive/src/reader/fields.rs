@@ -6,9 +6,7 @@ use super::ModifiedAt;
 /// Old programs added the bytes as signed numbers, so both sums are valid.
 pub(super) fn checksum_is_right(header: &tar::Header) -> bool {
     const CHECKSUM_AT: std::ops::Range<usize> = 148..156;
-    let Some(stored) = signed_number(&header.as_old().cksum) else {
-        return false;
-    };
+    let Some(stored) = signed_number(&header.as_old().cksum) else { return false };
     let mut unsigned = 0_i64;
     let mut signed = 0_i64;
     for (offset, &byte) in header.as_bytes().iter().enumerate() {

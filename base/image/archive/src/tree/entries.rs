@@ -152,9 +152,7 @@ impl Tree {
     ) -> Result<(), Error> {
         let reason = "is a hard link to something that no earlier entry has created";
         let missing = self.bad_entry(&entry.path, reason);
-        let Some((&target_name, target_parents)) = target.split_last() else {
-            return Err(missing);
-        };
+        let Some((&target_name, target_parents)) = target.split_last() else { return Err(missing) };
         if !self.walk_from_start(target_parents, Missing::Stop)? {
             return Err(missing);
         }

@@ -125,9 +125,7 @@ impl Tree {
 
     /// The owner on disk; `None` for the user of this process.
     fn owner(&self, entry: &Entry) -> Result<(Option<Uid>, Option<Gid>), Error> {
-        let Some(ids) = self.owners else {
-            return Ok((None, None));
-        };
+        let Some(ids) = self.owners else { return Ok((None, None)) };
         if let Some(last) = this_process::last_id().filter(|last| entry.uid.max(entry.gid) > *last)
         {
             let reason = format!(

@@ -66,9 +66,7 @@ impl Content {
         response: impl Future<Output = T>,
         limits: &Timeouts,
     ) -> Result<T, Elapsed> {
-        let Self::File(file) = self else {
-            return timeout(limits.response, response).await;
-        };
+        let Self::File(file) = self else { return timeout(limits.response, response).await };
         let mut response = pin!(response);
         let mut sent = file.sent.subscribe();
         loop {

@@ -72,9 +72,7 @@ impl Session {
             Some(received) => Some(received),
             None => self.fetch_challenge(host, access).await?,
         };
-        let Some(received) = received else {
-            return Ok(response);
-        };
+        let Some(received) = received else { return Ok(response) };
         let checked_by = match received.challenge {
             Challenge::Basic => CheckedBy::Registry,
             Challenge::Bearer(_) => CheckedBy::TokenServer,
@@ -88,9 +86,7 @@ impl Session {
         }
         let new_authorization =
             tokens.authorize(transport, host, access, &received, sent_header).await?;
-        let Some(new_authorization) = new_authorization else {
-            return Ok(response);
-        };
+        let Some(new_authorization) = new_authorization else { return Ok(response) };
         response.discard().await;
         let response = self.follow(host, access, request, Some(&new_authorization.header)).await?;
         self.check_credentials(host, access, response, checked_by).await

@@ -184,18 +184,14 @@ fn fingerprint(credentials: &Credentials) -> Digest {
 
 /// The header for a password. Identity tokens are never sent as passwords.
 pub(crate) fn basic_auth(credentials: Option<&Credentials>) -> Option<Authorization> {
-    let Some(Credentials::Password { username, password }) = credentials else {
-        return None;
-    };
+    let Some(Credentials::Password { username, password }) = credentials else { return None };
     let encoded = BASE64_STANDARD.encode(format!("{username}:{password}"));
     Some(Authorization { header: secret_header(&format!("Basic {encoded}"))?, is_new: true })
 }
 
 /// The header for a token that the user has supplied, and that the registry accepts directly.
 pub(crate) fn registry_token(credentials: Option<&Credentials>) -> Option<Authorization> {
-    let Some(Credentials::RegistryToken(token)) = credentials else {
-        return None;
-    };
+    let Some(Credentials::RegistryToken(token)) = credentials else { return None };
     Some(Authorization { header: secret_header(&format!("Bearer {token}"))?, is_new: true })
 }
 

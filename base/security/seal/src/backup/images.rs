@@ -77,9 +77,7 @@ impl<R: Read> ImageDecryptor<R> {
 
     /// The next authenticated chunk; `None` after the last one or an error.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        let Some(mut cipher) = self.cipher.take() else {
-            return Ok(None);
-        };
+        let Some(mut cipher) = self.cipher.take() else { return Ok(None) };
         let full_chunk_bytes = CHUNK_BYTES + TAG_BYTES;
         let mut encrypted = Vec::with_capacity(full_chunk_bytes);
         self.file.by_ref().take(full_chunk_bytes as u64).read_to_end(&mut encrypted)?;

@@ -169,9 +169,7 @@ impl Connections {
     pub fn recheck(&self) {
         let open = self.open.lock();
         for entry in open.by_age.values() {
-            let Some(certificate) = &entry.certificate else {
-                continue;
-            };
+            let Some(certificate) = &entry.certificate else { continue };
             let verdict = (self.registry)(certificate);
             if verdict != CertificateStatus::Good && verdict != entry.initial_status {
                 tracing::info!(peer = ?entry.peer, ?verdict, "closing connection: certificate is no longer accepted");

@@ -108,9 +108,7 @@ impl<T> FairQueue<T> {
 
     fn drop_oldest_of_longest_fifo(&mut self) {
         let longest = self.fifos.iter().max_by_key(|(_, fifo)| fifo.len());
-        let Some(addr) = longest.map(|(addr, _)| *addr) else {
-            return;
-        };
+        let Some(addr) = longest.map(|(addr, _)| *addr) else { return };
         if let Some(fifo) = self.fifos.get_mut(&addr) {
             fifo.pop_front();
             self.len -= 1;

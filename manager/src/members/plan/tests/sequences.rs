@@ -129,9 +129,7 @@ impl Model {
             .filter(|(other, _)| **other != node_number)
             .filter_map(|(_, node)| reachable_by_voter.get(&member(node)?).copied())
             .collect();
-        let Some(node) = self.nodes.get(&node_number) else {
-            return;
-        };
+        let Some(node) = self.nodes.get(&node_number) else { return };
         let is_voter = member(node).is_some_and(|id| reachable_by_voter.contains_key(&id));
         let reachable = other_voters.iter().filter(|is_reachable| **is_reachable).count();
         if managers().count() > 1 && (!is_voter || reachable > other_voters.len() / 2) {

@@ -57,9 +57,7 @@ fn serve(lab: &Lab, program: &Path) -> Server {
 
 #[test]
 fn init_uses_the_external_ca() {
-    let (Some(mut lab), Some(cfssl)) = (harness::lab(), Client::Cfssl.install()) else {
-        return;
-    };
+    let (Some(mut lab), Some(cfssl)) = (harness::lab(), Client::Cfssl.install()) else { return };
     for _ in 0..3 {
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();

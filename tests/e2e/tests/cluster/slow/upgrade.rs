@@ -109,9 +109,7 @@ fn running_swarm_is_upgraded_and_downgraded() {
     if let Some(reason) = released::unavailable() {
         return skip(&reason);
     }
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let new = lab.programs().clone();
     let old = released::programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
     lab.install(old.clone());
@@ -166,9 +164,7 @@ fn deployments_of_the_release_continue_after_the_upgrade() {
     if let Some(reason) = released::unavailable() {
         return skip(&reason);
     }
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let new = lab.programs().clone();
     let old = released::programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
     lab.install(old);

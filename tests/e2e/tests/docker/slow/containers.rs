@@ -12,9 +12,7 @@ fn docker_cli_28_uses_containers() {
 
 #[test]
 fn compose_runs_three_services() {
-    let Some(lab) = machine(&[]) else {
-        return;
-    };
+    let Some(lab) = machine(&[]) else { return };
     if let Some(docker) = Docker::with(lab.node(0), Client::Cli29, &[Client::Compose]) {
         check_transcript(&docker, include_str!("../containers/compose.txt"));
     }
@@ -35,9 +33,7 @@ const START_AND_REMOVE: &str =
 
 #[test]
 fn client_in_a_container_starts_others() {
-    let Some(lab) = machine(&[]) else {
-        return;
-    };
+    let Some(lab) = machine(&[]) else { return };
     let docker = Docker::new(lab.node(0)).unwrap();
     let output = in_container(&docker, "", START_AND_REMOVE).unwrap();
     assert_eq!(output, "inside\ninner\nagain\n");
@@ -45,9 +41,7 @@ fn client_in_a_container_starts_others() {
 
 #[test]
 fn client_in_a_remapped_container_needs_the_users_of_the_host() {
-    let Some(lab) = machine(&["--userns-remap", "300000000:65536"]) else {
-        return;
-    };
+    let Some(lab) = machine(&["--userns-remap", "300000000:65536"]) else { return };
     let docker = Docker::new(lab.node(0)).unwrap();
     let output = in_container(&docker, "--userns host", START_AND_REMOVE).unwrap();
     assert_eq!(output, "inside\ninner\nagain\n");

@@ -44,9 +44,7 @@ fn swarm(client: Client, name: &str) -> Option<(Lab, Docker)> {
 
 #[test]
 fn traefik_routes_to_services_by_their_labels() {
-    let Some((lab, docker)) = swarm(Client::Traefik, "traefik") else {
-        return;
-    };
+    let Some((lab, docker)) = swarm(Client::Traefik, "traefik") else { return };
     let start = "docker service update -d --replicas 1 --args '--entrypoints.web.address=:80 \
         --global.checknewversion=false --providers.swarm.refreshseconds=1' traefik";
     docker.sh(start).unwrap();
@@ -67,9 +65,7 @@ fn traefik_routes_to_services_by_their_labels() {
 
 #[test]
 fn prometheus_discovers_nodes_services_and_tasks() {
-    let Some((lab, docker)) = swarm(Client::Prometheus, "prometheus") else {
-        return;
-    };
+    let Some((lab, docker)) = swarm(Client::Prometheus, "prometheus") else { return };
     let jobs = ["nodes", "services", "tasks"].map(|role| {
         let discovery = json!({"host": "unix:///var/run/docker.sock", "role": role, "refresh_interval": "1s"});
         // Prometheus drops every target, so it lists them without scraping them.

@@ -62,9 +62,7 @@ fn testcontainers_connects_containers_and_copies_files() {
 
 #[test]
 fn dockerode_manages_services() {
-    let Some(library) = Client::Dockerode.install() else {
-        return;
-    };
+    let Some(library) = Client::Dockerode.install() else { return };
     run_in_swarm(Path::new("node"), |command| {
         let script = crate_path("tests/docker/slow/programs/dockerode.js");
         command.env("NODE_PATH", library).arg(script);

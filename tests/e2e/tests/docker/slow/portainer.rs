@@ -25,9 +25,7 @@ fn check_calls(node: &Node, calls: &[(&str, &str)]) {
 
 #[test]
 fn calls_of_portainer_are_answered() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     let node = lab.node(0);
     create_objects(node);
     read_objects(node);

@@ -14,14 +14,10 @@ RUN sed -i s/1.2.11/1.3.1/ /lib/apk/db/installed
 
 #[test]
 fn scanners_find_the_packages_of_an_image() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
     let node = lab.node(0);
     let clients = (Docker::new(node), Client::Trivy.install(), Client::Syft.install());
-    let (Some(docker), Some(trivy), Some(syft)) = clients else {
-        return;
-    };
+    let (Some(docker), Some(trivy), Some(syft)) = clients else { return };
     let context = lab.dir().join("context");
     std::fs::create_dir(&context).unwrap();
     std::fs::write(context.join("Dockerfile"), DOCKERFILE).unwrap();

@@ -20,12 +20,8 @@ fn samples_dir() -> PathBuf {
 
 #[test]
 fn docker_stack_deploys_the_samples() {
-    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
-    let Some(docker) = Docker::new(lab.node(0)) else {
-        return;
-    };
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
+    let Some(docker) = Docker::new(lab.node(0)) else { return };
     let command = [busybox::PROGRAM, "sh", "-c", "trap exit TERM INT; sleep 1000 & wait"];
     for image in IMAGES {
         let name = &format!("example/{image}:1");

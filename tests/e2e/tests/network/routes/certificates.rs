@@ -27,9 +27,7 @@ mod slow {
 
     #[test]
     fn leader_killed_at_each_phase_leaves_one_certificate_on_all_nodes() {
-        let Some(lab) = Authority::is_installed().then(|| swarm(3, 0)).flatten() else {
-            return;
-        };
+        let Some(lab) = Authority::is_installed().then(|| swarm(3, 0)).flatten() else { return };
         let authority = Authority::start(&lab, &[], lab.node(0).address()).unwrap();
         lab.node(0).run(&authority.consent);
         lab.node(0).run(&format!("{CREATE} --name web {PLAIN} web:1"));
@@ -85,9 +83,7 @@ fn deploy_command(lab: &Lab) -> String {
 
 #[test]
 fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
-    let Some(mut lab) = Authority::is_installed().then(|| swarm(1, 0)).flatten() else {
-        return;
-    };
+    let Some(mut lab) = Authority::is_installed().then(|| swarm(1, 0)).flatten() else { return };
     // The DNS record first points to the wrong address, so the challenge fails.
     let authority = Authority::start(&lab, &[HOST], lab.outside_addresses()[0]).unwrap();
     let manager = lab.node(0);

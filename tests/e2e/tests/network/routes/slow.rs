@@ -88,9 +88,7 @@ fn archive() -> Vec<u8> {
 
 #[test]
 fn dokuwiki_works_behind_a_route() {
-    let Some(visit) = Visit::begin("dokuwiki") else {
-        return;
-    };
+    let Some(visit) = Visit::begin("dokuwiki") else { return };
     let form = ["Content-Type: application/x-www-form-urlencoded"];
     visit.send("POST /doku.php?do=login", &form, b"u=admin&p=wrong", 403);
     let login = visit.send("POST /doku.php?do=login", &form, b"u=admin&p=secret", 302);
@@ -110,9 +108,7 @@ fn dokuwiki_works_behind_a_route() {
 
 #[test]
 fn tomcat_works_behind_a_route() {
-    let Some(visit) = Visit::begin("tomcat") else {
-        return;
-    };
+    let Some(visit) = Visit::begin("tomcat") else { return };
     let redirect = visit.send("GET /manager/", &[], b"", 302);
     assert_eq!(location(&redirect), format!("https://{HOST}/manager/html"));
     visit.send("GET /manager/html", &[], b"", 401);
@@ -126,9 +122,7 @@ fn tomcat_works_behind_a_route() {
 
 #[test]
 fn radicale_works_behind_a_route() {
-    let Some(visit) = Visit::begin("radicale") else {
-        return;
-    };
+    let Some(visit) = Visit::begin("radicale") else { return };
     let redirect = visit.send("GET /", &[], b"", 302);
     assert!(!location(&redirect).starts_with("http:"), "{}", redirect.head);
     visit.send("PROPFIND /admin/", &[], b"", 401);

@@ -85,12 +85,8 @@ fn applications_of_private_registry_move_to_new_node() {
         let registry = DockerRegistry::download(debian)?;
         Ok((Packages::download(debian, &APPLICATIONS)?, registry))
     };
-    let Some((packages, registry_package)) = download(download_all) else {
-        return;
-    };
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some((packages, registry_package)) = download(download_all) else { return };
+    let Some(mut lab) = harness::lab() else { return };
     let images = packages.write_images(lab.dir()).unwrap();
     lab.form_swarm(3, 2).unwrap(); // Three managers and two workers.
     let registry = start_registry(&mut lab, &registry_package);

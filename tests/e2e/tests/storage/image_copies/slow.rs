@@ -34,9 +34,7 @@ fn restore(lab: &mut Lab, arguments: &str) -> usize {
 
 #[test]
 fn backup_restores_built_images_and_lost_ones_are_named() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 1).unwrap(); // One manager and one worker.
     build(&lab, 1, "1");
     create(lab.node(0), "");
@@ -103,9 +101,7 @@ fn signal_daemon(node: &Node, signal: Signal) {
 
 #[test]
 fn copy_continues_after_a_kill_of_each_party() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(3, 1).unwrap();
     let source = lab.node(3);
     for (earlier_images, party) in ["source", "target", "leader"].into_iter().enumerate() {
@@ -141,9 +137,7 @@ fn copy_continues_after_a_kill_of_each_party() {
 #[test]
 fn full_disk_fails_the_commands_that_need_a_copy() {
     let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-    let Some(mut lab) = harness::lab_on(host, &[]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_on(host, &[]) else { return };
     lab.form_swarm(1, 1).unwrap();
     let manager = lab.node(0);
     let id = load_large(&lab, lab.node(1), "localhost/large:1");
@@ -163,9 +157,7 @@ fn full_disk_fails_the_commands_that_need_a_copy() {
 
 #[test]
 fn signatures_and_images_without_a_name_survive_their_node() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 1).unwrap();
     let unnamed = build(&lab, 1, "1");
     let signed = build(&lab, 1, "2");

@@ -18,9 +18,7 @@ fn docker_manages_plugins_and_readers_only_see_them() {
         return;
     };
     let node = lab.node(0);
-    let Some(docker) = Docker::new(node) else {
-        return;
-    };
+    let Some(docker) = Docker::new(node) else { return };
     let name = publisher.name("team/rclone");
     let refuses = |line: &str, expected: &str| {
         let (_, error) = docker.fails(line).unwrap();
@@ -78,9 +76,7 @@ fn client(node: &Node, docker: &Docker, role: &str) -> String {
 
 #[test]
 fn service_uses_the_plugin_of_another_node() {
-    let Some((mut lab, publisher)) = Publisher::with_swarm(1, &[]) else {
-        return;
-    };
+    let Some((mut lab, publisher)) = Publisher::with_swarm(1, &[]) else { return };
     let manager = lab.node(0);
     let name = publisher.name("team/rclone");
     let options =
@@ -118,9 +114,7 @@ fn service_uses_the_plugin_of_another_node() {
 
 #[test]
 fn failures_of_a_plugin_are_reported_until_it_recovers() {
-    let Some((lab, publisher)) = Publisher::with_swarm(0, &[]) else {
-        return;
-    };
+    let Some((lab, publisher)) = Publisher::with_swarm(0, &[]) else { return };
     let node = lab.node(0);
     let install = "plugin install --grant-all-permissions --disable --alias nas";
     let name = publisher.name("team/rclone");
@@ -163,9 +157,7 @@ fn only_the_answer_yes_grants_privileges() {
     if !has_program("script") {
         return missing("needs `script` of the Debian package bsdutils");
     }
-    let Some((lab, publisher)) = Publisher::with_swarm(0, &[]) else {
-        return;
-    };
+    let Some((lab, publisher)) = Publisher::with_swarm(0, &[]) else { return };
     let node = lab.node(0);
     let name = publisher.name("team/rclone");
     let ctl = node.ctl_command(&["plugin", "install", &name]);

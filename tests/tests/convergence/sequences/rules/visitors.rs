@@ -128,9 +128,7 @@ pub(super) fn check_stops(
             && !is_stop_requested(task)
             && is_down(&slot(task))
     });
-    let Some(stopped) = stopped else {
-        return Ok(());
-    };
+    let Some(stopped) = stopped else { return Ok(()) };
     // Slots that are new, or wait for a node, are not the fault of an update.
     let is_replacement = |task: &&std::sync::Arc<Task>| {
         let has_no_node = task.status.state < TaskState::Assigned && !task.status.err.is_empty();

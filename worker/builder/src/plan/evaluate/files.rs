@@ -287,9 +287,7 @@ impl Planner<'_> {
 
 /// Returns advice for a `RUN` with a here-document of several lines that lacks `set -e`.
 pub(super) fn missing_set_e_note(instruction: &Instruction) -> Option<&'static str> {
-    let Instruction::Run(run) = instruction else {
-        return None;
-    };
+    let Instruction::Run(run) = instruction else { return None };
     let (args, script) = run.program(&[]);
     let text = args.last()?;
     let is_here_document = matches!(&run.documents[..], [only] if only.content() == *text);

@@ -60,9 +60,7 @@ impl Value {
         key: &str,
         read: impl Fn(&Self) -> Result<T, String>,
     ) -> Result<Option<T>, String> {
-        let Content::Map(fields) = &self.content else {
-            return Err(self.expected("a map"));
-        };
+        let Content::Map(fields) = &self.content else { return Err(self.expected("a map")) };
         let field = fields.get(key).filter(|field| field.is_present());
         field.map(read).transpose().map_err(|problem| format!("{key}: {problem}"))
     }
@@ -105,9 +103,7 @@ impl Value {
 
     pub(super) fn number(&self) -> Result<u32, String> {
         let invalid = || self.expected("a number of 32 bits, such as 438, 0o666 or 0x1b6");
-        let Content::Text(text) = &self.content else {
-            return Err(invalid());
-        };
+        let Content::Text(text) = &self.content else { return Err(invalid()) };
         let text = text.trim().trim_start_matches('+').replace('_', "");
         let (digits, radix) = match text.split_at_checked(2) {
             Some(("0x" | "0X", digits)) => (digits, 16),
@@ -181,9 +177,7 @@ impl Reader {
             self.add_to_limits(value.count, 0)?;
             self.anchors.insert(anchor, value.clone());
         }
-        let Some(parent) = self.open.last_mut() else {
-            return Ok(Some(value));
-        };
+        let Some(parent) = self.open.last_mut() else { return Ok(Some(value)) };
         parent.items.push(value);
         Ok(None)
     }

@@ -75,9 +75,7 @@ fn required_keys(keys: &[TrustedKey], name: &str) -> Option<Vec<PublicKey>> {
 impl ImagePuller {
     /// Checks that an image may run under this name, with the signatures on this node.
     pub async fn check_trust(&self, name: &str, id: ImageId) -> Result<(), Untrusted> {
-        let Some(keys) = self.required_task_keys(name).await else {
-            return Ok(());
-        };
+        let Some(keys) = self.required_task_keys(name).await else { return Ok(()) };
         let verified = self.verify_stored(id, &keys);
         verified.map_err(|reason| Untrusted::new(reason, name, &keys))
     }
@@ -85,9 +83,7 @@ impl ImagePuller {
     /// Makes sure that the node has a trusted signature of an image that a task uses, if it needs
     /// one.
     pub async fn prepare_signature(&self, task: &Task, name: &str) -> Result<(), Untrusted> {
-        let Some(keys) = self.required_task_keys(name).await else {
-            return Ok(());
-        };
+        let Some(keys) = self.required_task_keys(name).await else { return Ok(()) };
         // A search needs an image on this node and a name that is a reference. Otherwise, later
         // steps report the missing image, or verify it with its stored signatures.
         let (Ok(id), Ok(image)) = (self.shared.images.resolve(name), name.parse()) else {
@@ -95,9 +91,7 @@ impl ImagePuller {
         };
         let start = Instant::now();
         let _search = self.shared.pulls.acquire(&image).await;
-        let Err(reason) = self.verify_stored(id, &keys) else {
-            return Ok(());
-        };
+        let Err(reason) = self.verify_stored(id, &keys) else { return Ok(()) };
         let refusals = || self.shared.refusals.lock();
         // If another task's search failed while this task waited, its error is reused.
         if let Some((_, error)) = refusals().get(&image).filter(|(end, _)| *end > start) {
@@ -148,15 +142,11 @@ impl ImagePuller {
         if let Some(index) = index {
             signed.digests.insert(0, index);
         }
-        let Err(reason) = verify(&signed.digests, &signed.signatures, &keys) else {
-            return Ok(());
-        };
+        let Err(reason) = verify(&signed.digests, &signed.signatures, &keys) else { return Ok(()) };
         let mut untrusted = Untrusted::new(reason, name, &keys);
         untrusted.problem = " (add one with `swarmctl image sign`)".to_owned();
         // The registry can only be searched with a repository, which an ID lacks, and a digest.
-        let Ok(ImageName::Reference(image)) = name.parse() else {
-            return Err(untrusted);
-        };
+        let Ok(ImageName::Reference(image)) = name.parse() else { return Err(untrusted) };
         if signed.digests.is_empty() {
             return Err(untrusted);
         }

@@ -254,9 +254,7 @@ impl Service {
         request: PendingRequest,
         waiters: Vec<Waiter>,
     ) -> io::Result<()> {
-        let Some(channel) = &mut self.channel else {
-            return Err(ErrorKind::NotConnected.into());
-        };
+        let Some(channel) = &mut self.channel else { return Err(ErrorKind::NotConnected.into()) };
         self.last_id += 1;
         self.pending.insert(self.last_id, (request.subject, waiters));
         let message = Request { id: self.last_id, kind: Some(request.kind) };
@@ -281,9 +279,7 @@ impl Service {
                 tracing::warn!(warning = text, "datapath process reported a problem")
             }
             (id, kind) => {
-                let Some((subject, waiters)) = self.pending.remove(&id) else {
-                    return;
-                };
+                let Some((subject, waiters)) = self.pending.remove(&id) else { return };
                 let kind =
                     kind.unwrap_or_else(|| ResponseKind::Refused(String::from("empty response")));
                 if let (ResponseKind::Refused(reason), []) = (&kind, &*waiters) {

@@ -55,18 +55,14 @@ pub fn answer(
     zone: &Zone,
     random: &mut impl RngExt,
 ) -> Outcome {
-    let Ok(query) = Message::from_vec(packet) else {
-        return malformed(packet);
-    };
+    let Ok(query) = Message::from_vec(packet) else { return malformed(packet) };
     if query.metadata.message_type != MessageType::Query {
         return Outcome::Ignore;
     }
     if query.metadata.op_code != OpCode::Query {
         return error_reply(&query, ResponseCode::NotImp);
     }
-    let [question] = &*query.queries else {
-        return error_reply(&query, ResponseCode::FormErr);
-    };
+    let [question] = &*query.queries else { return error_reply(&query, ResponseCode::FormErr) };
     if query.edns.as_ref().is_some_and(|edns| edns.version() != 0) {
         return error_reply(&query, ResponseCode::BADVERS);
     }
@@ -176,9 +172,7 @@ fn error_reply(query: &Message, code: ResponseCode) -> Outcome {
 
 /// Answers an unparsable packet with FORMERR, provided that it has the header of a query.
 fn malformed(packet: &[u8]) -> Outcome {
-    let Some(header) = packet.first_chunk::<HEADER_BYTES>() else {
-        return Outcome::Ignore;
-    };
+    let Some(header) = packet.first_chunk::<HEADER_BYTES>() else { return Outcome::Ignore };
     let is_response = header[2] & 0x80 != 0;
     if is_response {
         return Outcome::Ignore;

@@ -60,9 +60,7 @@ async fn serve_connection(
             }
             outcome @ (Outcome::Reply(_) | Outcome::Ignore) => outcome,
         };
-        let Outcome::Reply(reply) = outcome else {
-            return Ok(());
-        };
+        let Outcome::Reply(reply) = outcome else { return Ok(()) };
         let length = u16::try_from(reply.len()).map_err(|_| io::ErrorKind::InvalidData)?;
         let mut framed = Vec::with_capacity(2 + reply.len());
         framed.extend_from_slice(&length.to_be_bytes());

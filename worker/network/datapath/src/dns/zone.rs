@@ -158,9 +158,7 @@ impl NetworkZone {
     }
 
     fn remove(&mut self, owner: &str) {
-        let Some((owner, set)) = self.sets.remove_entry(owner) else {
-            return;
-        };
+        let Some((owner, set)) = self.sets.remove_entry(owner) else { return };
         for (name, _) in names(&owner, &set) {
             if let Some(refs) = self.by_name.get_mut(&*name) {
                 refs.retain(|record_ref| record_ref.owner != owner);
@@ -199,9 +197,7 @@ impl NetworkZone {
     ) -> Found {
         let mut found = Found { is_virtual: !refs.is_empty(), ..Found::default() };
         for record_ref in refs {
-            let Some(set) = self.sets.get(&record_ref.owner) else {
-                continue;
-            };
+            let Some(set) = self.sets.get(&record_ref.owner) else { continue };
             match record_ref.task {
                 Some(index) => {
                     found.is_virtual = false;

@@ -124,9 +124,7 @@ impl Swim {
 
     /// Handles a received message.
     pub fn receive(&mut self, content: &[u8]) {
-        let Ok(header) = Codec.decode_header(content) else {
-            return;
-        };
+        let Ok(header) = Codec.decode_header(content) else { return };
         if let Message::Ack(number) = header.message
             && self.pending_probe == Some((header.src.node, number))
         {

@@ -20,9 +20,7 @@ pub(super) async fn serve(state: Rc<ProcessState>, mut channel: Channel) {
 }
 
 async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::Result<()> {
-    let Some(frame) = channel.receive().await? else {
-        return Ok(());
-    };
+    let Some(frame) = channel.receive().await? else { return Ok(()) };
     let request: Request = frame.decode()?;
     match request.kind {
         Some(RequestKind::Hello(hello)) if hello.protocol == PROTOCOL => {}

@@ -56,9 +56,7 @@ async fn dns_continues_after_daemon_stops() {
 /// Not a test of its own: [`dns_continues_after_daemon_is_killed`] starts and kills it.
 #[tokio::test]
 async fn child_daemon_that_is_killed() {
-    let Some(namespace) = std::env::var_os(NAMESPACE_VAR) else {
-        return;
-    };
+    let Some(namespace) = std::env::var_os(NAMESPACE_VAR) else { return };
     let socket = std::env::var_os(SOCKET_VAR).unwrap();
     let (handle, service) = datapath_client::Datapath::new(datapath_client::Options {
         program: datapath_client::ProgramSource::Path(PROGRAM.into()),

@@ -90,9 +90,7 @@ impl Drop for Namespace {
 
 #[test]
 fn failed_step_reverts_transaction_and_is_reported() {
-    let Some(namespace) = Namespace::new() else {
-        return;
-    };
+    let Some(namespace) = Namespace::new() else { return };
     let mut socket = namespace.socket();
     let before = ruleset(&[1, 2]);
     let changes = difference(&Ruleset::default(), &before);

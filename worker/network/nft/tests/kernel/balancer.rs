@@ -79,9 +79,7 @@ impl Scene {
 
 #[test]
 fn connections_are_distributed_round_robin() -> Result<()> {
-    let Some(scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(scene) = Scene::new()? else { return Ok(()) };
     for to in ["10.0.0.201:80", "[fd00::c8]:80"] {
         let counts = scene.counts(to, 30)?;
         assert_eq!(counts.values().copied().collect::<Vec<_>>(), [10, 10, 10]);
@@ -99,9 +97,7 @@ fn connections_are_distributed_round_robin() -> Result<()> {
 
 #[test]
 fn udp_flows_move_from_removed_backend() -> Result<()> {
-    let Some(mut scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(mut scene) = Scene::new()? else { return Ok(()) };
     let socket = scene.client.udp("10.0.0.201:80")?;
     let (first_label, _) = request_udp(&socket)?;
     for _ in 0..5 {
@@ -122,9 +118,7 @@ fn udp_flows_move_from_removed_backend() -> Result<()> {
 
 #[test]
 fn unanswered_handshake_moves_to_another_backend() -> Result<()> {
-    let Some(mut scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(mut scene) = Scene::new()? else { return Ok(()) };
     // For the client, machine 99 (10.0.0.100) exists but does not respond.
     let unreachable = "neigh replace 10.0.0.100 lladdr 02:00:00:00:de:ad dev eth0 nud permanent";
     scene.client.ip(unreachable)?;
@@ -138,9 +132,7 @@ fn unanswered_handshake_moves_to_another_backend() -> Result<()> {
 
 #[test]
 fn connections_to_draining_backend_continue() -> Result<()> {
-    let Some(mut scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(mut scene) = Scene::new()? else { return Ok(()) };
     let mut conversation = scene.client.connect("10.0.0.201:80")?;
     let (label, _) = conversation.request()?;
     let index = LABELS.iter().position(|known| *known == label).expect("one of ours");
@@ -161,9 +153,7 @@ fn connections_to_draining_backend_continue() -> Result<()> {
 /// and on its own address.
 #[test]
 fn connections_to_removed_backend_are_reset() -> Result<()> {
-    let Some(mut scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(mut scene) = Scene::new()? else { return Ok(()) };
     scene.set(VIP_V4, Service::new([backend_v4(1)]))?;
     scene.set(VIP_V6, Service::new([backend_v6(1)]))?;
     let mut waiting = Vec::new();
@@ -204,9 +194,7 @@ fn without_permission<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 
 #[test]
 fn rejected_resets_are_repeated() -> Result<()> {
-    let Some(mut scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(mut scene) = Scene::new()? else { return Ok(()) };
     let mut conversation = scene.client.connect("10.0.0.1:80")?;
     assert_eq!(conversation.request()?.0, "one");
     let services = scene.balancer.services().clone();
@@ -221,9 +209,7 @@ fn rejected_resets_are_repeated() -> Result<()> {
 
 #[test]
 fn service_without_backends_rejects_connections() -> Result<()> {
-    let Some(mut scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(mut scene) = Scene::new()? else { return Ok(()) };
     scene.set(VIP_V4, Service::default())?;
     scene.set(VIP_V6, Service::new([backend_v6(1).with_weight(0)]))?;
     for (tcp, udp) in [("10.0.0.201:80", "10.0.0.201:9"), ("[fd00::c8]:80", "[fd00::c8]:9")] {
@@ -240,9 +226,7 @@ fn service_without_backends_rejects_connections() -> Result<()> {
 
 #[test]
 fn sticky_clients_keep_their_backend() -> Result<()> {
-    let Some(mut scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(mut scene) = Scene::new()? else { return Ok(()) };
     scene.set(VIP_V4, Service::new([backend_v4(1), backend_v4(2), backend_v4(3)]).sticky())?;
     scene.set(VIP_V6, Service::new([backend_v6(1), backend_v6(2), backend_v6(3)]).sticky())?;
     assert_eq!(scene.counts("10.0.0.201:80", 10)?.len(), 1);
@@ -260,9 +244,7 @@ fn sticky_clients_keep_their_backend() -> Result<()> {
 
 #[test]
 fn connections_follow_weights() -> Result<()> {
-    let Some(mut scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(mut scene) = Scene::new()? else { return Ok(()) };
     scene.set(
         VIP_V4,
         Service::new([backend_v4(1).with_weight(30), backend_v4(2).with_weight(10)]),
@@ -275,9 +257,7 @@ fn connections_follow_weights() -> Result<()> {
 
 #[test]
 fn task_reaches_itself_through_the_vip() -> Result<()> {
-    let Some(scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(scene) = Scene::new()? else { return Ok(()) };
     let (task, _) = &scene.backends[0];
     let mut balancer = Balancer::open(task.fd(), SEED)?;
     balancer.replace(Services::from([
@@ -291,9 +271,7 @@ fn task_reaches_itself_through_the_vip() -> Result<()> {
 
 #[test]
 fn backend_port_can_differ() -> Result<()> {
-    let Some(mut scene) = Scene::new()? else {
-        return Ok(());
-    };
+    let Some(mut scene) = Scene::new()? else { return Ok(()) };
     let address: IpAddr = VIP_V4.parse()?;
     let tcp = Frontend::port(address, Protocol::Tcp, 8080);
     let service = Service::new([backend_v4(3).with_port(80)]);

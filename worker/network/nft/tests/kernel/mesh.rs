@@ -173,9 +173,7 @@ fn task(nodes: &[Namespace; 2], index: u8) -> Result<Namespace> {
 
 #[test]
 fn client_address_is_preserved_through_every_node() -> Result<()> {
-    let Some(mesh) = Mesh::new(&[0, 1])? else {
-        return Ok(());
-    };
+    let Some(mesh) = Mesh::new(&[0, 1])? else { return Ok(()) };
     for (address, client) in [
         ("10.0.0.1:8080", CLIENT),
         ("10.0.0.3:8080", CLIENT),
@@ -202,9 +200,7 @@ fn client_address_is_preserved_through_every_node() -> Result<()> {
 
 #[test]
 fn node_reaches_its_own_published_ports() -> Result<()> {
-    let Some(mesh) = Mesh::new(&[0, 1])? else {
-        return Ok(());
-    };
+    let Some(mesh) = Mesh::new(&[0, 1])? else { return Ok(()) };
     for node in &mesh.nodes {
         let mut tasks = BTreeSet::new();
         for address in ["10.0.0.1:8080", "127.0.0.1:8080", "[fd00::1]:8080"] {
@@ -224,9 +220,7 @@ fn node_reaches_its_own_published_ports() -> Result<()> {
 
 #[test]
 fn ports_are_limited_to_address_and_interface() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[0])? else {
-        return Ok(());
-    };
+    let Some(mut mesh) = Mesh::new(&[0])? else { return Ok(()) };
     mesh.nodes[0].ip("addr add 10.0.0.52/24 dev eth0")?;
     let bound = Frontend::port("10.0.0.52".parse()?, Protocol::Tcp, 9000);
     let [limited, _] = Frontend::published(Protocol::Tcp, 9001);
@@ -256,9 +250,7 @@ fn ports_are_limited_to_address_and_interface() -> Result<()> {
 
 #[test]
 fn path_mtu_to_the_client_is_discovered() -> Result<()> {
-    let Some(mesh) = Mesh::new(&[0])? else {
-        return Ok(());
-    };
+    let Some(mesh) = Mesh::new(&[0])? else { return Ok(()) };
     // A client behind a router (10.0.0.61, fd00::3c) with a smaller MTU, which neither end knows.
     let router = Namespace::on(&mesh.network, 60)?;
     let client = Namespace::new()?;

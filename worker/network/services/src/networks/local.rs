@@ -327,9 +327,7 @@ fn with_copied_config(mut spec: NetworkSpec, networks: &NodeOnlyNetworks) -> Res
     if spec.config_only {
         spec.driver = NetworkDriver::None;
     }
-    let Some(key) = spec.config_from.take() else {
-        return Ok(spec);
-    };
+    let Some(key) = spec.config_from.take() else { return Ok(spec) };
     let source = find_local(networks, &key)?;
     if !source.spec.config_only {
         return Err(LocalNetworkError::Invalid(format!(

@@ -129,16 +129,10 @@ impl RxWorker<'_> {
         let outer = vxlan::read(packet).filter(|outer| {
             outer.from == tunnel_address(link.peer) && outer.to == tunnel_address(table.index)
         });
-        let Some(outer) = outer else {
-            return count(&counters.spoofed);
-        };
-        let Some(segment) = table.segments.get(&outer.vni) else {
-            return count(&counters.unknown);
-        };
+        let Some(outer) = outer else { return count(&counters.spoofed) };
+        let Some(segment) = table.segments.get(&outer.vni) else { return count(&counters.unknown) };
         let frame = &packet[outer.offset..];
-        let Some((destination, source)) = macs(frame) else {
-            return count(&counters.failed);
-        };
+        let Some((destination, source)) = macs(frame) else { return count(&counters.failed) };
         // The source must be a container on the peer, or the peer's bridge of the ingress network.
         if segment.peer_of(source) != Some(link.peer) && source != node_mac(link.peer) {
             return count(&counters.spoofed);

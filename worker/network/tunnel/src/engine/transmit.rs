@@ -75,9 +75,7 @@ impl<'a> TxWorker<'a> {
             return count(&counters.failed);
         };
         let header = VnetHeader::read(*header);
-        let Some((to, _)) = macs(frame) else {
-            return count(&counters.failed);
-        };
+        let Some((to, _)) = macs(frame) else { return count(&counters.failed) };
         // The lowest bit marks broadcast and multicast addresses.
         if to[0] & 1 != 0 {
             return self.answer_neighbor_request(segment, frame);
@@ -96,9 +94,7 @@ impl<'a> TxWorker<'a> {
         let counters = &self.shared.counters;
         let found = neighbor::requested_address(frame)
             .and_then(|address| Some((address, segment.resolve(address)?)));
-        let Some((address, mac)) = found else {
-            return count(&counters.unknown);
-        };
+        let Some((address, mac)) = found else { return count(&counters.unknown) };
         let mut bytes = vec![0; VNET_HEADER_LEN];
         bytes.extend(neighbor::answer(frame, address, mac));
         match segment.device.write(&bytes) {

@@ -98,9 +98,7 @@ fn restart(node: &Node) {
 
 #[test]
 fn move_survives_a_kill_of_each_party_in_each_phase() {
-    let Some(lab) = swarm(HostOptions::default(), 3, 2) else {
-        return;
-    };
+    let Some(lab) = swarm(HostOptions::default(), 3, 2) else { return };
     let writer = Writer::create(&lab);
     std::fs::write(file(writer.task_node(), "rows", "ballast"), vec![1_u8; 64 << 20]).unwrap();
     for phase in ["copying", "stopping", "switching"] {
@@ -145,9 +143,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
 #[test]
 fn full_target_leaves_the_task_on_the_source() {
     let host = HostOptions { state_disk_mib: Some(1024), ..HostOptions::default() };
-    let Some(lab) = swarm(host, 1, 2) else {
-        return;
-    };
+    let Some(lab) = swarm(host, 1, 2) else { return };
     let writer = Writer::create(&lab);
     let (source, target) = writer.source_and_target();
     std::fs::write(file(source, "rows", "ballast"), vec![1_u8; 256 << 20]).unwrap();
@@ -173,9 +169,7 @@ fn full_target_leaves_the_task_on_the_source() {
 
 #[test]
 fn canceled_move_leaves_the_task_on_the_source() {
-    let Some(lab) = swarm(HostOptions::default(), 1, 2) else {
-        return;
-    };
+    let Some(lab) = swarm(HostOptions::default(), 1, 2) else { return };
     let writer = Writer::create(&lab);
     let (source, target) = writer.source_and_target();
     let client = held_move(&lab, source, target);
@@ -189,9 +183,7 @@ fn canceled_move_leaves_the_task_on_the_source() {
 
 #[test]
 fn only_one_of_two_moves_of_a_task_begins() {
-    let Some(lab) = swarm(HostOptions::default(), 1, 3) else {
-        return;
-    };
+    let Some(lab) = swarm(HostOptions::default(), 1, 3) else { return };
     let writer = Writer::create(&lab);
     let source = writer.task_node();
     source.run("volume create other");
@@ -224,9 +216,7 @@ fn only_one_of_two_moves_of_a_task_begins() {
 
 #[test]
 fn node_that_returns_after_an_import_gives_up_its_copy() {
-    let Some(lab) = swarm(HostOptions::default(), 3, 2) else {
-        return;
-    };
+    let Some(lab) = swarm(HostOptions::default(), 3, 2) else { return };
     let writer = Writer::create(&lab);
     let (source, target) = writer.source_and_target();
     let manager = lab.node(0);
@@ -257,9 +247,7 @@ fn node_that_returns_after_an_import_gives_up_its_copy() {
 
 #[test]
 fn interrupted_export_and_import_leave_nothing() {
-    let Some(lab) = swarm(HostOptions::default(), 1, 2) else {
-        return;
-    };
+    let Some(lab) = swarm(HostOptions::default(), 1, 2) else { return };
     let node = Writer::create(&lab).task_node();
     std::fs::write(file(node, "rows", "ballast"), vec![1_u8; 64 << 20]).unwrap();
     let path = lab.dir().join("rows.tar");
@@ -292,9 +280,7 @@ fn interrupted_export_and_import_leave_nothing() {
 
 #[test]
 fn killed_import_leaves_the_old_files_or_the_new_ones() {
-    let Some(lab) = swarm(HostOptions::default(), 1, 0) else {
-        return;
-    };
+    let Some(lab) = swarm(HostOptions::default(), 1, 0) else { return };
     let node = lab.node(0);
     let path = lab.dir().join("new.tar");
     let ballast = vec![1_u8; 32 << 20];

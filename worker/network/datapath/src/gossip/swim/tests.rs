@@ -120,9 +120,7 @@ impl Cluster {
     }
 
     fn execute_effects(&mut self, node: usize) {
-        let Some(swim) = &mut self.nodes[node] else {
-            return;
-        };
+        let Some(swim) = &mut self.nodes[node] else { return };
         for effect in swim.take_effects() {
             match effect {
                 Effect::Send(to, content) => {

@@ -7,9 +7,7 @@ use super::*;
 
 #[test]
 fn local_tasks_are_preferred_if_requested() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[0, 1])? else {
-        return Ok(());
-    };
+    let Some(mut mesh) = Mesh::new(&[0, 1])? else { return Ok(()) };
     let [frontend, _] = Frontend::published(Protocol::Tcp, 8080);
     let mut service = service(&[0, 1], task_v4);
     service.prefers_local = true;
@@ -24,9 +22,7 @@ fn local_tasks_are_preferred_if_requested() -> Result<()> {
 
 #[test]
 fn port_without_tasks_rejects_connections() -> Result<()> {
-    let Some(mesh) = Mesh::new(&[])? else {
-        return Ok(());
-    };
+    let Some(mesh) = Mesh::new(&[])? else { return Ok(()) };
     for address in ["10.0.0.1:8080", "[fd00::2]:8080"] {
         for from in [&mesh.client, &mesh.nodes[0]] {
             let refused = from.request(address).expect_err("no server");
@@ -40,9 +36,7 @@ fn port_without_tasks_rejects_connections() -> Result<()> {
 
 #[test]
 fn udp_flows_move_from_removed_task() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[0, 1])? else {
-        return Ok(());
-    };
+    let Some(mut mesh) = Mesh::new(&[0, 1])? else { return Ok(()) };
     let socket = mesh.client.udp("10.0.0.1:8080")?;
     let (first, _) = request_udp(&socket)?;
     let remaining_task = if first == "task0" { 1 } else { 0 };
@@ -54,9 +48,7 @@ fn udp_flows_move_from_removed_task() -> Result<()> {
 
 #[test]
 fn connections_to_removed_task_are_reset() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[1])? else {
-        return Ok(());
-    };
+    let Some(mut mesh) = Mesh::new(&[1])? else { return Ok(()) };
     let mut waiting = Vec::new();
     for to in ["10.0.0.1:8080", "[fd00::1]:8080"] {
         for client in [&mesh.client, &mesh.nodes[0]] {
@@ -79,9 +71,7 @@ fn connections_to_removed_task_are_reset() -> Result<()> {
 /// Deleting closed connections one by one would delay the next change of the rules.
 #[test]
 fn closed_connections_are_left_alone_and_their_ports_are_balanced_again() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[1])? else {
-        return Ok(());
-    };
+    let Some(mut mesh) = Mesh::new(&[1])? else { return Ok(()) };
     let to: SocketAddr = "10.0.0.1:8080".parse()?;
     let download = || {
         mesh.client.inside(|| {
@@ -106,9 +96,7 @@ fn closed_connections_are_left_alone_and_their_ports_are_balanced_again() -> Res
 
 #[test]
 fn unanswered_handshake_moves_to_another_task() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[])? else {
-        return Ok(());
-    };
+    let Some(mut mesh) = Mesh::new(&[])? else { return Ok(()) };
     // Task 94 (10.255.0.99) is on a failed node: its address is known but does not respond.
     mesh.nodes[0].ip("neigh add 10.255.0.99 lladdr 02:00:00:00:de:ad dev ingress")?;
     let [frontend, _] = Frontend::published(Protocol::Tcp, 8080);
@@ -123,9 +111,7 @@ fn unanswered_handshake_moves_to_another_task() -> Result<()> {
 
 #[test]
 fn verify_finds_no_differences() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[0, 1])? else {
-        return Ok(());
-    };
+    let Some(mut mesh) = Mesh::new(&[0, 1])? else { return Ok(()) };
     for return_path in &mut mesh.return_paths {
         assert!(return_path.verify()?.is_empty(), "{:?}", return_path.verify()?);
     }

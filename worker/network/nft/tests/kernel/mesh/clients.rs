@@ -22,9 +22,7 @@ fn connect_from(namespace: &Namespace, from: &str, to: &str) -> Result<Conversat
 /// A changed port could belong to a socket in TIME_WAIT, which delays the connection by a second.
 #[test]
 fn client_port_is_kept_through_several_nodes() -> Result<()> {
-    let Some(mesh) = Mesh::new(&[0])? else {
-        return Ok(());
-    };
+    let Some(mesh) = Mesh::new(&[0])? else { return Ok(()) };
     // With the sysctl at 1, as on a node with Docker, conntrack also sees bridged packets.
     for (port, sysctl_value) in [(45000, "0"), (45002, "1")] {
         for node in &mesh.nodes {
@@ -45,9 +43,7 @@ fn client_port_is_kept_through_several_nodes() -> Result<()> {
 
 #[test]
 fn server_on_one_address_is_reached() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[])? else {
-        return Ok(());
-    };
+    let Some(mut mesh) = Mesh::new(&[])? else { return Ok(()) };
     let listener = mesh.tasks[0].inside(|| Ok(std::net::TcpListener::bind("10.255.0.5:81")?))?;
     let [frontend, _] = Frontend::published(Protocol::Tcp, 8080);
     let service = Service::new([Backend::new(task_v4(0)).with_port(81)]);
@@ -60,9 +56,7 @@ fn server_on_one_address_is_reached() -> Result<()> {
 
 #[test]
 fn udp_client_can_switch_nodes() -> Result<()> {
-    let Some(mesh) = Mesh::new(&[0])? else {
-        return Ok(());
-    };
+    let Some(mesh) = Mesh::new(&[0])? else { return Ok(()) };
     let socket = mesh.client.inside(|| Ok(std::net::UdpSocket::bind("10.0.0.101:45001")?))?;
     socket.set_read_timeout(Some(std::time::Duration::from_secs(1)))?;
     for to in ["10.0.0.1:8080", "10.0.0.3:8080", "10.0.0.1:8080"] {
@@ -74,9 +68,7 @@ fn udp_client_can_switch_nodes() -> Result<()> {
 
 #[test]
 fn rejections_by_the_task_reach_the_client() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[])? else {
-        return Ok(());
-    };
+    let Some(mut mesh) = Mesh::new(&[])? else { return Ok(()) };
     // The port is closed in the task, whose kernel responds with a reset or ICMP.
     let mut ports = Services::new();
     for protocol in [Protocol::Tcp, Protocol::Udp] {

@@ -7,9 +7,7 @@ use super::*;
 
 #[test]
 fn containers_have_outbound_access_only() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[0])? else {
-        return Ok(());
-    };
+    let Some(mut mesh) = Mesh::new(&[0])? else { return Ok(()) };
     let node = &mesh.nodes[0];
     let on_outbound = container(node, "outbound", 30)?;
     let on_internal = container(node, "inner", 31)?;

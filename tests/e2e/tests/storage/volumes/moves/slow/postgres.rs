@@ -90,9 +90,7 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
     else {
         return;
     };
-    let Some(mut lab) = swarm(HostOptions::default(), 1, 3) else {
-        return;
-    };
+    let Some(mut lab) = swarm(HostOptions::default(), 1, 3) else { return };
     for (_, archive) in packages.write_images(lab.dir()).unwrap() {
         lab.node(0).run(&format!("image load {}", archive.display()));
     }

@@ -51,7 +51,7 @@ impl Application {
                     if exit.exit_code != 0 {
                         return Err(Error::Failed(format!(
                             "service {name:?} did not complete: container {} exited with code {}; see \
-                             \"swarmctl logs {1}\"",
+                             \"swarmctl logs {0}\"",
                             container.name, exit.exit_code
                         )));
                     }

@@ -85,10 +85,12 @@ impl ImageStore {
         image.names =
             tag.map(|name| name.clone().without_digest().with_default_tag()).into_iter().collect();
         let documents = Arc::new(documents);
+        // Only a `Pull` ends the reception, so nothing may fail after it has started.
+        let staging = Staging::new(&self.dir.tmp())?;
         self.dir.receiving.start_image(&documents);
         Ok(Pull {
             store: self.clone(),
-            staging: Staging::new(&self.dir.tmp())?,
+            staging,
             documents,
             image,
             manifest,

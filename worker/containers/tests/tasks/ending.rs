@@ -20,10 +20,8 @@ const BEFORE_GRACE_ENDS: Duration = Duration::from_secs(9);
 async fn start_for_shutdown(machine: &Machine, task: &mut Task) -> std::sync::Arc<dyn Controller> {
     let controller = machine.controller(task);
     advance_to(&*controller, task, TaskState::Running).await;
-    // The first output, printed after `trap`, creates this file. It begins with 8 magic bytes.
-    let log = machine.container_dir(task).join("log/0000000001");
-    until("output", async || std::fs::metadata(&log).is_ok_and(|file| file.len() > 8)).await;
-    assert_eq!(lines(&*controller, LogOptions::default()).await.len(), 1);
+    // The script prints one line, after it has set its trap.
+    until("output", async || lines(&*controller, LogOptions::default()).await.len() == 1).await;
     task.desired_state = TaskState::Shutdown;
     controller
 }

@@ -17,8 +17,8 @@ const DONT_FRAGMENT: u8 = 0x40;
 const TTL: u8 = 64;
 const PROTOCOL_UDP: u8 = 17;
 
-/// Writes the header before a frame; `packet` starts with room for it. `flow` is a hash that is
-/// equal for the frames of one connection.
+/// Writes the header before a frame; `packet` starts with room for it. `flow` is a hash of the
+/// frame's headers.
 pub(crate) fn write(packet: &mut [u8], from: Ipv4Addr, to: Ipv4Addr, vni: u32, flow: u16) {
     let total = u16::try_from(packet.len()).expect("the caller has checked the length");
     let (ip, rest) = packet.split_at_mut(20);

@@ -9,14 +9,14 @@ use crate::build::cargo;
 /// Crates that add no code to a program, so that each crate may use them.
 const ALLOWED_EVERYWHERE: [&str; 2] = ["swarm-features", "swarm-boxed"];
 
-/// The only crate below `worker` that front ends use.
+/// The only crate below `worker` that front ends (the crates in `api` and `ctl`) may use.
 const MACHINE_API: &str = "worker/api";
 /// The one exception to [`MACHINE_API`]: the gRPC front end uses the runtime for streams such as
 /// `exec`. A [`Ban`] limits this use to the files of the streams.
 const STREAMS_DEPENDENCY: (&str, &str) = ("api/grpc/machine", "worker/runtime");
 
 /// Crates, each with the crates of the workspace that it may use. Unlisted crates have no limit.
-const INTERNAL: &[(&str, &[&str])] = &[
+const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-types", &[]),
     ("swarm-seal", &[]),
     ("swarm-template", &["swarm-types"]),
@@ -186,7 +186,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
 ];
 
 /// Crates, each with the third-party crates that it may use. Unlisted crates have no limit.
-const EXTERNAL: &[(&str, &[&str])] = &[
+const ALLOWED_EXTERNAL: &[(&str, &[&str])] = &[
     (
         "swarm-types",
         &[
@@ -366,7 +366,7 @@ pub(crate) struct Package {
     name: String,
     /// Its directory in the workspace.
     directory: String,
-    /// The directories of the packages of the workspace that it uses, with their names.
+    /// The directory and the name of each package of the workspace that it uses.
     internal: Vec<(String, String)>,
     external: Vec<String>,
 }
@@ -391,7 +391,7 @@ pub(crate) fn check_dependencies(packages: &[Package], problems: &mut Vec<String
         }
         let internal: Vec<&String> = package.internal.iter().map(|(_, name)| name).collect();
         let external: Vec<&String> = package.external.iter().collect();
-        for (rules, used) in [(INTERNAL, internal), (EXTERNAL, external)] {
+        for (rules, used) in [(ALLOWED_INTERNAL, internal), (ALLOWED_EXTERNAL, external)] {
             let Some((_, allowed)) = rules.iter().find(|(limited, _)| limited == name) else {
                 continue;
             };
@@ -503,6 +503,7 @@ mod tests {
         let code = "fn f() { std::fs::read(); }\n#[cfg(test)]\nmod tests { OsRandom }";
         check_source("manager/store/src/apply.rs", code, &mut problems);
         assert_eq!(problems.len(), 1, "{problems:#?}");
+        // The ban covers neither test support nor other crates, so these add no problem.
         check_source("manager/store/src/testing.rs", code, &mut problems);
         check_source("swarmd/src/daemon.rs", code, &mut problems);
         assert_eq!(problems.len(), 1, "{problems:#?}");

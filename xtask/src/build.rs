@@ -83,7 +83,7 @@ pub(crate) fn programs_with(package: &str) -> Result<PathBuf> {
     directory(&executables(build.args(program_packages()))?)
 }
 
-/// Builds the programs and the tests that run on virtual machines.
+/// Builds the programs, and the tests of the container runtime, which run on virtual machines.
 pub(crate) fn vm_tests() -> Result<Vec<Executable>> {
     announce("the programs", PROGRAMS_SECONDS);
     let mut build = debug_build("build");
@@ -134,8 +134,8 @@ fn has_clippy() -> bool {
 /// Prints what is built. Before the first build, it adds an estimate of the duration.
 fn announce(what: &str, processor_seconds: usize) {
     eprint!("Building {what}");
-    let is_built = |xtask: PathBuf| xtask.with_file_name("swarmd").exists();
-    if !std::env::current_exe().is_ok_and(is_built) {
+    let has_swarmd = |xtask: PathBuf| xtask.with_file_name("swarmd").exists();
+    if !std::env::current_exe().is_ok_and(has_swarmd) {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let minutes = (processor_seconds / cores).div_ceil(60);
         eprint!(": about {minutes} min on {cores} cores the first time, seconds after a change");

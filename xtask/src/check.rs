@@ -23,6 +23,7 @@ pub(crate) fn check() -> Result<()> {
     eprintln!("Checking the code with clippy");
     let mut clippy = build::cargo_with_progress("clippy");
     clippy.args(["--workspace", "--all-targets", "--", "-D", "warnings"]);
+    // This runs the command and shows its progress. A check produces no executables.
     build::executables(&mut clippy)?;
     check_arm()
 }

@@ -6,6 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Number of files that may use each other in a circle.
 const CIRCLE_FILES_MAX: usize = 3;
 
+/// Number of `use` declarations that are followed for one path. It stops an endless recursion.
+const IMPORTS_MAX: usize = 8;
+
 /// The path of a module below its crate: `["node", "actor"]`.
 type Module = Vec<String>;
 
@@ -33,17 +36,16 @@ pub(crate) fn add(crates: &mut BTreeMap<String, Crate>, name: &str, text: &str) 
     }
     let is_separate = |part: &String| matches!(part.as_str(), "bin" | "tests" | "testing");
     if !module.iter().any(is_separate) {
-        let members = crates.entry(directory.to_owned()).or_default();
-        members.modules.insert(module, Source::read(text));
+        crates.entry(directory.to_owned()).or_default().modules.insert(module, Source::read(text));
     }
 }
 
 /// Adds the circles of a crate that are too large to `problems`. Uses of a parent module do not
 /// count, because a module and its children describe one thing.
-pub(crate) fn check(directory: &str, members: &Crate, problems: &mut Vec<String>) {
+pub(crate) fn check(directory: &str, krate: &Crate, problems: &mut Vec<String>) {
     let mut uses: BTreeMap<&Module, BTreeSet<&Module>> = BTreeMap::new();
-    for (module, source) in &members.modules {
-        let targets = source.paths.iter().filter_map(|path| members.resolve(module, path, 0));
+    for (module, source) in &krate.modules {
+        let targets = source.paths.iter().filter_map(|path| krate.resolve(module, path, 0));
         uses.insert(module, targets.filter(|target| !module.starts_with(target)).collect());
     }
     let reach: BTreeMap<&Module, BTreeSet<&Module>> =
@@ -81,7 +83,6 @@ impl Crate {
     /// The module in which the item of a path is defined. `None` if it belongs to another crate.
     /// `depth` counts the `use` declarations that have been followed so far.
     fn resolve(&self, from: &Module, path: &[String], depth: usize) -> Option<&Module> {
-        const IMPORTS_MAX: usize = 8;
         let (first, mut rest) = path.split_first()?;
         let mut scope = match first.as_str() {
             "crate" => vec![],
@@ -103,7 +104,7 @@ impl Crate {
                 let import = source.imports.get(name).filter(|import| **import != path);
                 return match import {
                     Some(import) if depth < IMPORTS_MAX => self.resolve(&scope, import, depth + 1),
-                    // Not even the first part of the path is known here, as with another crate.
+                    // No part of the path has been consumed, so it starts in another crate.
                     _ if std::ptr::eq(rest, path) => None,
                     _ => self.modules.get_key_value(&scope).map(|(module, _)| module),
                 };
@@ -116,8 +117,8 @@ impl Crate {
 
 impl Source {
     fn read(text: &str) -> Self {
-        let program = text.split("#[cfg(test)]\nmod ").next().unwrap_or(text);
-        let code = program
+        let without_tests = text.split("#[cfg(test)]\nmod ").next().unwrap_or(text);
+        let code = without_tests
             .lines()
             .map(|line| line.split("//").next().unwrap_or(line))
             .collect::<Vec<_>>()
@@ -192,8 +193,8 @@ mod tests {
             add(&mut crates, &format!("x/src/{name}"), text);
         }
         let mut problems = Vec::new();
-        for (directory, members) in &crates {
-            check(directory, members, &mut problems);
+        for (directory, krate) in &crates {
+            check(directory, krate, &mut problems);
         }
         problems
     }

@@ -22,16 +22,16 @@ use crate::build::{self, BIN_DIR_VAR};
 use crate::{arm, packages};
 use tree::Layout;
 
-/// The packages and programs that a node needs.
+/// The programs that a node needs. Each has the name of its cargo package.
 const PROGRAMS: [&str; 5] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath", "swarm-proxy"];
 
-/// The programs that only the demo needs, and their packages.
+/// The programs that only the demo needs, and their cargo packages.
 const DEMO_PROGRAMS: [&str; 3] = ["demo", "node-init", "web"];
 const DEMO_PACKAGES: [&str; 2] = ["swarm-harness", "web-example"];
 
 const ARCHITECTURES: [&str; 2] = ["x86_64", "aarch64"];
 
-/// Name of the packages and prefix of the archives. The name `swarm` is taken in Debian.
+/// Name of the Debian and RPM packages, and prefix of the archives. `swarm` is taken in Debian.
 const NAME: &str = "swarmd";
 
 /// The name of the directory with the results, next to the build directories.
@@ -45,9 +45,9 @@ struct Release {
     time: u64,
     /// Compression level, from 0 (none) to 9.
     compression: u8,
-    /// Whether to omit the packages and the debug information.
+    /// Whether to omit the Debian and RPM packages and the debug information.
     is_archive_only: bool,
-    /// Whether the programs report their version without the commit.
+    /// Whether it is a published release, whose programs report their version without the commit.
     is_official: bool,
     /// Content of `install.sh`.
     installer: String,
@@ -156,7 +156,8 @@ fn print_sizes(files: &[PathBuf]) -> Result<()> {
     Ok(())
 }
 
-/// Builds, packs and checks the programs for one architecture. Returns the created files.
+/// Builds, packs and checks the programs for one architecture. Returns the created files. If
+/// [`BIN_DIR_VAR`] is set, it packs the programs in that directory instead of building them.
 fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
     packages::install(if release.is_archive_only { packages::ARCHIVE } else { packages::DIST });
     if release.is_cross_build() {
@@ -198,14 +199,14 @@ pub(crate) fn test_package(programs: &Path, directory: &Path) -> Result<PathBuf>
     split_debug_information(programs, &stripped, &files.join("debug"), &release)?;
     let root = files.join("root");
     tree::write(&root, &stripped, &Layout::DEBIAN, &release)?;
-    let version = package_version(&stripped, &release)?;
+    let version = read_package_version(&stripped, &release)?;
     let package = deb::build(&root, directory, &version, &release)?;
     std::fs::remove_dir_all(&files)?;
     Ok(package)
 }
 
-/// The version of the packages with these programs.
-fn package_version(programs: &Path, release: &Release) -> Result<String> {
+/// Runs `swarmd --version` from `programs`, and returns the version for dpkg and rpm.
+fn read_package_version(programs: &Path, release: &Release) -> Result<String> {
     let mut swarmd = release.command(&programs.join("swarmd"));
     release.package_version(&output(swarmd.arg("--version"))?)
 }
@@ -258,7 +259,7 @@ fn compile(release: &Release) -> Result<PathBuf> {
     build::directory(&build::executables(&mut build)?)
 }
 
-/// Selects the packages of all programs in the archive for cargo.
+/// The `-p` options with which cargo selects all programs of the archive.
 fn package_options() -> impl Iterator<Item = &'static str> {
     let packages = PROGRAMS.into_iter().chain(DEMO_PACKAGES);
     packages.flat_map(|name| ["-p", name])
@@ -302,13 +303,13 @@ fn pack(programs: &Path, output: &Path, release: &Release) -> Result<Vec<PathBuf
 
     let mut files = vec![compress(&archive, release)?];
     if !release.is_archive_only {
-        let version = package_version(&stripped, release)?;
-        let package = temporary.join("deb");
-        tree::write(&package, &stripped, &Layout::DEBIAN, release)?;
-        files.push(deb::build(&package, output, &version, release)?);
-        let package = temporary.join("rpm");
-        tree::write(&package, &stripped, &Layout::RPM, release)?;
-        files.push(rpm::build(&package, output, &version, release)?);
+        let version = read_package_version(&stripped, release)?;
+        let deb_root = temporary.join("deb");
+        tree::write(&deb_root, &stripped, &Layout::DEBIAN, release)?;
+        files.push(deb::build(&deb_root, output, &version, release)?);
+        let rpm_root = temporary.join("rpm");
+        tree::write(&rpm_root, &stripped, &Layout::RPM, release)?;
+        files.push(rpm::build(&rpm_root, output, &version, release)?);
         files.push(compress(&debug, release)?);
     }
     for file in &files {
@@ -409,7 +410,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("failed to run {command:?}"))?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
-        anyhow::bail!("{command:?} failed: {}", error.trim());
+        bail!("{command:?} failed: {}", error.trim());
     }
     Ok(String::from_utf8(output.stdout)?)
 }

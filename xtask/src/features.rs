@@ -27,12 +27,19 @@ struct Dependency<'a> {
     /// The index in the list of all packages.
     package: usize,
     is_optional: bool,
-    /// `dev`, `build`, or empty for a normal dependency.
-    kind: &'a str,
+    kind: Kind,
     features: Vec<&'a str>,
 }
 
-/// The index of a package, and whether it is compiled for build scripts and procedural macros.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Normal,
+    Dev,
+    Build,
+}
+
+/// One compilation of a package: its index, and `for_host`, which is true if it is compiled for
+/// build scripts and procedural macros. Cargo selects the features of each unit separately.
 type Unit = (usize, bool);
 
 /// Adds every package whose features depend on the selection to `problems`.
@@ -82,7 +89,7 @@ struct Selection<'a, 'p> {
     features: HashMap<Unit, BTreeSet<&'a str>>,
     /// Optional dependencies that are active.
     active: HashSet<(Unit, &'a str)>,
-    /// Each `dependency?/feature` of a unit whose optional dependency is not active yet.
+    /// Unit, dependency and feature of each `dependency?/feature` whose dependency is not active.
     waiting: Vec<(Unit, &'a str, &'a str)>,
 }
 
@@ -97,14 +104,10 @@ impl<'a, 'p> Selection<'a, 'p> {
             waiting: Vec::new(),
         };
         for package in selected {
-            let default: Vec<&str> = packages[*package]
-                .features
-                .get_key_value("default")
-                .map(|(name, _)| *name)
-                .into_iter()
-                .collect();
+            let has_default = packages[*package].features.contains_key("default");
+            let default: &[&str] = if has_default { &["default"] } else { &[] };
             let for_host = false;
-            selection.add((*package, for_host), &default);
+            selection.add((*package, for_host), default);
         }
         selection
     }
@@ -127,9 +130,9 @@ impl<'a, 'p> Selection<'a, 'p> {
     fn dependencies(&self, (package, for_host): Unit) -> Vec<(&'p Dependency<'a>, Unit)> {
         let has_tests = self.with_tests && !for_host && self.selected.contains(&package);
         let dependencies = self.packages[package].dependencies.iter();
-        let used = dependencies.filter(|dependency| dependency.kind != "dev" || has_tests);
+        let used = dependencies.filter(|dependency| dependency.kind != Kind::Dev || has_tests);
         let is_for_host = |dependency: &Dependency<'_>| {
-            for_host || dependency.kind == "build" || self.packages[dependency.package].is_macro
+            for_host || dependency.kind == Kind::Build || self.packages[dependency.package].is_macro
         };
         used.map(|dependency| (dependency, (dependency.package, is_for_host(dependency)))).collect()
     }
@@ -259,23 +262,28 @@ fn dependency<'a>(declared: &'a Value, index: usize, package: &'a Value) -> Opti
         name: declared["rename"].as_str().or(declared["name"].as_str())?,
         package: index,
         is_optional: declared["optional"] == true,
-        kind: declared["kind"].as_str().unwrap_or_default(),
+        kind: match declared["kind"].as_str() {
+            Some("dev") => Kind::Dev,
+            Some("build") => Kind::Build,
+            _ => Kind::Normal,
+        },
         features,
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Kind::{Build, Dev, Normal};
     use super::*;
 
-    /// `uses` has the index, kind and features of each dependency. Packages named `swarm*` are in
-    /// the workspace. Feature `a` enables `b`, and `c` enables `b` in the dependencies.
-    fn package<'a>(name: &'a str, uses: &[(usize, &'a str, &'a [&'a str])]) -> Package<'a> {
-        let dependency = |(package, kind, features): &(usize, &'a str, &'a [&'a str])| Dependency {
+    /// `uses` has each dependency's index in the list of packages, kind and features. Packages
+    /// named `swarm*` are in the workspace. Feature `a` enables `b`, and `c` a dependency's `b`.
+    fn package<'a>(name: &'a str, uses: &[(usize, Kind, &'a [&'a str])]) -> Package<'a> {
+        let dependency = |(package, kind, features): &(usize, Kind, &'a [&'a str])| Dependency {
             name: "used",
             package: *package,
             is_optional: false,
-            kind,
+            kind: *kind,
             features: features.to_vec(),
         };
         Package {
@@ -295,25 +303,25 @@ mod tests {
             problems
         };
         let other = || package("other", &[]);
-        let one = package("swarm-one", &[(2, "", &["a"])]);
-        let two = package("swarm-two", &[(2, "", &["b"])]);
+        let one = package("swarm-one", &[(2, Normal, &["a"])]);
+        let two = package("swarm-two", &[(2, Normal, &["b"])]);
         let found = problems(&[one, two, other()]);
         assert!(found.len() == 1 && found[0].contains("swarm-two"), "{found:?}");
         assert!(found[0].contains("other again, without the features [\"a\"]"), "{found:?}");
 
         // Build scripts get a separate build of a dependency, so its features may differ.
-        let one = package("swarm-one", &[(2, "build", &["a"])]);
-        let two = package("swarm-two", &[(2, "", &["b"])]);
+        let one = package("swarm-one", &[(2, Build, &["a"])]);
+        let two = package("swarm-two", &[(2, Normal, &["b"])]);
         assert_eq!(problems(&[one, two, other()]), [""; 0]);
 
         // A feature that only a dev-dependency enables is missing in a build without tests.
-        let one = package("swarm-one", &[(2, "", &["b"]), (2, "dev", &["a"])]);
+        let one = package("swarm-one", &[(2, Normal, &["b"]), (2, Dev, &["a"])]);
         let found = problems(&[one, other(), other()]);
         assert!(found.len() == 1 && found[0].contains("swarm-one"), "{found:?}");
 
         // Both packages get feature `b` of `other` through feature `c` of `third`.
-        let one = package("swarm-one", &[(2, "", &["c"])]);
-        let two = package("swarm-two", &[(2, "", &["c"]), (3, "", &["b"])]);
-        assert_eq!(problems(&[one, two, package("third", &[(3, "", &[])]), other()]), [""; 0]);
+        let one = package("swarm-one", &[(2, Normal, &["c"])]);
+        let two = package("swarm-two", &[(2, Normal, &["c"]), (3, Normal, &["b"])]);
+        assert_eq!(problems(&[one, two, package("third", &[(3, Normal, &[])]), other()]), [""; 0]);
     }
 }

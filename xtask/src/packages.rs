@@ -173,10 +173,10 @@ const AARCH64_LIBC: Tool = Tool {
     purpose: "is the C library of these programs",
 };
 
-/// The tools that compile C for ARM on other machines.
+/// The tools that compile C for ARM on machines of another architecture.
 pub(crate) const AARCH64_C: &[Tool] = &[AARCH64_GCC, AARCH64_LIBC];
 
-/// The tools of `cargo xtask dist aarch64` on other machines.
+/// The tools of `cargo xtask dist aarch64` on machines of another architecture.
 pub(crate) const AARCH64: &[Tool] = &[
     AARCH64_GCC,
     AARCH64_LIBC,
@@ -256,7 +256,8 @@ pub(crate) fn require_mounts() -> Result<()> {
 
 /// Whether a file system is mounted at `dir`, according to `/proc/self/mountinfo`.
 fn has_mount(mounts: &str, dir: &str) -> bool {
-    let mut dirs = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+    const MOUNT_POINT_FIELD: usize = 4;
+    let mut dirs = mounts.lines().filter_map(|line| line.split(' ').nth(MOUNT_POINT_FIELD));
     dirs.any(|mounted| mounted == dir)
 }
 

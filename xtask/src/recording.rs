@@ -50,19 +50,20 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// Renders lines as a terminal that scrolls step by step. A step starts with `[` and its time.
+/// Renders lines as a terminal that scrolls step by step. Each step of the demo starts with a line
+/// such as `[  0.1 s] TITLE`.
 ///
 /// If the browser is set to reduce motion, the image shows only the last screen.
 fn render(lines: &[String]) -> String {
     let starts: Vec<usize> =
         (0..lines.len()).filter(|&row| row == 0 || lines[row].starts_with('[')).collect();
-    let mut scrolling = String::new();
+    let mut keyframes = String::new();
     let mut text = String::new();
     for (step, &start) in starts.iter().enumerate() {
         let end = starts.get(step + 1).copied().unwrap_or(lines.len());
         let offset = end.saturating_sub(ROWS) as f64 * LINE_HEIGHT;
         let percent = step as f64 * 100.0 / starts.len() as f64;
-        let _ = write!(scrolling, "{percent:.2}%{{transform:translateY(-{offset}px)}}");
+        let _ = write!(keyframes, "{percent:.2}%{{transform:translateY(-{offset}px)}}");
         let delay = step as f64 * STEP_SECONDS;
         let _ = writeln!(text, r#"<g style="animation-delay:{delay}s">"#);
         for (row, line) in lines.iter().enumerate().take(end).skip(start) {
@@ -88,7 +89,7 @@ text{{font:12px ui-monospace,SFMono-Regular,Menlo,Consolas,monospace;white-space
 #screen{{transform:translateY(-{final_offset}px);animation:scroll {seconds}s step-end forwards}}
 #screen g{{animation:show .3s both}}
 @keyframes show{{from{{opacity:0}}to{{opacity:1}}}}
-@keyframes scroll{{{scrolling}100%{{transform:translateY(-{final_offset}px)}}}}
+@keyframes scroll{{{keyframes}100%{{transform:translateY(-{final_offset}px)}}}}
 @media (prefers-reduced-motion:reduce){{#screen,#screen g{{animation:none}}}}
 </style>
 <rect width="100%" height="100%" rx="8" fill="#0d1117"/>

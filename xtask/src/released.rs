@@ -1,5 +1,5 @@
-//! Compares interfaces and formats with those of earlier versions, with which they must remain
-//! compatible.
+//! Checks the compatibility with earlier releases: their protobuf messages, the columns of
+//! swarmctl's lists and their stored formats must remain. A *version* is that of a stored format.
 
 use std::path::Path;
 
@@ -10,25 +10,27 @@ mod compare;
 
 /// The page with the table of stored formats and their versions.
 const FORMATS: &str = "docs/design/store.md";
-/// The archives with the state that earlier versions have stored.
+/// The archives with the state that earlier releases have stored.
 const ARCHIVES: &str = "tests/e2e/stored";
 
-/// Checks that messages, fields and stored formats of earlier versions remain.
+/// Checks that messages, fields and stored formats of earlier releases remain.
 pub(crate) fn check(root: &Path, errors: &mut Vec<String>) -> Result<()> {
     let mut messages = vec![];
-    for (_path, text) in files(&root.join("proto/proto"), "proto")? {
+    for (_path, text) in read_files(&root.join("proto/proto"), "proto")? {
         messages.extend(elements(&text));
     }
     let mut fields = vec![];
-    for (path, text) in files(&root.join("ctl/src"), "rs")? {
+    for (path, text) in read_files(&root.join("ctl/src"), "rs")? {
+        // The column `NAME` in the file `FOLDER/a/b.rs` is recorded as `a b NAME`.
         let (_folder, module) = path.split_once('/').unwrap_or_default();
         let list = module.trim_end_matches(".rs").replace('/', " ");
         fields.extend(columns(&text).map(|name| format!("{list} {name}")));
     }
+    // Each of these files lists the released items, which must all still exist.
     errors.extend(compare::check("messages.txt", messages).err());
     errors.extend(compare::check("fields.txt", fields).err());
     let table = std::fs::read_to_string(root.join(FORMATS))?;
-    let archives = files_in(&root.join(ARCHIVES))?;
+    let archives = paths_below(&root.join(ARCHIVES))?;
     let archives = archives.iter().filter_map(|path| path.file_name()?.to_str());
     let commits: Vec<&str> = archives.filter_map(commit).collect();
     for format in formats(&table) {
@@ -46,25 +48,20 @@ fn elements(text: &str) -> Vec<String> {
         .map(|line| line.split("//").next().unwrap_or_default())
         .collect::<Vec<_>>()
         .join(" ");
-    let mut path = vec![];
+    let mut path: Vec<Option<String>> = vec![];
     let mut found = vec![];
     for statement in code.split_inclusive([';', '{', '}']) {
         let (words, end) = statement.split_at(statement.len() - 1);
         let words = words.split_whitespace().collect::<Vec<_>>().join(" ");
         match (words.split_once(' '), end) {
-            (Some(("package", name)), ";") => path.push(name.to_owned()),
+            (Some(("package", name)), ";") => path.push(Some(name.to_owned())),
             (Some(("syntax" | "import" | "option", _)), ";") => {}
-            // Moving a field into a `oneof` does not change the message.
-            (Some(("oneof", _)), "{") => path.push(String::new()),
-            (Some((_, name)), "{") => path.push(name.to_owned()),
+            // Moving a field into a `oneof` does not change the message, so it adds no name.
+            (Some(("oneof", _)), "{") => path.push(None),
+            (Some((_, name)), "{") => path.push(Some(name.to_owned())),
             (_, "}") => drop(path.pop()),
             (Some(_), ";") => {
-                let names = path
-                    .iter()
-                    .filter(|name| !name.is_empty())
-                    .map(String::as_str)
-                    .collect::<Vec<_>>()
-                    .join(".");
+                let names = path.iter().filter_map(Option::as_deref).collect::<Vec<_>>().join(".");
                 found.push(format!("{names}: {words}"));
             }
             _ => {}
@@ -150,8 +147,8 @@ fn commit(name: &str) -> Option<&str> {
 }
 
 /// Relative paths and contents of all files with this extension.
-fn files(root: &Path, extension: &str) -> Result<Vec<(String, String)>> {
-    let paths = files_in(root)?
+fn read_files(root: &Path, extension: &str) -> Result<Vec<(String, String)>> {
+    let paths = paths_below(root)?
         .into_iter()
         .filter(|path| path.extension().is_some_and(|found| found == extension));
     let read = paths.map(|path| {
@@ -161,7 +158,7 @@ fn files(root: &Path, extension: &str) -> Result<Vec<(String, String)>> {
     read.collect()
 }
 
-fn files_in(root: &Path) -> Result<Vec<std::path::PathBuf>> {
+fn paths_below(root: &Path) -> Result<Vec<std::path::PathBuf>> {
     let mut found = vec![];
     let mut unvisited = vec![root.to_owned()];
     while let Some(directory) = unvisited.pop() {

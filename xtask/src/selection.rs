@@ -8,13 +8,13 @@ use serde_json::Value;
 
 use crate::build::{self, Executable, cargo};
 
-/// The package that runs the programs in tests.
+/// The package with which tests run "the programs": `swarmd`, `swarmctl` and their helpers.
 const HARNESS: &str = "swarm-harness";
 
 /// Source text that shows that a test runs the programs. It is split so that this file lacks it.
 const READS_PROGRAMS: &str = concat!("var_os(", "BIN_DIR_VAR)");
 
-/// A test program with selected tests.
+/// A test executable that contains selected tests.
 struct Target {
     package: String,
     /// Selects it on the command line of cargo.
@@ -23,6 +23,7 @@ struct Target {
 }
 
 pub(crate) struct Selection<'a> {
+    /// Parts of test names. Empty selects all tests of the targets.
     pub(crate) names: Vec<&'a str>,
     targets: Vec<Target>,
 }
@@ -109,11 +110,11 @@ fn targets(packages: &[&str], names: &[&str]) -> Result<Vec<Target>> {
     Ok(found)
 }
 
-/// The contents of those source files of a test program that have a test with one of these names.
+/// The contents of a test executable's source files that have a test with one of these names.
 fn files_with_tests(source: &Path, names: &[&str]) -> Result<Vec<String>> {
     let directory = source.parent().context("a source file has a directory")?;
-    let is_root = source.ends_with("main.rs") || source.ends_with("lib.rs");
-    let files = if is_root { source_files(directory)? } else { vec![source.to_owned()] };
+    let is_crate_root = source.ends_with("main.rs") || source.ends_with("lib.rs");
+    let files = if is_crate_root { source_files(directory)? } else { vec![source.to_owned()] };
     let mut found = vec![];
     for file in files {
         let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;

@@ -54,7 +54,7 @@ fn binds_tuple_of_values(lines: &[&str]) -> bool {
     value.and_then(after_parentheses) == Some(";")
 }
 
-/// The rest of a text that begins with something in parentheses.
+/// The text after the leading parentheses: ` = c` for `(a, (b)) = c`.
 fn after_parentheses(text: &str) -> Option<&str> {
     let mut depth = 1;
     let inside = text.strip_prefix('(')?;

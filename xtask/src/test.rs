@@ -21,9 +21,9 @@ use crate::{check, packages, vm};
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     packages::require_mounts()?;
     let (size, arguments) = split_size(arguments);
-    let selection = (!arguments.is_empty()).then(|| Selection::parse(&arguments)).transpose()?;
+    let selection = if arguments.is_empty() { None } else { Some(Selection::parse(&arguments)?) };
     let tests = build_and_install(selection.as_ref(), size)?;
-    let has_machines = size == Size::Long && selection.is_none();
+    let uses_vms = size == Size::Long && selection.is_none();
     let names = selection.map_or(vec![], |selection| selection.names);
 
     let start = Instant::now();
@@ -32,14 +32,14 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     if size == Size::Short && plan.has_slow_tests() {
         packages::install(packages::SLOW_TEST);
     }
-    let (mut total, machines) = std::thread::scope(|scope| {
-        let preparation = has_machines.then(|| scope.spawn(|| prepare_machines(&tests.programs)));
+    let (mut total, vm_tests) = std::thread::scope(|scope| {
+        let preparation = uses_vms.then(|| scope.spawn(|| prepare_vms(&tests.executables)));
         let total = plan.run()?;
-        let machines = preparation.map(|thread| thread.join().expect("it does not panic"));
-        anyhow::Ok((total, machines.transpose()?))
+        let vm_tests = preparation.map(|thread| thread.join().expect("it does not panic"));
+        anyhow::Ok((total, vm_tests.transpose()?))
     })?;
-    if let Some(machines) = machines {
-        total.add(run_machines(machines)?);
+    if let Some(vm_tests) = vm_tests {
+        total.add(run_on_vms(vm_tests)?);
     }
     print!("{}", total.report());
     if size == Size::Short && !plan.has_slow_tests() {
@@ -84,20 +84,20 @@ fn build_all(size: Size) -> Result<Tests> {
         Size::Short => Benchmarks::Omitted,
         Size::Long => Benchmarks::Checked,
     })?;
-    Ok(Tests { swarm: Some(build::directory(&built)?), programs: built })
+    Ok(Tests { bin_dir: Some(build::directory(&built)?), executables: built })
 }
 
 fn build_selected(selection: &Selection<'_>) -> Result<Tests> {
-    let swarm = selection.uses_programs().then(build::programs);
-    Ok(Tests { swarm: swarm.transpose()?, programs: selection.build()? })
+    let bin_dir = if selection.uses_programs() { Some(build::programs()?) } else { None };
+    Ok(Tests { bin_dir, executables: selection.build()? })
 }
 
 /// The tests on virtual machines, or the reason why they cannot run here.
-type Machines = Result<vm::Tests, (Obstacle, String)>;
+type VmTests = Result<vm::Tests, (Obstacle, String)>;
 
 /// Creates the disk of the machines while other tests run, because that is mostly waiting for
 /// downloads.
-fn prepare_machines(built: &[Executable]) -> Result<Machines> {
+fn prepare_vms(built: &[Executable]) -> Result<VmTests> {
     if !packages::is_root() {
         return Ok(Err((Obstacle::Machine, "needs root".to_owned())));
     }
@@ -113,12 +113,13 @@ fn prepare_machines(built: &[Executable]) -> Result<Machines> {
 
 /// Runs the basic tests on virtual machines. No other test runs at the same time, because the
 /// emulated processors use all cores.
-fn run_machines(machines: Machines) -> Result<Results> {
+fn run_on_vms(vm_tests: VmTests) -> Result<Results> {
     let name = "cargo xtask vm";
-    match machines {
+    match vm_tests {
         Ok(tests) => {
             let mut command = tests.command();
-            jobs::run_command(name, command.arg("--basic"), "vm", jobs::LONG_TIME_MAX)
+            let output_file_stem = "vm";
+            jobs::run_command(name, command.arg("--basic"), output_file_stem, jobs::LONG_TIME_MAX)
         }
         Err((obstacle, reason)) => Ok(Results::skipped(name, obstacle, &reason)),
     }

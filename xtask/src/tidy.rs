@@ -17,10 +17,10 @@ const FILE_BYTES_MAX: u64 = 2_000_000;
 /// File names that do not describe their content.
 const GENERIC_NAMES: [&str; 4] = ["utils.rs", "helpers.rs", "common.rs", "misc.rs"];
 
-/// This file contains the habits that it rejects.
+/// The file with the style rules is exempt from them, because it quotes the code that they reject.
 const STYLE_RULES: &str = "xtask/src/style.rs";
 
-/// Files whose wording is checked.
+/// Files whose wording is checked, as patterns of git: `:!` excludes a path.
 const WORDING_FILES: &[&str] = &[
     "*.rs",
     "*.md",
@@ -54,8 +54,8 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         circles::add(&mut crates, &name, &text);
         functions.extend(function_names(&text).map(str::to_owned));
     }
-    for (directory, members) in &crates {
-        circles::check(directory, members, &mut errors);
+    for (directory, krate) in &crates {
+        circles::check(directory, krate, &mut errors);
     }
     architecture::check_dependencies(&architecture::packages(root)?, &mut errors);
     for file in files(root, &["*.md"])? {
@@ -137,7 +137,7 @@ fn check_tests_run(name: &str, text: &str, manifest: &str, errors: &mut Vec<Stri
     }
 }
 
-/// Whether a line is a field of a struct expression that locks a watch channel.
+/// Whether a line is a field of a struct expression that borrows from a tokio `watch` channel.
 fn is_borrowing_field(line: &str) -> bool {
     let field = line.trim().strip_suffix(',');
     field.and_then(|field| field.split_once(": ")).is_some_and(|(name, value)| {
@@ -146,7 +146,7 @@ fn is_borrowing_field(line: &str) -> bool {
     })
 }
 
-/// Checks that the files exist to which a document links or which it names in backticks.
+/// Checks that each file exists that a document links to or names in backticks.
 fn check_doc(root: &Path, doc: &Path, text: &str, errors: &mut Vec<String>) {
     let directory = root.join(doc.parent().unwrap_or(Path::new("")));
     let mut in_block = false;
@@ -178,7 +178,7 @@ fn check_doc(root: &Path, doc: &Path, text: &str, errors: &mut Vec<String>) {
     }
 }
 
-/// Checks that the tests exist which a table names as proof of guarantees.
+/// In tables whose last column is headed `test`, checks that each test in that column exists.
 fn check_guarantees(
     name: &str,
     text: &str,

@@ -1,5 +1,5 @@
 //! `vm`: builds the programs, packs them as a Debian package, and runs `tests/vm` on virtual machines
-//! with several releases of Debian, and on several kinds of servers.
+//! with several releases of Debian, and on *hosts*: kinds of servers, such as one with a firewall.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -12,10 +12,10 @@ use crate::{dist, packages};
 /// Debian 12, 11 and 13.
 const RELEASES: [&str; 3] = ["bookworm", "bullseye", "trixie"];
 
-/// The machines find the release here: `tests/vm` serves it in their network.
+/// The address at which `tests/vm` serves the installer and the archive to the machines.
 const SITE_URL: &str = "https://10.0.0.254";
 
-/// The names of the kinds of servers start with this.
+/// The names of all hosts start with this.
 const HOST_PREFIX: &str = "host";
 
 /// The host that needs the archive for Arm.
@@ -55,15 +55,15 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// The program that runs the tests, and its input.
+/// The files that `swarm-vm`, the program of `tests/vm`, needs to run its tests.
 pub(crate) struct Tests {
     /// Directory of the programs.
     programs: PathBuf,
-    package: PathBuf,
-    /// Directory with a release of the same programs.
+    debian_package: PathBuf,
+    /// Directory with the installer and an archive of the same programs, served at [`SITE_URL`].
     site: PathBuf,
     /// The tests of the container runtime, which run in the machines.
-    runtime: PathBuf,
+    runtime_tests: PathBuf,
 }
 
 impl Tests {
@@ -77,9 +77,9 @@ impl Tests {
         let target = programs.ancestors().nth(2);
         let directory = target.context("programs are in target")?.join("vm");
         Ok(Self {
-            package: dist::test_package(&programs, &directory)?,
+            debian_package: dist::test_package(&programs, &directory)?,
             site: dist::site::for_tests(&programs, &directory, SITE_URL)?,
-            runtime: runtime.context("the runtime has tests")?.path.clone(),
+            runtime_tests: runtime.context("the runtime has tests")?.path.clone(),
             programs,
         })
     }
@@ -94,7 +94,7 @@ impl Tests {
         build::run(create.stdout(Stdio::null()).stderr(Stdio::null()))
     }
 
-    /// Runs the cluster of the README on the hosts that the options name, or on all.
+    /// Sets up the example cluster of the README on the hosts that the options name, or on all.
     fn run_on_hosts(&self, options: &[&str]) -> Result<()> {
         let mut command = Command::new(self.programs.join("swarm-vm"));
         // Options select hosts by a part of their name, so `host` includes the Arm host.
@@ -108,7 +108,7 @@ impl Tests {
 
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(self.programs.join("swarm-vm"));
-        command.args([&self.package, &self.runtime, &self.site]);
+        command.args([&self.debian_package, &self.runtime_tests, &self.site]);
         command.env(build::BIN_DIR_VAR, &self.programs);
         command
     }

@@ -121,7 +121,7 @@ pub(crate) fn check(name: &str, text: &str, problems: &mut Vec<String>) {
     }
 }
 
-/// Whether a word cites a rule that is not in the repository: an S and two numbers.
+/// Whether a word has the form `S<chapter>.<rule>`, and so cites a rule outside the repository.
 fn is_citation(word: &str) -> bool {
     let number = word.trim_end_matches([',', '.', ':', ';', ')']);
     let parts = number.strip_prefix('S').and_then(|number| number.split_once('.'));
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn expressions_are_reported_with_their_line() {
-        for (text, lines) in [
+        for (text, reported_lines) in [
             ("// It goes\n// on.", &["1"][..]),
             ("/// What it does.\nfn tell_all() {}", &["2", "1"]),
             ("user: \"nobody\",", &[]),
@@ -187,7 +187,7 @@ mod tests {
             let mut problems = Vec::new();
             check("x", text, &mut problems);
             let found = problems.iter().filter_map(|problem| problem.split([':', ' ']).nth(1));
-            assert_eq!(found.collect::<Vec<_>>(), lines, "{problems:#?}");
+            assert_eq!(found.collect::<Vec<_>>(), reported_lines, "{problems:#?}");
         }
     }
 }

@@ -19,6 +19,7 @@ struct Row {
 pub(crate) struct Location {
     /// `FILE/SCENARIO`.
     pub(crate) scenario: String,
+    /// The path of a value in an answer, such as `HostConfig.Memory`.
     pub(crate) fact: String,
     /// The value that swarmd has instead of Docker's.
     value: String,
@@ -74,29 +75,25 @@ impl Accepted {
             self.locations().filter(|location| matches(&location.scenario, scenario)).collect();
         let mut used = vec![];
         differences.retain(|difference| {
-            let count = used.len();
+            let used_before = used.len();
             used.extend(locations.iter().copied().filter(|location| location.accepts(difference)));
-            used.len() == count
+            used.len() == used_before
         });
         used
     }
 
-    /// One table for each section.
+    /// One Markdown table for each section.
     #[cfg(test)]
     pub(crate) fn tables(&self) -> String {
-        use std::fmt::Write as _;
-
-        let mut text = String::new();
+        let mut page = String::new();
         for rows in self.0.chunk_by(|a, b| a.section == b.section) {
-            let mut line =
-                |line: String| writeln!(text, "{line}").expect("a string takes everything");
-            line(format!("\n## {}\n\n| difference | reason |\n|---|---|", rows[0].section));
+            page += &format!("\n## {}\n\n| difference | reason |\n|---|---|\n", rows[0].section);
             for row in rows {
                 let [text, reason] = [&row.text, &row.reason].map(|cell| cell.replace('|', r"\|"));
-                line(format!("| {text} | {reason} |"));
+                page += &format!("| {text} | {reason} |\n");
             }
         }
-        text
+        page
     }
 }
 

@@ -1,4 +1,4 @@
-//! Performs the action of a step on an engine.
+//! Performs the action of a scenario's step on an engine, which is dockerd or swarmd.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,14 +34,14 @@ impl Compose {
 pub(crate) struct Actions<'a> {
     engine: &'a Engine,
     /// The programs behind the commands `compose` and `other_compose`.
-    programs: [Compose; 2],
+    compose_programs: [Compose; 2],
     /// The ID and start time of each object, by `KIND.NAME`, as the last `changes` step saw them.
     seen: BTreeMap<String, (String, Value)>,
 }
 
 impl<'a> Actions<'a> {
-    pub(crate) fn new(engine: &'a Engine, programs: [Compose; 2]) -> Self {
-        Self { engine, programs, seen: BTreeMap::new() }
+    pub(crate) fn new(engine: &'a Engine, compose_programs: [Compose; 2]) -> Self {
+        Self { engine, compose_programs, seen: BTreeMap::new() }
     }
 
     pub(crate) fn perform(&mut self, action: &str) -> Result<Answer> {
@@ -77,9 +77,9 @@ impl<'a> Actions<'a> {
     }
 
     fn shell(&self, line: &str) -> Result<Answer> {
-        let [first, other] = self.programs.map(Compose::command);
+        let [compose, other] = self.compose_programs.map(Compose::command);
         let functions =
-            format!(r#"compose() {{ {first} "$@"; }}; other_compose() {{ {other} "$@"; }}"#);
+            format!(r#"compose() {{ {compose} "$@"; }}; other_compose() {{ {other} "$@"; }}"#);
         let output = self.engine.shell(&format!("{functions}\n{line}")).output()?;
         let code = output.status.code().context("a signal has ended the shell")?;
         // Standard error only counts after a failure: otherwise it has just progress and hints.
@@ -93,7 +93,8 @@ impl<'a> Actions<'a> {
         Ok(Answer::of_program(code, document))
     }
 
-    /// Runs a script in a container through the API, which costs less than the CLI.
+    /// Runs a script in the container `name` through the API, which costs less than the CLI. `read`
+    /// turns its standard output and standard error into the document of the answer.
     fn exec(&self, name: &str, script: &str, read: fn(&[u8], &[u8]) -> Value) -> Result<Answer> {
         let command = ["/bin/sh", "-c", script];
         let request = json!({"Cmd": command, "AttachStdout": true, "AttachStderr": true});
@@ -129,16 +130,16 @@ impl<'a> Actions<'a> {
                 "networks" | "volumes" => Value::Null,
                 _ => continue,
             };
-            let started = state["StartedAt"].clone();
+            let started_at = state["StartedAt"].clone();
             let change = match before.remove(&key) {
                 None => "new",
                 Some((id, _)) if id != object.id => "replaced",
-                Some((_, earlier)) if earlier != started => "started",
+                Some((_, earlier)) if earlier != started_at => "started",
                 Some(_) => "kept",
             };
             let status = state["Status"].as_str().unwrap_or_default();
             changes.insert(key.clone(), format!("{change} {status}").trim().into());
-            self.seen.insert(key, (object.id, started));
+            self.seen.insert(key, (object.id, started_at));
         }
         changes.extend(before.into_keys().map(|key| (key, "removed".into())));
         // Anonymous volumes have random names, which must not decide the order.

@@ -9,7 +9,7 @@ use crate::recording::Outcome;
 /// The name under which the status of a step is compared.
 pub(crate) const STATUS: &str = "status";
 
-/// A fact that differs.
+/// A fact (one value of an answer, named by its path) that differs between dockerd and swarmd.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Difference {
     pub(crate) step: String,
@@ -32,13 +32,13 @@ pub(crate) fn compare(docker: &[Outcome], ours: &[Outcome]) -> Vec<Difference> {
             add(STATUS, [docker, ours].map(status));
             continue;
         }
-        // A step with `<>` omits the facts that equal those of earlier answers of the same engine.
-        let missing = if docker.line.contains(" <> ") { "unchanged" } else { ABSENT };
+        // A step `ACTION <> NAME` omits the facts that equal those of the saved answer `NAME`.
+        let placeholder = if docker.line.contains(" <> ") { "unchanged" } else { ABSENT };
         let paths: BTreeSet<_> = docker.facts.keys().chain(ours.facts.keys()).collect();
         for path in paths {
             let values = [docker, ours].map(|outcome| outcome.facts.get(path));
             if values[0] != values[1] {
-                add(path, values.map(|value| value.map_or(missing, |value| value).to_owned()));
+                add(path, values.map(|value| value.map_or(placeholder, String::as_str).to_owned()));
             }
         }
     }

@@ -38,7 +38,7 @@ const IMAGES: [(&str, &[&str]); 2] = [
     ),
 ];
 
-/// Files of the images, besides busybox and the users.
+/// Paths and contents of the files in the images, besides busybox and its user accounts.
 const FILES: &[(&str, &str)] = &[("data/", ""), ("data/seed", "seed\n"), ("tmp/", "")];
 
 /// Networks that cannot be removed, or that a swarm needs.
@@ -61,8 +61,8 @@ pub(crate) struct Object {
 pub(crate) struct Engine {
     registry: LabRegistry,
     lab: Lab,
-    /// Declared after `lab` to be dropped after it. Otherwise its drop would report the unknown API
-    /// calls that scenarios make on purpose.
+    /// Docker's clients. Declared after `lab` to be dropped after it: otherwise its drop would
+    /// report the unknown API calls that scenarios make on purpose.
     docker: Docker,
 }
 
@@ -145,8 +145,9 @@ impl Engine {
         let cgroups = plain(&self.get("/info")?["CgroupVersion"]);
         let cli = self.docker.run(&["version", "-f", "{{.Client.Version}}"])?;
         // The build of conda-forge does not know its version, but its directory is named after it.
-        let compose = clients()[1].install().unwrap_or_default();
-        let mut dirs = compose.iter().filter_map(|name| name.to_str());
+        let [_, compose_client] = clients();
+        let compose_path = compose_client.install().unwrap_or_default();
+        let mut dirs = compose_path.iter().filter_map(|name| name.to_str());
         let compose = match dirs.find_map(|name| name.strip_prefix("docker-compose-")) {
             Some(version) => version.to_owned(),
             None => self.docker.run(&["compose", "version", "--short"])?,
@@ -173,8 +174,9 @@ impl Engine {
             ("volumes", "", "Name", "/Name"),
             ("images", "/json", "Id", "/RepoTags"),
         ] {
-            // Only objects of a swarm have the field `ID`. Outside of one, their lists give 503.
-            if id_field == "ID" && !has_swarm {
+            // Outside of a swarm, the lists of its objects give 503.
+            let is_swarm_object = id_field == "ID";
+            if is_swarm_object && !has_swarm {
                 continue;
             }
             let response = self.request("GET", &format!("/{kind}{list_suffix}"), &[])?;
@@ -200,14 +202,14 @@ impl Engine {
     pub(crate) fn reset(&self) -> Result<()> {
         let images = wait_for("the removal of all objects", || {
             let mut images = vec![];
-            let mut left = vec![];
+            let mut obstacles = vec![];
             for object in self.objects()? {
-                left.extend(self.remove(&object)?);
+                obstacles.extend(self.remove(&object)?);
                 if object.kind == "images" {
                     images.extend(object.names);
                 }
             }
-            Ok(if left.is_empty() { Ok(images) } else { Err(left.join("; ")) })
+            Ok(if obstacles.is_empty() { Ok(images) } else { Err(obstacles.join("; ")) })
         })?;
         for (name, instructions) in IMAGES {
             if !images.contains(&format!("{name}:latest")) {

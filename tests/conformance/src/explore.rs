@@ -21,7 +21,8 @@ const OPTIONS_SUITE: &str = "fields";
 const NUMBERS: [&str; 7] = ["-1", "0", "1", "2", "1000", "65536", "67108864"];
 
 /// The steps of random sequences. Each call returns only after its change is complete, so that a
-/// sequence has only one possible result. `start` appears twice to be chosen more often.
+/// sequence has only one possible result. `start` appears twice to be chosen more often. In steps,
+/// `::` selects values, `=> NAME` saves the answer, and `<> NAME` omits values equal to saved ones.
 const CALLS: &[&str] = &[
     "POST /containers/box/start",
     "POST /containers/box/start",
@@ -64,8 +65,9 @@ pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
         let mut differences = compare(&docker?, &ours?);
         accepted.remove(&format!("{OPTIONS_SUITE}/{}", scenario.name), &mut differences);
         // After a different status, the states of the engines differ, so later steps are ignored.
-        let status = differences.iter().position(|difference| difference.fact == STATUS);
-        differences.truncate(status.map_or(usize::MAX, |index| index + 1));
+        if let Some(index) = differences.iter().position(|difference| difference.fact == STATUS) {
+            differences.truncate(index + 1);
+        }
         let lines: Vec<&str> = scenario.steps.iter().map(|step| &*step.line).collect();
         let steps = lines.join("\n");
         differences.retain(|difference| !precedents.cover(&accepted, &steps, difference));
@@ -165,8 +167,8 @@ mod tests {
         let options = options(&files::read("scenarios/fields.txt").unwrap());
         assert!(options.len() > 40, "{options:?}");
         assert_eq!(generate(1, &options), generate(1, &options));
-        // The first 10 bytes are the title, which contains the seed.
-        assert_ne!(generate(1, &options)[10..], generate(2, &options)[10..]);
+        let after_title = "== seed 1\n".len();
+        assert_ne!(generate(1, &options)[after_title..], generate(2, &options)[after_title..]);
         files::parse(OPTIONS_SUITE, &generate(1, &options)).unwrap();
     }
 

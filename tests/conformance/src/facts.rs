@@ -1,4 +1,4 @@
-//! Answers as flat lists of facts, which are easy to select, compare and review.
+//! Flattens an engine's JSON answer into *facts*: values by path, easy to select and compare.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ fn add(facts: &mut Facts, path: &str, value: &Value) {
         Value::Array(items) if items.iter().any(Value::is_object) => {
             let mut keys = vec![];
             for (index, item) in items.iter().enumerate() {
-                let name = is_unordered().then(|| identity(item)).flatten();
+                let name = if is_unordered() { identity(item) } else { None };
                 let key = unique(name.unwrap_or(index.to_string()), |key| keys.contains(key));
                 add(facts, &child_path(&key), item);
                 keys.push(key);
@@ -88,6 +88,7 @@ pub(crate) fn names(list: &Value) -> String {
     Value::from(names).to_string()
 }
 
+/// The name of an object in an unordered list, made from its fields in [`IDENTITIES`].
 fn identity(object: &Value) -> Option<String> {
     let has_first = |fields: &&&[&str]| object.pointer(fields[0]).is_some();
     let fields = IDENTITIES.iter().find(has_first)?.iter();

@@ -17,12 +17,12 @@ pub(crate) fn read(name: &str) -> Result<String> {
     std::fs::read_to_string(&path).with_context(|| path.display().to_string())
 }
 
-/// Parses scenarios that can use the shared definitions.
+/// Parses the text of a file of scenarios, which may use the named steps of `definitions.txt`.
 pub(crate) fn parse(name: &str, text: &str) -> Result<Suite> {
     Suite::parse(name, &read("definitions.txt")?, text).with_context(|| name.to_owned())
 }
 
-/// The files of scenarios with these names, or all if `names` is empty. The largest ones are first.
+/// The suites (files of scenarios) with these names, or all if `names` is empty, largest first.
 pub(crate) fn suites(names: &[&str]) -> Result<Vec<Suite>> {
     let mut suites = vec![];
     for entry in std::fs::read_dir(path("scenarios"))? {
@@ -46,7 +46,7 @@ pub(crate) fn recording_name(suite: &Suite) -> String {
     format!("scenarios/{}.recorded", suite.name)
 }
 
-/// The recording of a file, which must have the same scenarios and steps.
+/// Docker's recorded answers for a suite. Fails unless they are for the same scenarios and steps.
 pub(crate) fn recording(suite: &Suite) -> Result<Recording> {
     let outdated = || format!("the recording is outdated: run `cargo xtask record {}`", suite.name);
     let recording = Recording::parse(&read(&recording_name(suite)).with_context(outdated)?)?;

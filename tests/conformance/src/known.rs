@@ -1,6 +1,7 @@
 //! Recognizes the accepted differences of recorded scenarios in the random ones of the explorer.
 //!
-//! An `at` line of `differences.txt` alone would hide too much, such as each status 400. So the
+//! A line `at FILE/SCENARIO: FACT` in `differences.txt` accepts a difference in one scenario.
+//! Applied to all random scenarios, it would hide too much, such as each status 400. So the
 //! recorded scenario that the line names must also show the same cause as the random one.
 
 use anyhow::Result;
@@ -74,7 +75,7 @@ fn is_repeated(name: &str, outcomes: &[Outcome], steps: &str) -> bool {
     name.starts_with("sequences/") && rest.is_some()
 }
 
-/// The method and the path of a step.
+/// The method and the path of a step, without the `- ` that marks it as a preparation.
 pub(crate) fn call(step: &str) -> (&str, &str) {
     let (method, rest) = first_word(step.trim_start_matches("- "));
     (method, first_word(rest).0)

@@ -30,7 +30,7 @@ const VARYING: &[&str] = &[
 /// Fields whose text depends on the kernel and the processor.
 const HOST_DEPENDENT: &[&str] = &["AppArmorProfile", "Architecture", "MountLabel", "ProcessLabel"];
 
-/// Fields with ports, which the engine chooses from [`CHOSEN_PORTS`].
+/// Fields with ports. A port in [`CHOSEN_PORTS`] is the engine's choice, and so varies.
 const PORTS: &[&str] = &["HostPort", "PublicPort", "PublishedPort"];
 const CHOSEN_PORTS: std::ops::Range<u64> = 30000..61000;
 
@@ -43,13 +43,13 @@ const SHORT_ID_LENGTH: usize = 12;
 
 #[derive(Default)]
 pub(crate) struct Normalizer {
-    /// Names of objects by their IDs. An ID without an object has none.
+    /// Names of objects by their IDs. `None` for an ID that has appeared, but has no known name.
     names: HashMap<String, Option<String>>,
     /// Texts of this run, such as the working directory, and their placeholders.
     texts: Vec<(String, &'static str)>,
     /// Paths in the engine's state directory are replaced as a whole, because the layouts differ.
     state_dir: String,
-    /// Whether an ID has appeared for the first time.
+    /// Whether an unknown ID has appeared since the last call of [`Self::take_new_id`].
     has_new_id: bool,
 }
 
@@ -124,8 +124,8 @@ impl Normalizer {
             return "<state>".to_owned();
         }
         let mut text = text.to_owned();
-        for (own, placeholder) in &self.texts {
-            text = text.replace(own, placeholder);
+        for (original, placeholder) in &self.texts {
+            text = text.replace(original, placeholder);
         }
         let is_in_value = |letter: char| letter.is_ascii_alphanumeric() || ".:+-".contains(letter);
         let text = replace_words(&text, is_in_value, time_or_address);

@@ -1,4 +1,4 @@
-//! Compares the proxy of routes with nginx and Traefik.
+//! Compares our HTTP proxy, `swarm-proxy`, with nginx and Traefik.
 //!
 //! A *shape* is one property of a request or response, such as `method PUT` (`proxies/shapes.txt`).
 //! A *case* combines shapes and is sent through each proxy. Its *facts* are what the client and the
@@ -22,7 +22,7 @@ use self::shape::{Case, Shape};
 use crate::files;
 
 const RECORDING: &str = "proxies/exchanges.recorded";
-/// Number of recorded combinations, beside each shape alone.
+/// Number of random cases in the recording, in addition to those with a single shape.
 const COMBINATIONS: usize = 150;
 
 type Facts = BTreeMap<String, String>;
@@ -43,7 +43,7 @@ fn differences(lab: &Lab, case: &Case<'_>, expected: &Facts) -> Result<Vec<Strin
     Ok(different.map(describe).collect())
 }
 
-/// Writes the recording.
+/// Records the facts on which the peers agree, for each shape alone and for random cases.
 pub fn record() -> Result<()> {
     let shapes = shape::read()?;
     let mut cases = shape::each_alone(&shapes);
@@ -62,7 +62,7 @@ pub fn record() -> Result<()> {
     })
 }
 
-/// Returns the number of recorded exchanges that agree.
+/// Sends the recorded cases through our proxy. Returns how many of them show the recorded facts.
 pub fn replay() -> Result<usize> {
     let shapes = shape::read()?;
     let recording = files::read(RECORDING)?;
@@ -139,7 +139,7 @@ mod tests {
         if let Err(error) = harness::Programs::find() {
             return harness::missing(&format!("{error:#}; run `cargo xtask test`"));
         }
-        assert!(super::replay().unwrap() >= 200);
+        assert!(super::replay().unwrap() >= 200, "the recording has enough agreeing cases");
     }
 
     #[test]

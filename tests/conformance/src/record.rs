@@ -11,10 +11,10 @@ use crate::run::{Runner, TIMEOUT};
 use crate::scenario::Suite;
 use crate::{files, workers};
 
-/// Records the files with these names, or all.
+/// Records the suites (files of scenarios) with these names, or all if `names` is empty.
 pub fn record(names: &[&str]) -> Result<()> {
     let suites = files::suites(names)?;
-    let failures: Vec<_> = workers::for_each(&suites, |suite| {
+    let failed_names = workers::for_each(&suites, |suite| {
         let start = Instant::now();
         let result = record_suite(suite);
         let name = &suite.name;
@@ -24,10 +24,8 @@ pub fn record(names: &[&str]) -> Result<()> {
             Err(error) => println!("{name}: {error:#}"),
         }
         result.is_err().then(|| name.clone())
-    })
-    .into_iter()
-    .flatten()
-    .collect();
+    });
+    let failures: Vec<_> = failed_names.into_iter().flatten().collect();
     ensure!(failures.is_empty(), "failed to record {}", failures.join(" "));
     Ok(())
 }

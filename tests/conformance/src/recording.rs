@@ -1,4 +1,5 @@
-//! The files with Docker's answers. A line `STATUS STEP` is followed by the step's indented facts.
+//! The files with Docker's answers. `== NAME` starts a scenario. A line `STATUS STEP` is followed
+//! by the facts of the answer, which are indented lines `PATH: VALUE`.
 
 use std::fmt;
 

@@ -98,7 +98,8 @@ impl Replay<'_> {
     }
 }
 
-/// The runs of a scenario: the programs behind `compose` and `other_compose`, and a name suffix.
+/// The runs of a scenario. Each has the programs that its shell commands `compose` and
+/// `other_compose` call, and a suffix for the scenario's name.
 fn variants(scenario: &Scenario) -> &'static [([Compose; 2], &'static str)] {
     if scenario.runs("other_compose") {
         &[

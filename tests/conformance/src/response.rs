@@ -1,4 +1,4 @@
-//! Turns the responses of Docker's API and the output of commands into documents.
+//! Turns the responses of Docker's API and the output of commands into JSON documents.
 
 use std::io::Read as _;
 
@@ -88,16 +88,18 @@ fn text(bytes: &[u8]) -> String {
 /// Standard output and standard error, if the bytes are Docker's multiplexed stream. Each frame has
 /// its stream (1 output, 2 error, 3 engine error), three zeros, a 32-bit length, and the data.
 pub(crate) fn streams(mut bytes: &[u8]) -> Option<[Vec<u8>; 2]> {
-    let mut streams = [vec![], vec![]];
+    let mut stdout: Vec<u8> = vec![];
+    let mut stderr: Vec<u8> = vec![];
     while !bytes.is_empty() {
         let ([stream @ 1..=3, 0, 0, 0, length @ ..], rest) = bytes.split_first_chunk::<8>()? else {
             return None;
         };
         let (frame, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        streams[usize::from(*stream > 1)].extend(frame);
+        let output = if *stream == 1 { &mut stdout } else { &mut stderr };
+        output.extend_from_slice(frame);
         bytes = rest;
     }
-    Some(streams)
+    Some([stdout, stderr])
 }
 
 /// The entries of an archive by their names.
@@ -154,7 +156,7 @@ mod tests {
     fn frames_are_divided_into_streams() {
         let frames = b"\x01\0\0\0\0\0\0\x01a\x02\0\0\0\0\0\0\x01b\x01\0\0\0\0\0\0\x01c";
         assert_eq!(streams(frames), Some([b"ac".to_vec(), b"b".to_vec()]));
-        assert_eq!(streams(&frames[..10]), None);
+        assert_eq!(streams(&frames[..10]), None, "the second frame is incomplete");
         assert_eq!(streams(b"plain text"), None);
     }
 

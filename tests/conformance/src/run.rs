@@ -1,4 +1,5 @@
-//! Runs scenarios on an engine, and keeps the normalized facts of each step.
+//! Runs scenarios on dockerd or swarmd, and keeps the *facts* of each step: the values of its
+//! answer by their paths, with placeholders for those that vary between runs.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -45,7 +46,7 @@ impl Runner {
         Ok(Self { engine: Engine::start(daemon)?, shared: None })
     }
 
-    /// The outcomes of all steps, or of those until a preparation has failed.
+    /// The outcomes of the steps. A timeout or a failed preparation (`- ACTION`) ends the scenario.
     pub(crate) fn run(
         &mut self,
         scenario: &Scenario,
@@ -127,7 +128,9 @@ impl Run<'_> {
         let mut document = self.normalizer.document(&answer.document);
         if self.normalizer.take_new_id() {
             for object in self.engine.objects()? {
-                if let Some(name) = object.names.first().filter(|_| object.kind != "volumes") {
+                if object.kind != "volumes"
+                    && let Some(name) = object.names.first()
+                {
                     self.normalizer.learn(&object.id, name);
                 }
             }
@@ -174,8 +177,8 @@ impl Run<'_> {
                 let (document, _) = self.saved.get(answer)?;
                 let value = document.pointer(&format!("/{}", path.replace('.', "/")));
                 let text = facts::plain(value.unwrap_or(&Value::Null));
-                let length = short.map_or(usize::MAX, |_| 12);
-                text.trim_end().chars().take(length).collect()
+                let text = text.trim_end();
+                if short.is_some() { text.chars().take(12).collect() } else { text.to_owned() }
             }
         })
     }

@@ -28,7 +28,7 @@ pub(crate) struct Step {
     pub(crate) action: String,
     /// `- ACTION`: only the status counts, and the scenario ends if it is a failure.
     pub(crate) is_preparation: bool,
-    /// `ACTION :: PATTERN...`: the facts to keep.
+    /// `ACTION :: PATTERN...`: the facts (values of the answer, named by their paths) to keep.
     pub(crate) selection: Vec<String>,
     /// `ACTION <> NAME...`: saved answers whose facts are not repeated.
     pub(crate) bases: Vec<String>,
@@ -47,7 +47,7 @@ struct Section {
 }
 
 impl Suite {
-    /// Parses a file, which may use the definitions in `shared`.
+    /// Parses a file, which may use the definitions (named lists of steps) in `shared`.
     pub(crate) fn parse(name: &str, shared: &str, text: &str) -> Result<Self> {
         let sections = sections(&format!("{shared}\n{text}"))?;
         let definitions = sections
@@ -106,7 +106,7 @@ fn sections(text: &str) -> Result<Vec<Section>> {
     Ok(sections)
 }
 
-/// The names of the scenarios with a title like `stop {created,running}`, each with its word.
+/// Expands a title like `stop {created,running}` to scenario names, each with its `${each}` word.
 fn variants(title: &str) -> Vec<(String, &str)> {
     let parts = title.split_once('{');
     match parts.and_then(|(before, rest)| Some((before, rest.split_once('}')?))) {

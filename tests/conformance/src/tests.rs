@@ -46,7 +46,8 @@ fn one_changed_field_is_a_failure() {
     assert!(compare(recorded, recorded).is_empty());
 
     let mut changed = recorded.to_vec();
-    *changed[1].facts.get_mut("HostConfig.PidsLimit").unwrap() = "51".to_owned();
+    let inspection = &mut changed[1];
+    *inspection.facts.get_mut("HostConfig.PidsLimit").unwrap() = "51".to_owned();
     let mut differences = compare(recorded, &changed);
     files::accepted().unwrap().remove("fields/PidsLimit", &mut differences);
     let differences: Vec<_> = differences.iter().map(ToString::to_string).collect();

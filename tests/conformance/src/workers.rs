@@ -1,4 +1,4 @@
-//! Runs several files of scenarios at the same time.
+//! Runs several suites, which are files of scenarios, at the same time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,7 +8,7 @@ use crate::scenario::Suite;
 /// exists because each worker runs a daemon, which delays the others.
 const WORKERS_MAX: usize = 6;
 
-/// Calls `work` for each file, and returns the results in the same order.
+/// Calls `work` for each suite, and returns the results in the same order.
 pub(crate) fn for_each<T: Send>(suites: &[Suite], work: impl Fn(&Suite) -> T + Sync) -> Vec<T> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let next = AtomicUsize::new(0);

@@ -14,7 +14,7 @@ const CONTROL_FILES: [&str; 5] = ["preinst", "postinst", "prerm", "postrm", "con
 /// Debian requires an address. It is a placeholder, because the project has no mailing list.
 const MAINTAINER: &str = "Swarm maintainers <maintainers@swarm.invalid>";
 
-/// Builds the package from a directory with its files. `version` is the one that dpkg compares.
+/// Packs the tree `files` into a package in `directory`. `version` is the one that dpkg compares.
 pub(super) fn build(
     files: &Path,
     directory: &Path,

@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 
 use super::Release;
 
-/// Maximum indentation of an option or command. Descriptions are indented further.
+/// Maximum indentation of a term, which is an option or a command. Descriptions are indented more.
 const TERM_INDENT_MAX: usize = 6;
 
 /// Heading of the text after the examples.
@@ -31,7 +31,7 @@ pub(super) struct Help {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Section {
     heading: String,
-    /// Options or commands with their descriptions.
+    /// Each term (an option or a command) with its description.
     pub(super) entries: Vec<(String, String)>,
     /// The lines of examples or notes, which are not split into entries.
     lines: Vec<String>,
@@ -77,14 +77,11 @@ impl Help {
                 // A further line of the usage, for another form of the command.
                 help.usage += "\n";
                 help.usage += content;
-            } else if indent == 0 {
-                // A paragraph after the examples.
-                if help.sections.last().is_none_or(|last| last.heading != NOTES) {
+            } else {
+                // A line without indentation belongs to the notes after the examples.
+                if indent == 0 && help.sections.last().is_none_or(|last| last.heading != NOTES) {
                     help.sections.push(Section { heading: NOTES.to_owned(), ..Section::default() });
                 }
-                let section = help.sections.last_mut();
-                section.context("text without a heading")?.add(line, indent);
-            } else {
                 let section = help.sections.last_mut();
                 section.context("text without a heading")?.add(line, indent);
             }
@@ -119,8 +116,8 @@ impl Help {
             if !section.lines.is_empty() {
                 let lines: Vec<String> = section.lines.iter().map(|line| escape(line)).collect();
                 // `.nf` and `.fi` enclose examples, so that man does not join their lines.
-                let is_text = section.heading == NOTES;
-                let (start, end) = if is_text { ("", "") } else { (".nf\n", "\n.fi") };
+                let is_prose = section.heading == NOTES;
+                let (start, end) = if is_prose { ("", "") } else { (".nf\n", "\n.fi") };
                 let _ = writeln!(page, "{start}{}{end}", lines.join("\n"));
             }
         }

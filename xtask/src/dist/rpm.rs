@@ -8,7 +8,7 @@ use anyhow::Result;
 use super::{NAME, Release, output};
 use crate::build;
 
-/// Builds the package from a directory with its files. `version` is the one that rpm compares.
+/// Packs the tree `files` into a package in `directory`. `version` is the one that rpm compares.
 pub(super) fn build(
     files: &Path,
     directory: &Path,

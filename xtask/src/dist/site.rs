@@ -1,4 +1,5 @@
-//! `release`: the files of `dist` with signed checksums and the installer, for any web server.
+//! `release`: writes a *site*, a directory that any web server can offer. It has the files of
+//! `cargo xtask dist`, their signed checksums, and the installer.
 //!
 //! The directory is flat, because release pages have no subdirectories. The signature is ECDSA, which
 //! every version of `openssl` verifies; Debian and Ubuntu install that program together with curl.
@@ -28,10 +29,10 @@ GCC runtime library, linked statically: GPL-3.0-or-later WITH GCC-exception-3.1
 Rust standard library: MIT OR Apache-2.0
 ";
 
-/// The address of a release, and the key that signs it.
+/// The address of a site, and the key pair that signs its files.
 pub(super) struct Site {
     url: String,
-    key: PathBuf,
+    private_key: PathBuf,
     public_key: String,
 }
 
@@ -45,9 +46,10 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     site.write(&directory, |directory| {
         for architecture in ARCHITECTURES {
             let release = site.release(architecture)?;
-            match missing_requirement(&release) {
-                Some(reason) => eprintln!("skipped: {architecture} needs {reason}"),
-                None => drop(super::create(&release, directory)?),
+            if let Some(reason) = missing_requirement(&release) {
+                eprintln!("skipped: {architecture} needs {reason}");
+            } else {
+                super::create(&release, directory)?;
             }
         }
         Ok(())
@@ -155,7 +157,7 @@ impl Site {
         openssl(&["dgst", "-sha256", "-hex", "-sign"])?;
         Ok(Self {
             url: url.to_owned(),
-            key: key.to_owned(),
+            private_key: key.to_owned(),
             public_key: openssl(&["pkey", "-pubout", "-in"])?,
         })
     }
@@ -197,7 +199,7 @@ impl Site {
         let sums = output(Command::new("sha256sum").current_dir(&staging).args(names))?;
         tree::create(&staging.join("SHA256SUMS"), sums.as_bytes(), 0o644)?;
         let mut sign = Command::new("openssl");
-        sign.args(["dgst", "-sha256", "-sign"]).arg(&self.key);
+        sign.args(["dgst", "-sha256", "-sign"]).arg(&self.private_key);
         sign.arg("-out").arg(staging.join("SHA256SUMS.sig"));
         output(sign.arg(staging.join("SHA256SUMS")))?;
         remove(directory)?;
@@ -211,6 +213,7 @@ fn dependencies() -> Result<String> {
     list.args(["--locked", "--edges", "normal,no-proc-macro"]);
     list.args(["--prefix", "none", "--format", "{p}: {l}"]);
     let list = output(list.args(super::package_options()))?;
+    // Cargo prints the path of each crate of the workspace in parentheses, and `(*)` for repeats.
     let own_crate_marker = format!("({}", build::root().display());
     let lines = list
         .lines()

@@ -95,10 +95,10 @@ fn results_for_other_architectures_stay() {
     std::fs::create_dir(directory.0.join("swarmd-0.1.0-x86_64-temporary")).unwrap();
     let release = Release { architecture: "x86_64".to_owned(), ..release() };
     remove_previous(&directory.0, &release).unwrap();
-    let mut left: Vec<_> =
+    let mut remaining: Vec<_> =
         std::fs::read_dir(&directory.0).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    left.sort();
-    assert_eq!(left, arm_files);
+    remaining.sort();
+    assert_eq!(remaining, arm_files);
 }
 
 #[test]

@@ -33,7 +33,7 @@ impl Layout {
     pub(super) const RPM: Self = Self { zsh: "usr/share/zsh/site-functions", ..Self::DEBIAN };
 }
 
-/// Writes all files of a node below `root`.
+/// Writes all files that a machine needs to run the daemon below `root`.
 pub(super) fn write(
     root: &Path,
     programs: &Path,
@@ -47,10 +47,10 @@ pub(super) fn write(
     let share = root.join(prefix).join("share");
     let date =
         output(Command::new("date").args(["-u", "+%F", "-d", &format!("@{}", release.time)]))?;
-    for (program, section) in [("swarmd", 8), ("swarmctl", 1)] {
-        for (name, page) in help::man_pages(release, &programs.join(program), section, date.trim())?
-        {
-            let path = share.join(format!("man/man{section}")).join(name);
+    for (program, man_section) in [("swarmd", 8), ("swarmctl", 1)] {
+        let pages = help::man_pages(release, &programs.join(program), man_section, date.trim())?;
+        for (name, page) in pages {
+            let path = share.join(format!("man/man{man_section}")).join(name);
             create(&path, page.as_bytes(), 0o644)?;
             build::run(Command::new("gzip").arg("-n9").arg(&path))?;
         }

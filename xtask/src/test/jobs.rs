@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 use super::results::{self, Results};
 use crate::build::{BIN_DIR_VAR, Executable};
 
-/// The size of the run, for `short_or_long` in `tests/machine`.
+/// Passes the [`Size`] of the run to the tests, which choose their number of repetitions by it.
 const SIZE_VAR: &str = "SWARM_TEST_SIZE";
 
 /// The package whose tests run whole swarms. Each of its tests is a job.
 const E2E_PACKAGE: &str = "swarm-e2e";
 
-/// The package with one test program for several levels, such as scenarios and simulation. Each of
-/// its top modules is a job.
+/// The package with one test program for several levels of testing, such as scenarios and
+/// simulation. Each level is a top module, and a job.
 const LEVELS_PACKAGE: &str = "swarm-tests";
 
 /// The package whose test runs as many daemons as the cores allow. No other job runs beside it.
@@ -61,9 +61,9 @@ pub(super) enum Size {
 }
 
 pub(super) struct Tests {
-    pub(super) programs: Vec<Executable>,
+    pub(super) executables: Vec<Executable>,
     /// Directory of `swarmd` and the other programs, unless no test runs them.
-    pub(super) swarm: Option<PathBuf>,
+    pub(super) bin_dir: Option<PathBuf>,
 }
 
 /// Tests of one program that run in one process.
@@ -104,8 +104,8 @@ pub(super) struct Plan<'a> {
 /// Plans the tests whose names contain one of `names`.
 pub(super) fn plan<'a>(tests: &'a Tests, names: &[&str], size: Size) -> Result<Plan<'a>> {
     let mut jobs = Vec::new();
-    for program in tests.programs.iter().filter(|built| built.is_test) {
-        jobs.extend(divide(program, list(program, names)?));
+    for program in tests.executables.iter().filter(|built| built.is_test) {
+        jobs.extend(divide_into_jobs(program, list(program, names)?));
     }
     ensure!(!jobs.is_empty(), "no test matches {}", names.join(" "));
     let omitted = select_and_order(&mut jobs, size);
@@ -129,7 +129,7 @@ fn list(program: &Executable, names: &[&str]) -> Result<Vec<String>> {
         .collect())
 }
 
-fn divide(program: &Executable, tests: Vec<String>) -> Vec<Job<'_>> {
+fn divide_into_jobs(program: &Executable, tests: Vec<String>) -> Vec<Job<'_>> {
     let mut by_filter: BTreeMap<Option<String>, Vec<String>> = BTreeMap::new();
     for test in tests {
         let filter = if program.package == E2E_PACKAGE || test.contains(SLOW) {
@@ -214,7 +214,7 @@ impl Plan<'_> {
             Size::Short => command.env(SIZE_VAR, "short"),
             Size::Long => command.env(SIZE_VAR, "long"),
         };
-        if let Some(directory) = &self.tests.swarm {
+        if let Some(directory) = &self.tests.bin_dir {
             command.env(BIN_DIR_VAR, directory);
         }
         command
@@ -287,7 +287,7 @@ mod tests {
     }
 
     fn jobs<'a>(program: &'a Executable, tests: &[&str]) -> Vec<Job<'a>> {
-        divide(program, tests.iter().map(|&test| test.into()).collect())
+        divide_into_jobs(program, tests.iter().map(|&test| test.into()).collect())
     }
 
     fn names<'a>(jobs: &'a [Job<'_>]) -> Vec<&'a str> {
@@ -296,9 +296,9 @@ mod tests {
 
     #[test]
     fn swarms_and_slow_tests_are_jobs_of_their_own() {
-        let swarms = program(E2E_PACKAGE);
+        let e2e = program(E2E_PACKAGE);
         let other = program("other");
-        assert_eq!(names(&jobs(&swarms, &["a", "b"])), ["a", "b"]);
+        assert_eq!(names(&jobs(&e2e, &["a", "b"])), ["a", "b"]);
         let mixed = jobs(&other, &["a", "slow::b", "c"]);
         assert_eq!(names(&mixed), ["other", "slow::b"]);
         assert_eq!(mixed[0].tests, ["a", "c"]);
@@ -315,13 +315,13 @@ mod tests {
 
     #[test]
     fn slow_tests_run_with_all_or_if_only_they_are_named() {
-        let swarms = program(E2E_PACKAGE);
+        let e2e = program(E2E_PACKAGE);
         for (tests, size, expected, omitted) in [
             (&["a", "b::slow::c"][..], Size::Short, &["a"][..], 1),
             (&["a", "b::slow::c"], Size::Long, &["b::slow::c", "a"], 0),
             (&["b::slow::c"], Size::Short, &["b::slow::c"], 0),
         ] {
-            let mut jobs = jobs(&swarms, tests);
+            let mut jobs = jobs(&e2e, tests);
             assert_eq!(select_and_order(&mut jobs, size), omitted, "{tests:?} {size:?}");
             assert_eq!(names(&jobs), expected, "{tests:?} {size:?}");
         }
@@ -329,21 +329,21 @@ mod tests {
 
     #[test]
     fn longest_jobs_start_first() {
-        let swarms = program(E2E_PACKAGE);
+        let e2e = program(E2E_PACKAGE);
         let other = program("other");
         let mut all = jobs(&other, &["a"]);
-        all.extend(jobs(&swarms, &["b", LONGEST[0]]));
+        all.extend(jobs(&e2e, &["b", LONGEST[0]]));
         select_and_order(&mut all, Size::Long);
         assert_eq!(names(&all), [LONGEST[0], "b", "other"]);
     }
 
     #[test]
     fn programs_receive_the_size_and_their_tests() {
-        let tests = Tests { programs: vec![program("other")], swarm: None };
+        let tests = Tests { executables: vec![program("other")], bin_dir: None };
         let plan = Plan {
             tests: &tests,
             size: Size::Long,
-            jobs: jobs(&tests.programs[0], &["a"]),
+            jobs: jobs(&tests.executables[0], &["a"]),
             omitted: 0,
         };
         let command = plan.command(&plan.jobs[0]);

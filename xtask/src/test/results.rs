@@ -24,8 +24,8 @@ struct Skipped {
 }
 
 impl Skipped {
-    /// Reads a line of the captured output of `test`. For any other line, `test` is empty.
-    fn read(line: &str, test: &str) -> Option<Self> {
+    /// Reads a line of output. `test` is the test in whose captured output it stands, if any.
+    fn read(line: &str, test: Option<&str>) -> Option<Self> {
         // With one thread, the harness prints `test NAME ... ` first, and the reason follows it.
         let line = match line.split_once(" ... ") {
             Some((start, rest)) if start.starts_with("test ") => rest,
@@ -38,7 +38,10 @@ impl Skipped {
         };
         // A test that bypasses the harness's capture appends its name: `REASON (NAME)`.
         let named = reason.strip_suffix(')').and_then(|text| text.rsplit_once(" ("));
-        let (reason, test) = named.filter(|_| test.is_empty()).unwrap_or((reason, test));
+        let (reason, test) = match test {
+            Some(test) => (reason, test),
+            None => named.unwrap_or((reason, "")),
+        };
         Some(Self { test: test.to_owned(), obstacle, reason: reason.to_owned() })
     }
 }
@@ -46,7 +49,7 @@ impl Skipped {
 /// The results of one or more test programs.
 #[derive(Debug, Default)]
 pub(super) struct Results {
-    /// Includes the skipped tests.
+    /// The number that the harness reports, which includes the skipped tests.
     passed: usize,
     pub(super) failed: Vec<String>,
     skipped: Vec<Skipped>,
@@ -61,7 +64,7 @@ impl Results {
     /// Reads the output of a test program that ran with `--show-output`.
     pub(super) fn read(output: &str) -> Self {
         let mut results = Self::default();
-        let mut test = "";
+        let mut test = None;
         // The heading appears twice: above the output of failed tests, and above their names.
         let (successes, failures) = match output.rsplit_once("\nfailures:\n") {
             Some((before, names)) => (before.split("\nfailures:\n").next().unwrap_or(""), names),
@@ -69,7 +72,7 @@ impl Results {
         };
         for line in successes.lines() {
             if let Some(name) = line.strip_prefix("---- ") {
-                test = name.trim_end_matches(" stdout ----");
+                test = Some(name.trim_end_matches(" stdout ----"));
             } else if let Some(skipped) = Skipped::read(line, test)
                 && !results.skipped.contains(&skipped)
             {

@@ -1,4 +1,5 @@
-//! Sends the request of a case to a proxy over HTTP/1 or HTTP/2, and reads the final response.
+//! Sends the request of a test case to a proxy over HTTP/1 or HTTP/2, and reads the final response.
+//! `case.get(PART, DEFAULT)` gives a part of the request; `upload` is its body: `FRAMING LENGTH`.
 
 use std::io::{self, BufReader, Write as _};
 use std::net::TcpStream;
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
-use super::message::{self, Message};
+use super::message::{self, Message, Unframed};
 use super::shape::Case;
 
 pub(super) fn has_no_body(method: &str, status: &str) -> bool {
@@ -48,7 +49,7 @@ pub(super) fn http1(
             response.body = Some(vec![]);
         } else {
             // After an error, `response.body` stays `None`, which marks it as incomplete.
-            drop(response.read_body(&mut input, u64::MAX));
+            drop(response.read_body(&mut input, Unframed::UntilClose));
         }
         return Ok(response);
     }
@@ -73,6 +74,7 @@ pub(super) async fn http2(port: u16, case: &Case<'_>, timeout: Duration) -> Resu
     stream.set_nodelay(true)?;
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+    // The set drives the connection, and aborts it when this function returns.
     let _connection = tokio::task::JoinSet::from_iter([connection]);
     let response = tokio::time::timeout(timeout, sender.send_request(request.body(body)?));
     let (head, body) = response.await??.into_parts();

@@ -1,4 +1,4 @@
-//! The three proxies and the server behind them, in a network namespace of their own.
+//! Our proxy, its *peers* nginx and Traefik, and the server behind them, in one network namespace.
 
 use std::io::{self, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -17,7 +17,7 @@ use proxy_client::{Backend, Options, ProgramSource, Route, RoutedService, Table}
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-use super::message::{self, Message};
+use super::message::{self, Message, Unframed};
 use super::shape::Case;
 use super::{Facts, client};
 
@@ -64,7 +64,7 @@ pub(super) fn without_peers(work: impl FnOnce(&Lab) -> Result<()> + Send) -> Res
     with_lab(|lab, _| work(lab))
 }
 
-/// Runs `work` in a lab that also has the peers of our proxy: nginx and Traefik.
+/// Runs `work` in a lab that also has nginx and Traefik.
 pub(super) fn with_peers(work: impl FnOnce(&Lab) -> Result<()> + Send) -> Result<()> {
     let traefik = Client::Traefik.install().context("Traefik is missing")?;
     let packages = Debian::open(&clients::directory()?.join("debian"))?.packages(&["nginx"])?;
@@ -147,7 +147,7 @@ fn serve(mut stream: &TcpStream, script: &Mutex<Script>) -> io::Result<()> {
     if request.header("expect").is_some() {
         stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\n")?;
     }
-    request.read_body(&mut input, 0)?;
+    request.read_body(&mut input, Unframed::Empty)?;
     let mut script = script.lock();
     let mut response = script.head.clone().into_bytes();
     if !client::has_no_body(request.method(), &script.status) {
@@ -164,7 +164,8 @@ impl Lab {
         eventually("a proxy", || Ok(self.exchange(proxy, &plain)?["status"] == "200"))
     }
 
-    /// The facts of a case with one proxy.
+    /// Sends the request of a case through a proxy, and returns what client and server have seen.
+    /// `case.get(PART, DEFAULT)` gives a part of the request or the response.
     pub(super) fn exchange(&self, proxy: Proxy, case: &Case<'_>) -> Result<Facts> {
         let status = case.get("status", "200 OK");
         let (framing, body) = message::framed(&case.get("download", "length 10"));
@@ -174,9 +175,9 @@ impl Lab {
         }
         head.extend(["HTTP/1.1 ", &status, "\r\nConnection: close\r\n", &framing]);
         head.extend(case.headers("response").into_iter().map(|line| line + "\r\n"));
-        let script = || self.script.lock();
-        *script() =
-            Script { head: head + "\r\n", body, status: status[..3].to_owned(), request: None };
+        let code = &status[..3];
+        *self.script.lock() =
+            Script { head: head + "\r\n", body, status: code.to_owned(), request: None };
 
         // nginx hangs on some interim responses, so the peers get a short timeout. A peer that
         // exceeds it only makes the case useless.
@@ -194,7 +195,7 @@ impl Lab {
             return Ok([("status".to_owned(), "incomplete".to_owned())].into());
         };
         facts.insert("status".to_owned(), response.status().to_owned());
-        if let Some(request) = script().request.take() {
+        if let Some(request) = self.script.lock().request.take() {
             // `100 Continue` is optional unless the client waits for it.
             let awaits_100 = case.headers("header").iter().any(|line| line.starts_with("Expect"))
                 && case.get("version", "") != "1.0";
@@ -206,9 +207,7 @@ impl Lab {
             request.describe("request", &case.headers("header"), &mut facts);
             response.describe("response", &case.headers("response"), &mut facts);
         }
-        if case.get("version", "") == "1.0"
-            || client::has_no_body(&case.get("method", ""), &status[..3])
-        {
+        if case.get("version", "") == "1.0" || client::has_no_body(&case.get("method", ""), code) {
             // The header `Trailer` announces trailers, which these responses cannot have.
             facts.remove("response.trailer");
         }

@@ -1,6 +1,6 @@
-//! Writes and reads HTTP/1 by hand, because libraries would correct or refuse the shapes that matter.
+//! Writes and reads HTTP/1 by hand, because libraries would correct or refuse the unusual messages.
 
-use std::io::{self, BufRead, Read as _};
+use std::io::{self, BufRead};
 
 use super::Facts;
 
@@ -14,15 +14,22 @@ pub(super) struct Message {
     pub(super) body: Option<Vec<u8>>,
 }
 
+/// The body of a message that neither has a length nor is chunked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unframed {
+    Empty,
+    UntilClose,
+}
+
 /// The bytes of a body with this length.
 pub(super) fn content(length: usize) -> Vec<u8> {
     (b' '..=b'~').cycle().take(length).collect()
 }
 
-/// The framing header and the bytes on the wire for a body of the shape `FRAMING LENGTH`, such as
+/// The framing header and the bytes on the wire for a body described as `FRAMING LENGTH`, such as
 /// `chunked 100`. The framings `short` and `cut` give a body that ends too early.
-pub(super) fn framed(shape: &str) -> (String, Vec<u8>) {
-    let (framing, length) = shape.split_once(' ').unwrap_or((shape, ""));
+pub(super) fn framed(description: &str) -> (String, Vec<u8>) {
+    let (framing, length) = description.split_once(' ').unwrap_or((description, ""));
     let length = length.parse().unwrap_or(0);
     let bytes = content(length);
     let chunked = |extension: &str, end: &str| {
@@ -66,11 +73,10 @@ impl Message {
         }
     }
 
-    /// A body that neither has a length nor is chunked is read up to `unframed_max` bytes.
     pub(super) fn read_body(
         &mut self,
         input: &mut impl BufRead,
-        unframed_max: u64,
+        unframed: Unframed,
     ) -> io::Result<()> {
         let mut body = vec![];
         if self.header("transfer-encoding").is_some() {
@@ -90,8 +96,8 @@ impl Message {
         } else if let Some(length) = self.header("content-length") {
             body.resize(length.parse().map_err(io::Error::other)?, 0);
             input.read_exact(&mut body)?;
-        } else {
-            input.take(unframed_max).read_to_end(&mut body)?;
+        } else if unframed == Unframed::UntilClose {
+            input.read_to_end(&mut body)?;
         }
         self.body = Some(body);
         Ok(())

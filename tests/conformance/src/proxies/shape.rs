@@ -7,7 +7,7 @@ use harness::Random;
 
 use crate::files;
 
-/// The parts of which a case can have several shapes: headers of the request and of the response.
+/// The parts that can occur several times in a case: headers of the request and of the response.
 const REPEATABLE: [&str; 2] = ["header", "response"];
 const SEPARATOR: &str = " && ";
 
@@ -20,6 +20,7 @@ pub(super) struct Shape {
     pub(super) reason: Option<String>,
 }
 
+/// One request with its response. Parts for which it has no shape keep their defaults.
 #[derive(Clone)]
 pub(super) struct Case<'a> {
     pub(super) shapes: Vec<&'a Shape>,
@@ -56,7 +57,7 @@ impl<'a> Case<'a> {
     /// probability of one half. Shapes with an accepted difference are never kept.
     pub(super) fn random(all: &'a [Shape], random: &mut Random) -> Self {
         let mut shapes = vec![];
-        for part in all.chunk_by(|one, next| one.part == next.part) {
+        for part in all.chunk_by(|shape, next| shape.part == next.part) {
             let is_repeatable = REPEATABLE.contains(&part[0].part.as_str());
             for _ in 0..if is_repeatable { 3 } else { 1 } {
                 let shape = &part[random.below(part.len())];
@@ -91,7 +92,7 @@ impl<'a> Case<'a> {
         shape.map_or_else(|| default.to_owned(), |shape| expanded(&shape.value))
     }
 
-    /// The lines of all headers of the request, or of the response.
+    /// The header lines of the request if `part` is `header`, or of the response for `response`.
     pub(super) fn headers(&self, part: &str) -> Vec<String> {
         let shapes = self.shapes.iter().filter(|shape| shape.part == part);
         let lines = |shape: &&Shape| match shape.value.as_str() {

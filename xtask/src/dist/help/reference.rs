@@ -98,7 +98,7 @@ fn alias_target<'a>(topics: &'a [Topic], words: &[String], help: &Help) -> Optio
     Some(original)
 }
 
-/// A part of a help text, without the options that a parent command has.
+/// Renders a section of the command `words`, without the options `inherited` from its parents.
 fn section_text(section: &Section, words: &[String], inherited: &[&(String, String)]) -> String {
     let lines = section.lines.join("\n");
     if section.heading == NOTES {

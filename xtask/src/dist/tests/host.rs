@@ -19,15 +19,15 @@ fn apt_waits_for_each_lock_and_says_so() {
         return;
     }
     std::thread::scope(|scope| {
-        scope.spawn(|| apt_waits("update", "var/lib/apt/lists/lock"));
-        scope.spawn(|| apt_waits("install", "var/lib/dpkg/lock-frontend"));
-        scope.spawn(|| apt_waits("install", "var/lib/dpkg/lock"));
-        scope.spawn(|| apt_waits("install", "var/cache/apt/archives/lock"));
+        scope.spawn(|| assert_apt_waits("update", "var/lib/apt/lists/lock"));
+        scope.spawn(|| assert_apt_waits("install", "var/lib/dpkg/lock-frontend"));
+        scope.spawn(|| assert_apt_waits("install", "var/lib/dpkg/lock"));
+        scope.spawn(|| assert_apt_waits("install", "var/cache/apt/archives/lock"));
     });
 }
 
 /// Runs an action of apt-get in an empty system, in which another process holds `lock` at first.
-fn apt_waits(action: &str, lock: &str) {
+fn assert_apt_waits(action: &str, lock: &str) {
     let directory = Directory::new(&lock.replace('/', "-"));
     let root = &directory.0;
     for file in [
@@ -64,7 +64,7 @@ fn apt_waits(action: &str, lock: &str) {
     holder.wait().unwrap();
     assert!(waiting.wait().unwrap().success(), "{lock}");
 
-    // Other errors end the command at once.
+    // Any other error, here an unknown argument, ends the command at once with apt's message.
     let error = output(apt().arg("unknown")).unwrap_err().to_string();
     assert!(error.contains("E: "), "{error}");
 }
@@ -94,7 +94,8 @@ fn cleanup_removes_only_the_firewall_rules_of_the_daemon() {
          done
          (iptables -S; ip6tables -S) | grep ^-A"
     );
-    let left = output(Command::new("unshare").args(["--net", "sh", "-euc", &script])).unwrap();
+    let remaining = output(Command::new("unshare").args(["--net", "sh", "-euc", &script])).unwrap();
     let foreign_rule = "-A INPUT -m comment --comment \"swarmd ports\" -j ACCEPT\n";
-    assert_eq!(left, foreign_rule.repeat(2));
+    // The rule remains once for IPv4 and once for IPv6.
+    assert_eq!(remaining, foreign_rule.repeat(2));
 }

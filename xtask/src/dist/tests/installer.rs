@@ -34,8 +34,8 @@ fn release_is_signed_and_lists_licenses() {
     let directory = Directory::new("site");
     let key = directory.0.join("key");
     let files = directory.0.join("files");
-    assert!(site::create_key(&key).unwrap());
-    assert!(!site::create_key(&key).unwrap());
+    assert!(site::create_key(&key).unwrap(), "the key is new");
+    assert!(!site::create_key(&key).unwrap(), "an existing key is kept");
     assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let site = Site::new("https://example.org/v1", &key).unwrap();
     let write = |name: &str| site.write(&files, |to| tree::create(&to.join(name), b"a", 0o644));
@@ -55,6 +55,7 @@ fn release_is_signed_and_lists_licenses() {
     let list = read("DEPENDENCIES.txt");
     let is_tokio = |line: &str| line.starts_with("tokio v1.") && line.ends_with(": MIT");
     assert!(list.lines().any(is_tokio), "{list}");
+    // The list has neither our own crates nor the mark of `cargo tree` for repeated crates.
     assert!(!list.contains("swarm") && !list.contains("(*)"), "{list}");
     // A public key cannot sign.
     assert!(Site::new("https://example.org", &files.join("release.pub")).is_err());
@@ -65,12 +66,12 @@ fn release_is_signed_and_lists_licenses() {
 #[test]
 fn incomplete_installer_runs_nothing() {
     let script = release().installer;
-    let start = script.find("\n{\n").unwrap() + 1;
-    assert!(script[..start].lines().all(|line| line.starts_with('#')));
+    let opening_brace = script.find("\n{\n").unwrap() + 1;
+    assert!(script[..opening_brace].lines().all(|line| line.starts_with('#')));
     let end = script.trim_end().len();
     let line_ends = script.match_indices('\n').map(|(index, _)| index);
     // Truncates the script at each line, and at each of its last 20 bytes.
-    for length in line_ends.chain(end - 20..=end).filter(|&length| length > start) {
+    for length in line_ends.chain(end - 20..=end).filter(|&length| length > opening_brace) {
         // The shell runs nothing with -n.
         let mut parse = Command::new("sh");
         let is_valid = output(parse.args(["-n", "-c", &script[..length]])).is_ok();

@@ -22,6 +22,7 @@ fn lima_builds_the_archive_once() {
     // The script packs its whole checkout, so it runs in a copy that has only `deploy`.
     let mut copy = Command::new("cp");
     output(copy.arg("-r").arg(build::root().join("deploy")).arg(dir)).unwrap();
+    // Runs `swarm.sh up`. Returns whether it has succeeded, and its calls of `limactl`.
     let up = |variables: &[(&str, &str)]| {
         let calls = dir.join("calls");
         std::fs::write(&calls, "").unwrap();
@@ -48,10 +49,10 @@ fn lima_builds_the_archive_once() {
     assert_eq!(dir.join("target/dist").read_dir().unwrap().count(), 0);
 
     // The first run builds the archive on a larger machine, and the second run reuses it.
-    for (size, builds) in [("2 --memory 6", true), ("1 --memory 1", false)] {
+    for (size, is_building) in [("--cpus 2 --memory 6", true), ("--cpus 1 --memory 1", false)] {
         let (is_ok, calls) = up(&[]);
-        assert!(is_ok && calls.contains("build.sh") == builds, "{calls}");
-        assert!(calls.contains(&format!("manager-1 --cpus {size} ")), "{calls}");
+        assert!(is_ok && calls.contains("build.sh") == is_building, "{calls}");
+        assert!(calls.contains(&format!("manager-1 {size} ")), "{calls}");
         assert!(calls.contains("worker-2 --cpus 1 --memory 1 "), "{calls}");
         assert!(calls.contains(".tar.gz swarm-worker-2:/tmp/swarm.tar.gz"), "{calls}");
     }

@@ -1,6 +1,5 @@
 //! Tests of the packages and of the files in `deploy` that create Debian systems or need large tools.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -9,12 +8,12 @@ use super::*;
 /// Packages of the system in which swarm is installed.
 const SYSTEM_PACKAGES: &str = "openrc,iproute2,kmod,mount,procps,rpm,sudo";
 
-/// The releases that `test --all` does not boot: systemd 247 and 257, and AppArmor 2.13 and 4.1.
-const RELEASES: [&str; 2] = ["bullseye", "trixie"];
+/// Debian 11 and 13, which `test --all` does not boot: systemd 247 and 257, AppArmor 2.13 and 4.1.
+const DEBIAN_CODENAMES: [&str; 2] = ["bullseye", "trixie"];
 
 /// The directory of the programs, if this machine can run a test with them. Otherwise prints why not.
 fn programs_for_root() -> Option<PathBuf> {
-    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
+    if !packages::is_root() {
         println!("skipped: needs root");
         return None;
     }
@@ -32,18 +31,14 @@ fn programs_for_root() -> Option<PathBuf> {
 
 #[test]
 fn installation_upgrade_and_removal() {
-    let Some(programs) =
-        programs_for_root().filter(|_| has_tool("mmdebstrap") && has_tool("rpmbuild"))
-    else {
+    let Some(programs) = programs_for_root() else { return };
+    if !has_tool("mmdebstrap") || !has_tool("rpmbuild") {
         return;
-    };
+    }
     let exe = std::env::current_exe().unwrap();
-    // The archive is cached in `target`, under a name that changes with its packages.
-    let system = exe
-        .ancestors()
-        .nth(4)
-        .unwrap()
-        .join(format!("debian-{}.tar", SYSTEM_PACKAGES.replace(',', "-")));
+    // The Debian system is cached as a tar file, under a name that changes with its packages.
+    let target_dir = exe.ancestors().nth(4).unwrap();
+    let system = target_dir.join(format!("debian-{}.tar", SYSTEM_PACKAGES.replace(',', "-")));
     if let Err(error) = create_system(&system) {
         println!("missing: cannot create a Debian system: {error:#}");
         return;
@@ -64,6 +59,7 @@ fn installation_upgrade_and_removal() {
     let sources = build::root().join("xtask/src/dist");
     let script = files.join("install_test.sh");
     std::fs::copy(sources.join("install_test.sh"), &script).unwrap();
+    // `machine.sh` runs `install_test.sh`, which has the assertions, inside the Debian system.
     let mut machine = Command::new("unshare");
     machine
         .args(["--mount", "--pid", "--fork", "--kill-child", "--net", "--uts", "--ipc", "sh"])
@@ -135,9 +131,10 @@ const BUILD_IN_ROOT: &str = r#"
 /// compiles the programs, which takes as long as all other tests.
 #[test]
 fn build_script_creates_an_archive_whose_demo_runs() {
-    let Some(programs) = programs_for_root().filter(|_| has_tool("mmdebstrap")) else {
+    let Some(programs) = programs_for_root() else { return };
+    if !has_tool("mmdebstrap") {
         return;
-    };
+    }
     let directory = Directory::new("build");
     let mut create = Command::new("mmdebstrap");
     create.args(["--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io"]);
@@ -157,6 +154,7 @@ fn build_script_creates_an_archive_whose_demo_runs() {
     // The script announces how long its build will take.
     assert!(log.contains(" minutes\n"), "{log}");
     let name = format!("swarmd-{}-{}", env!("CARGO_PKG_VERSION"), release().architecture);
+    // `ls` at the end of `BUILD_IN_ROOT` finds only the results, and no temporary files.
     let files = format!(".:\n{name}.tar.gz\n{name}.tar.gz.sha256\n\n../var/tmp:\n");
     assert!(log.ends_with(&files), "{log}");
 
@@ -176,7 +174,7 @@ fn output_of_success(command: &mut Command) -> String {
 
 #[test]
 fn units_and_profile_are_valid_on_other_distributions() {
-    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
+    if !packages::is_root() {
         println!("skipped: needs root");
         return;
     }
@@ -184,23 +182,23 @@ fn units_and_profile_are_valid_on_other_distributions() {
         return;
     }
     std::thread::scope(|scope| {
-        let runs = RELEASES.map(|release| scope.spawn(move || check_release(release)));
-        for (release, run) in RELEASES.into_iter().zip(runs) {
+        let runs = DEBIAN_CODENAMES.map(|codename| scope.spawn(move || check_on_debian(codename)));
+        for (codename, run) in DEBIAN_CODENAMES.into_iter().zip(runs) {
             match run.join().expect("a thread does not panic") {
-                Ok(problems) => assert!(problems.is_empty(), "{release}: {problems:#?}"),
-                Err(error) => println!("missing: cannot create {release}: {error:#}"),
+                Ok(problems) => assert!(problems.is_empty(), "{codename}: {problems:#?}"),
+                Err(error) => println!("missing: cannot create {codename}: {error:#}"),
             }
         }
     });
 }
 
 /// Returns the complaints of a Debian release's systemd and AppArmor about our units and profile.
-fn check_release(release: &str) -> Result<Vec<String>> {
-    let directory = Directory::new(release);
+fn check_on_debian(codename: &str) -> Result<Vec<String>> {
+    let directory = Directory::new(codename);
     let root = directory.0.join("root");
     let mut create = Command::new("mmdebstrap");
     create.args(["--quiet", "--variant=extract", "--include=base-files,systemd,apparmor"]);
-    output(create.arg(release).arg(&root))?;
+    output(create.arg(codename).arg(&root))?;
 
     let files = ["swarmd.service", "swarmd-containers.service"];
     for file in files {
@@ -281,6 +279,7 @@ fn vagrant_needs_no_registry_and_takes_any_box() {
         ruby.env("VAGRANT_DOTFILE_PATH", directory.0.join("state"));
         output_of_success(ruby.env("SWARM_BOX", setting))
     };
+    // Each output has two lines: one for VirtualBox and one for libvirt.
     let defaults = boxes("");
     assert_eq!(defaults.matches(" https://dl.rockylinux.org/").count(), 2);
     assert!(defaults.contains("-Vbox.") && defaults.contains("-Libvirt."));
@@ -350,9 +349,9 @@ fn cloud_init_accepts_user_data() {
     std::fs::create_dir(&files).unwrap();
     std::fs::write(files.join("environment"), "").unwrap();
     std::fs::write(files.join("install.sh"), "#!/bin/sh\nexit 3\n").unwrap();
-    let run = data.lines().last().unwrap();
-    let script =
-        run.split('"').nth(1).unwrap().replace("/var/lib/swarm-install", files.to_str().unwrap());
+    let last_command = data.lines().last().unwrap();
+    let quoted = last_command.split('"').nth(1).unwrap();
+    let script = quoted.replace("/var/lib/swarm-install", files.to_str().unwrap());
     let status = Command::new("sh").args(["-c", &script]).status().unwrap();
     assert_eq!(status.code(), Some(3), "{script}");
     assert!(!files.exists(), "{script}");

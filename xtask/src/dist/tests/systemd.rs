@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use super::*;
 
 /// Variants of `/etc/default/swarmd`, from which systemd reads the same state directory and socket.
-const OPTIONS: [&str; 11] = [
+const DEFAULTS_FILES: [&str; 11] = [
     "SWARMD_OPTIONS=--state-dir=/data/swarm --socket=/data/s.sock",
     "# Windows\r\nSWARMD_OPTIONS=--socket=/data/s.sock --state-dir=/data/swarm\r\n",
     "SWARMD_OPTIONS=\"--socket /data/s.sock --state-dir /data/swarm\"\r\n",
@@ -39,7 +39,7 @@ fn install_script_reads_options_like_systemd() {
     let defaults = path("defaults");
     let env_file = path("file");
     let show_output = path("show");
-    std::fs::write(&env_file, OPTIONS[0]).unwrap();
+    std::fs::write(&env_file, DEFAULTS_FILES[0]).unwrap();
     tree::create(
         &path("bin/systemctl"),
         format!("#!/bin/sh\ncat {}\n", show_output.display()).as_bytes(),
@@ -52,6 +52,7 @@ fn install_script_reads_options_like_systemd() {
         symlink("/bin/busybox", path("busybox").join(program)).unwrap();
     }
 
+    // Only the function `daemon_option NAME DEFAULT` runs. No variant sets `run-dir`.
     let script = std::fs::read_to_string(build::root().join("deploy/install.sh")).unwrap();
     let start = script.find("daemon_option() {").unwrap();
     let end = start + script[start..].find("\n}\n").unwrap();
@@ -60,7 +61,7 @@ fn install_script_reads_options_like_systemd() {
         "{function}\n}}\necho $(daemon_option state-dir none) $(daemon_option socket none) \
          $(daemon_option run-dir none)"
     );
-    let without_drop_in = OPTIONS.map(|content| (content, ""));
+    let without_drop_in = DEFAULTS_FILES.map(|content| (content, ""));
     let with_drop_in = DROP_INS.map(|drop_in| ("SWARMD_OPTIONS=--state-dir=/old\n", drop_in));
     for (content, drop_in) in without_drop_in.into_iter().chain(with_drop_in) {
         std::fs::write(&defaults, content).unwrap();
@@ -87,5 +88,5 @@ fn installer_finds_the_state_directory_in_daemon_json() {
     let script =
         format!("set -eu\n{function}\n}}\ndata_root {0}\ndata_root {0}.missing", file.display());
     let found = output(Command::new("sh").args(["-c", &script])).unwrap();
-    assert_eq!(found, "/my data\n/var/lib/swarmd\n");
+    assert_eq!(found, "/my data\n/var/lib/swarmd\n", "a missing file gives the default");
 }

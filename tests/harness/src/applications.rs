@@ -38,6 +38,7 @@ struct Application {
 /// The applications, configured like the official images.
 #[expect(clippy::too_many_lines, reason = "one table")]
 fn applications() -> [Application; 10] {
+    // These run a shell script, which is installed as `/start`.
     let with_script = |name, packages, script| Application {
         name,
         packages,
@@ -135,11 +136,11 @@ fn applications() -> [Application; 10] {
     ]
 }
 
-/// Downloads packages, or prints why the test is skipped. They are cached in `cargo_tmpdir`, which
-/// Cargo keeps between runs.
-pub fn download<T>(cargo_tmpdir: &Path, packages: impl FnOnce(&Debian) -> Result<T>) -> Option<T> {
+/// Calls `fetch` to download packages, or prints why the test is skipped if that fails. They are
+/// cached in `cargo_tmpdir`, which Cargo keeps between runs.
+pub fn download<T>(cargo_tmpdir: &Path, fetch: impl FnOnce(&Debian) -> Result<T>) -> Option<T> {
     let dir = cargo_tmpdir.join("debian");
-    match Debian::open(&dir).and_then(|debian| packages(&debian)) {
+    match Debian::open(&dir).and_then(|debian| fetch(&debian)) {
         Ok(packages) => Some(packages),
         Err(error) => {
             // The last line of apt-get is the summary.
@@ -151,7 +152,6 @@ pub fn download<T>(cargo_tmpdir: &Path, packages: impl FnOnce(&Debian) -> Result
     }
 }
 
-/// Downloaded packages of the applications.
 pub struct Packages {
     base: Vec<PathBuf>,
     applications: Vec<(Application, Vec<PathBuf>)>,

@@ -10,13 +10,13 @@ use serde_json::json;
 use crate::server::Server;
 use crate::{Lab, has_package, run, wait_for, words};
 
-/// Both servers. They stop when this value is dropped.
+/// A certificate authority (CA) that consists of both servers. They stop when it is dropped.
 pub struct Authority {
     pebble: Server,
     _dns: Server,
-    /// The `swarmctl` command line that makes the swarm order its certificates from this authority.
+    /// Arguments of `swarmctl` with which the user agrees to order certificates from this CA.
     pub consent: String,
-    /// The root of the certificates that the authority issues.
+    /// The file with the root of the certificates that this CA issues.
     pub root: PathBuf,
 }
 
@@ -30,7 +30,7 @@ impl Authority {
     /// Starts both servers. The DNS server resolves only `hosts`, all of them to `address`.
     pub fn start(lab: &Lab, hosts: &[&str], address: IpAddr) -> Result<Self> {
         let dir = lab.dir();
-        let hub = lab.outside_addresses()[0];
+        let [hub, _hub_ipv6] = lab.outside_addresses();
         let dns = lab.dns_server();
         let certificate = self_signed(dir, "pebble", &format!("IP:{hub}"))?;
         let config = json!({"pebble": {
@@ -41,9 +41,11 @@ impl Authority {
             "httpPort": 80,
         }});
         std::fs::write(dir.join("pebble.json"), config.to_string())?;
+        // The variables disable pebble's random delays and its random rejection of nonces.
         let pebble_command = format!(
             "PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver {dns}:53"
         );
+        // The empty values disable the default answers, and the servers for other challenges.
         let dns_command = format!(
             "pebble-challtestsrv -dns01={dns}:53 -defaultIPv4= -defaultIPv6= -http01= -https01= -tlsalpn01="
         );
@@ -74,7 +76,6 @@ impl Authority {
         self.pebble.output().matches(text).count()
     }
 
-    /// The number of issued certificates.
     #[must_use]
     pub fn issued(&self) -> usize {
         self.count("Issued certificate")

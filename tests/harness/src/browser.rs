@@ -1,4 +1,4 @@
-//! Headless Chromium outside of the swarm, on the hub of a lab, controlled through WebDriver.
+//! Headless Chromium, controlled through WebDriver, on a lab's hub (its host outside of the swarm).
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::server::Server;
 use crate::{Lab, Namespace, TIMEOUT, has_package, run, wait_for, words};
 
-const OPTIONS: &str = "--headless --no-sandbox --no-proxy-server --disable-gpu --disable-dev-shm-usage \
+const CHROMIUM_FLAGS: &str = "--headless --no-sandbox --no-proxy-server --disable-gpu --disable-dev-shm-usage \
     --disable-background-networking --disable-component-update";
 
 pub struct Browser {
@@ -24,8 +24,7 @@ impl Browser {
     /// Whether the required programs are installed. If not, prints why the test is skipped.
     #[must_use]
     pub fn is_installed() -> bool {
-        // On Ubuntu, the program is a script that starts a snap, which cannot see the files of a
-        // lab.
+        // On Ubuntu, the program is a script that starts a snap, which cannot see a lab's files.
         if std::fs::read_to_string("/usr/bin/chromedriver")
             .is_ok_and(|script| script.contains("snap"))
         {
@@ -37,7 +36,7 @@ impl Browser {
             && has_package("curl", "curl")
     }
 
-    /// Starts a browser that also trusts the CA `root`, and resolves `*.example.com` to node 0.
+    /// Starts a browser that also trusts the CA in `root`, and resolves `*.example.com` to node 0.
     pub fn start(lab: &Lab, root: Option<&Path>) -> Result<Self> {
         let home = lab.dir().join("browser");
         let trust_store = home.join(".pki/nssdb");
@@ -59,7 +58,7 @@ impl Browser {
         wait_for("chromedriver", || browser.call("status", &Value::Null).map(Ok))?;
         let hosts = format!("--host-resolver-rules=MAP *.example.com {}", lab.node(0).address());
         let options = json!({"capabilities": {"alwaysMatch": {
-            "goog:chromeOptions": {"args": ([words(OPTIONS), vec![&hosts]].concat())},
+            "goog:chromeOptions": {"args": ([words(CHROMIUM_FLAGS), vec![&hosts]].concat())},
             "goog:loggingPrefs": {"browser": "WARNING"},
             "timeouts": {"script": TIMEOUT.as_secs() * 1000},
         }}});
@@ -91,7 +90,7 @@ impl Browser {
         self.call("execute/sync", &json!({"script": format!("return {expression}"), "args": []}))
     }
 
-    /// Waits until an expression is true.
+    /// Waits until a JavaScript expression is true. After a timeout, the error has the page text.
     pub fn wait(&self, condition: &str) -> Result<()> {
         wait_for(condition, || {
             if self.evaluate(&format!("!!({condition})"))? == true {
@@ -121,6 +120,7 @@ impl Browser {
         wait_for(selector, || {
             let element =
                 self.call("element", &json!({"using": "css selector", "value": selector}))?;
+            // The ID is the only value of the object, under a key that WebDriver defines.
             let id = element
                 .as_object()
                 .and_then(|object| object.values().next()?.as_str())

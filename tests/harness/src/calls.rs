@@ -1,5 +1,5 @@
-//! Requests to the example service over TCP, UDP and SCTP, from the calling thread's network
-//! namespace.
+//! Requests to the example service (the program `web`) over TCP, UDP and SCTP, from the calling
+//! thread's network namespace.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
@@ -12,7 +12,7 @@ use crate::uninterrupted;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The response to `/whoami`.
+/// The response to `/whoami`, such as `host=a1 version=2 client=10.0.0.254`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// Hostname of the task that responded.
@@ -77,6 +77,7 @@ pub fn whoami_by_sctp(server: SocketAddr) -> Result<Caller> {
     let socket = rustix::net::socket(family, SocketType::STREAM, Some(ipproto::SCTP))?;
     rustix::net::connect(&socket, &server)
         .with_context(|| format!("connecting to {server} by SCTP"))?;
+    // `TcpStream` only reads and writes the descriptor, which also works for SCTP.
     let mut stream = TcpStream::from(socket);
     stream.write_all(b"who?")?;
     let mut response = [0; 512];
@@ -93,7 +94,7 @@ pub fn is_refused(server: SocketAddr) -> Result<bool> {
     }
 }
 
-/// A connection for several requests.
+/// An HTTP connection for several requests.
 #[derive(Debug)]
 pub struct Conversation {
     reader: BufReader<TcpStream>,
@@ -114,17 +115,17 @@ impl Conversation {
     }
 
     /// Whether the service keeps the connection open, according to its last `Connection` header.
-    pub fn stays(&self) -> bool {
+    pub fn is_kept_alive(&self) -> bool {
         self.is_kept_alive
     }
 
-    /// Sends a request and waits for the response.
+    /// Sends a request such as `GET /`, and returns the body of the response.
     pub fn request(&mut self, request: &str) -> Result<String> {
         self.send(request, "keep-alive", &[])?;
         self.response()
     }
 
-    /// Sends the last request on this connection.
+    /// Like [`Self::request`], but the service closes the connection afterwards.
     pub fn last(mut self, request: &str) -> Result<String> {
         self.send(request, "close", &[])?;
         self.response()
@@ -150,7 +151,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// Waits for the response to the last request.
+    /// Waits for the next response, and returns its body. Any status but 200 is an error.
     pub fn response(&mut self) -> Result<String> {
         let mut line = String::new();
         self.reader.read_line(&mut line).context("an answer")?;

@@ -1,4 +1,5 @@
-//! Real clients of Docker's API. Each is downloaded once, and kept below the target directory.
+//! Third-party programs for tests, mostly clients of Docker's API. Each is downloaded once, and
+//! kept below the target directory.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ const DEBIAN_UNSTABLE: &str = "deb [signed-by=/usr/share/keyrings/debian-archive
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Client {
+    /// Docker's CLI in version 28.
     Cli28,
     Cli29,
     Compose,
@@ -51,7 +53,7 @@ enum Source {
 }
 
 impl Client {
-    /// The package of the client, and its path in the directory of the package.
+    /// The package of the client, and its path in the package's directory; empty for all of it.
     fn source(self) -> (Source, &'static str) {
         use Source::{CondaForge, DebianSystem, DebianUnstable, Npm, PyPi};
         match self {
@@ -87,8 +89,8 @@ impl Client {
         let (source, path) = self.source();
         let installed = source.install().inspect_err(|error| {
             let reason = format!("cannot install {}: {error:#}", source.package());
-            // `missing` fails the run in CI, which is wrong for micromamba: Debian has no package
-            // of it.
+            // Unlike `skip`, `missing` fails the run in CI. That would be wrong for a machine
+            // without micromamba, for which Debian has no package.
             if matches!(source, Source::CondaForge(_)) && !has_program("micromamba") {
                 skip(&reason);
             } else {

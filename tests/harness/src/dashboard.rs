@@ -1,4 +1,4 @@
-//! `swarmctl dashboard` on the hub of a lab, in a browser.
+//! `swarmctl dashboard` in a browser. Both run on a lab's hub, its host outside of the swarm.
 
 use std::path::Path;
 
@@ -36,11 +36,12 @@ impl<'a> Dashboard<'a> {
         Self::start(lab, browser, &format!("SWARM_CONTEXT={name}"))
     }
 
-    /// Runs the command with `variable` (`NAME=value`) in its environment. The command writes an
+    /// Runs `swarmctl dashboard` with `variable` (`NAME=value`) in its environment. It writes an
     /// HTML file for the user's browser, which this function opens in `browser`.
     fn start(lab: &Lab, browser: &'a Browser, variable: &str) -> Result<Self> {
         let home = lab.dir().display();
         let program = lab.programs().swarmctl.display();
+        // Each dashboard has its own `TMPDIR`, so that its HTML file is the only one there.
         let dir = lab.dir().join(variable.replace('/', "-"));
         std::fs::create_dir(&dir)?;
         let line = format!(

@@ -44,6 +44,7 @@ impl Debian {
         let lock = File::create(dir.join("lock"))?;
         lock.lock()?;
         let debian = Self { dir: dir.to_owned(), status: dir.join("status"), _lock: lock };
+        // First only the installers count as installed, then also the downloaded base packages.
         let installers = INSTALLERS.iter().map(|name| {
             // The high version satisfies every dependency on the package.
             let fields = "Architecture: all\nMulti-Arch: allowed\nVersion: 9999";
@@ -58,7 +59,6 @@ impl Debian {
         Ok(debian)
     }
 
-    /// Files of the base packages.
     pub fn base(&self) -> Result<Vec<PathBuf>> {
         self.packages(BASE)
     }

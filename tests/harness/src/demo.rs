@@ -16,7 +16,6 @@ use crate::{Lab, Node, Signal};
 pub trait Reporter {
     /// Prints the description of a step.
     fn report(&mut self, text: &str);
-    /// Prints a command and its output.
     fn show(&mut self, command: &str, output: &str);
 }
 
@@ -35,7 +34,7 @@ pub struct Demo<'a> {
     pub lab: &'a mut Lab,
     reporter: &'a mut dyn Reporter,
     /// The user's image archive, which replaces the example. It need not serve HTTP.
-    image: Option<PathBuf>,
+    custom_image: Option<PathBuf>,
     registry: Option<LabRegistry>,
 }
 
@@ -48,14 +47,14 @@ const SHOP_PORT: u16 = 8000;
 impl<'a> Demo<'a> {
     /// Creates a demo in an empty lab, which runs `image` instead of the example if given.
     pub fn new(lab: &'a mut Lab, reporter: &'a mut dyn Reporter, image: Option<PathBuf>) -> Self {
-        Self { lab, reporter, image, registry: None }
+        Self { lab, reporter, custom_image: image, registry: None }
     }
 
     pub fn run(&mut self) -> Result<()> {
         self.form()?;
         self.start_registry()?;
         self.create_web()?;
-        self.create_second()?;
+        self.create_second_service()?;
         self.kill_container()?;
         self.kill_worker()?;
         self.kill_leader()?;
@@ -67,7 +66,6 @@ impl<'a> Demo<'a> {
         Ok(())
     }
 
-    /// Creates a swarm of three managers and two workers.
     pub fn form(&mut self) -> Result<()> {
         self.reporter
             .report("Creating a swarm of five nodes with `swarmctl init` and `swarmctl join`.");
@@ -78,7 +76,7 @@ impl<'a> Demo<'a> {
         self.show(&["node", "ls"])
     }
 
-    /// Starts a registry with both versions of the example image, or with `image` if given.
+    /// Starts a registry with both versions of the example image, or with the user's image.
     pub fn start_registry(&mut self) -> Result<()> {
         let registry = LabRegistry::start(self.lab, Settings::default())?;
         self.reporter.report(&format!(
@@ -87,7 +85,7 @@ impl<'a> Demo<'a> {
             registry.host()
         ));
         for version in ["1", "2"] {
-            let archive = match &self.image {
+            let archive = match &self.custom_image {
                 Some(archive) => archive.clone(),
                 None => self.example_archive(version)?,
             };
@@ -103,7 +101,6 @@ impl<'a> Demo<'a> {
         Ok(to)
     }
 
-    /// Creates a service with five replicas on the host network, one per node.
     pub fn create_web(&mut self) -> Result<()> {
         let image = self.web_image("1");
         self.reporter
@@ -124,17 +121,18 @@ impl<'a> Demo<'a> {
             "0s",
             "--update-monitor",
             "1s",
+            "--detach",
+            &image,
         ];
-        let create = [&create[..], &["--detach", &image]].concat();
         self.show(&create)?;
         self.wait_replicas("web", "5/5")?;
         self.reporter.report(&format!("Five replicas are running after {}.", seconds_since(start)));
         self.show(&["service", "ps", "web"])?;
-        if self.image.is_some() {
+        if self.custom_image.is_some() {
             self.reporter.report("Skipping HTTP requests, because the image is not the example.");
             return Ok(());
         }
-        self.fetch_everywhere("version 1")
+        self.expect_page_on_all_nodes("version 1")
     }
 
     /// The name of the image of `web` on the nodes.
@@ -146,7 +144,7 @@ impl<'a> Demo<'a> {
     }
 
     /// Creates a second service without a network, which is scaled later.
-    pub fn create_second(&mut self) -> Result<()> {
+    pub fn create_second_service(&mut self) -> Result<()> {
         self.reporter.report("Creating a second service with two replicas.");
         self.manager()?.ctl(&[
             "service",
@@ -165,13 +163,14 @@ impl<'a> Demo<'a> {
 
     /// Kills a container and waits for its replacement.
     pub fn kill_container(&mut self) -> Result<()> {
-        let node = self.lab.node(MANAGERS);
+        let first_worker = MANAGERS;
+        let node = self.lab.node(first_worker);
         let victim = *node.container_pids()?.first().context("a container runs on the worker")?;
         let name = node.name().to_owned();
         self.reporter
             .report(&format!("Killing a container on {name} (PID {victim}) with SIGKILL."));
         let start = Instant::now();
-        self.lab.node(MANAGERS).signal(victim, Signal::KILL)?;
+        self.lab.node(first_worker).signal(victim, Signal::KILL)?;
         wait_for("a replacement of the container", || {
             let history = self.manager()?.ctl(&[
                 "service",
@@ -239,7 +238,6 @@ impl<'a> Demo<'a> {
         self.show(&["node", "ls"])
     }
 
-    /// Scales the second service to 20 replicas.
     pub fn scale(&mut self) -> Result<()> {
         self.reporter.report("Scaling the second service to 20 replicas.");
         let start = Instant::now();
@@ -266,14 +264,18 @@ impl<'a> Demo<'a> {
             "web",
         ])?;
         wait_for("the update to complete", || {
-            let state = ["service", "inspect", "--format", "{{.UpdateStatus.State}}", "web"];
-            let state = self.manager()?.ctl(&state)?;
+            let inspect = ["service", "inspect", "--format", "{{.UpdateStatus.State}}", "web"];
+            let state = self.manager()?.ctl(&inspect)?;
             Ok(if state.trim() == "completed" { Ok(()) } else { Err(state) })
         })?;
         self.wait_replicas("web", "5/5")?;
         self.reporter.report(&format!("The update is complete after {}.", seconds_since(start)));
         self.show(&["service", "ps", "web"])?;
-        if self.image.is_some() { Ok(()) } else { self.fetch_everywhere("version 2") }
+        if self.custom_image.is_some() {
+            Ok(())
+        } else {
+            self.expect_page_on_all_nodes("version 2")
+        }
     }
 
     /// Tries a new version of a service with a published port, and rolls it back.
@@ -281,24 +283,25 @@ impl<'a> Demo<'a> {
         self.reporter.report("Trying a new version on a tenth of the connections.");
         let [old, new] = ["1", "2"].map(|version| self.web_image(version));
         // The user's own image may not listen at the port of the example, so no port is published.
-        let port = self
-            .image
-            .as_ref()
-            .map_or(format!("--publish {SHOP_PORT}:{WEB_PORT}"), |_| String::new());
-        self.manager()?
-            .try_run(&format!("service create --detach --name shop --replicas 3 {port} {old}"))?;
+        let publish = match self.custom_image {
+            Some(_) => String::new(),
+            None => format!("--publish {SHOP_PORT}:{WEB_PORT}"),
+        };
+        self.manager()?.try_run(&format!(
+            "service create --detach --name shop --replicas 3 {publish} {old}"
+        ))?;
         self.wait_replicas("shop", "3/3")?;
         self.show(&crate::words(&format!("service update --image {new} --update-steps 10% shop")))?;
         self.show(&["service", "ps", "shop"])?;
-        self.count_versions(10)?;
+        self.show_canary_percent(10)?;
         self.reporter.report("Rolling the canary back. The stable tasks keep running.");
         self.show(&["service", "rollback", "shop"])?;
-        self.count_versions(0)
+        self.show_canary_percent(0)
     }
 
     /// Waits until version 2 answers this many of 100 requests, and shows the numbers.
-    fn count_versions(&mut self, expected: usize) -> Result<()> {
-        if self.image.is_some() {
+    fn show_canary_percent(&mut self, expected: usize) -> Result<()> {
+        if self.custom_image.is_some() {
             return Ok(());
         }
         let address = self.manager()?.address();
@@ -315,11 +318,10 @@ impl<'a> Demo<'a> {
         Ok(())
     }
 
-    /// Reads the logs of all containers of `web` on one manager.
     pub fn logs(&mut self) -> Result<()> {
         self.reporter.report("Reading the logs of all replicas on one manager.");
         let logs = self.manager()?.ctl(&["service", "logs", "--tail", "100", "web"])?;
-        if self.image.is_none() {
+        if self.custom_image.is_none() {
             for node in self.lab.nodes() {
                 let mark = format!("@{} ", node.name());
                 ensure!(logs.contains(&mark), "no line of {} in:\n{logs}", node.name());
@@ -329,7 +331,7 @@ impl<'a> Demo<'a> {
         Ok(())
     }
 
-    fn fetch_everywhere(&mut self, expected: &str) -> Result<()> {
+    fn expect_page_on_all_nodes(&mut self, expected: &str) -> Result<()> {
         let mut pages = String::new();
         for node in self.lab.nodes() {
             let page = wait_for(&format!("a page from {}", node.name()), || {
@@ -345,6 +347,7 @@ impl<'a> Demo<'a> {
         Ok(())
     }
 
+    /// The first manager that is powered on.
     fn manager(&self) -> Result<&Node> {
         let mut managers = self.lab.nodes().iter().take(MANAGERS);
         managers.find(|node| node.is_on()).context("no manager is switched on")
@@ -355,7 +358,6 @@ impl<'a> Demo<'a> {
         wait_for("a leader", || self.lab.current_leader().map(Ok))
     }
 
-    /// Waits until this many nodes are ready.
     fn wait_nodes_ready(&self, count: usize) -> Result<()> {
         wait_for("the nodes to be ready", || self.lab.check_nodes_ready(count).map(Ok))
     }
@@ -372,7 +374,6 @@ impl<'a> Demo<'a> {
         })
     }
 
-    /// Waits until every service has all its tasks running.
     pub fn wait_all_running(&self) -> Result<()> {
         wait_for("all replicas to run", || {
             let list = self.manager()?.ctl(&["service", "ls", "--format", "{{.Replicas}}"])?;

@@ -36,7 +36,7 @@ pub struct Docker {
     socket: PathBuf,
     namespace: String,
     home: PathBuf,
-    log: PathBuf,
+    daemon_log: PathBuf,
 }
 
 impl Docker {
@@ -68,7 +68,7 @@ impl Docker {
             socket: socket(node),
             namespace: node.namespace().to_owned(),
             home,
-            log: node.dir().join("swarmd.log"),
+            daemon_log: node.dir().join("swarmd.log"),
         })
     }
 
@@ -88,8 +88,8 @@ impl Docker {
     #[must_use]
     pub fn program(&self, program: impl AsRef<OsStr>) -> Command {
         let inherited = std::env::var_os("PATH").unwrap_or_default();
-        let path = self.cli.parent().map(Path::to_owned).into_iter();
-        let path = std::env::join_paths(path.chain(std::env::split_paths(&inherited)));
+        let cli_dir = self.cli.parent().map(Path::to_owned).into_iter();
+        let path = std::env::join_paths(cli_dir.chain(std::env::split_paths(&inherited)));
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net=/run/netns/{}", self.namespace))
@@ -166,7 +166,7 @@ impl Docker {
 impl Drop for Docker {
     fn drop(&mut self) {
         // If the lab was dropped first, the log no longer exists and nothing is checked.
-        let log = fs::read_to_string(&self.log).unwrap_or_default();
+        let log = fs::read_to_string(&self.daemon_log).unwrap_or_default();
         let unlisted = unlisted_calls(&log);
         assert!(
             unlisted.is_empty() || std::thread::panicking(),
@@ -186,8 +186,9 @@ pub fn unlisted_calls(log: &str) -> Vec<&str> {
         let mut rows = page.lines();
         rows.any(|line| line.starts_with(&row) && !line.ends_with("| yes |"))
     };
-    let lines = log.lines();
-    let calls = lines
+    // In the log line, the call is the first text in quotes after the message.
+    let calls = log
+        .lines()
         .filter_map(|line| line.split_once("unsupported call of a Docker client"))
         .map(|(_, fields)| fields.split('"').nth(1).unwrap_or(fields));
     calls.filter(|call| !has_reason(call)).collect()

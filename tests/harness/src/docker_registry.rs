@@ -15,7 +15,7 @@ use crate::{Lab, Node, run, wait_for};
 /// The registry in image names. Nodes know the name from `/etc/hosts`.
 pub const HOST: &str = "registry.test:5000";
 
-const NAME: &str = "registry.test";
+const DNS_NAME: &str = "registry.test";
 const PORT: u16 = 5000;
 
 /// The user `alice` with the password `secret`, as `htpasswd -B` writes it.
@@ -37,11 +37,11 @@ impl DockerRegistry {
 
     /// Adds a node to the lab, starts the registry on it, and configures the other nodes.
     pub fn start(lab: &mut Lab, package: &Path) -> Result<Self> {
-        let node = lab.add_node()?;
-        let dir = lab.node(node).dir().to_owned();
+        let node_index = lab.add_node()?;
+        let dir = lab.node(node_index).dir().to_owned();
         run(Command::new("dpkg-deb").arg("-x").args([package, &dir]))?;
         let authority = Authority::new();
-        let identity = authority.issue(&[NAME]);
+        let identity = authority.issue(&[DNS_NAME]);
         let files = [
             ("certificate.pem", identity.certificate.as_str()),
             ("key.pem", &identity.key),
@@ -64,19 +64,19 @@ impl DockerRegistry {
         // The registry expects YAML, of which JSON is a subset.
         fs::write(&path, config.to_string())?;
         let args = ["serve".to_owned(), path.to_string_lossy().into_owned()];
-        lab.node(node).launch(&dir.join("usr/bin/docker-registry"), &args)?;
-        let address = SocketAddr::new(lab.node(node).address(), PORT);
+        lab.node(node_index).launch(&dir.join("usr/bin/docker-registry"), &args)?;
+        let address = SocketAddr::new(lab.node(node_index).address(), PORT);
         wait_for("the registry", || {
             let connected = lab.outside(|| Ok(TcpStream::connect(address)?));
-            Ok(connected.map(drop).map_err(|_| lab.node(node).log_tail(5)))
+            Ok(connected.map(drop).map_err(|_| lab.node(node_index).log_tail(5)))
         })?;
-        for client in &lab.nodes()[..node] {
+        for client in &lab.nodes()[..node_index] {
             configure(client, address, &authority.pem())?;
         }
-        Ok(Self { node_index: node, password_file: dir.join("password") })
+        Ok(Self { node_index, password_file: dir.join("password") })
     }
 
-    /// Runs a `login` command with the name and the password of the registry's user.
+    /// Runs a command such as `docker login`, after adding the registry, its user and the password.
     pub fn login(&self, command: &mut Command) -> Result<()> {
         let args = ["--username", "alice", "--password-stdin", HOST];
         run(command.args(args).stdin(File::open(&self.password_file)?)).map(drop)
@@ -91,7 +91,7 @@ impl DockerRegistry {
 /// Configures the address and the CA of the registry on a node.
 fn configure(node: &Node, registry: SocketAddr, ca: &str) -> Result<()> {
     let etc = node.own_etc()?;
-    let hosts = format!("127.0.0.1 localhost\n{} {NAME}\n", registry.ip());
+    let hosts = format!("127.0.0.1 localhost\n{} {DNS_NAME}\n", registry.ip());
     fs::write(etc.join("hosts"), hosts)?;
     let dir = etc.join("docker/certs.d").join(HOST);
     fs::create_dir_all(&dir)?;

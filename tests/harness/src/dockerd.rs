@@ -23,13 +23,14 @@ pub fn start(node: &Node, options: &[&str]) -> Result<()> {
         .context("failed to download Docker's engine from Debian unstable")?;
     let script = node.dir().join("dockerd.sh");
     std::fs::write(&script, SCRIPT)?;
-    let text = |path: &Path| path.display().to_string();
+    let path_text = |path: &Path| path.display().to_string();
+    // `unshare --mount` runs the script in a mount namespace of its own.
     let mut arguments = vec![
         "--mount".to_owned(),
         "sh".to_owned(),
-        text(&script),
-        text(&rootfs),
-        text(node.dir()),
+        path_text(&script),
+        path_text(&rootfs),
+        path_text(node.dir()),
         format!("--cgroup-parent=/{}", node.cgroup_parent()),
     ];
     arguments.extend(options.iter().map(|option| (*option).to_owned()));
@@ -40,7 +41,7 @@ pub fn start(node: &Node, options: &[&str]) -> Result<()> {
     })
 }
 
-/// Creates an image from an archive of files and instructions of a Dockerfile, on either engine.
+/// Creates an image from an archive of files and Dockerfile instructions, on dockerd or swarmd.
 pub fn import(node: &Node, name: &str, files: &[u8], instructions: &[&str]) -> Result<()> {
     let mut call = format!("POST /images/create?fromSrc=-&repo={name}");
     for instruction in instructions {

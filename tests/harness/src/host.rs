@@ -13,7 +13,6 @@ use rustix::mount::{
 use test_machine::network::Subnet;
 use test_machine::run;
 
-/// Mount point of the cgroup file systems under systemd.
 const CGROUPS: &str = "/sys/fs/cgroup";
 
 /// Size of the state disk of [`HostOptions::real`], in MiB.
@@ -24,8 +23,8 @@ const STATE_DISK_MIB: u32 = 256;
 pub struct HostOptions {
     /// Mount the cgroup file systems as systemd does, and give all mounts shared propagation.
     pub systemd_cgroups: bool,
-    /// Run an IPv6 router on the hub network. Nodes get an additional address and a default route
-    /// from its advertisements.
+    /// Run an IPv6 router on the network of all nodes. They get an additional address and a default
+    /// route from its advertisements.
     pub ipv6_autoconf: bool,
     /// Connect each node to a private network with another host.
     pub second_interface: bool,
@@ -34,6 +33,7 @@ pub struct HostOptions {
 }
 
 impl HostOptions {
+    /// All properties at once.
     #[must_use]
     pub fn real() -> Self {
         Self {
@@ -46,10 +46,14 @@ impl HostOptions {
 
     /// Whether the running test can create labs with such hosts. If not, prints why it is skipped.
     pub fn is_testable(&self) -> bool {
-        test_machine::has_namespaces()
-            && (self.state_disk_mib.is_none()
-                || test_machine::has_package("mkfs.ext4", "e2fsprogs"))
-            && self.unavailable().inspect(|reason| test_machine::skip(reason)).is_none()
+        if !test_machine::has_namespaces()
+            || self.state_disk_mib.is_some() && !test_machine::has_package("mkfs.ext4", "e2fsprogs")
+        {
+            return false;
+        }
+        let Some(reason) = self.unavailable() else { return true };
+        test_machine::skip(&reason);
+        false
     }
 
     /// The reason why this machine does not support labs with such hosts, if there is one.

@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-/// A complete response.
 #[derive(Debug)]
 pub struct Response {
     pub status: u16,
@@ -28,7 +27,7 @@ impl Response {
             while let Some((size, chunk)) = split_once(rest, b"\r\n") {
                 let size = usize::from_str_radix(str::from_utf8(size)?, 16)?;
                 body.extend(chunk.get(..size).with_context(parse_error)?);
-                rest = chunk.get(size + 2..).with_context(parse_error)?;
+                rest = chunk.get(size + "\r\n".len()..).with_context(parse_error)?;
             }
         } else {
             body.extend(rest);
@@ -57,8 +56,8 @@ fn split_once<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u
     Some((&bytes[..index], &bytes[index + separator.len()..]))
 }
 
-/// The bytes of a request such as `GET /`, with headers such as `Cookie: a=1`. The server closes
-/// the connection after its response.
+/// The bytes of a request, with a `call` such as `GET /` and headers such as `Cookie: a=1`. The
+/// server closes the connection after its response.
 pub fn encode(call: &str, host: &str, headers: &[&str], body: &[u8]) -> Vec<u8> {
     let start = format!("{call} HTTP/1.1\r\nHost: {host}\r\nConnection: close");
     let head = [&[start.as_str()], headers, &["\r\n"]].concat().join("\r\n");
@@ -73,15 +72,15 @@ pub fn send(mut stream: impl Read + Write, request: &[u8]) -> Result<Response> {
     Response::parse(&response)
 }
 
-/// Fetches a page from the calling thread's network namespace and returns its body. `limit` applies
-/// to the connection and to each read.
+/// Fetches a page from the calling thread's network namespace and returns its body. `timeout`
+/// applies to the connection and to each read.
 ///
 /// # Errors
 /// Also if the status is not 200.
-pub fn get(address: SocketAddr, path: &str, limit: Duration) -> Result<String> {
-    let stream = TcpStream::connect_timeout(&address, limit)
+pub fn get(address: SocketAddr, path: &str, timeout: Duration) -> Result<String> {
+    let stream = TcpStream::connect_timeout(&address, timeout)
         .with_context(|| format!("connecting to {address}"))?;
-    stream.set_read_timeout(Some(limit))?;
+    stream.set_read_timeout(Some(timeout))?;
     let request = encode(&format!("GET {path}"), &address.to_string(), &[], &[]);
     let response = send(stream, &request).with_context(|| format!("reading from {address}"))?;
     let status_line = response.head.lines().next().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use test_machine::busybox::PROGRAM;
+use test_machine::busybox;
 
 use crate::layer::{Layer, LayerFiles};
 
@@ -31,8 +31,8 @@ impl ImageRecipe<'static> {
     pub fn busybox() -> Self {
         Self {
             name: "busybox:1",
-            program: Path::new(PROGRAM),
-            command: &[PROGRAM, "sleep", "1000"],
+            program: Path::new(busybox::PROGRAM),
+            command: &[busybox::PROGRAM, "sleep", "1000"],
             env: &[],
             check: &[],
         }
@@ -42,7 +42,6 @@ impl ImageRecipe<'static> {
 /// Interval between health checks, in nanoseconds.
 const CHECK_INTERVAL_NS: u64 = 200_000_000;
 
-/// Writes the archive to `to`.
 pub fn write_archive(recipe: &ImageRecipe<'_>, to: &Path) -> Result<()> {
     let mut settings = settings(recipe.command);
     settings["Env"] = json!(recipe.env);
@@ -65,12 +64,13 @@ pub fn write_example_image(program: &Path, version: &str, to: &Path) -> Result<(
     write_archive(&recipe, to)
 }
 
+/// The `config` object of an image configuration that runs `command`.
 fn settings(command: &[&str]) -> Value {
     json!({ "Cmd": command, "WorkingDir": "/" })
 }
 
-/// Writes an archive whose image has the tar files `layers`, and `program` in a layer above them.
-/// Also writes a compressed copy of each tar file, at the path that [`packed`] returns.
+/// Writes an archive whose image has the tar files `layers`, and above them `program`, which must
+/// be named `web`. Also writes a compressed copy of each tar file, at the path from [`packed`].
 pub fn write_layers(name: &str, layers: &[PathBuf], program: &Path, to: &Path) -> Result<()> {
     let mut all = Vec::new();
     for path in layers {
@@ -145,7 +145,8 @@ fn program_layer(program: &Path) -> Result<Layer> {
     let name = program.file_name().context("a program has a file name")?.to_string_lossy();
     let mut files = LayerFiles::default();
     for dir in ["bin/", "tmp/", "etc/"] {
-        files.add_dir(dir, 0o755, 0)?;
+        let root_uid = 0;
+        files.add_dir(dir, 0o755, root_uid)?;
     }
     files.add_file(&format!("bin/{name}"), 0o755, &bytes)?;
     let passwd = "root:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n";
@@ -157,7 +158,6 @@ fn descriptor(media_type: &str, bytes: &[u8]) -> serde_json::Value {
     json!({ "mediaType": media_type, "digest": digest(bytes), "size": bytes.len() })
 }
 
-/// The digest of a blob.
 pub(crate) fn digest(bytes: &[u8]) -> String {
     let hash = Sha256::digest(bytes);
     let hex: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();

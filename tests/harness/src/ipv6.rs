@@ -9,7 +9,6 @@ use anyhow::{Context, Result};
 use rustix::net::{AddressFamily, SocketType, ipproto, netdevice, sendto, sockopt};
 use test_machine::Namespace;
 
-/// The all-nodes multicast address.
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// Interval between advertisements. Real routers use longer ones.
@@ -25,8 +24,8 @@ const LIFETIME_S: u16 = 1800;
 pub fn send_router_advertisement(interface: &str, prefix: Ipv6Addr) -> Result<()> {
     let socket = rustix::net::socket(AddressFamily::INET6, SocketType::RAW, Some(ipproto::ICMPV6))
         .context("failed to open a raw ICMPv6 socket")?;
-    // Hosts only accept the hop limit 255, which shows that no router has forwarded the packet (RFC
-    // 4861, 6.1.2).
+    // Hosts only accept the hop limit 255, which shows that no router has forwarded the packet
+    // (RFC 4861, 6.1.2).
     sockopt::set_ipv6_multicast_hops(&socket, 255)?;
     // Any socket can look up the index.
     let lookup = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?;
@@ -45,6 +44,7 @@ fn advertisement(prefix: Ipv6Addr) -> Vec<u8> {
     // The type of the option, its length in units of 8 bytes, and the prefix length in bits.
     const PREFIX_OPTION: [u8; 3] = [3, 4, 64];
     const ON_LINK_AND_AUTONOMOUS: u8 = 0xc0;
+    // The zeros are the code, two bytes for the checksum, and the flags.
     let mut message = vec![ROUTER_ADVERTISEMENT, 0, 0, 0, HOP_LIMIT, 0];
     message.extend(LIFETIME_S.to_be_bytes());
     // Reachable time and retransmission timer: unspecified.

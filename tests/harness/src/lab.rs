@@ -26,7 +26,6 @@ const AUTOCONF_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd79, 0, 0, 0, 0, 0, 0, 0);
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Options of a lab.
 #[derive(Clone, Debug)]
 pub struct LabOptions {
     pub programs: Programs,
@@ -34,7 +33,6 @@ pub struct LabOptions {
     pub parent_dir: PathBuf,
     /// Additional options of all daemons.
     pub daemon_args: Vec<String>,
-    /// Properties of real hosts to imitate.
     pub host: HostOptions,
     /// Keep directory, namespaces and processes on drop, for manual inspection.
     pub keep: bool,
@@ -54,7 +52,6 @@ impl LabOptions {
     }
 }
 
-/// Nodes on a hub network.
 pub struct Lab {
     name: String,
     dir: PathBuf,
@@ -77,7 +74,6 @@ pub(crate) struct NamespaceName {
 }
 
 impl NamespaceName {
-    /// Creates a namespace with this name.
     pub(crate) fn create(text: String, options: &LabOptions) -> Result<(Self, Namespace)> {
         run(Command::new("ip").args(["netns", "add", &text]))?;
         let name = Self { text, is_kept: options.keep };
@@ -108,15 +104,15 @@ impl Lab {
         let name = unused_name(&options.parent_dir);
         let mut hubs = Vec::new();
         let mut create_network = |part: &str, subnet| {
-            let (name, hub) = NamespaceName::create(format!("{name}-{part}"), &options)?;
-            hubs.push(name);
+            let (hub_name, hub) = NamespaceName::create(format!("{name}-{part}"), &options)?;
+            hubs.push(hub_name);
             Network::with_hub(hub, subnet)
         };
         let host = &options.host;
-        let private = host
-            .second_interface
-            .then(|| create_network("private", Subnet::PRIVATE))
-            .transpose()?;
+        let mut private = None;
+        if host.second_interface {
+            private = Some(create_network("private", Subnet::PRIVATE)?);
+        }
         let network = create_network("hub", Subnet::NODES)?;
         let router =
             host.ipv6_autoconf.then(|| Router::start(network.hub(), BRIDGE, AUTOCONF_PREFIX));
@@ -139,7 +135,7 @@ impl Lab {
         self.options.programs = programs;
     }
 
-    /// Adds a node and powers it on, without starting its daemon.
+    /// Adds a node and powers it on, without starting its daemon. Returns its index, from 0.
     pub fn add_node(&mut self) -> Result<usize> {
         let index = self.nodes.len();
         let number = u8::try_from(index + 1).context("a lab has at most 253 nodes")?;
@@ -158,17 +154,16 @@ impl Lab {
     /// Adds routes between the hub and the private network through this node.
     fn add_routes_between_networks(&self, private: &Network, node: &Node) -> Result<()> {
         let hub = self.network.hub();
-        let private = private.hub();
+        let private_hub = private.hub();
         Subnet::PRIVATE.route(hub, node.address())?;
-        Subnet::NODES.route(private, node.private_address())?;
+        Subnet::NODES.route(private_hub, node.private_address())?;
         if Path::new("/proc/sys/net/ipv6").exists() {
             Subnet::PRIVATE.route(hub, node.address_v6())?;
-            Subnet::NODES.route(private, node.private_address_v6())?;
+            Subnet::NODES.route(private_hub, node.private_address_v6())?;
         }
         Ok(())
     }
 
-    /// The node with this index.
     pub fn node(&self, index: usize) -> &Node {
         &self.nodes[index]
     }
@@ -248,7 +243,7 @@ impl Lab {
         self.network.hub().spawn(work)
     }
 
-    /// The hub's own addresses, as nodes see a client there.
+    /// The hub's own IPv4 and IPv6 address, as nodes see a client there.
     pub fn outside_addresses(&self) -> [IpAddr; 2] {
         addresses_of_hub(Subnet::NODES)
     }
@@ -272,6 +267,7 @@ impl Lab {
 
     /// Gives the hub `count` more addresses, so that a test can act as several clients.
     pub fn more_outside_addresses(&self, count: u8) -> Result<Vec<IpAddr>> {
+        // `HUB` is the last part of the hub's address. The new addresses are just below it.
         let first = (HUB - 1).checked_sub(count).context("more addresses than the network has")?;
         (first..HUB - 1)
             .map(|number| {
@@ -309,7 +305,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Joins a node to the swarm of the first one.
+    /// Joins a node to the swarm of the first one. `role` is `manager` or `worker`.
     pub fn join(&self, index: usize, role: &str) -> Result<()> {
         let first = &self.nodes[0];
         let node = &self.nodes[index];
@@ -388,7 +384,8 @@ fn unused_name(parent_dir: &Path) -> String {
         let name =
             format!("swl{}x{}", std::process::id(), LAB_COUNT.fetch_add(1, Ordering::Relaxed));
         let prefix = format!("{name}-");
-        let mut namespaces = std::fs::read_dir(NAMESPACES_DIR).into_iter().flatten().flatten();
+        let mut namespaces =
+            std::fs::read_dir(NAMESPACES_DIR).into_iter().flatten().filter_map(Result::ok);
         let is_used = namespaces
             .any(|file| file.file_name().to_string_lossy().starts_with(&prefix))
             || parent_dir.join(&name).exists()

@@ -11,13 +11,14 @@ use tar::{Archive, Builder, EntryType, Header};
 
 use crate::image::digest;
 
+const ROOT_UID: u64 = 0;
+
 /// Directories that Debian has merged into `/usr`. Some packages still use the top-level paths.
 const MERGED_DIRS: &[&str] = &["bin", "lib", "lib64", "sbin"];
 
-/// Files that containers do not need.
+/// Directories that containers do not need.
 const UNUSED_DIRS: &[&str] = &["usr/share/doc", "usr/share/locale", "usr/share/man"];
 
-/// A layer of an image.
 #[derive(Clone, Debug)]
 pub struct Layer {
     /// Digest of the archive before its compression.
@@ -43,6 +44,7 @@ impl Layer {
 /// The files of a layer.
 pub struct LayerFiles {
     tar: Builder<Vec<u8>>,
+    /// The directories that packages have added, so that each one is added only once.
     dirs: BTreeSet<PathBuf>,
 }
 
@@ -56,7 +58,7 @@ impl LayerFiles {
     /// Adds the symbolic links of a merged `/usr`, such as `bin` to `usr/bin`.
     pub fn add_links(&mut self) -> Result<()> {
         for name in MERGED_DIRS {
-            let mut header = header(EntryType::Symlink, 0o777, 0);
+            let mut header = header(EntryType::Symlink, 0o777, ROOT_UID);
             self.tar.append_link(&mut header, name, format!("usr/{name}"))?;
         }
         Ok(())
@@ -68,9 +70,9 @@ impl LayerFiles {
         Ok(self.tar.append_data(&mut header, path, std::io::empty())?)
     }
 
-    /// Adds a file of root.
+    /// Adds a file that belongs to root.
     pub fn add_file(&mut self, path: &str, mode: u32, content: &[u8]) -> Result<()> {
-        let mut header = header(EntryType::Regular, mode, 0);
+        let mut header = header(EntryType::Regular, mode, ROOT_UID);
         header.set_size(content.len() as u64);
         Ok(self.tar.append_data(&mut header, path, content)?)
     }
@@ -98,7 +100,7 @@ impl LayerFiles {
             let mut header = entry.header().clone();
             let kind = header.entry_type();
             let path = usr_merged_path(&entry.path()?);
-            // Some packages contain the links of `add_links`, which would land directly in `usr`.
+            // Some packages contain the links of `add_links`. Their `bin` would become `usr/bin`.
             let is_merge_link =
                 kind == EntryType::Symlink && path.parent() == Some(Path::new("usr"));
             let is_duplicate_dir = kind == EntryType::Directory && !self.dirs.insert(path.clone());

@@ -27,6 +27,7 @@ pub struct Load {
     started: Instant,
 }
 
+/// The stop flag of all clients, and their results so far. See [`Outcome`] for the counters.
 #[derive(Default)]
 struct Shared {
     is_over: AtomicBool,
@@ -36,11 +37,9 @@ struct Shared {
     versions: Mutex<BTreeSet<String>>,
 }
 
-/// The result of a load.
 #[derive(Debug)]
 pub struct Outcome {
     pub responses: u64,
-    /// Duration of the load.
     pub lasted: Duration,
     /// Persistent connections that the service closed gracefully.
     pub reconnects: u64,
@@ -55,6 +54,7 @@ impl Load {
     pub fn start(lab: &Lab, servers: &[SocketAddr]) -> Self {
         let shared = Arc::new(Shared::default());
         let started = Instant::now();
+        // Each client is a thread on the host outside of the cluster.
         let mut clients = Vec::new();
         for number in 0..RECONNECTING_CLIENTS {
             let shared = Arc::clone(&shared);
@@ -80,7 +80,7 @@ impl Load {
         self.shared.reconnects.load(Ordering::Relaxed)
     }
 
-    /// The versions that have answered on new connections so far.
+    /// The versions of the service that have answered on new connections so far.
     pub fn versions(&self) -> BTreeSet<String> {
         self.shared.versions.lock().clone()
     }
@@ -146,28 +146,25 @@ fn reconnecting_client(
 
 /// Keeps one connection, and opens another one after the service has closed it.
 fn persistent_client(shared: &Shared, server: SocketAddr, started: Instant) -> Result<()> {
-    let mut conversation: Option<Conversation> = None;
+    let mut reusable: Option<Conversation> = None;
     while !shared.is_over() {
-        let send_request = |conversation: &mut Option<Conversation>| {
-            let connection = match conversation.take() {
+        // The connection is only put back if it can take another request.
+        let mut send_request = || -> Result<()> {
+            let mut connection = match reusable.take() {
                 Some(connection) => connection,
                 None => Conversation::with(server)?,
             };
-            let connection = conversation.insert(connection);
             let response =
                 connection.request("GET /whoami").context("on a persistent connection")?;
             Caller::parse(&response)?;
-            if !connection.stays() {
+            if connection.is_kept_alive() {
+                reusable = Some(connection);
+            } else {
                 shared.reconnects.fetch_add(1, Ordering::Relaxed);
-                *conversation = None;
             }
             Ok(())
         };
-        let outcome = send_request(&mut conversation);
-        if outcome.is_err() {
-            conversation = None;
-        }
-        shared.record(outcome, server, started);
+        shared.record(send_request(), server, started);
         std::thread::sleep(PERSISTENT_PAUSE);
     }
     Ok(())

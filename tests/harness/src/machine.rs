@@ -25,20 +25,18 @@ use test_machine::{Namespace, run, wait_for};
 use crate::http;
 
 /// Timeout of starting the kernel and systemd. Emulation on a busy host takes a minute.
-const BOOT_MAX: Duration = Duration::from_secs(400);
+const BOOT_TIMEOUT: Duration = Duration::from_secs(400);
 
 /// Timeout of a command in a machine.
-const COMMAND_MAX: Duration = Duration::from_secs(300);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Timeout of an HTTP request.
-const FETCH_MAX: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longest interval for requesting the result of a command. Each request needs processor time of
 /// the machine.
 const RESULT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
-/// Memory of a machine.
-const MEMORY: &str = "1G";
+const MACHINE_MEMORY: &str = "1G";
 
 /// Options of the guest's kernel. `mitigations=off` saves time. With `norandmaps`, a program always
 /// has the same addresses, so the emulator translates it only once. The serial getty is masked,
@@ -72,6 +70,7 @@ pub struct Machine {
     number: u8,
     dir: PathBuf,
     system: System,
+    /// `None` while the machine is off.
     emulator: Option<Emulator>,
 }
 
@@ -113,7 +112,6 @@ impl Machine {
         self.dir.join("disk.qcow2")
     }
 
-    /// Whether the machine is powered on.
     pub fn is_on(&self) -> bool {
         self.emulator.is_some()
     }
@@ -123,7 +121,8 @@ impl Machine {
         let process = self.emulator_command().spawn().context("failed to start QEMU")?;
         let open = |name: &str| wait_for("QEMU", || Ok(Ok(Channel::open(&self.dir.join(name))?)));
         let monitor = open("monitor")?;
-        monitor.request("qmp_capabilities", &json!({}), COMMAND_MAX)?;
+        // QEMU accepts no other request before this one.
+        monitor.request("qmp_capabilities", &json!({}), COMMAND_TIMEOUT)?;
         self.emulator = Some(Emulator { process, monitor, agent: open("agent")? });
         Ok(())
     }
@@ -150,7 +149,7 @@ impl Machine {
             ["qemu-system-x86_64", "q35", "tcg,thread=multi", "Westmere"]
         };
         let mut command = self.system.tool(program);
-        command.args(["-nodefaults", "-display", "none", "-M", board, "-m", MEMORY]);
+        command.args(["-nodefaults", "-display", "none", "-M", board, "-m", MACHINE_MEMORY]);
         command.args(["-accel", accelerator, "-cpu", processor]);
         command
             .arg("-kernel")
@@ -184,7 +183,7 @@ impl Machine {
     /// If it does not boot; contains the end of the kernel log.
     pub fn wait_booted(&self) -> Result<()> {
         let agent = &self.emulator()?.agent;
-        agent.synchronize(BOOT_MAX).with_context(|| {
+        agent.synchronize(BOOT_TIMEOUT).with_context(|| {
             let console = std::fs::read(self.console()).unwrap_or_default();
             let console = String::from_utf8_lossy(&console);
             let end: Vec<&str> = console.lines().rev().take(10).collect();
@@ -203,11 +202,11 @@ impl Machine {
     /// Reboots the machine with systemd and waits until it executes commands again.
     pub fn reboot(&self) -> Result<()> {
         let Emulator { agent, monitor, .. } = self.emulator()?;
-        agent.synchronize(BOOT_MAX)?;
+        agent.synchronize(BOOT_TIMEOUT)?;
         // The reboot stops the agent before it can report a result, so wait for the reset event.
         let command = json!({ "path": "/bin/systemctl", "arg": ["reboot"] });
-        agent.request("guest-exec", &command, COMMAND_MAX)?;
-        monitor.wait_event("RESET", BOOT_MAX)?;
+        agent.request("guest-exec", &command, COMMAND_TIMEOUT)?;
+        monitor.wait_event("RESET", BOOT_TIMEOUT)?;
         self.wait_booted()
     }
 
@@ -224,7 +223,7 @@ impl Machine {
     fn set_link(&self, is_up: bool) -> Result<()> {
         let link = json!({ "name": "eth0", "up": is_up });
         let monitor = &self.emulator()?.monitor;
-        monitor.request("set_link", &link, COMMAND_MAX).map(drop)
+        monitor.request("set_link", &link, COMMAND_TIMEOUT).map(drop)
     }
 
     /// Runs a shell script as root and returns its output.
@@ -232,23 +231,20 @@ impl Machine {
     /// # Errors
     /// If the exit code is not 0; contains the error output.
     pub fn run(&self, script: &str) -> Result<String> {
-        self.run_within(script, COMMAND_MAX)
+        self.run_within(script, COMMAND_TIMEOUT)
     }
 
     /// Like [`Self::run`] with another timeout.
-    ///
-    /// # Errors
-    /// If the exit code is not 0; contains the error output.
     pub fn run_within(&self, script: &str, limit: Duration) -> Result<String> {
         let agent = &self.emulator()?.agent;
-        agent.synchronize(BOOT_MAX)?;
+        agent.synchronize(BOOT_TIMEOUT)?;
         let command = json!({ "path": "/bin/sh", "arg": ["-c", script], "capture-output": true });
-        let started = agent.request("guest-exec", &command, COMMAND_MAX)?;
+        let started = agent.request("guest-exec", &command, COMMAND_TIMEOUT)?;
         let process = json!({ "pid": started["pid"] });
         let start = Instant::now();
         let mut interval = Duration::from_millis(20);
         loop {
-            let result = agent.request("guest-exec-status", &process, COMMAND_MAX)?;
+            let result = agent.request("guest-exec-status", &process, COMMAND_TIMEOUT)?;
             if result["exited"] == true {
                 let output = channel::text(&result["out-data"])?;
                 if result["exitcode"] == 0 {
@@ -301,9 +297,8 @@ impl Drop for Machine {
     }
 }
 
-/// Fetches a page from a virtual machine.
 pub fn fetch(address: std::net::IpAddr, port: u16, path: &str) -> Result<String> {
-    http::get((address, port).into(), path, FETCH_MAX)
+    http::get((address, port).into(), path, FETCH_TIMEOUT)
 }
 
 /// Whether this host can run machines without emulating their processor. A host that is itself

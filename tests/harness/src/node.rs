@@ -1,4 +1,5 @@
-//! A node of a lab: a network namespace and a PID namespace with a daemon.
+//! A node of a lab: a network namespace and a PID namespace with a daemon. The hub network connects
+//! all nodes and the hub, a host outside of the cluster.
 
 mod commands;
 mod programs;
@@ -24,7 +25,6 @@ use crate::{HostOptions, LabOptions, Programs, host};
 pub use commands::{Finished, words};
 pub use queries::Task;
 
-/// A node of a lab.
 pub struct Node {
     name: String,
     namespace_name: NamespaceName,
@@ -36,11 +36,13 @@ pub struct Node {
     programs: Programs,
     daemon_args: Vec<String>,
     host: HostOptions,
+    /// `None` while the node is powered off.
     init: Option<Init>,
 }
 
 /// PID 1 of the node. All processes of the node end with it.
 struct Init {
+    /// The parent of PID 1, outside of the PID namespace. It exits after PID 1.
     process: Child,
     pipes: Mutex<(ChildStdin, BufReader<ChildStdout>)>,
 }
@@ -101,7 +103,6 @@ impl Node {
         Subnet::PRIVATE.address(self.number).into()
     }
 
-    /// IPv6 address on the private network.
     pub fn private_address_v6(&self) -> IpAddr {
         Subnet::PRIVATE.address_v6(self.number).into()
     }
@@ -144,12 +145,11 @@ impl Node {
         self.dir.join("state.ext4")
     }
 
-    /// Path of the daemon's socket.
     pub fn socket(&self) -> PathBuf {
         self.dir.join("swarmd.sock")
     }
 
-    /// PID of the node's init process on the host.
+    /// Host PID of the parent of the node's PID 1, which shares the node's mounts and network.
     pub fn pid(&self) -> Option<u32> {
         self.init.as_ref().map(|init| init.process.id())
     }
@@ -169,7 +169,6 @@ impl Node {
         &self.cgroup_parent
     }
 
-    /// Whether the node is powered on.
     pub fn is_on(&self) -> bool {
         self.init.is_some()
     }
@@ -202,7 +201,6 @@ impl Node {
     pub fn power_off(&mut self) {
         if let Some(mut init) = self.init.take() {
             // Closing its input ends PID 1, so the kernel kills all other processes of the node.
-            // `process` is the parent of PID 1, and exits after it.
             drop(init.pipes);
             drop(init.process.wait());
         }
@@ -216,6 +214,7 @@ impl Node {
     /// Connects the network link again.
     pub fn plug(&self) -> Result<()> {
         self.net.ip("link set eth0 up")?;
+        // The kernel has removed the route through the hub when the link went down.
         Subnet::NODES.route_remote(&self.net)
     }
 

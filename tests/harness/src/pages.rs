@@ -17,10 +17,10 @@ pub struct Step {
 /// If the page or section is missing, has no commands, or has a line without a prompt.
 #[must_use]
 pub fn steps(page: &str) -> Vec<Step> {
-    let (file, section) = page.split_once('#').unwrap_or((page, ""));
+    let file = page.split('#').next().unwrap_or(page);
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/howto").join(file);
     let mut text = std::fs::read_to_string(path).expect("the page exists");
-    if !section.is_empty() {
+    if let Some((_, section)) = page.split_once('#') {
         let (_, rest) = text
             .split_once(&format!("\n## {section}\n"))
             .unwrap_or_else(|| panic!("{page} is missing"));

@@ -21,7 +21,7 @@ pub const DNS_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127,
 pub const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Timeout of a DNS query. For external names, the DNS server waits up to 4 s per upstream server.
-const QUERY_MAX: Duration = Duration::from_secs(10);
+const DNS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum size of a DNS response over UDP, in bytes.
 const DNS_BYTES_MAX: u16 = 4096;
@@ -40,6 +40,7 @@ pub struct Probe {
     namespace: Namespace,
 }
 
+/// The response to a DNS query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub code: ResponseCode,
@@ -55,7 +56,6 @@ pub fn hostname(task: &str) -> String {
 }
 
 impl Probe {
-    /// The task's default hostname.
     pub fn hostname(&self) -> String {
         hostname(&self.task)
     }
@@ -76,8 +76,8 @@ impl Probe {
         count: usize,
     ) -> Result<Result<Vec<Self>, String>> {
         let format = "{{.ID}} {{.Name}} {{.Node}} {{.DesiredState}} {{.CurrentState}}";
-        let list = ["service", "ps", "--no-trunc", "--format", format, service];
-        let list = lab.node(manager).ctl(&list)?;
+        let args = ["service", "ps", "--no-trunc", "--format", format, service];
+        let list = lab.node(manager).ctl(&args)?;
         let mut probes = Vec::new();
         for line in list.lines() {
             let words: Vec<&str> = line.split(' ').collect();
@@ -153,7 +153,6 @@ impl Probe {
         Ok(whoami(&self.get(address, "/whoami")?))
     }
 
-    /// Opens a TCP connection.
     pub fn connect(&self, address: SocketAddr) -> Result<TcpStream> {
         self.within(|| {
             let stream = TcpStream::connect_timeout(&address, ANSWER_MAX)
@@ -203,14 +202,16 @@ impl Probe {
 }
 
 impl Node {
-    /// PID of the init process of a task's container on the host.
+    /// Host PID of the init process of the container that runs the task with this ID.
     pub fn container_pid(&self, task: &str) -> Result<u32> {
         let entries = std::fs::read_dir("/proc").context("reading /proc")?;
         let pids = entries.flatten().filter_map(|entry| {
             let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
             let groups = std::fs::read_to_string(entry.path().join("cgroup")).ok()?;
             let cgroup = format!("/{}/{task}", self.cgroup_parent());
-            groups.lines().find(|line| line.ends_with(&cgroup))?;
+            if !groups.lines().any(|line| line.ends_with(&cgroup)) {
+                return None;
+            }
             let status = std::fs::read_to_string(entry.path().join("status")).ok()?;
             // The last number of `NSpid` is the PID in the innermost namespace, the container's.
             let line = status.lines().find(|line| line.starts_with("NSpid:"))?;
@@ -247,15 +248,16 @@ fn resolve(name: &str, kind: RecordType) -> Result<Answer> {
     let bytes = query.to_vec()?;
 
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-    socket.set_read_timeout(Some(QUERY_MAX))?;
+    socket.set_read_timeout(Some(DNS_TIMEOUT))?;
     socket.connect(DNS_SERVER)?;
     socket.send(&bytes)?;
     let mut packet = vec![0; usize::from(u16::MAX)];
     let length = uninterrupted(|| socket.recv(&mut packet)).context("waiting for the response")?;
     let mut reply = Message::from_vec(&packet[..length])?;
     if reply.metadata.truncation {
-        let mut stream = TcpStream::connect_timeout(&DNS_SERVER, QUERY_MAX)?;
-        stream.set_read_timeout(Some(QUERY_MAX))?;
+        let mut stream = TcpStream::connect_timeout(&DNS_SERVER, DNS_TIMEOUT)?;
+        stream.set_read_timeout(Some(DNS_TIMEOUT))?;
+        // Over TCP, two bytes with its length precede each message.
         let length = u16::try_from(bytes.len())?.to_be_bytes();
         stream.write_all(&[&length[..], &bytes].concat())?;
         let mut length = [0; 2];

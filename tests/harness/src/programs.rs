@@ -21,7 +21,6 @@ pub struct Programs {
 }
 
 impl Programs {
-    /// The programs in `dir`.
     pub fn in_dir(dir: &Path) -> Result<Self> {
         let find = |name: &str| {
             let path = dir.join(name);

@@ -1,4 +1,4 @@
-//! A container registry in the hub network of a lab.
+//! A container registry on a lab's hub, its host outside of the cluster.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,12 +14,12 @@ use tokio::sync::oneshot;
 
 use crate::Lab;
 
-/// Port of the registry.
 const PORT: u16 = 5000;
 
 /// A running registry. It stops when dropped.
 pub struct LabRegistry {
     registry: Arc<Registry>,
+    /// Dropping this sender ends the thread.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<Result<()>>>,
 }
@@ -28,7 +28,7 @@ impl LabRegistry {
     /// Starts a registry on the hub, where all nodes reach it by plain HTTP. `settings.listen` is
     /// ignored.
     pub fn start(lab: &Lab, settings: Settings) -> Result<Self> {
-        let [address, _] = lab.outside_addresses();
+        let [address, _ipv6] = lab.outside_addresses();
         let settings = Settings { listen: SocketAddr::new(address, PORT), ..settings };
         let (result_sender, result_receiver) = mpsc::sync_channel(1);
         let (stop, stopped) = oneshot::channel();
@@ -64,7 +64,7 @@ impl LabRegistry {
         Ok(format!("{}/{name}", self.host()))
     }
 
-    /// The registry itself, for images, faults and requests.
+    /// The registry itself, to add images, inject faults and read the received requests.
     pub fn inner(&self) -> &Registry {
         &self.registry
     }

@@ -1,7 +1,7 @@
 //! A slow and lossy network between the nodes, for kernels without netem.
 //!
-//! The nodes route their IPv4 packets for each other to the hub, whose kernel forwards nothing. A
-//! thread reads them there, drops some, and sends the others later.
+//! The nodes route their IPv4 packets for each other to the hub (the host outside of the cluster),
+//! whose kernel forwards nothing. A thread reads them there, drops some, and delays the others.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -17,8 +17,7 @@ use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketType, ipp
 
 use crate::Lab;
 
-/// Interval at which the thread checks whether to stop.
-const IDLE_MAX: Duration = Duration::from_millis(50);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Relays packets until it is dropped. The nodes then no longer reach each other.
 pub struct Relay {
@@ -29,7 +28,7 @@ pub struct Relay {
 impl Lab {
     /// Delays the packets between all nodes, and drops some of them.
     pub fn relay(&self, round_trip: Duration, lost_percent: u64) -> Result<Relay> {
-        let [hub, _] = self.outside_addresses();
+        let [hub, _ipv6] = self.outside_addresses();
         let is_over = Arc::default();
         let mut link = self.outside(|| {
             std::fs::write("/proc/sys/net/ipv4/ip_forward", "0")?;
@@ -69,6 +68,7 @@ impl Drop for Relay {
     }
 }
 
+/// The state of the relay's thread.
 struct Link {
     input: OwnedFd,
     output: OwnedFd,
@@ -86,16 +86,16 @@ impl Link {
         let mut buffer = vec![0; 1 << 16];
         while !self.is_over.load(Ordering::Relaxed) {
             let now = Instant::now();
-            for (_, to, packet) in
-                in_flight.drain(..in_flight.partition_point(|(due, ..)| *due <= now))
-            {
+            let due_count = in_flight.partition_point(|(due, ..)| *due <= now);
+            for (_, to, packet) in in_flight.drain(..due_count) {
                 let to = SocketAddrV4::new(to, 0);
                 // A packet that is too large is lost, as on a real link.
                 let _ = rustix::net::sendto(&self.output, &packet, SendFlags::empty(), &to);
             }
-            let wait = in_flight.front().map_or(IDLE_MAX, |(due, ..)| *due - now);
+            let wait = in_flight.front().map_or(STOP_CHECK_INTERVAL, |(due, ..)| *due - now);
             let mut ready = [PollFd::new(&self.input, PollFlags::IN)];
-            if poll(&mut ready, Some(&wait.min(IDLE_MAX).try_into()?)).unwrap_or(0) == 0 {
+            if poll(&mut ready, Some(&wait.min(STOP_CHECK_INTERVAL).try_into()?)).unwrap_or(0) == 0
+            {
                 continue;
             }
             let (length, _) = rustix::net::recv(&self.input, &mut buffer[..], RecvFlags::empty())?;
@@ -121,8 +121,9 @@ impl Link {
 
 /// Sets the checksum of TCP or UDP, which the kernel omits between virtual devices.
 fn complete_checksum(packet: &mut [u8]) {
+    // The low four bits of the first byte are the length of the IP header, in 32-bit words.
     let (header, content) = packet.split_at_mut(usize::from(packet[0] & 0x0f) * 4);
-    // The offset of the checksum in the header of TCP (protocol 6) or UDP (17).
+    // The offset of the checksum in the header of TCP or UDP. Byte 9 is the protocol, 6 or 17.
     let checksum_offset = match header[9] {
         6 => 16,
         17 => 6,

@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result};
 
 use crate::{Programs, run};
 
+/// The commit of the last release.
 const COMMIT: &str = include_str!("../../released/commit.txt");
 /// The programs to build. Each has a Cargo package of the same name.
 const PROGRAMS: [&str; 5] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath", "swarm-proxy"];
@@ -27,17 +28,17 @@ pub fn programs(current: &Programs, cache: &Path) -> Result<Programs> {
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     let lock = File::create(dir.join("lock"))?;
     lock.lock()?;
-    let programs = dir.join("programs");
-    if !programs.exists() {
+    let programs_dir = dir.join("programs");
+    if !programs_dir.exists() {
         let work = dir.join("work");
         build(&work)?;
-        fs::rename(work.join("programs"), &programs)?;
+        fs::rename(work.join("programs"), &programs_dir)?;
         fs::remove_dir_all(work)?;
     }
     Ok(Programs {
-        swarmd: programs.join("swarmd"),
-        swarmctl: programs.join("swarmctl"),
-        shim: programs.join("swarm-shim"),
+        swarmd: programs_dir.join("swarmd"),
+        swarmctl: programs_dir.join("swarmctl"),
+        shim: programs_dir.join("swarm-shim"),
         ..current.clone()
     })
 }

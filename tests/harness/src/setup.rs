@@ -51,13 +51,16 @@ pub fn lab_on(host: HostOptions, daemon_args: &[&str]) -> Option<Lab> {
     Some(Lab::new(options).expect("this machine can run a lab"))
 }
 
-/// Like [`lab_on`], with a swarm of one manager that has an image `busybox:1`.
+/// Like [`lab_on`], with a swarm of one manager and no workers that has the image `busybox:1`.
 ///
 /// # Panics
 /// If the machine supports labs, but creating one fails.
 #[must_use]
 pub fn lab_with_busybox(host: HostOptions, daemon_args: &[&str]) -> Option<Lab> {
-    let mut lab = has_containers().then(|| lab_on(host, daemon_args))??;
+    if !has_containers() {
+        return None;
+    }
+    let mut lab = lab_on(host, daemon_args)?;
     lab.form_swarm(1, 0).expect("a swarm");
     lab.load_image(&ImageRecipe::busybox()).expect("the image is loaded");
     Some(lab)
@@ -104,10 +107,10 @@ pub fn with_environment(
 ) -> std::io::Result<Programs> {
     let mut script = "#!/bin/sh\n".to_owned();
     for (name, value) in variables {
-        writeln!(script, "export {name}={value}").expect("a string takes everything");
+        writeln!(script, "export {name}={value}").expect("a String accepts all writes");
     }
     writeln!(script, "exec {} \"$@\"", programs.swarmd.display())
-        .expect("a string takes everything");
+        .expect("a String accepts all writes");
     let swarmd = dir.join("swarmd-with-environment");
     std::fs::write(&swarmd, script)?;
     std::fs::set_permissions(&swarmd, PermissionsExt::from_mode(0o755))?;

@@ -15,10 +15,9 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use crate::http::{self, Response};
 use crate::{Lab, wait_for};
 
-/// Timeout of a connection, and of each read.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The host of a route. Each request has a connection of its own.
+/// A host name that the proxies of the nodes serve. Each request has a connection of its own.
 #[derive(Clone)]
 pub struct Site {
     host: String,
@@ -65,14 +64,14 @@ impl Site {
         call: &str,
         headers: &[&str],
         body: &[u8],
-        limit: Duration,
+        read_timeout: Duration,
     ) -> Result<Response> {
         let request = http::encode(call, &self.host, headers, body);
         if self.tls.is_none() {
-            return http::send(connect(node, 80, limit)?, &request);
+            return http::send(connect(node, 80, read_timeout)?, &request);
         }
         let stream = self.handshake(node)?;
-        stream.sock.set_read_timeout(Some(limit))?;
+        stream.sock.set_read_timeout(Some(read_timeout))?;
         http::send(stream, &request)
     }
 
@@ -106,7 +105,7 @@ impl Site {
         Ok(stream)
     }
 
-    /// Opens a connection with TLS that stays idle after a request.
+    /// Opens a TLS connection, and leaves it idle after the first byte of a response.
     pub fn idle(&self, node: IpAddr) -> Result<TcpStream> {
         let mut stream = self.handshake(node)?;
         stream.write_all(format!("GET / HTTP/1.1\r\nHost: {}\r\n\r\n", self.host).as_bytes())?;
@@ -115,9 +114,9 @@ impl Site {
     }
 }
 
-fn connect(node: IpAddr, port: u16, limit: Duration) -> Result<TcpStream> {
+fn connect(node: IpAddr, port: u16, read_timeout: Duration) -> Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&(node, port).into(), IO_TIMEOUT)?;
-    stream.set_read_timeout(Some(limit))?;
+    stream.set_read_timeout(Some(read_timeout))?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }

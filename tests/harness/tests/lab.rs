@@ -1,4 +1,4 @@
-//! A lab's machines run programs, can be cut off and switched off, and leave nothing behind.
+//! A lab's nodes run programs, can be cut off and switched off, and leave nothing behind.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -48,9 +48,9 @@ fn lab_removes_all_resources() {
     }
 
     lab.node(0).unplug().unwrap();
-    assert!(page(&lab, 0).is_err(), "a disconnected machine does not respond");
+    assert!(page(&lab, 0).is_err(), "a disconnected node does not respond");
     lab.node(0).plug().unwrap();
-    wait_until("the machine to be reachable", || Ok(page(&lab, 0).is_ok()));
+    wait_until("the node to be reachable", || Ok(page(&lab, 0).is_ok()));
 
     let pid = lab.node(0).pids_of("web").unwrap()[0];
     assert!(lab.node(0).memory_kib(pid).unwrap() > 0);
@@ -60,10 +60,10 @@ fn lab_removes_all_resources() {
 
     lab.node_mut(1).power_off();
     assert!(page(&lab, 1).is_err());
-    assert!(lab.node(1).pids_of("web").is_err(), "it is off");
+    assert!(lab.node(1).pids_of("web").is_err(), "a node that is off runs no commands");
     lab.node_mut(1).power_on().unwrap();
     lab.node(1).launch_daemon().unwrap();
-    wait_until("the machine to be reachable again", || Ok(page(&lab, 1).is_ok()));
+    wait_until("the node to be reachable again", || Ok(page(&lab, 1).is_ok()));
 
     let namespaces = lab.namespaces();
     drop(lab);
@@ -83,6 +83,7 @@ fn systemd_cgroups_are_mounted_like_systemd_mounts_them() {
     let mounts = std::fs::read_to_string(format!("/proc/{pid}/mountinfo")).unwrap();
     let cgroups: Vec<&str> = mounts
         .lines()
+        // The fifth field is the mount point.
         .filter(|line| line.split(' ').nth(4).unwrap().starts_with("/sys/fs/cgroup"))
         .collect();
     assert!(!cgroups.is_empty(), "{mounts}");
@@ -111,6 +112,7 @@ fn ipv6_autoconf_configures_address_and_default_route() {
             Ok(String::from_utf8(output.stdout)?)
         })
     };
+    // `proto ra` marks the routes that come from a router advertisement.
     wait_until("a default route", || Ok(route("eth0")?.contains("proto ra")));
     let output = lab.node(0).inside(|| {
         let words = ["-6", "addr", "show", "dev", "eth0", "scope", "global"];
@@ -120,16 +122,10 @@ fn ipv6_autoconf_configures_address_and_default_route() {
     let advertised_prefix = "fd79::";
     assert!(addresses.contains(advertised_prefix), "{addresses}");
 
-    // On a veth pair that the router of the hub does not reach, an advertisement from `b0` gives
-    // the node a second default route, through `a0`. `proto ra` marks such routes.
-    let namespace = lab.node(0).namespace();
-    let add = ["-n", namespace, "link", "add", "a0", "type", "veth"];
-    for words in [
-        &[&add[..], &["peer", "b0"]].concat()[..],
-        &["-n", namespace, "link", "set", "a0", "up"],
-        &["-n", namespace, "link", "set", "b0", "up"],
-    ] {
-        assert!(Command::new("ip").args(words).status().unwrap().success());
+    // On a veth pair that the lab's own router does not reach, an advertisement from `b0` gives
+    // the node a second default route, through `a0`.
+    for command in ["link add a0 type veth peer b0", "link set a0 up", "link set b0 up"] {
+        lab.node(0).net().ip(command).unwrap();
     }
     let prefix = Ipv6Addr::new(0xfd66, 0, 0, 0, 0, 0, 0, 0);
     wait_until("a route through a0", || {
@@ -152,12 +148,13 @@ fn private_network_is_reachable_through_first_node_only() {
         for node in lab.nodes() {
             node.inside(|| connect(target)).unwrap();
         }
-        assert!(lab.outside(|| connect(target)).is_err(), "no forwarding yet");
-        let file = match address {
+        // A host outside of the cluster routes to the target through the first node.
+        assert!(lab.outside(|| connect(target)).is_err(), "the node does not forward yet");
+        let forwarding_switch = match address {
             IpAddr::V4(_) => "/proc/sys/net/ipv4/ip_forward",
             IpAddr::V6(_) => "/proc/sys/net/ipv6/conf/all/forwarding",
         };
-        lab.node(0).inside(|| Ok(std::fs::write(file, "1")?)).unwrap();
+        lab.node(0).inside(|| Ok(std::fs::write(forwarding_switch, "1")?)).unwrap();
         lab.outside(|| connect(target)).unwrap();
     }
 }

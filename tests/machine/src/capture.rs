@@ -41,7 +41,6 @@ struct Shared {
     is_over: AtomicBool,
 }
 
-/// A frame on the wire.
 #[derive(Clone, Debug)]
 pub struct Frame {
     /// Time since the Unix epoch.
@@ -158,7 +157,6 @@ impl Shared {
 }
 
 impl Frame {
-    /// Whether the frame contains these bytes.
     pub fn holds(&self, text: &[u8]) -> bool {
         self.bytes.windows(text.len()).any(|window| window == text)
     }
@@ -166,12 +164,16 @@ impl Frame {
     /// The UDP datagram in the frame, if it uses IPv4.
     pub fn datagram(&self) -> Option<Datagram<'_>> {
         const UDP: u8 = 17;
+        const IP_HEADER_MIN: usize = 20;
         // The Ethernet header has 14 bytes. It ends with the type, which is 0x0800 for IPv4.
-        let packet = self.bytes.get(14..).filter(|_| self.bytes[12..14] == [0x08, 0x00])?;
+        let (ethernet, packet) = self.bytes.split_at_checked(14)?;
         // The low four bits of the first byte are the length of the IP header, in 32-bit words.
         let ip_length = usize::from(packet.first()? & 0x0f) * 4;
-        let (ip, rest) = packet.split_at_checked(ip_length).filter(|(ip, _)| ip.len() >= 20)?;
-        let (udp, content) = rest.split_first_chunk::<8>().filter(|_| ip[9] == UDP)?;
+        let (ip, rest) = packet.split_at_checked(ip_length)?;
+        if ethernet[12..] != [0x08, 0x00] || ip.len() < IP_HEADER_MIN || ip[9] != UDP {
+            return None;
+        }
+        let (udp, content) = rest.split_first_chunk::<8>()?;
         Some(Datagram {
             from: Ipv4Addr::new(ip[12], ip[13], ip[14], ip[15]),
             port: u16::from_be_bytes([udp[2], udp[3]]),
@@ -181,9 +183,12 @@ impl Frame {
 }
 
 impl Datagram<'_> {
-    /// The VXLAN network identifier.
+    /// The VXLAN network identifier, if this is a VXLAN packet.
     pub fn vni(&self) -> Option<u32> {
-        let header = self.content.get(..8).filter(|_| self.port == VXLAN_PORT)?;
+        if self.port != VXLAN_PORT {
+            return None;
+        }
+        let header = self.content.get(..8)?;
         Some(u32::from_be_bytes([0, header[4], header[5], header[6]]))
     }
 }

@@ -32,7 +32,7 @@ pub fn run(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Whether a program is installed.
+/// Whether a program can be started.
 pub fn has_program(name: &str) -> bool {
     Command::new(name).arg("--version").output().is_ok()
 }
@@ -59,6 +59,7 @@ pub fn has_containers() -> bool {
     has_root() && has_package(busybox::PROGRAM, "busybox-static")
 }
 
+/// Like [`is_root`], but also prints why the test is skipped.
 fn has_root() -> bool {
     if !is_root() {
         skip("needs root");

@@ -37,7 +37,6 @@ impl Namespace {
         Ok(namespace)
     }
 
-    /// Opens an existing namespace.
     pub fn open(path: impl AsRef<Path>) -> Result<Self> {
         let path = path.as_ref();
         Ok(Self {

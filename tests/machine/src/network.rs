@@ -45,7 +45,6 @@ impl Subnet {
         Ipv4Addr::new(10, self.0, 0, number + u8::from(skips_dns_server))
     }
 
-    /// The IPv6 address of a machine.
     pub fn address_v6(self, number: u8) -> Ipv6Addr {
         // The IPv6 prefix shows the same digits as the IPv4 subnet: 78 becomes 0x78.
         let digits = u16::from(self.0 / 10) << 4 | u16::from(self.0 % 10);
@@ -80,8 +79,8 @@ impl Subnet {
         Ok(())
     }
 
-    /// Adds the route to a remote network through the hub. It disappears when the interface is
-    /// down.
+    /// In [`Self::NODES`], adds the route to the network `REMOTE` through the hub. The kernel
+    /// removes it when the interface goes down.
     pub fn route_remote(self, machine: &Namespace) -> Result<()> {
         if self == Self::NODES {
             machine.ip(&format!("route replace {REMOTE} via {}", self.address(HUB)))?;
@@ -118,7 +117,7 @@ impl Network {
         &self.hub
     }
 
-    /// Connects a new interface of a machine.
+    /// Connects a new interface of a machine. `number` selects its addresses, and starts at 1.
     pub fn connect(&self, machine: &Namespace, interface: &str, number: u8) -> Result<()> {
         let path = machine.path();
         self.hub.ip(&format!("link add v{number} type veth peer name {interface} netns {path}"))?;

@@ -8,11 +8,11 @@ use anyhow::{Result, bail};
 /// Timeout of every condition and operation. Emulated machines are slow.
 pub const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Interval between two checks. It grows with the elapsed time: a command such as `service ls`
-/// needs processor time that the condition may depend on.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_millis(200);
 
+/// The pause between two checks. It grows with the elapsed time, because a check such as `service
+/// ls` needs processor time that the condition may depend on.
 fn interval(start: Instant) -> Duration {
     (start.elapsed() / 10).clamp(INTERVAL_MIN, INTERVAL_MAX)
 }
@@ -74,5 +74,5 @@ pub async fn until(what: &str, mut is_true: impl AsyncFnMut() -> bool) {
 /// If it takes longer than [`TIMEOUT`].
 pub async fn with_timeout<T>(operation: impl Future<Output = T>) -> T {
     let result = tokio::time::timeout(TIMEOUT, operation).await;
-    result.expect("the operation times out")
+    result.expect("the operation ends in time")
 }

@@ -1,4 +1,4 @@
-//! A swarm of three managers on virtual machines, which all tests share.
+//! The virtual machines that tests share: first without a swarm, then as one or three managers.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -12,19 +12,19 @@ use harness::machine::system::System;
 /// Timeout of a change in the cluster.
 pub(crate) const CHANGE_MAX: Duration = Duration::from_secs(180);
 
-/// The machines. In a swarm, the service `web` has one task on each of them.
+/// The machines. After [`Self::join`], the service `web` has one task on each of them.
 pub(crate) struct Cluster {
     pub(crate) machines: Vec<Machine>,
-    /// Number of machines in the swarm.
-    members: usize,
+    /// Number of machines in the swarm, which are the first of `machines`.
+    node_count: usize,
 }
 
 impl Cluster {
-    /// Boots a number of machines.
+    /// Boots `count` machines from the disk of `system`, with their files in `dir`.
     pub(crate) fn boot(system: &System, dir: &Path, count: u8) -> Result<Self> {
         let machines: Result<_> =
             (1..=count).map(|number| Machine::new(number, system, dir)).collect();
-        let mut cluster = Self { machines: machines?, members: 0 };
+        let mut cluster = Self { machines: machines?, node_count: 0 };
         cluster.measure("boot", |cluster| {
             for machine in &mut cluster.machines {
                 machine.power_on()?;
@@ -41,7 +41,7 @@ impl Cluster {
         // Emulated machines are too slow to send a heartbeat every second.
         first.run("swarmctl init --dispatcher-heartbeat 5s")?;
         first.run("swarmctl image load /root/busybox.tar")?;
-        self.members = 1;
+        self.node_count = 1;
         self.restore()
     }
 
@@ -62,7 +62,7 @@ impl Cluster {
             machine.run(&join)?;
             report("join", start);
         }
-        self.members = self.machines.len();
+        self.node_count = self.machines.len();
         self.restore()?;
         let load = "swarmctl image load /root/web.tar && swarmctl image load /root/busybox.tar";
         for machine in &self.machines {
@@ -97,15 +97,16 @@ impl Cluster {
             }
             machine.plug()?;
         }
-        if self.members == 0 {
+        if self.node_count == 0 {
             return Ok(());
         }
-        let follower_states = " Ready Reachable".repeat(self.members - 1);
+        // Every machine must list all nodes as ready: one leader, and the others as reachable.
+        let follower_states = " Ready Reachable".repeat(self.node_count - 1);
         let ready = format!(
             "test \"$(swarmctl node ls --format '{{{{.Status}}}} {{{{.ManagerStatus}}}}' | sort | xargs)\" \
              = 'Ready Leader{follower_states}'"
         );
-        for machine in &self.machines[..self.members] {
+        for machine in &self.machines[..self.node_count] {
             machine.wait_until(&ready, CHANGE_MAX)?;
         }
         self.machines[0]

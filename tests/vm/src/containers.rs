@@ -8,20 +8,20 @@ use harness::image::WEB_PORT;
 
 use crate::cluster::{CHANGE_MAX, Cluster};
 
-/// Timeout of each script of a developer's day.
+/// Timeout of each of the two scripts that run a developer's typical commands.
 const HALF_DAY_MAX: Duration = Duration::from_mins(10);
 
 pub(crate) fn published_port_is_reachable_from_outside(cluster: &mut Cluster) -> Result<()> {
     for machine in &cluster.machines {
         let page = machine.fetch(WEB_PORT, "/whoami")?;
-        // The routing mesh preserves the address of the client, which is this test on the hub.
+        // The routing mesh preserves the address of the client, which is this test program.
         ensure!(page.contains("client=10.0.0.254"), "{}: {page}", machine.name());
     }
     Ok(())
 }
 
 pub(crate) fn limits_are_enforced(cluster: &mut Cluster) -> Result<()> {
-    let [machine, ..] = &cluster.machines[..] else { unreachable!() };
+    let machine = &cluster.machines[0];
     // `yes` reaches the CPU limit. An inner shell reaches the PID limit, because a shell exits when
     // it cannot fork, and the container must keep running.
     machine.run(
@@ -30,13 +30,13 @@ pub(crate) fn limits_are_enforced(cluster: &mut Cluster) -> Result<()> {
          'busybox yes > /dev/null & busybox sh -c \"while :; do busybox sleep 1000 & done\"
           exec busybox sleep 2000'",
     )?;
-    let cgroup = "pid=$(pgrep -xf 'busybox sleep 2000') && \
+    let enter_cgroup = "pid=$(pgrep -xf 'busybox sleep 2000') && \
                   cd /sys/fs/cgroup$(cut -d : -f 3 /proc/$pid/cgroup)";
-    let limits = machine.run(&format!("{cgroup} && cat memory.max cpu.max pids.max"))?;
+    let limits = machine.run(&format!("{enter_cgroup} && cat memory.max cpu.max pids.max"))?;
     // 64 MiB, 20 ms of CPU time in each 100 ms, and 20 processes.
     ensure!(limits == "67108864\n20000 100000\n20\n", "{limits}");
     let reached = "grep 'nr_throttled [1-9]' cpu.stat && grep 'max [1-9]' pids.events";
-    machine.wait_until(&format!("{cgroup} && {reached}"), CHANGE_MAX)?;
+    machine.wait_until(&format!("{enter_cgroup} && {reached}"), CHANGE_MAX)?;
 
     machine.run(
         "swarmctl service create --detach --name greedy --restart-condition none \
@@ -63,7 +63,7 @@ pub(crate) fn local_containers_survive_a_reboot(cluster: &mut Cluster) -> Result
          swarmctl stop -t 1 stopped",
     )?;
     machine.reboot()?;
-    cluster.restore()?;
+    cluster.restore()?; // Waits until the node is ready.
     let machine = &cluster.machines[0];
     let states =
         "swarmctl ps --all --filter is-task=false --format '{{.Names}}={{.State}}' | sort | xargs";
@@ -83,18 +83,18 @@ pub(crate) fn local_containers_survive_a_reboot(cluster: &mut Cluster) -> Result
 }
 
 pub(crate) fn containers_survive_package_upgrade(cluster: &mut Cluster) -> Result<()> {
-    let [_, machine, ..] = &cluster.machines[..] else { unreachable!() };
+    let machine = &cluster.machines[1];
     let daemon = "systemctl show --property MainPID swarmd";
     let containers = "pgrep -x web";
-    let before = (machine.run(daemon)?, machine.run(containers)?);
+    let old_daemon = machine.run(daemon)?;
+    let old_containers = machine.run(containers)?;
     machine.run("dpkg --install /root/swarmd_*.deb")?;
+    // The service must answer at once, even before the new daemon is ready.
     machine.fetch(WEB_PORT, "/whoami")?;
     machine.wait_until("swarmctl node ls", CHANGE_MAX)?;
-    let after = (machine.run(daemon)?, machine.run(containers)?);
-    let (old_daemon, old_containers) = &before;
-    let (new_daemon, new_containers) = &after;
-    ensure!(old_daemon != new_daemon, "the daemon was not replaced: {after:?}");
-    ensure!(old_containers == new_containers, "{before:?} became {after:?}");
+    ensure!(machine.run(daemon)? != old_daemon, "the daemon must be replaced: {old_daemon}");
+    let new_containers = machine.run(containers)?;
+    ensure!(old_containers == new_containers, "{old_containers:?} became {new_containers:?}");
     Ok(())
 }
 
@@ -103,6 +103,5 @@ pub(crate) fn developer_works_for_a_day_without_a_swarm(cluster: &mut Cluster) -
     machine.wait_until("swarmctl image load /root/busybox.tar", CHANGE_MAX)?;
     machine.run_within(developer_day::BEFORE_REBOOT, HALF_DAY_MAX)?;
     machine.reboot()?;
-    let finished = machine.run_within(developer_day::AFTER_REBOOT, HALF_DAY_MAX);
-    finished.map(drop)
+    machine.run_within(developer_day::AFTER_REBOOT, HALF_DAY_MAX).map(drop)
 }

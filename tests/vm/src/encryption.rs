@@ -19,26 +19,25 @@ const SET_PID: &str = "pid=$(pgrep -xf 'busybox httpd -f -p 7000 -h /')";
 pub(crate) fn encrypted_network_uses_wireguard_of_the_kernel(cluster: &mut Cluster) -> Result<()> {
     // Two machines switch to the kernel. They keep this option, so later tests also run with both
     // implementations of WireGuard.
-    for machine in [0, 2] {
-        cluster.machines[machine].run(
+    for index in [0, 2] {
+        cluster.machines[index].run(
             "grep -q wireguard /etc/default/swarmd ||
              sed -i 's/\"$/ --kernel-wireguard\"/' /etc/default/swarmd && systemctl restart swarmd",
         )?;
-        cluster.restore()?;
+        cluster.restore()?; // Waits until all nodes are ready.
     }
     for (machine, expected) in cluster.machines.iter().zip(["kernel", "user space", "kernel"]) {
         let used = machine.run("swarmctl info --format '{{.WireGuard}}'")?;
         ensure!(used.trim() == expected, "{}: {used}", machine.name());
     }
     let capture = Capture::start()?;
-    let [first, ..] = &cluster.machines[..] else { unreachable!() };
+    let first = &cluster.machines[0];
     first.run(&format!(
         "swarmctl network create --opt encrypted sealed &&
          swarmctl service create --quiet --name sealed --mode global --network sealed busybox:1 \
          /bin/busybox sh -c 'echo {TEXT} > /index.html; exec busybox httpd -f -p 7000 -h /'"
     ))?;
-    let addresses: Result<Vec<Ipv4Addr>> = cluster.machines.iter().map(address).collect();
-    let addresses = addresses?;
+    let addresses = cluster.machines.iter().map(task_address).collect::<Result<Vec<_>>>()?;
     for machine in &cluster.machines {
         machine.wait_until(&fetch_all(&addresses), CHANGE_MAX)?;
     }
@@ -53,8 +52,9 @@ pub(crate) fn encrypted_network_uses_wireguard_of_the_kernel(cluster: &mut Clust
 
     let wireguard_senders = capture.senders(WIREGUARD_PORT, |_| true);
     ensure!(wireguard_senders.len() == 3, "WireGuard is used by {wireguard_senders:?}");
-    let plaintext = capture.holding(TEXT);
-    ensure!(plaintext == 0, "{plaintext} frames contain the page");
+    let plaintext_frames = capture.holding(TEXT);
+    ensure!(plaintext_frames == 0, "{plaintext_frames} frames contain the page");
+    // Nor may a packet with the VXLAN identifier (VNI) of this network appear outside of WireGuard.
     let vni_line = first.run("swarmctl network inspect sealed | grep VNI")?;
     let vni: u32 = vni_line
         .trim_matches(|c: char| !c.is_ascii_digit())
@@ -66,7 +66,7 @@ pub(crate) fn encrypted_network_uses_wireguard_of_the_kernel(cluster: &mut Clust
 }
 
 /// The address of a machine's task on the encrypted network.
-fn address(machine: &Machine) -> Result<Ipv4Addr> {
+fn task_address(machine: &Machine) -> Result<Ipv4Addr> {
     let show = "ip -4 -o address show eth0 | sed 's|.*inet \\([0-9.]*\\)/.*|\\1|'";
     let address = machine.run(&format!("{SET_PID}; nsenter --net --target $pid {show}"))?;
     address.trim().parse().with_context(|| address.clone())

@@ -6,7 +6,7 @@ use harness::{Machine, wait_for};
 
 use crate::cluster::{CHANGE_MAX, Cluster};
 
-/// Waits until the service responds through this machine.
+/// Waits until the service `web` responds through this machine.
 fn wait_served(machine: &Machine) -> Result<()> {
     wait_for("the service", || Ok(Ok(machine.fetch(WEB_PORT, "/whoami")?))).map(drop)
 }
@@ -42,7 +42,7 @@ pub(crate) fn leader_loses_power(cluster: &mut Cluster) -> Result<()> {
     })?;
     wait_served(&cluster.machines[survivor])?;
     cluster.measure("return of a machine that lost its power", |cluster| {
-        cluster.restore()?;
+        cluster.restore()?; // Powers it on, and waits until all nodes are ready.
         wait_served(&cluster.machines[leader])
     })
 }

@@ -1,7 +1,8 @@
 //! The cluster of the README on the kinds of servers that people have.
 //!
-//! Emulation is slow, so two hosts of [`table`] form one cluster, and [`pair`] runs each check on both.
-//! Their disks contain nothing of swarm, and are created only once: the machines download the archive.
+//! Emulation is slow, so two hosts of [`table`] form one cluster, and [`pair`] runs each check on
+//! both. Their disks contain nothing of swarm, and are created only once: the machines download the
+//! release archive from the hub, the test's own servers in place of the internet.
 
 mod node;
 mod pair;
@@ -36,10 +37,10 @@ struct PreparedHost {
 
 /// Runs `swarm-vm hosts DIRECTORY RELEASE-SITE [--keep] [NAME...]`.
 pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
-    let mut file =
+    let mut next_path =
         || words.next().map(PathBuf::from).context("usage: swarm-vm hosts DIRECTORY RELEASE-SITE");
-    let dir = file()?;
-    let site = file()?;
+    let dir = next_path()?;
+    let site = next_path()?;
     let (keep_flags, selected): (Vec<_>, Vec<_>) = words.partition(|word| word == "--keep");
     let hosts = select(&selected)?
         .into_iter()
@@ -48,21 +49,22 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
             Ok(PreparedHost { host, number, system })
         })
         .collect::<Result<Vec<_>>>()?;
-    let machines = dir.join("machines");
-    isolate(&machines)?;
+    let machines_dir = dir.join("machines");
+    isolate(&machines_dir)?;
     exit_on_signal()?;
-    let hub = Hub::start(&machines)?;
+    let hub = Hub::start(&machines_dir)?;
     publish(&hub, &find_archive(&site)?, "x86_64")?;
-    let mut programs = vec![("amd64", PathBuf::from(busybox::PROGRAM))];
+    let mut busyboxes = vec![("amd64", PathBuf::from(busybox::PROGRAM))];
     if let Some(arm) = hosts.iter().find(|prepared| matches!(prepared.host.server, Server::Arm)) {
         let archive = std::env::var_os(ARM_ARCHIVE_VAR).context(ARM_ARCHIVE_VAR)?;
         publish(&hub, Path::new(&archive), "aarch64")?;
-        programs.push(("arm64", arm.system.dir().join("busybox")));
+        busyboxes.push(("arm64", arm.system.dir().join("busybox")));
     }
     let mut results = Results::default();
-    for [manager, worker] in hosts.as_chunks().0 {
-        let nodes = [Node::start(manager, &machines)?, Node::start(worker, &machines)?];
-        let pair = Pair { nodes, hub: &hub, programs: &programs };
+    let (host_pairs, _none_left) = hosts.as_chunks();
+    for [manager, worker] in host_pairs {
+        let nodes = [Node::start(manager, &machines_dir)?, Node::start(worker, &machines_dir)?];
+        let pair = Pair { nodes, hub: &hub, programs: &busyboxes };
         let name = format!("{} with {}", manager.host.name, worker.host.name);
         results.record(&name, || pair.test());
         if !keep_flags.is_empty() {
@@ -78,7 +80,8 @@ pub(crate) fn names() -> String {
     HOSTS.each_ref().map(|host| host.name).join(", ")
 }
 
-/// An even number of hosts with the numbers of their machines: those whose names contain a word, or all.
+/// The hosts whose names contain one of `words`, or all without words, each with the number of its
+/// machine. One more host is added if that is necessary to form pairs.
 fn select(words: &[String]) -> Result<Vec<(&'static Host, u8)>> {
     for word in words {
         let is_known = HOSTS.iter().any(|host| host.name.contains(word));

@@ -1,4 +1,4 @@
-//! `curl URL/install.sh | sudo sh` on a machine without swarm, from a release on a server of the test.
+//! `curl URL/install.sh | sudo sh` on a machine without swarm, from the test's own web server.
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use harness::{eventually, run};
 
 use crate::cluster::{CHANGE_MAX, report};
 
-/// The server of the release, on the hub. `cargo xtask` puts it into the installer.
+/// The address of the test's web server. `cargo xtask` puts it into the installer.
 pub(crate) const SERVER: &str = "10.0.0.254";
 
-/// Settings of the swarm. On a busy host, emulated machines are silent for many seconds.
+/// Settings of the swarm. On a busy host, emulated machines miss heartbeats for many seconds.
 pub(crate) const RELAXED_TIMEOUTS: &str =
     "--dispatcher-heartbeat 5s --replace-after 30s --disconnect-grace 45s";
 
@@ -26,7 +26,7 @@ pub(crate) struct Fresh {
     pub(crate) system: System,
     /// The directory of the release.
     pub(crate) site: PathBuf,
-    /// The system with Vagrant, if a selected test needs it.
+    /// The download of a Debian system with Vagrant. `None` if no selected test needs it.
     pub(crate) hypervisor: Option<Result<PathBuf>>,
     /// For temporary files.
     pub(crate) dir: PathBuf,
@@ -47,7 +47,10 @@ impl Fresh {
     }
 }
 
-/// Turns the release into a later one, in which one file differs.
+/// A shell command that leaves the release as it is.
+const UNCHANGED: &str = "";
+
+/// Turns the release into a later one, in which one file differs. `$1` is the original directory.
 const NEXT_RELEASE: &str = "
     tar -xzf swarmd-*.tar.gz
     rm swarmd-*.tar.gz*
@@ -80,7 +83,7 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
     machine.wait_booted()?;
     let download = format!("curl -fsSL https://{SERVER}/install.sh");
     let install = format!("su - vagrant -c '{download} | sudo sh' 2>&1");
-    publish("")?;
+    publish(UNCHANGED)?;
     machine.wait_until(&download, CHANGE_MAX)?;
 
     // An unsupported machine or a damaged download fails, and leaves no files.
@@ -99,7 +102,7 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
     ensure!(machine.run(files)? == before, "a failed installation left files");
 
     // The unmodified release installs a working daemon.
-    publish("")?;
+    publish(UNCHANGED)?;
     let start = Instant::now();
     let output = machine.run(&install)?;
     report("curl | sudo sh", start);
@@ -111,21 +114,22 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
          swarmctl image load /root/web.tar
          swarmctl service create --quiet --name web --publish {WEB_PORT}:{WEB_PORT} web:1"
     ))?;
-    let serves = || eventually("the service", || Ok(machine.fetch(WEB_PORT, "/").is_ok()));
-    serves()?;
+    let wait_served = || eventually("the service", || Ok(machine.fetch(WEB_PORT, "/").is_ok()));
+    wait_served()?;
 
     // The installed script contains the key of its release, so it rejects a key from the server.
     publish(OTHER_KEY)?;
     expect_error(&machine, "/usr/local/lib/swarmd/install.sh", "is not signed")?;
-    let processes = || anyhow::Ok((machine.run("pidof swarmd")?, machine.run("pidof web")?));
-    let (daemon, container) = processes()?;
+
+    // An upgrade replaces the daemon, and keeps the container.
+    let daemon = machine.run("pidof swarmd")?;
+    let container = machine.run("pidof web")?;
     publish(NEXT_RELEASE)?;
     machine.run(&install)?;
     machine.run("grep 'next release' /etc/sysctl.d/60-swarmd.conf")?;
-    let (new_daemon, new_container) = processes()?;
-    ensure!(new_daemon != daemon, "the upgrade kept the daemon");
-    ensure!(new_container == container, "the upgrade replaced the container");
-    serves()
+    ensure!(machine.run("pidof swarmd")? != daemon, "the upgrade kept the daemon");
+    ensure!(machine.run("pidof web")? == container, "the upgrade replaced the container");
+    wait_served()
 }
 
 fn expect_error(machine: &Machine, script: &str, message: &str) -> Result<()> {

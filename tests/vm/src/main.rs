@@ -134,9 +134,9 @@ struct Options {
     package: PathBuf,
     /// The test program of the container runtime.
     runtime: PathBuf,
-    /// The directory of `cargo xtask release`. Its key is next to it.
+    /// The output directory of `cargo xtask release`. The signing key is next to it.
     site: PathBuf,
-    release: Release,
+    debian: Release,
     /// Only create the disk of the machines.
     create_disk: bool,
     /// Leave the cluster running for the user. Only named tests run.
@@ -154,7 +154,7 @@ impl Options {
             package: file()?.into(),
             runtime: file()?.into(),
             site: file()?.into(),
-            release: RELEASES[0],
+            debian: RELEASES[0],
             create_disk: false,
             keep: false,
             basic: false,
@@ -163,7 +163,7 @@ impl Options {
         for word in words {
             if let Some(name) = word.strip_prefix("--release=") {
                 let release = RELEASES.into_iter().find(|release| release.name == name);
-                options.release = release.with_context(|| {
+                options.debian = release.with_context(|| {
                     let names = RELEASES.map(|release| release.name).join(", ");
                     format!("unknown release {name:?}: valid are {names}")
                 })?;
@@ -207,7 +207,7 @@ fn main() -> Result<()> {
     }
     let options = Options::parse(words)?;
     let dir = options.package.parent().context("a package has a directory")?;
-    let base = match Base::create(dir, options.release) {
+    let base = match Base::create(dir, options.debian) {
         Ok(base) => base,
         Err(error) => {
             println!("missing: cannot download Debian packages: {error:#} (virtual machines)");
@@ -218,11 +218,12 @@ fn main() -> Result<()> {
     };
     let system = install(&base, &options, dir)?;
     let mut on_fresh = options.select(ON_FRESH_MACHINES);
-    if options.release.name != RELEASES[0].name && !on_fresh.is_empty() {
+    if options.debian.name != RELEASES[0].name && !on_fresh.is_empty() {
         println!("The installer and Vagrant only run on {}", RELEASES[0].name);
         on_fresh.clear();
     }
-    let fresh = (!on_fresh.is_empty()).then(|| base.fresh(&[dir.join(WEB_IMAGE)])).transpose()?;
+    let fresh_system =
+        if on_fresh.is_empty() { None } else { Some(base.fresh(&[dir.join(WEB_IMAGE)])?) };
     // Download before `isolate`, which cuts this process off from the network of the host.
     let needs_vagrant = on_fresh.iter().any(|test| test.name.starts_with("vagrant"));
     let hypervisor = needs_vagrant.then(|| hypervisor::download(dir));
@@ -234,7 +235,7 @@ fn main() -> Result<()> {
     exit_on_signal()?;
     let mut results = Results::default();
     run_on_cluster(&options, &system, &machines, &mut results)?;
-    let Some(system) = fresh else {
+    let Some(system) = fresh_system else {
         return results.finish();
     };
     let mut fresh = Fresh { system, site: options.site.clone(), hypervisor, dir: machines };
@@ -244,7 +245,7 @@ fn main() -> Result<()> {
     results.finish()
 }
 
-/// Runs the tests that share machines with the package.
+/// Runs the tests that share the machines on which the package is installed.
 fn run_on_cluster(
     options: &Options,
     system: &System,
@@ -259,7 +260,7 @@ fn run_on_cluster(
     }
     let mut cluster = Cluster::boot(system, dir, if is_one_machine_enough { 1 } else { 3 })?;
     results.run(&without_swarm, &mut cluster);
-    if options.keep || on_one.len() + on_three.len() > 0 {
+    if options.keep || !on_one.is_empty() || !on_three.is_empty() {
         cluster.init()?;
     }
     results.run(&on_one, &mut cluster);
@@ -273,7 +274,6 @@ fn run_on_cluster(
     Ok(())
 }
 
-/// The names of all tests.
 fn all_tests() -> impl Iterator<Item = &'static str> {
     let lists = [WITHOUT_SWARM, ON_ONE_NODE, ON_THREE_NODES];
     let names = lists.into_iter().flatten().map(|test| test.name);
@@ -284,6 +284,7 @@ fn all_tests() -> impl Iterator<Item = &'static str> {
 #[derive(Default)]
 struct Results {
     passed: usize,
+    /// The name and the error of each failed test.
     failed: Vec<(String, String)>,
 }
 

@@ -1,5 +1,5 @@
-//! The tests of the container runtime, in `worker/shim/tests/runtime`, on a kernel with cgroup version 2
-//! and AppArmor.
+//! The tests of the container runtime, in `worker/shim/tests/runtime`, on a kernel with cgroup
+//! version 2 and AppArmor.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 
 use crate::cluster::Cluster;
 
-/// Name of their program in `/root` of the machines.
+/// Name of the test program in `/root` of the machines.
 pub(crate) const PROGRAM: &str = "runtime";
 
 /// The test modules that CI runs: they depend on the cgroup version or on AppArmor, or try the most
@@ -33,7 +33,7 @@ pub(crate) fn runtime_passes_other_tests(cluster: &mut Cluster) -> Result<()> {
     run(cluster, &skip_options.join(" "))
 }
 
-/// Runs the selected tests, a part on each machine.
+/// Runs a part of the tests on each machine. `selection` has the filters for the test program.
 fn run(cluster: &Cluster, selection: &str) -> Result<()> {
     let machines = &cluster.machines;
     let program = format!("SWARM_BIN_DIR=/usr/bin /root/{PROGRAM}");

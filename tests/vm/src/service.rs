@@ -1,5 +1,5 @@
-//! The systemd unit of the daemon. Containers are descendants of this service, so each of its settings
-//! could restrict them.
+//! The systemd unit of the daemon. Containers are descendants of this unit, so each of its
+//! settings could restrict them.
 
 use std::path::PathBuf;
 
@@ -18,6 +18,8 @@ const PROGRAM_32_BIT: &str = "\
 pub(crate) fn service_unit_does_not_restrict_containers(cluster: &mut Cluster) -> Result<()> {
     let machine = &cluster.machines[0];
     machine.run("mkdir -p /mnt/inside")?;
+    // The container prints what a unit could take away: capabilities, privileges, system calls, its
+    // OOM score and umask, access to the clock, and 32-bit programs. Then it mounts a tmpfs.
     machine.run(&format!(
         "swarmctl service create --quiet --name inside --cap-add ALL --security-opt apparmor=unconfined \
          --mount type=bind,source=/mnt,target=/mnt,bind-propagation=rshared busybox:1 /bin/busybox sh -c '
@@ -39,7 +41,7 @@ pub(crate) fn service_unit_does_not_restrict_containers(cluster: &mut Cluster) -
     );
     ensure!(inside == expected, "{inside}");
 
-    // Mounts of the container appear on the host, and programs of the service can open devices.
+    // Mounts of the container appear on the host, and processes in the unit can open devices.
     machine.run(
         "umount /mnt/inside
          set -e
@@ -84,6 +86,7 @@ pub(crate) fn install_script() -> PathBuf {
 pub(crate) fn install_script_reads_drop_ins(cluster: &mut Cluster) -> Result<()> {
     let machine = &cluster.machines[0];
     let options = "--state-dir /data/swarm --socket=/data/s.sock";
+    // Three ways in which a drop-in file of systemd can set the options of the daemon.
     for drop_in in [
         format!("Environment=\"SWARMD_OPTIONS={options}\"\nEnvironmentFile="),
         "EnvironmentFile=/root/options".to_owned(),

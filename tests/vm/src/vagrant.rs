@@ -1,4 +1,4 @@
-//! `vagrant up` with libvirt, in a checkout without an archive.
+//! `vagrant up` with libvirt, in a checkout without a release archive, so that Vagrant builds one.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -60,7 +60,7 @@ pub(crate) fn vagrant_creates_a_swarm_that_heals(fresh: &mut Fresh) -> Result<()
         "sudo swarmctl image load /root/web.tar && sudo swarmctl service create --quiet --name web \
          --replicas 3 --publish {WEB_PORT}:{WEB_PORT} --route web.test,port={WEB_PORT},tls=off web:1"
     ))?;
-    vagrant.wait_for_tasks("uniq", "manager-1 worker-1 worker-2")?;
+    vagrant.wait_for_task_nodes("uniq", "manager-1 worker-1 worker-2")?;
     wait_served(&[MANAGER, WORKER_1, WORKER_2])?;
     wait_for("the route", || {
         let mut curl = Command::new("curl");
@@ -72,7 +72,8 @@ pub(crate) fn vagrant_creates_a_swarm_that_heals(fresh: &mut Fresh) -> Result<()
     vagrant.step("vagrant halt -f worker-2")?;
     let start = Instant::now();
     vagrant.wait_for_nodes("manager-1 Ready worker-1 Ready worker-2 Down")?;
-    vagrant.wait_for_tasks("grep -cv worker-2", "3")?;
+    let count_on_other_nodes = "grep -cv worker-2";
+    vagrant.wait_for_task_nodes(count_on_other_nodes, "3")?;
     wait_served(&[MANAGER, WORKER_1])?;
     report("three tasks on the other machines", start);
 
@@ -97,7 +98,7 @@ fn create_checkout(checkout: &Path, url: &str) -> Result<()> {
     std::fs::create_dir_all(checkout.join("target/debug"))?;
     let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
     run(Command::new("cp").args(["-r", deploy]).arg(checkout))?;
-    // The developer's own machines.
+    // This directory would make Vagrant use the developer's own machines.
     run(Command::new("rm").arg("-rf").arg(checkout.join("deploy/vagrant/.vagrant")))?;
     Ok(std::fs::write(checkout.join("deploy/build.sh"), BUILD.replace("URL", url))?)
 }
@@ -135,7 +136,7 @@ impl Vagrant<'_> {
         self.run(&format!("vagrant ssh manager-1 -c '{script}' -- -T")).map(drop)
     }
 
-    /// Waits until a command prints these words. The machine repeats it, because Vagrant starts slowly.
+    /// Waits until a command prints these words. The manager repeats it, as Vagrant starts slowly.
     fn wait_for(&self, command: &str, words: &str) -> Result<()> {
         self.on_manager(&format!(
             "until [ \"$({command} | xargs)\" = '{words}' ]; do
@@ -151,10 +152,10 @@ impl Vagrant<'_> {
         self.wait_for(list, expected)
     }
 
-    /// `filter` receives the sorted nodes of the running tasks.
-    fn wait_for_tasks(&self, filter: &str, expected: &str) -> Result<()> {
+    /// Waits until the command `filter` turns the sorted nodes of running tasks into these words.
+    fn wait_for_task_nodes(&self, filter: &str, words: &str) -> Result<()> {
         let list = "sudo swarmctl service ps web --filter desired-state=running \
                     --format '{{.Node}} {{.CurrentState}}' | awk '$2 == \"Running\" { print $1 }' | sort";
-        self.wait_for(&format!("{list} | {filter}"), expected)
+        self.wait_for(&format!("{list} | {filter}"), words)
     }
 }

@@ -42,7 +42,7 @@ async fn create_and_update_service(docker: &Docker) -> Result<(), Error> {
     docker.create_network(network).await?;
     let secret = SecretSpec {
         name: Some("word".into()),
-        data: Some("YQ==".into()),
+        data: Some("YQ==".into()), // "a" in Base64
         ..Default::default()
     };
     docker.create_secret(secret).await?;
@@ -63,19 +63,20 @@ async fn create_and_update_service(docker: &Docker) -> Result<(), Error> {
         ..Default::default()
     };
     docker.create_service(spec, None).await?;
+    // Polls ten times per second until the only task runs.
     for attempt in 0.. {
         let mut tasks = docker.list_tasks(None::<query::ListTasksOptions>).await?;
         if tasks.pop().and_then(|task| task.status?.state) == Some(TaskState::RUNNING) {
             break;
         }
-        assert!(attempt < TIMEOUT_SECONDS * 10, "the task does not run");
+        assert!(attempt < TIMEOUT_SECONDS * 10, "the task must start in time");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let services = docker
         .list_services(None::<query::ListServicesOptions>)
         .await?;
     let spec = services[0].spec.clone();
-let version = services[0].version.clone();
+    let version = services[0].version.clone();
     let options = query::UpdateServiceOptions {
         version: version.and_then(|version| version.index).expect("a version") as i32,
         ..Default::default()

@@ -1,4 +1,4 @@
-//! Archives of the state that earlier versions stored, one per format version, for tests.
+//! Archives of the state that older daemons stored, one per format version, for tests.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// All archives, in the order of their versions.
+/// All archives, in the order of their format versions.
 ///
 /// # Panics
 /// If their directory is unreadable.
@@ -56,6 +56,7 @@ pub fn copies(paths: &[&str]) -> Vec<(String, TempDir)> {
     let mut copies = vec![];
     for archive in archives() {
         let dir = tempfile::tempdir().expect("a temporary directory");
+        // tar also fails if the archive lacks a path, so the result only counts if all exist.
         let unpacked = unpack(&archive, &arguments, dir.path());
         if !paths.iter().all(|path| dir.path().join(path).exists()) {
             continue;

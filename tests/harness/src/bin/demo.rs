@@ -6,7 +6,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use swarm_harness::browser::Browser;
 use swarm_harness::dashboard::Dashboard;
-use swarm_harness::demo::{Demo, Reporter};
+use swarm_harness::demo::{Demo, MANAGERS, Reporter, WORKERS};
 use swarm_harness::{Lab, LabOptions, Programs};
 
 const USAGE: &str = "Run a five-node swarm in network namespaces, as root
@@ -38,7 +38,7 @@ impl Reporter for Printer {
 fn main() -> Result<()> {
     let mut keep = false;
     let mut image = None;
-    let mut screenshot = None;
+    let mut screenshot: Option<String> = None;
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match arg.as_str() {
@@ -56,13 +56,14 @@ fn main() -> Result<()> {
     let programs = Programs::in_dir(exe.parent().unwrap_or(Path::new(".")))?;
     let mut lab = Lab::new(LabOptions { keep, ..LabOptions::new(programs) })?;
     let mut printer = Printer { start: Instant::now() };
-    let result = Demo::new(&mut lab, &mut printer, image).run().and_then(|()| {
-        screenshot.map_or(Ok(()), |screenshot| screenshot_dashboard(&mut lab, screenshot.as_ref()))
+    let result = Demo::new(&mut lab, &mut printer, image).run().and_then(|()| match screenshot {
+        Some(file) => screenshot_dashboard(&mut lab, file.as_ref()),
+        None => Ok(()),
     });
     if keep {
         print_instructions(&lab);
     }
-    drop(lab);
+    drop(lab); // Removes the swarm, unless it is kept.
     result?;
     if !keep {
         println!("\nAll processes, namespaces, mounts, cgroups and files of the demo are removed.");
@@ -70,15 +71,16 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Takes a picture of the dashboard after the loss of a worker.
+/// Takes a picture of the dashboard after the loss of the last worker. Node 0 is a manager.
 fn screenshot_dashboard(lab: &mut Lab, file: &Path) -> Result<()> {
     // `web` runs at most one task per node, so only four replicas fit after the loss of a node.
     lab.node(0).try_run("service scale -q web=4")?;
     let browser = Browser::start(lab, None)?;
     browser.emulate(1280, 820, "light")?;
-    let _dashboard = Dashboard::of_client(lab, &browser, "demo", "operator")?;
+    let role = "operator";
+    let _dashboard = Dashboard::of_client(lab, &browser, "demo", role)?;
     browser.wait_text("DNS: checked")?;
-    lab.node_mut(4).power_off();
+    lab.node_mut(MANAGERS + WORKERS - 1).power_off();
     browser.wait_text("the node is down")?;
     // The picture must not show a task that is still being replaced.
     browser.wait(

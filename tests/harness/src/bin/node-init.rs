@@ -10,8 +10,8 @@
 //! ```text
 //! start  LOG  PROGRAM  ARGUMENT...   ->  ok  7
 //! pids   swarmd                      ->  ok  7
-//! stop   15                          ->  ok
-//! stop   15                          ->  error  no daemon was started
+//! stop   SIGNAL-NUMBER               ->  ok
+//! stop   SIGNAL-NUMBER               ->  error  no daemon was started
 //! ```
 
 use std::collections::HashMap;
@@ -85,16 +85,13 @@ fn inner(name: &str, mounts: &[&str]) -> Result<()> {
         .context("mounting /run/swarm")?;
     host::mount_dns_server(RUN_DIR)?;
     // Must run before the reaper starts, which would consume the exit status of mount programs.
-    let mut rest = mounts.iter();
-    while let Some(kind) = rest.next() {
-        match (*kind, rest.as_slice()) {
-            ("cgroups", _) => host::mount_cgroups()?,
-            ("disk", [image, dir, ..]) => {
-                host::mount_disk(image, dir)?;
-                rest.nth(1);
-            }
+    let mut remaining = mounts;
+    while !remaining.is_empty() {
+        remaining = match remaining {
+            ["cgroups", rest @ ..] => host::mount_cgroups().map(|()| rest)?,
+            ["disk", image, dir, rest @ ..] => host::mount_disk(image, dir).map(|()| rest)?,
             _ => bail!("invalid mounts {mounts:?}"),
-        }
+        };
     }
     let init = Init::default();
     let reaped = init.reaped.clone();
@@ -103,9 +100,9 @@ fn inner(name: &str, mounts: &[&str]) -> Result<()> {
 }
 
 /// The PID of each process that was started here, and whether it has ended.
-type Reaped = Arc<Mutex<HashMap<u32, bool>>>;
+type HasEndedByPid = Arc<Mutex<HashMap<u32, bool>>>;
 
-fn reap(reaped: &Reaped) {
+fn reap(reaped: &HasEndedByPid) {
     loop {
         match rustix::process::wait(WaitOptions::empty()) {
             Ok(Some((pid, _))) => {
@@ -122,8 +119,8 @@ fn reap(reaped: &Reaped) {
 
 #[derive(Default)]
 struct Init {
-    daemon: Mutex<Option<u32>>,
-    reaped: Reaped,
+    daemon_pid: Mutex<Option<u32>>,
+    reaped: HasEndedByPid,
 }
 
 impl Init {
@@ -200,12 +197,12 @@ impl Init {
             .with_context(|| format!("running {program}"))?;
         let pid = child.id();
         reaped.insert(pid, false);
-        *self.daemon.lock() = Some(pid);
+        *self.daemon_pid.lock() = Some(pid);
         Ok(pid.to_string())
     }
 
     fn stop(&self, signal: i32) -> Result<String> {
-        let pid = self.daemon.lock().take().context("no daemon was started")?;
+        let pid = self.daemon_pid.lock().take().context("no daemon was started")?;
         let ended = || self.reaped.lock().get(&pid) == Some(&true);
         if !ended() {
             send_signal(pid, signal)?;
@@ -231,12 +228,13 @@ fn send_signal(pid: u32, signal: i32) -> Result<()> {
 
 /// The PID and the program name of each process of the node, except zombies.
 fn processes() -> impl Iterator<Item = (u32, String)> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().filter_map(Result::ok);
     entries.filter_map(|entry| {
         let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
         let name = std::fs::read_to_string(entry.path().join("comm")).ok()?;
-        let state = std::fs::read_to_string(entry.path().join("stat")).ok()?;
-        let zombie = state.rsplit(") ").next().is_some_and(|rest| rest.starts_with('Z'));
+        // In `stat`, the state follows the program name in parentheses.
+        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
+        let zombie = stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('Z'));
         (!zombie).then(|| (pid, name.trim_end().to_owned()))
     })
 }

@@ -23,15 +23,19 @@ pub fn exchange(node: &Node, request: &[u8]) -> Result<Vec<u8>> {
     let results = [stream.write_all(request), stream.read_to_end(&mut response).map(drop)];
     let closed = [io::ErrorKind::BrokenPipe, io::ErrorKind::ConnectionReset];
     for result in results {
-        result.or_else(|error| closed.contains(&error.kind()).then_some(()).ok_or(error))?;
+        match result {
+            Err(error) if !closed.contains(&error.kind()) => return Err(error.into()),
+            _ => {}
+        }
     }
     Ok(response)
 }
 
-/// The bytes of a request with a body of JSON, which may be empty.
+/// The bytes of a request such as `GET /info` with a body of JSON, which may be empty.
 pub fn encode(call: &str, body: &[u8]) -> Vec<u8> {
     let length = format!("Content-Length: {}", body.len());
-    crate::http::encode(call, "docker", &["Content-Type: application/json", &length], body)
+    let host = "docker";
+    crate::http::encode(call, host, &["Content-Type: application/json", &length], body)
 }
 
 /// Sends a request such as `POST /services/create` with a body of JSON, which may be empty.

@@ -28,22 +28,22 @@ impl Channel {
         &self,
         command: &str,
         arguments: &Value,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Value> {
-        self.exchange(command, arguments, limit, |_| true)
+        self.exchange(command, arguments, timeout, |_| true)
     }
 
     /// Waits until the agent responds. Discards responses to requests from before a reboot.
-    pub(super) fn synchronize(&self, limit: Duration) -> Result<()> {
+    pub(super) fn synchronize(&self, timeout: Duration) -> Result<()> {
         let id = NEXT_SYNC_ID.fetch_add(1, Ordering::Relaxed);
         let arguments = json!({ "id": id });
-        self.exchange("guest-sync", &arguments, limit, |value| *value == id).map(drop)
+        self.exchange("guest-sync", &arguments, timeout, |value| *value == id).map(drop)
     }
 
     /// Waits until QEMU reports an event.
-    pub(super) fn wait_event(&self, event: &str, limit: Duration) -> Result<()> {
+    pub(super) fn wait_event(&self, event: &str, timeout: Duration) -> Result<()> {
         let mut stream = self.0.lock();
-        while receive(&mut stream, event, limit)?["event"] != event {}
+        while receive(&mut stream, event, timeout)?["event"] != event {}
         Ok(())
     }
 
@@ -52,14 +52,14 @@ impl Channel {
         &self,
         command: &str,
         arguments: &Value,
-        limit: Duration,
+        timeout: Duration,
         is_accepted: impl Fn(&Value) -> bool,
     ) -> Result<Value> {
         let mut stream = self.0.lock();
         let request = json!({ "execute": command, "arguments": arguments });
         writeln!(stream.get_mut(), "{request}").with_context(|| format!("sending {command}"))?;
         loop {
-            let mut message = receive(&mut stream, command, limit)?;
+            let mut message = receive(&mut stream, command, timeout)?;
             if let Some(error) = message.get("error") {
                 bail!("{command}: {error}");
             }
@@ -73,11 +73,11 @@ impl Channel {
 }
 
 /// Reads the next message; a line of invalid JSON yields null. `what` describes it in errors.
-fn receive(stream: &mut BufReader<UnixStream>, what: &str, limit: Duration) -> Result<Value> {
-    stream.get_ref().set_read_timeout(Some(limit))?;
+fn receive(stream: &mut BufReader<UnixStream>, what: &str, timeout: Duration) -> Result<Value> {
+    stream.get_ref().set_read_timeout(Some(timeout))?;
     let mut line = String::new();
     let length = stream.read_line(&mut line);
-    if length.with_context(|| format!("no response to {what} in {limit:?}"))? == 0 {
+    if length.with_context(|| format!("no response to {what} in {timeout:?}"))? == 0 {
         bail!("QEMU has exited");
     }
     Ok(serde_json::from_str(&line).unwrap_or_default())

@@ -24,7 +24,6 @@ pub const REGISTRY: &str = "hub.test:5000";
 
 const REGISTRY_PORT: u16 = 5000;
 
-/// The running servers.
 pub struct Hub {
     /// The directory of the web server. Its `ca.crt` verifies the registry.
     pub files: PathBuf,
@@ -65,8 +64,8 @@ impl Hub {
         Ok(Self { files, registry, _web: web, _runtime: runtime })
     }
 
-    /// Adds the image `busybox:TAG` from pairs of an architecture and its program. Returns its
-    /// name.
+    /// Adds the image `busybox:TAG` from pairs of an architecture and its program, and returns its
+    /// full name. A layer with the tag ensures that each tag has a new blob to download.
     pub fn push_busybox(&self, tag: &str, programs: &[(&str, PathBuf)]) -> Result<String> {
         let mut images = vec![];
         for (architecture, program) in programs {
@@ -100,7 +99,8 @@ fn answer_query(socket: &UdpSocket) -> Result<()> {
         response.metadata.response_code = ResponseCode::NXDomain;
     } else if question.query_type() == RecordType::A {
         let address = RData::A(Subnet::NODES.address(HUB).into());
-        response.add_answer(Record::from_rdata(question.name().clone(), 60, address));
+        let ttl_seconds = 60;
+        response.add_answer(Record::from_rdata(question.name().clone(), ttl_seconds, address));
     }
     socket.send_to(&response.to_vec()?, client)?;
     Ok(())

@@ -1,6 +1,6 @@
 //! A computer with Vagrant and libvirt. It is a Debian system of its own, so that this host gets
-//! neither libvirt's services nor its networks. It needs the namespaces of [`super::isolate`], and
-//! ends with them.
+//! neither libvirt's services nor its networks. It must run in the private PID, mount and network
+//! namespaces that [`super::isolate`] creates, and ends with them.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -15,13 +15,13 @@ use super::system::{RELEASES, System, create_cached};
 const PACKAGES: &str = "vagrant,vagrant-libvirt,libvirt-daemon-system,libvirt-clients,qemu-system-x86,\
                         qemu-utils,dnsmasq-base,iproute2,iptables,openssh-client,procps,tini";
 
-/// The name of the Vagrant box.
+/// The name of the Vagrant box, the image from which Vagrant creates machines.
 const BOX: &str = "debian";
 
 /// In the notation of the program `timeout`.
 const COMMAND_TIMEOUT: &str = "25m";
 
-/// Creates the system in `dir` unless it exists.
+/// Creates the Debian system in `dir` unless it exists, and returns its root directory.
 pub fn download(dir: &Path) -> Result<PathBuf> {
     create_cached(dir, "hypervisor", &[PACKAGES], |to| {
         eprintln!("Creating a Debian system with Vagrant and libvirt: about a minute");

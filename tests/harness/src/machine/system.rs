@@ -16,20 +16,19 @@ use test_machine::run;
 #[derive(Clone, Copy, Debug)]
 pub struct Release {
     pub name: &'static str,
-    /// The release that contains its kernel.
-    kernel: &'static str,
+    kernel_release: &'static str,
 }
 
 /// Debian 12, 11 and 13, with systemd 252, 247 and 257.
 pub const RELEASES: [Release; 3] = [
-    Release { name: "bookworm", kernel: "bookworm" },
+    Release { name: "bookworm", kernel_release: "bookworm" },
     // Tests an old systemd on a newer kernel. `tests/vm/src/hosts` covers the kernel of bullseye.
-    Release { name: "bullseye", kernel: "bookworm" },
+    Release { name: "bullseye", kernel_release: "bookworm" },
     // With the newest kernel that Debian has packaged for it.
-    Release { name: "trixie", kernel: "trixie-backports" },
+    Release { name: "trixie", kernel_release: "trixie-backports" },
 ];
 
-/// The system of a server without swarm.
+/// The kind of server that a machine imitates. Swarm is not installed on it.
 pub enum Server {
     /// An x86-64 machine with the kernel of its release.
     Debian {
@@ -44,7 +43,7 @@ pub enum Server {
 }
 
 /// Packages of the emulator. They are only unpacked, so that this host does not change.
-const EMULATOR: &str = "qemu-system-x86,qemu-system-arm,qemu-utils,kmod";
+const EMULATOR_PACKAGES: &str = "qemu-system-x86,qemu-system-arm,qemu-utils,kmod";
 
 /// Packages of the machines. The smallest initial RAM disk makes them boot faster.
 const PACKAGES: &str = "tiny-initramfs,systemd-sysv,udev,kmod,iproute2,nftables,procps,apparmor,\
@@ -58,18 +57,18 @@ const ARM_PACKAGES: &str = "mawk,systemd-sysv,udev,kmod,iproute2,procps,qemu-gue
                             busybox-static,curl,linux-image-arm64-16k";
 
 /// Does the work of the installation scripts of [`ARM_PACKAGES`], which do not run.
-const ARM: &str = include_str!("arm.sh");
+const ARM_SCRIPT: &str = include_str!("arm.sh");
 
 /// Runs before the kernel is installed.
-const PREPARE: &str = include_str!("prepare.sh");
+const PREPARE_SCRIPT: &str = include_str!("prepare.sh");
 
 /// Runs after all packages are installed.
-const CUSTOMIZE: &str = include_str!("customize.sh");
+const CUSTOMIZE_SCRIPT: &str = include_str!("customize.sh");
 
 /// Adds a user, DHCP and a trusted certificate to a system without swarm.
-const FRESH: &str = include_str!("fresh.sh");
+const FRESH_SCRIPT: &str = include_str!("fresh.sh");
 
-/// The files that [`FRESH`] writes to `/tmp`. They are moved out of the disk, for the tests.
+/// The files that [`FRESH_SCRIPT`] writes to `/tmp`. They are moved out of the disk, for the tests.
 const SECRETS: [&str; 3] = ["ssh.key", "server.key", "server.crt"];
 
 /// Size of the disk. The file is sparse.
@@ -87,8 +86,9 @@ pub struct System {
 /// Downloaded Debian packages: the emulator and a system without swarm.
 pub struct Base {
     /// Part of the names of its files.
-    name: &'static str,
+    label: &'static str,
     emulator: PathBuf,
+    /// A tar file of the root file system.
     archive: PathBuf,
 }
 
@@ -98,15 +98,16 @@ impl Base {
         Self::with_packages(dir, release.name, release, "")
     }
 
+    /// Like [`Self::create`], with `extra` packages, separated by commas.
     fn with_packages(
         dir: &Path,
         label: &'static str,
         release: Release,
         extra: &str,
     ) -> Result<Self> {
-        let Release { name, kernel } = release;
-        let packages = format!("{PACKAGES},{KERNEL_PACKAGE}/{kernel},{extra}");
-        let inputs = [name, &packages, PREPARE, CUSTOMIZE].map(str::as_bytes);
+        let Release { name, kernel_release } = release;
+        let packages = format!("{PACKAGES},{KERNEL_PACKAGE}/{kernel_release},{extra}");
+        let inputs = [name, &packages, PREPARE_SCRIPT, CUSTOMIZE_SCRIPT].map(str::as_bytes);
         let archive = create_cached(dir, &format!("{label}.tar"), &inputs, |to| {
             eprintln!("Creating the Debian system {label} for virtual machines: about a minute");
             let mut create = Command::new("mmdebstrap");
@@ -119,29 +120,29 @@ impl Base {
                     ["doc", "man", "locale"]
                         .map(|dir| format!("--dpkgopt=path-exclude=/usr/share/{dir}/*")),
                 )
-                .arg(hook("essential", PREPARE))
-                .arg(hook("customize", CUSTOMIZE))
+                .arg(hook("essential", PREPARE_SCRIPT))
+                .arg(hook("customize", CUSTOMIZE_SCRIPT))
                 .args(["--include", &packages]);
-            if kernel != name {
+            if kernel_release != name {
                 // Only the kernel comes from the other release.
                 create
                     .arg(format!(
                         "--aptopt=APT::Default-Release \"/^{name}(-security|-updates)?$/\""
                     ))
                     .arg(format!(
-                        "--setup-hook=echo 'deb http://deb.debian.org/debian {kernel} main' \
+                        "--setup-hook=echo 'deb http://deb.debian.org/debian {kernel_release} main' \
                          > \"$1/etc/apt/sources.list.d/kernel.list\""
                     ));
             }
             run(create.arg(name).arg(to)).map(drop)
         })?;
-        Ok(Self { name: label, emulator: unpack_emulator(dir)?, archive })
+        Ok(Self { label, emulator: unpack_emulator(dir)?, archive })
     }
 
     /// Installs the swarm package with these daemon `options`, and copies `files` to `/root`.
     pub fn install(&self, package: &Path, files: &[PathBuf], options: &str) -> Result<System> {
         let files = [files, &[package.to_owned()]].concat();
-        self.system("system", &files, options, |root| {
+        self.create_disk("system", &files, options, |root| {
             eprintln!("Installing swarm on the disk of the virtual machines");
             let package = Path::new("/root").join(package.file_name().context("a file name")?);
             run(Command::new("chroot").arg(root).args(["dpkg", "--install"]).arg(package))?;
@@ -152,8 +153,8 @@ impl Base {
 
     /// A system without swarm, as a cloud or a Vagrant box provides it. Copies `files` to `/root`.
     pub fn fresh(&self, files: &[PathBuf]) -> Result<System> {
-        self.system("fresh", files, FRESH, |root| {
-            run(Command::new("chroot").arg(root).args(["sh", "-euc", FRESH]))?;
+        self.create_disk("fresh", files, FRESH_SCRIPT, |root| {
+            run(Command::new("chroot").arg(root).args(["sh", "-euc", FRESH_SCRIPT]))?;
             for name in SECRETS {
                 fs::rename(root.join("tmp").join(name), root.with_file_name(name))?;
             }
@@ -163,7 +164,7 @@ impl Base {
 
     /// Creates a disk with `files` in `/root`, after `change` has modified its root directory. The
     /// disk is cached, so `settings` must contain every other input of `change`.
-    fn system(
+    fn create_disk(
         &self,
         name: &str,
         files: &[PathBuf],
@@ -176,7 +177,7 @@ impl Base {
             inputs.push(fs::read(file).with_context(|| file.display().to_string())?);
         }
         let parent = self.archive.parent().context("the archive has a directory")?;
-        let name = format!("{}-{name}", self.name);
+        let name = format!("{}-{name}", self.label);
         let dir = create_cached(parent, &name, &inputs, |dir| {
             let root = dir.join("root");
             fs::create_dir_all(&root)?;
@@ -211,7 +212,7 @@ impl System {
         let &Server::Debian { release, packages, setup } = server else {
             return Self::of_arm_server(dir, name);
         };
-        let release = Release { name: release, kernel: release };
+        let release = Release { name: release, kernel_release: release };
         let script = format!(
             "ADDRESS={} GATEWAY={} DNS={}
             rm -f /etc/hostname
@@ -221,7 +222,8 @@ impl System {
             Subnet::NODES.address(HUB),
             Subnet::dns_server(),
         );
-        Base::with_packages(dir, name, release, packages)?.system("server", &[], &script, |root| {
+        let base = Base::with_packages(dir, name, release, packages)?;
+        base.create_disk("server", &[], &script, |root| {
             run(Command::new("chroot").arg(root).args(["sh", "-euc", &script])).map(drop)
         })
     }
@@ -234,10 +236,10 @@ impl System {
             unpack.args(["--skip=check/qemu", "--include=?essential"]);
             run(unpack.args(["--include", ARM_PACKAGES, "trixie"]).arg(to)).map(drop)
         })?;
-        let base = Base { name, emulator: unpack_emulator(dir)?, archive };
-        let system = base.system("server", &[], ARM, |root| {
+        let base = Base { label: name, emulator: unpack_emulator(dir)?, archive };
+        let system = base.create_disk("server", &[], ARM_SCRIPT, |root| {
             let mut configure = Command::new("sh");
-            configure.args(["-euc", ARM, "arm.sh"]).arg(&base.emulator);
+            configure.args(["-euc", ARM_SCRIPT, "arm.sh"]).arg(&base.emulator);
             run(configure.arg(Subnet::dns_server().to_string()).current_dir(root)).map(drop)
         })?;
         Ok(Self { is_arm: true, ..system })
@@ -279,10 +281,10 @@ impl System {
 }
 
 fn unpack_emulator(dir: &Path) -> Result<PathBuf> {
-    create_cached(dir, "emulator", &[EMULATOR], |to| {
+    create_cached(dir, "emulator", &[EMULATOR_PACKAGES], |to| {
         eprintln!("Unpacking QEMU");
         let mut unpack = Command::new("mmdebstrap");
-        unpack.args(["--quiet", "--variant=extract", "--include", EMULATOR]);
+        unpack.args(["--quiet", "--variant=extract", "--include", EMULATOR_PACKAGES]);
         run(unpack.arg(RELEASES[0].name).arg(to)).map(drop)
     })
 }

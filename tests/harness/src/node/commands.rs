@@ -18,6 +18,7 @@ pub fn words(line: &str) -> Vec<&str> {
 pub struct Finished {
     pub code: i32,
     pub output: String,
+    /// The standard error; `output` is the standard output.
     pub errors: String,
 }
 
@@ -73,7 +74,7 @@ impl Node {
         self.ctl(&words(line))
     }
 
-    /// Like [`Node::run`], with any exit code and with input.
+    /// Like [`Node::run`], but writes `input` to its standard input, and accepts any exit code.
     #[track_caller]
     pub fn finish(&self, line: &str, input: &str) -> Finished {
         Finished::run(&mut self.ctl_command(&words(line)), input)

@@ -11,7 +11,7 @@ use test_machine::run;
 use super::Node;
 
 impl Node {
-    /// Starts a program as the daemon of this node, and returns its PID in the node.
+    /// Starts a program as this node's daemon, in place of swarmd. Returns its PID in the node.
     pub fn launch(&self, program: &Path, args: &[String]) -> Result<u32> {
         let log = self.dir.join("swarmd.log");
         let program = program.display();

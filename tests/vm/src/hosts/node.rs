@@ -11,17 +11,18 @@ use harness::machine::hub::{NAME as HUB, REGISTRY};
 use super::{Host, PreparedHost};
 use crate::cluster::CHANGE_MAX;
 
-/// The addresses of the machines. The hub is not among them, so firewalls treat it as any client.
+/// The addresses of the machines. The hub, on which this test and its servers run, is not among
+/// them, so firewalls treat it as any client.
 const NODES: &str = "10.0.0.0/28";
 
 /// A port on which every node of a swarm listens, and which firewalls only open for other nodes.
 const PEER_PORT: u16 = 7946;
 
 /// The time after which a connection counts as dropped.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout of the installation. It starts thousands of processes, which is slow under emulation.
-const INSTALL_MAX: Duration = Duration::from_mins(15);
+const INSTALL_TIMEOUT: Duration = Duration::from_mins(15);
 
 pub(super) struct Node {
     pub(super) host: &'static Host,
@@ -46,6 +47,7 @@ impl Node {
         self.machine.wait_until(&self.command(script), CHANGE_MAX).context(self.host.name)
     }
 
+    /// Wraps a script so that it runs in the node, which may be an LXC container on the machine.
     fn command(&self, script: &str) -> String {
         format!("{} sh -ec '{}'", self.host.enter, script.replace('\'', r"'\''"))
     }
@@ -69,21 +71,21 @@ impl Node {
             curl -fsS http://{HUB}/$(uname -m).tar | tar -x --no-same-owner
             swarmd-*/install.sh"
         );
-        self.machine.run_within(&self.command(&install), INSTALL_MAX).map(drop)
+        self.machine.run_within(&self.command(&install), INSTALL_TIMEOUT).map(drop)
     }
 
     /// Checks that the host still has its tested properties, and that its firewall, if it has one,
     /// still blocks the port for peers from outside of the cluster.
     pub(super) fn check_host(&self) -> Result<()> {
         self.run(self.host.check)?;
-        let is_open =
-            TcpStream::connect_timeout(&(self.machine.address(), PEER_PORT).into(), CONNECT_MAX)
-                .is_ok();
+        let is_open = TcpStream::connect_timeout(
+            &(self.machine.address(), PEER_PORT).into(),
+            CONNECT_TIMEOUT,
+        )
+        .is_ok();
         let name = self.host.name;
-        ensure!(
-            is_open == self.host.open_ports.is_none(),
-            "{name}: port {PEER_PORT} is open for the hub: {is_open}"
-        );
+        let has_firewall = self.host.open_ports.is_some();
+        ensure!(is_open != has_firewall, "{name}: port {PEER_PORT} is open for the hub: {is_open}");
         Ok(())
     }
 

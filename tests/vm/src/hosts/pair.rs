@@ -29,6 +29,7 @@ const SERVE: &str =
 /// A manager and a worker.
 pub(super) struct Pair<'a> {
     pub(super) nodes: [Node; 2],
+    /// The test's own DNS server, registry and web server, whose page is its host name [`HUB`].
     pub(super) hub: &'a Hub,
     /// The architectures of the image, each with its busybox.
     pub(super) programs: &'a [(&'a str, PathBuf)],
@@ -44,7 +45,7 @@ impl Pair<'_> {
     fn run_steps(&self) -> Result<()> {
         self.on_both("boot", Node::wait_booted)?;
         self.on_both("install", Node::install)?;
-        let image = self.pull("1")?;
+        let image = self.pull_tag("1")?;
         measure("create the cluster and its service", || self.deploy(&image))?;
         self.on_both("build", |node| build(node, &image))?;
         self.check("check")?;
@@ -58,7 +59,8 @@ impl Pair<'_> {
             node.machine.reboot()?;
             node.wait_booted()
         })?;
-        self.pull("2")?;
+        // The registry must still be reachable after the reboot.
+        self.pull_tag("2")?;
         self.check("check after the reboot")
     }
 
@@ -76,7 +78,7 @@ impl Pair<'_> {
     }
 
     /// Pulls a new image on both nodes, and returns its name.
-    fn pull(&self, tag: &str) -> Result<String> {
+    fn pull_tag(&self, tag: &str) -> Result<String> {
         let image = self.hub.push_busybox(tag, self.programs)?;
         self.on_both("pull", |node| {
             node.wait_until("swarmctl info")?;
@@ -121,7 +123,7 @@ impl Pair<'_> {
         measure("exec", || (1..=2).try_for_each(|slot| self.check_task(slot)))
     }
 
-    /// Checks that a task has its secrets, and reaches the outside, both tasks and the published ports.
+    /// Checks that a task has its secrets, and reaches the hub, both tasks and the published ports.
     fn check_task(&self, slot: u8) -> Result<()> {
         let [manager, worker] = self.nodes.each_ref().map(|node| node.machine.address());
         let secrets = SECRETS.join(" ");
@@ -166,7 +168,7 @@ fn build(node: &Node, image: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the hub has received the pages of both tasks through one port of a node.
+/// Waits until this test has received the pages of both tasks through one port of a node.
 fn wait_for_both_tasks(node: &Node, port: u16) -> Result<()> {
     let url = format!("http://{}:{port}", node.machine.address());
     let mut pages = BTreeSet::new();

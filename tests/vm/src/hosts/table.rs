@@ -10,14 +10,14 @@ pub(super) struct Host {
     pub(super) enter: &'static str,
     /// Succeeds while the host has the properties that it is tested for.
     pub(super) check: &'static str,
-    /// Opens the ports of the firewall for the network `$NODES` and for routes, as the manual says.
+    /// Opens the documented ports for the network `$NODES` and for routes. `None` without firewall.
     pub(super) open_ports: Option<&'static str>,
     /// Makes the firewall write its rules again.
     pub(super) reload: Option<&'static str>,
 }
 
 /// The defaults for optional fields. Every host replaces `name`, `server` and `check`.
-const PLAIN: Host =
+const DEFAULTS: Host =
     Host { name: "", server: Server::Arm, enter: "", check: "", open_ports: None, reload: None };
 
 /// Each two consecutive hosts form a cluster, whose manager is the first of them.
@@ -45,7 +45,7 @@ pub(super) static HOSTS: [Host; 6] = [
             ufw allow 80,443/tcp",
         ),
         reload: Some("ufw reload"),
-        ..PLAIN
+        ..DEFAULTS
     },
     Host {
         name: "host_firewalld",
@@ -70,14 +70,14 @@ pub(super) static HOSTS: [Host; 6] = [
             firewall-cmd --reload",
         ),
         reload: Some("firewall-cmd --reload"),
-        ..PLAIN
+        ..DEFAULTS
     },
     // Lacks the egress hook of netfilter (Linux 5.16), so the routing mesh must do without.
     Host {
         name: "host_linux_5_10",
         server: Server::Debian { release: "bullseye", packages: "", setup: "" },
         check: "uname -r | grep '^5\\.10\\.'",
-        ..PLAIN
+        ..DEFAULTS
     },
     Host {
         name: "host_docker",
@@ -87,7 +87,7 @@ pub(super) static HOSTS: [Host; 6] = [
             iptables -S FORWARD | grep -x -- '-P FORWARD DROP'
             docker run --rm busybox busybox wget -qO- http://hub.test",
         reload: Some("systemctl restart docker"),
-        ..PLAIN
+        ..DEFAULTS
     },
     Host {
         name: "host_lxc",
@@ -99,12 +99,12 @@ pub(super) static HOSTS: [Host; 6] = [
         enter: "lxc-attach --name node --",
         check: "grep '^ *0 *100000 ' /proc/self/uid_map
             test $(systemd-detect-virt) = lxc",
-        ..PLAIN
+        ..DEFAULTS
     },
     Host {
         name: "host_arm",
         server: Server::Arm,
         check: "test \"$(uname -m) $(getconf PAGESIZE)\" = 'aarch64 16384'",
-        ..PLAIN
+        ..DEFAULTS
     },
 ];

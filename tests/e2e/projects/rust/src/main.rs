@@ -7,7 +7,8 @@ fn main() -> Result<()> {
     for client in TcpListener::bind("0.0.0.0:8080")?.incoming() {
         let mut client = client?;
         let head = BufReader::new(&client).lines().map_while(Result::ok);
-        if head.take_while(|line| !line.is_empty()).count() > 0 {
+        let has_request = head.take_while(|line| !line.is_empty()).count() > 0;
+        if has_request {
             write!(client, "HTTP/1.0 200 OK\r\n\r\n{}\n", greeting::TEXT)?;
         }
     }

@@ -9,13 +9,16 @@ mod slow {
     const WRITES: usize = 15;
     const ROUND_TRIP: Duration = Duration::from_millis(500);
     const LOST_PERCENT: u64 = 5;
+    /// The timeout factor from which a manager counts as adapted to the slow link.
+    const ADAPTED_FACTOR: u32 = 8;
 
+    /// The factor by which a manager has extended its Raft timeouts.
     fn raft_timeout_factor(node: &Node) -> anyhow::Result<u32> {
         let factor = node.ctl(&["info", "--format", "{{.Swarm.RaftTimeoutFactor}}"])?;
         Ok(factor.trim().parse()?)
     }
 
-    fn elections(lab: &Lab) -> usize {
+    fn election_count(lab: &Lab) -> usize {
         let logs = lab.nodes().iter().map(|node| node.log_tail(usize::MAX));
         logs.map(|log| log.matches("became leader").count()).sum()
     }
@@ -26,24 +29,25 @@ mod slow {
             return;
         };
         lab.form_swarm(MANAGERS, 0).unwrap();
+        // All packets between the nodes pass through this relay until the end of the test.
         let _relay = lab.relay(ROUND_TRIP, LOST_PERCENT).unwrap();
         // The sudden delay can cause elections, so they count only after the timeouts have grown.
         for node in lab.nodes() {
             let is_adapted = || {
                 node.ctl(&["node", "update", "--label-add", "link=slow", "self"])?;
-                Ok(raft_timeout_factor(node)? >= 8)
+                Ok(raft_timeout_factor(node)? >= ADAPTED_FACTOR)
             };
             wait_until("longer timeouts", is_adapted);
         }
-        let elections_before = elections(&lab);
+        let elections_before = election_count(&lab);
         for number in 0..WRITES {
-            let [writer, reader] = [0, 1].map(|step| lab.node((number + step) % MANAGERS));
+            let writer = lab.node(number % MANAGERS);
+            let reader = lab.node((number + 1) % MANAGERS);
             let name = format!("net{number}");
-            let create = ["network", "create", "-d", "overlay", &name];
-            writer.ctl(&create).unwrap();
-            reader.ctl(&["network", "inspect", &name]).unwrap();
+            writer.run(&format!("network create -d overlay {name}"));
+            reader.run(&format!("network inspect {name}"));
         }
-        assert_eq!(elections(&lab), elections_before);
+        assert_eq!(election_count(&lab), elections_before);
         let list = |format| lab.node(0).ctl(&["node", "ls", "--format", format]);
         let managers = list("{{.ManagerStatus}}").unwrap();
         let mut managers: Vec<_> = managers.lines().collect();

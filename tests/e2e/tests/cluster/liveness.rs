@@ -12,14 +12,18 @@ use harness::{Lab, Node, Probe, Signal, wait_ok};
 
 /// Number of nodes: one manager and workers.
 const NODES: usize = 4;
+/// Indexes of two workers: the one whose task opens connections, and `n4`, which fails.
+const CLIENT: usize = 1;
+const FAILING: usize = NODES - 1;
 
 /// Longer than the timeouts of gossip and heartbeats.
 const LINK_FAILURE: Duration = Duration::from_secs(3);
 
 /// Number of connections after which load balancing has used all tasks.
-const ROUNDS: usize = 3 * NODES;
+const CONNECTIONS: usize = 3 * NODES;
 
-/// Creates a service with one task per node, in a cluster with a long heartbeat timeout.
+/// Creates a service with one task per node, in a cluster with a long heartbeat timeout. Returns a
+/// `Probe` for each task, which sends requests from inside the task's network namespace.
 fn start(lab: &mut Lab) -> Vec<Probe> {
     lab.form_swarm(1, NODES - 1).unwrap();
     lab.load_examples().unwrap();
@@ -69,11 +73,11 @@ fn vip(probe: &Probe) -> SocketAddr {
 
 /// Opens connections and returns which tasks responded. Fails if one is not answered.
 fn responding_hosts(from: &Probe, vip: SocketAddr) -> Result<BTreeSet<String>> {
-    (0..ROUNDS).map(|_| Ok(from.whoami(vip)?["host"].clone())).collect()
+    (0..CONNECTIONS).map(|_| Ok(from.whoami(vip)?["host"].clone())).collect()
 }
 
 /// Waits until exactly these tasks respond. Returns the waiting time.
-fn wait_answers(from: &Probe, vip: SocketAddr, tasks: &[&Probe]) -> Duration {
+fn wait_responders(from: &Probe, vip: SocketAddr, tasks: &[&Probe]) -> Duration {
     let wanted: BTreeSet<String> = tasks.iter().map(|probe| probe.hostname()).collect();
     let start = Instant::now();
     wait_ok("responses of the expected tasks", || {
@@ -105,54 +109,53 @@ fn unresponsive_node_gets_no_connections_until_it_returns() {
         return;
     };
     let probes = start(&mut lab);
-    let client = task_on(&probes, 1);
+    let client = task_on(&probes, CLIENT);
     let web = vip(client);
     let all: Vec<&Probe> = probes.iter().collect();
-    wait_answers(client, web, &all);
+    wait_responders(client, web, &all);
 
-    // Disconnect the last node without notice.
-    lab.node(0).ctl(&["update", "--replace-after", "10s"]).unwrap();
-    let lost_node = lab.node(NODES - 1);
+    // Disconnect a node without notice. The managers wait 10 s before they replace its tasks.
+    lab.node(0).run("update --replace-after 10s");
+    let failing_node = lab.node(FAILING);
     let unplugged_at = Instant::now();
-    lost_node.unplug().unwrap();
-    let reachable: Vec<&Probe> = probes.iter().filter(|probe| probe.node != NODES - 1).collect();
-    let took = wait_answers(client, web, &reachable);
+    failing_node.unplug().unwrap();
+    let reachable: Vec<&Probe> = probes.iter().filter(|probe| probe.node != FAILING).collect();
+    let took = wait_responders(client, web, &reachable);
     println!("no connections to the unresponsive node after {took:?}");
 
-    // A link failure within the grace period causes no replacement.
+    // The link returns before that time is over, so no task is replaced.
     std::thread::sleep(LINK_FAILURE.saturating_sub(unplugged_at.elapsed()));
-    lost_node.plug().unwrap();
-    wait_answers(client, web, &all);
+    failing_node.plug().unwrap();
+    wait_responders(client, web, &all);
     let after_outage = Probe::of_service(&lab, 0, "web", NODES).unwrap();
-    assert_eq!(task_ids(&after_outage), task_ids(&probes), "tasks were replaced");
+    assert_eq!(task_ids(&after_outage), task_ids(&probes), "no task is replaced");
 
     // With a short grace period, the reports of peers mark the node as down.
-    let grace = ["update", "--disconnect-grace", "2s"];
-    lab.node(0).ctl(&grace).unwrap();
-    lost_node.unplug().unwrap();
+    lab.node(0).run("update --disconnect-grace 2s");
+    failing_node.unplug().unwrap();
     wait_ok("the managers to mark the node as down", || {
-        let status = node_status(&lab, lost_node.name());
+        let status = node_status(&lab, failing_node.name());
         ensure!(status.starts_with("down"), status);
         Ok(())
     });
-    let reason = node_status(&lab, lost_node.name());
+    let reason = node_status(&lab, failing_node.name());
     assert!(reason.contains("peers"), "reported before the heartbeats expired: {reason}");
 
-    lost_node.plug().unwrap();
+    failing_node.plug().unwrap();
     let recovered = Probe::of_service(&lab, 0, "web", NODES).unwrap();
     let all: Vec<&Probe> = recovered.iter().collect();
-    wait_answers(task_on(&recovered, 1), web, &all);
-    wait_for_gossip(lab.node(1), NODES - 1, 0);
+    wait_responders(task_on(&recovered, CLIENT), web, &all);
+    wait_for_gossip(lab.node(CLIENT), NODES - 1, 0);
 
     // Power off: the tasks of the node are gone.
-    lab.node_mut(NODES - 1).power_off();
-    let reachable: Vec<&Probe> = recovered.iter().filter(|probe| probe.node != NODES - 1).collect();
-    wait_answers(task_on(&recovered, 1), web, &reachable);
-    lab.node_mut(NODES - 1).power_on().unwrap();
-    lab.node(NODES - 1).start_daemon().unwrap();
+    lab.node_mut(FAILING).power_off();
+    let reachable: Vec<&Probe> = recovered.iter().filter(|probe| probe.node != FAILING).collect();
+    wait_responders(task_on(&recovered, CLIENT), web, &reachable);
+    lab.node_mut(FAILING).power_on().unwrap();
+    lab.node(FAILING).start_daemon().unwrap();
     let recovered = Probe::of_service(&lab, 0, "web", NODES).unwrap();
     let all: Vec<&Probe> = recovered.iter().collect();
-    wait_answers(task_on(&recovered, 1), web, &all);
+    wait_responders(task_on(&recovered, CLIENT), web, &all);
 }
 
 /// Commands of `nft` that drop the incoming gossip of a node, and accept it again.
@@ -161,10 +164,8 @@ const DROP_GOSSIP: &str =
 const ACCEPT_GOSSIP: &str = "delete table inet mute";
 
 fn nft(node: &Node, rules: &str) {
-    let status = Command::new("ip")
-        .args(["netns", "exec", node.namespace(), "nft", rules])
-        .status()
-        .unwrap();
+    let args = ["netns", "exec", node.namespace(), "nft", rules];
+    let status = Command::new("ip").args(args).status().unwrap();
     assert!(status.success(), "nft {rules}");
 }
 
@@ -180,39 +181,41 @@ fn node_without_gossip_keeps_its_tasks() {
     let create = "service create -d --name only --network net --constraint node.hostname==n4 web:1";
     lab.node(0).run(create);
     Probe::of_service(&lab, 0, "only", 1).unwrap();
-    let client = task_on(&probes, 1);
-    let remote_task = task_on(&probes, NODES - 1);
+    let client = task_on(&probes, CLIENT);
+    let failing_task = task_on(&probes, FAILING);
     let web = vip(client);
     let all = probes.iter().collect::<Vec<_>>();
 
     // Gossip continues while the daemon is replaced.
-    let last_node = lab.node(NODES - 1);
+    let failing_node = lab.node(FAILING);
     for signal in [Signal::KILL, Signal::TERM] {
-        last_node.stop_daemon(signal).unwrap();
-        last_node.start_daemon().unwrap();
-        wait_for_gossip(last_node, NODES - 1, 0);
-        wait_answers(remote_task, web, &all);
-        let reported_losses: Vec<String> =
-            gossip_log(lab.node(1)).into_iter().filter(|line| !line.contains("lost=0")).collect();
+        failing_node.stop_daemon(signal).unwrap();
+        failing_node.start_daemon().unwrap();
+        wait_for_gossip(failing_node, NODES - 1, 0);
+        wait_responders(failing_task, web, &all);
+        let reported_losses: Vec<String> = gossip_log(lab.node(CLIENT))
+            .into_iter()
+            .filter(|line| !line.contains("lost=0"))
+            .collect();
         assert!(reported_losses.is_empty(), "after {signal:?}: {reported_losses:?}");
     }
 
-    nft(lab.node(NODES - 1), DROP_GOSSIP);
-    wait_for_gossip(lab.node(1), NODES - 2, 1);
-    wait_for_gossip(lab.node(NODES - 1), 0, NODES - 1);
-    let reachable: Vec<&Probe> = probes.iter().filter(|probe| probe.node != NODES - 1).collect();
-    wait_answers(client, web, &reachable);
+    nft(lab.node(FAILING), DROP_GOSSIP);
+    wait_for_gossip(lab.node(CLIENT), NODES - 2, 1);
+    wait_for_gossip(lab.node(FAILING), 0, NODES - 1);
+    let reachable: Vec<&Probe> = probes.iter().filter(|probe| probe.node != FAILING).collect();
+    wait_responders(client, web, &reachable);
     // The node without gossip considers all peers dead, so it uses only its local task of `web`.
-    wait_answers(remote_task, web, &[remote_task]);
+    wait_responders(failing_task, web, &[failing_task]);
     // The only task of a service stays in load balancing, although its node is considered dead.
     let only_vips = client.addresses_of("only").unwrap();
     responding_hosts(client, SocketAddr::new(only_vips[0], WEB_PORT)).unwrap();
     assert!(node_status(&lab, "n4").starts_with("ready"), "it responds to managers");
 
-    nft(lab.node(NODES - 1), ACCEPT_GOSSIP);
-    let took = wait_answers(client, web, &all);
+    nft(lab.node(FAILING), ACCEPT_GOSSIP);
+    let took = wait_responders(client, web, &all);
     println!("all nodes alive {took:?} after gossip was restored");
-    wait_answers(remote_task, web, &all);
+    wait_responders(failing_task, web, &all);
     let tasks = Probe::of_service(&lab, 0, "web", NODES).unwrap();
-    assert_eq!(task_ids(&tasks), task_ids(&probes), "a task was replaced");
+    assert_eq!(task_ids(&tasks), task_ids(&probes), "no task is replaced");
 }

@@ -1,5 +1,8 @@
 //! Random membership commands and failures with five daemons. Afterward, the Raft members are
-//! exactly the declared managers, and every manager accepts changes.
+//! exactly the nodes whose desired role is manager, and every manager accepts changes.
+//!
+//! A *machine* is an index in the lab; index 0 has the hostname `n1`. A *node* is the object that
+//! represents it in the swarm. A machine gets a new node each time that it joins.
 //!
 //! `SWARM_TEST_ROUNDS` is the number of commands. `SWARM_TEST_SEED` (default 1) selects them.
 
@@ -37,23 +40,23 @@ mod slow {
         let mut sequence = Sequence {
             lab: &mut lab,
             random: Random::new(seed),
-            start: Instant::now(),
+            started_at: Instant::now(),
             is_running: [true; MACHINES],
             ids: [const { None }; MACHINES],
             results: BTreeMap::new(),
         };
         for machine in 0..MACHINES {
-            sequence.id(machine);
+            sequence.refresh_id(machine);
         }
         for round in 0..rounds {
             sequence.round(round);
         }
-        println!("{rounds} commands in {:?}", sequence.start.elapsed());
+        println!("{rounds} commands in {:?}", sequence.started_at.elapsed());
         for (result, count) in &sequence.results {
             println!("{count:4} {result}");
         }
         sequence.settle();
-        println!("converged after {:?}", sequence.start.elapsed());
+        println!("converged after {:?}", sequence.started_at.elapsed());
         sequence.run_services();
     }
 }
@@ -121,7 +124,8 @@ impl Info {
 struct Sequence<'a> {
     lab: &'a mut Lab,
     random: Random,
-    start: Instant,
+    started_at: Instant,
+    /// Whether the daemon of each machine runs.
     is_running: [bool; MACHINES],
     /// Last node ID of each machine, unless it was asked to leave.
     ids: [Option<String>; MACHINES],
@@ -139,18 +143,18 @@ impl Sequence<'_> {
             self.fail_or_repair();
         }
         let machine = self.random.below(MACHINES);
-        let event = self.random.below(8);
-        let Some(id) = self.id(machine) else {
+        let choice = self.random.below(8);
+        let Some(id) = self.refresh_id(machine) else {
             return self.join(machine);
         };
         let manager = self.random_manager();
-        match event {
+        // Any command may be rejected. `run_command` has already counted the result.
+        let _result = match choice {
             0..=2 => self.run_command(manager, &format!("node promote {id}")),
             3 | 4 => self.run_command(manager, &format!("node demote {id}")),
             5 if self.is_running[machine] => self.leave(machine),
             _ => self.remove(manager, &id),
-        }
-        .unwrap_or_default();
+        };
     }
 
     /// Kills a daemon, powers off its machine, or starts it again.
@@ -187,11 +191,11 @@ impl Sequence<'_> {
             self.start(machine);
         }
         let manager = self.random_manager();
-        let manager = self.lab.node(manager).address();
+        let address = self.lab.node(manager).address();
         let token = self.lab.dir().join(ROLES[self.random.below(2)]);
-        let join = format!("join --token-file {} {manager}", token.display());
+        let join = format!("join --token-file {} {address}", token.display());
         drop(self.run_command(machine, &join));
-        self.id(machine);
+        self.refresh_id(machine);
     }
 
     fn leave(&mut self, machine: usize) -> Result<String, String> {
@@ -213,7 +217,8 @@ impl Sequence<'_> {
         self.run_command(manager, &remove)
     }
 
-    /// Runs a command, which may be rejected but must end.
+    /// Runs a command, which may be rejected but must end. Counts its result, and returns its
+    /// output or its errors. Callers that tolerate a rejection drop the value.
     fn run_command(&mut self, machine: usize, text: &str) -> Result<String, String> {
         let start = Instant::now();
         let mut command = self.lab.node(machine).ctl_command(&words(text));
@@ -237,7 +242,7 @@ impl Sequence<'_> {
     }
 
     fn report(&self, event: &str) {
-        println!("{:7.3} {event}", self.start.elapsed().as_secs_f64());
+        println!("{:7.3} {event}", self.started_at.elapsed().as_secs_f64());
     }
 
     fn info(&self, machine: usize) -> Result<Info> {
@@ -247,7 +252,7 @@ impl Sequence<'_> {
 
     /// Records and returns the node ID of a machine; `None` if it is in no swarm. Panics if the
     /// machine has left without a `leave` command or the removal of its node.
-    fn id(&mut self, machine: usize) -> Option<String> {
+    fn refresh_id(&mut self, machine: usize) -> Option<String> {
         if !self.is_running[machine] {
             return self.ids[machine].clone();
         }
@@ -287,14 +292,14 @@ impl Sequence<'_> {
         wait_ok("a leader that accepts changes", || {
             let managers = self.managers();
             for manager in &managers {
-                let objects = self.objects(*manager)?;
+                let objects = self.node_objects(*manager)?;
                 let name = self.lab.node(*manager).name();
                 if objects.iter().any(|object| object.is_leader() && object.hostname() == name) {
                     // A new leader has applied all previous changes once it accepts one.
-                    let label = format!("time={}", self.start.elapsed().as_millis());
+                    let label = format!("time={}", self.started_at.elapsed().as_millis());
                     let update = ["node", "update", "--label-add", &label, "self"];
                     self.lab.node(*manager).ctl(&update)?;
-                    let objects = self.objects(*manager)?;
+                    let objects = self.node_objects(*manager)?;
                     return Ok((managers, objects));
                 }
             }
@@ -302,7 +307,7 @@ impl Sequence<'_> {
         })
     }
 
-    fn objects(&self, manager: usize) -> Result<Vec<NodeObject>> {
+    fn node_objects(&self, manager: usize) -> Result<Vec<NodeObject>> {
         let node = self.lab.node(manager);
         let list = node.ctl(&["node", "ls", "-q"])?;
         let inspect = [&["node", "inspect"][..], &words(&list)].concat();
@@ -321,10 +326,10 @@ impl Sequence<'_> {
             .collect();
         let members =
             objects.iter().filter(|object| object.is_manager() || object.raft_address().is_some());
-        let (alive, dead): (Vec<&NodeObject>, _) =
+        let (alive, unavailable): (Vec<&NodeObject>, _) =
             members.partition(|object| other_manager_ids.contains(object.id()));
-        let remaining = alive.iter().filter(|object| object.is_manager() && object.is_reachable());
-        remaining.count() > dead.len()
+        let voters = alive.iter().filter(|object| object.is_manager() && object.is_reachable());
+        voters.count() > unavailable.len()
     }
 
     /// Starts all machines and lets them join. Waits until every manager reports the same state:
@@ -338,17 +343,17 @@ impl Sequence<'_> {
         wait_ok("the declared members", || {
             let (managers, objects) = self.wait_for_leader();
             for machine in 0..MACHINES {
-                if self.id(machine).is_none() {
+                if self.refresh_id(machine).is_none() {
                     self.join(machine);
-                } else if self.is_lost(machine, &managers, &objects) {
+                } else if self.knows_no_manager(machine, &managers, &objects) {
                     drop(self.leave(machine));
                 }
             }
-            let is_used =
+            let has_machine =
                 |object: &NodeObject| self.ids.iter().flatten().any(|id| id == object.id());
             // Managers list a Raft member without a node object as `raft-member-ID`.
             let is_obsolete = |object: &&NodeObject| {
-                !is_used(object) && !object.hostname().starts_with("raft-member")
+                !has_machine(object) && !object.hostname().starts_with("raft-member")
             };
             let obsolete_ids: Vec<String> =
                 objects.iter().filter(is_obsolete).map(|object| object.id().into()).collect();
@@ -365,19 +370,19 @@ impl Sequence<'_> {
 
     /// Whether all managers that a machine knows were replaced while it was off. It cannot find the
     /// new ones, so it must leave and join again.
-    fn is_lost(&self, machine: usize, managers: &[usize], objects: &[NodeObject]) -> bool {
+    fn knows_no_manager(&self, machine: usize, managers: &[usize], objects: &[NodeObject]) -> bool {
         let info = self.info(machine).unwrap();
         // A manager that was removed while it was off still lists itself, which does not count.
-        let exists = objects.iter().any(|object| object.id() == info.node_id());
+        let has_node = objects.iter().any(|object| object.id() == info.node_id());
         let mut managers = managers
             .iter()
-            .filter(|other| exists || **other != machine)
+            .filter(|other| has_node || **other != machine)
             .map(|other| self.lab.node(*other).address());
         !managers.any(|address| info.managers().contains(&*format!("{address}:2377")))
     }
 
     fn check_members(&self, manager: usize) -> Result<()> {
-        let objects = self.objects(manager)?;
+        let objects = self.node_objects(manager)?;
         let names: Vec<&str> = objects.iter().map(NodeObject::hostname).collect();
         ensure!(names.len() == MACHINES, "the nodes are {names:?}");
         for object in &objects {

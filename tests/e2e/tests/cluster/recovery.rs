@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use Role::{Manager, Worker};
 use anyhow::ensure;
 use harness::demo::{MANAGERS, WORKERS};
 use harness::{
@@ -15,36 +16,39 @@ use harness::{
 };
 
 const NODES: usize = MANAGERS + WORKERS;
-/// Moment of a loss after the start of the write load.
+/// Range of the time from the first writes to the loss of the managers, in milliseconds.
 const LOSS_MS: std::ops::Range<usize> = 300..2000;
 /// Timeout of a command that may wait for a quorum.
 const COMMAND_MAX: Duration = Duration::from_secs(10);
 
+#[derive(Clone, Copy)]
+enum Role {
+    Manager,
+    Worker,
+}
+
 /// Runs a command that must fail, and returns its error.
-fn refused(node: &Node, line: &str) -> String {
-    node.ctl(&words(line)).unwrap_err().to_string()
+fn error_of(node: &Node, line: &str) -> String {
+    node.try_run(line).unwrap_err().to_string()
 }
 
 /// Runs a global service with a container on every node.
-fn run_web(lab: &Lab, node: usize) {
+fn run_web(lab: &Lab) {
     lab.load_example("1").unwrap();
-    lab.node(node).run("service create --name web --mode global --restart-delay 0s web:1");
+    lab.node(0).run("service create --name web --mode global --restart-delay 0s web:1");
 }
 
-/// Waits until `manager` lists the expected nodes, each an `(index, is_manager)`, as ready.
-fn wait_nodes(lab: &Lab, manager: usize, expected: &[(usize, bool)]) {
+/// Waits until `manager` lists the nodes with these indexes as ready, and in these roles.
+fn wait_nodes(lab: &Lab, manager: usize, expected: &[(usize, Role)]) {
     let list = "node ls --format {{.Status}}:{{.Hostname}}:{{.ManagerStatus}}";
     wait_ok("the nodes to be ready", || {
         let nodes = lab.node(manager).ctl(&words(list))?;
-        let is_ready = |(node, is_manager): &(usize, bool)| {
+        let is_ready = |(node, role): &(usize, Role)| {
             let start = format!("Ready:{}:", lab.node(*node).name());
             let status = nodes.lines().find_map(|line| line.strip_prefix(&*start));
-            status.is_some_and(|status| {
-                if *is_manager {
-                    matches!(status, "Leader" | "Reachable")
-                } else {
-                    status.is_empty()
-                }
+            status.is_some_and(|status| match role {
+                Manager => matches!(status, "Leader" | "Reachable"),
+                Worker => status.is_empty(),
             })
         };
         ensure!(expected.iter().all(is_ready), nodes);
@@ -132,23 +136,18 @@ mod slow {
 
     #[test]
     fn workers_reconnect_to_a_restored_swarm_at_another_address() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         lab.form_swarm(1, 2).unwrap();
-        run_web(&lab, 0);
+        run_web(&lab);
         let key = lab.dir().join("key");
         let wrong_key = lab.dir().join("wrong");
         std::fs::write(&key, "correct horse").unwrap();
         std::fs::write(&wrong_key, "battery staple").unwrap();
         let file = lab.dir().join("swarm.backup");
-        lab.node(0).run(&format!("backup --key-file {} {}", key.display(), file.display()));
+        let backup = format!("backup --key-file {} {}", key.display(), file.display());
+        lab.node(0).run(&backup);
         lab.node(0).run("service create -d --replicas 0 --name later web:1");
-        let error = refused(
-            lab.node(1),
-            &format!("backup --key-file {} {}", key.display(), file.display()),
-        );
-        assert!(error.contains("run this command on a manager"), "{error}");
+        lab.node(1).refuses(&backup, "run this command on a manager");
         let token = lab.node(0).run("join-token -q manager");
         let running = lab.node(1).container_pids().unwrap();
         lab.node_mut(0).power_off();
@@ -163,14 +162,12 @@ mod slow {
                 file.display()
             )
         };
-        let error = refused(lab.node(restored), &restore(&wrong_key));
-        assert!(error.contains("wrong passphrase"), "{error}");
-        let error = refused(lab.node(1), &restore(&key));
-        assert!(error.contains("this node is part of swarm"), "{error}");
+        lab.node(restored).refuses(&restore(&wrong_key), "wrong passphrase");
+        lab.node(1).refuses(&restore(&key), "this node is part of swarm");
         let info = lab.node(restored).run("info --format {{.Swarm.LocalNodeState}}");
         assert_eq!(info, "inactive\n");
         lab.node(restored).run(&restore(&key));
-        wait_nodes(&lab, restored, &[(1, false), (2, false), (restored, true)]);
+        wait_nodes(&lab, restored, &[(1, Worker), (2, Worker), (restored, Manager)]);
         assert_eq!(lab.node(restored).run("join-token -q manager"), token);
         let services = lab.node(restored).run("service ls --format {{.Name}}");
         assert_eq!(services, "web\n", "the backup is older than the other service");
@@ -179,41 +176,40 @@ mod slow {
         // The workers also follow the new manager after a restart.
         lab.node(2).stop_daemon(Signal::KILL).unwrap();
         lab.node(2).start_daemon().unwrap();
-        wait_nodes(&lab, restored, &[(2, false)]);
+        wait_nodes(&lab, restored, &[(2, Worker)]);
         // The previous manager returns, and becomes a worker.
         lab.node_mut(0).power_on().unwrap();
         lab.node(0).start_daemon().unwrap();
-        wait_nodes(&lab, restored, &[(0, false), (1, false), (2, false), (restored, true)]);
+        wait_nodes(&lab, restored, &[(0, Worker), (1, Worker), (2, Worker), (restored, Manager)]);
         wait_until_worker(lab.node(0));
     }
 
     #[test]
     fn survivor_recovers_the_swarm_after_each_loss() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
         // The second round also loses the disks.
         let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, 3));
         println!("SWARM_TEST_SEED={seed} SWARM_TEST_ROUNDS={rounds}");
         let mut random = Random::new(seed);
         lab.form_swarm(MANAGERS, WORKERS).unwrap();
-        run_web(&lab, 0);
+        run_web(&lab);
         lab.node(0).run("network create -d overlay front");
         let key = lab.dir().join("secret");
         std::fs::write(&key, "content").unwrap();
         lab.node(0).run(&format!("secret create key {}", key.display()));
 
         // A forced new cluster is refused while the other managers respond, and on a worker.
-        let error = refused(lab.node(0), "init --force-new-cluster --yes");
+        let error = error_of(lab.node(0), "init --force-new-cluster --yes");
         for other in [1, 2] {
             let address = format!("{}:2377", lab.node(other).address());
             assert!(error.contains(&address), "{error}");
         }
-        let error = refused(lab.node(MANAGERS), "init --force-new-cluster --yes");
-        assert!(error.contains("this node is a worker"), "{error}");
+        let worker = lab.node(MANAGERS);
+        worker.refuses("init --force-new-cluster --yes", "this node is a worker");
 
-        let all: Vec<_> = (0..NODES).map(|node| (node, node < MANAGERS)).collect();
+        let role = |node: usize| if node < MANAGERS { Manager } else { Worker };
+        let all: Vec<_> = (0..NODES).map(|node| (node, role(node))).collect();
         let mut acknowledged = BTreeSet::new();
         for round in 0..rounds {
             wait_nodes(&lab, 0, &all);
@@ -223,14 +219,14 @@ mod slow {
             let start = Instant::now();
             let loss = Loss::new(round, &mut random);
             let running = loss.recover(&mut lab, &mut acknowledged);
-            let recovered = start.elapsed();
+            let recovery_time = start.elapsed();
             loss.restore_managers(&mut lab);
             wait_nodes(&lab, loss.survivor, &all);
             wait_joined(&lab);
-            acknowledged.insert(loss.let_another_lead(&lab));
-            assert_eq!(loss.containers(&lab), running, "a container stopped");
+            acknowledged.insert(loss.create_under_another_leader(&lab));
+            assert_eq!(loss.containers(&lab), running, "all containers keep running");
             println!(
-                "{loss:?}: {} services so far, recovered after {recovered:?}, complete after {:?}",
+                "{loss:?}: {} services so far, recovered after {recovery_time:?}, complete after {:?}",
                 acknowledged.len(),
                 start.elapsed()
             );
@@ -243,6 +239,7 @@ mod slow {
 struct Loss {
     round: usize,
     survivor: usize,
+    /// Like `survivor`, these are indexes of nodes in the lab.
     lost: Vec<usize>,
     /// Time from the start of the write load.
     moment: Duration,
@@ -289,9 +286,10 @@ impl Loss {
         let missing: Vec<_> = acknowledged.difference(&names).collect();
         assert!(missing.is_empty(), "{self:?}: lost {missing:?}");
         assert_eq!(preserved_state(survivor), before);
-        let ready = self.remaining().map(|node| (node, node == self.survivor));
+        let role = |node: usize| if node == self.survivor { Manager } else { Worker };
+        let ready = self.remaining().map(|node| (node, role(node)));
         wait_nodes(lab, self.survivor, &ready.collect::<Vec<_>>());
-        assert_eq!(self.containers(lab), running, "{self:?}: a container stopped");
+        assert_eq!(self.containers(lab), running, "{self:?}: all containers keep running");
         running
     }
 
@@ -309,7 +307,7 @@ impl Loss {
 
     /// Another manager leads while the daemon of the survivor restarts. Returns the service that it
     /// has created.
-    fn let_another_lead(&self, lab: &Lab) -> String {
+    fn create_under_another_leader(&self, lab: &Lab) -> String {
         lab.node(self.survivor).stop_daemon(Signal::TERM).unwrap();
         let name = format!("led-{}", self.round);
         let line = format!("service create -d --replicas 0 --name {name} web:1");
@@ -319,7 +317,8 @@ impl Loss {
     }
 }
 
-/// The lost managers return with their disks. Together they have a quorum of the old group.
+/// The lost managers return with their disks. Together they have a quorum of the old Raft group,
+/// but they must become workers without accepting a write.
 fn bring_back(lab: &mut Lab, survivor: usize, lost: &[usize]) {
     for node in lost {
         lab.node_mut(*node).power_on().unwrap();
@@ -335,7 +334,7 @@ fn bring_back(lab: &mut Lab, survivor: usize, lost: &[usize]) {
             .iter()
             .map(|node| scope.spawn(move || create_services(lab.node(*node), "obsolete", is_over)))
             .collect();
-        let workers: Vec<_> = lost.iter().map(|node| (*node, false)).collect();
+        let workers: Vec<_> = lost.iter().map(|node| (*node, Worker)).collect();
         wait_nodes(lab, survivor, &workers);
         is_over.store(true, Ordering::Relaxed);
         for writer in writers {
@@ -369,18 +368,13 @@ fn replace_machines(lab: &mut Lab, survivor: usize, lost: &[usize]) {
 
 #[test]
 fn damaged_log_is_repaired_while_there_is_a_quorum() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(3, 0).unwrap();
-    wait_nodes(&lab, 0, &[(0, true), (1, true), (2, true)]);
+    wait_nodes(&lab, 0, &[(0, Manager), (1, Manager), (2, Manager)]);
     let snapshot = lab.node(1).dir().join("state/raft/snapshot");
-    let damage = |lab: &Lab| {
-        lab.node(1).stop_daemon(Signal::TERM).unwrap();
-        // The daemon reads the snapshot first, and reports its damage as that of the Raft log.
-        std::fs::write(&snapshot, "damaged").unwrap();
-    };
-    damage(&lab);
+    lab.node(1).stop_daemon(Signal::TERM).unwrap();
+    // The daemon reads the snapshot first, and reports its damage as that of the Raft log.
+    std::fs::write(&snapshot, "damaged").unwrap();
     // Without a quorum, the damaged files could be the only copy, so the daemon keeps them.
     lab.node(2).stop_daemon(Signal::TERM).unwrap();
     lab.node(1).start_daemon().unwrap();
@@ -388,16 +382,13 @@ fn damaged_log_is_repaired_while_there_is_a_quorum() {
     assert_eq!(std::fs::read(&snapshot).unwrap(), b"damaged");
 
     lab.node(2).start_daemon().unwrap();
-    wait_nodes(&lab, 0, &[(0, true), (1, true), (2, true)]);
+    wait_nodes(&lab, 0, &[(0, Manager), (1, Manager), (2, Manager)]);
     let copy = lab.node(1).dir().join("state/removed/raft/snapshot");
     assert_eq!(std::fs::read(copy).unwrap(), b"damaged");
     // The repaired manager votes again.
     wait_joined(&lab);
     lab.node(0).stop_daemon(Signal::KILL).unwrap();
-    wait_ok("a new leader", || {
-        let update = ["node", "update", "--label-add", "a=b", "self"];
-        lab.node(1).ctl(&update)
-    });
+    wait_ok("a new leader", || lab.node(1).try_run("node update --label-add a=b self"));
 }
 
 /// Waits until a replaced manager has stepped down. As the only member of its old Raft group, it
@@ -406,14 +397,12 @@ fn wait_until_worker(node: &Node) {
     node.wait_printed("node ls", "not a swarm manager");
 }
 
-/// The daemon is killed at several moments after the machine has received its identity.
+/// The daemon is killed at several moments after `init` has written the node's private key.
 #[test]
 fn interrupted_creation_of_a_swarm_is_completed_or_undone() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
-    let node = lab.add_node().unwrap();
-    let node = lab.node(node);
+    let Some(mut lab) = harness::lab() else { return };
+    let index = lab.add_node().unwrap();
+    let node = lab.node(index);
     let key = node.state_dir().join("certificates/swarm-node.key");
     let address = node.address().to_string();
     let init = ["init", "--advertise-addr", &address];
@@ -424,6 +413,7 @@ fn interrupted_creation_of_a_swarm_is_completed_or_undone() {
         wait_until("the identity", || Ok(key.exists()));
         std::thread::sleep(delay);
         node.stop_daemon(Signal::KILL).unwrap();
+        // `init` may succeed or fail, depending on the moment of the kill.
         finish(client, COMMAND_MAX);
         node.start_daemon().unwrap();
         wait_ok("a state that is not pending", || {

@@ -11,8 +11,10 @@ use harness::{HostOptions, Lab, Node, Signal, wait_ok};
 
 use crate::cluster::rolling::disturbed_nodes;
 
+const NODES: usize = MANAGERS + WORKERS;
+
 /// PIDs of all containers. They only change if a container is replaced.
-fn containers(lab: &Lab) -> Result<BTreeMap<String, Vec<u32>>> {
+fn container_pids(lab: &Lab) -> Result<BTreeMap<String, Vec<u32>>> {
     lab.nodes()
         .iter()
         .map(|node| {
@@ -25,27 +27,27 @@ fn containers(lab: &Lab) -> Result<BTreeMap<String, Vec<u32>>> {
 
 #[test]
 fn containers_survive_daemon_restarts() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
-    Demo::new(&mut lab, &mut Silent, None).form().unwrap();
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(MANAGERS, WORKERS).unwrap();
+    lab.wait_nodes_ready(NODES);
     lab.load_examples().unwrap();
+    // The service `web` of the demo has one task on each node.
     Demo::new(&mut lab, &mut Silent, None).create_web().unwrap();
-    let before = containers(&lab).unwrap();
+    let before = container_pids(&lab).unwrap();
     assert!(before.values().all(|pids| pids.len() == 1), "{before:?}");
 
     for signal in [Signal::KILL, Signal::TERM] {
         for index in disturbed_nodes() {
             lab.node(index).stop_daemon(signal).unwrap();
             lab.node(index).start_daemon().unwrap();
-            lab.wait_nodes_ready(MANAGERS + WORKERS);
+            lab.wait_nodes_ready(NODES);
         }
-        lab.wait_running("web", 5);
-        assert_eq!(containers(&lab).unwrap(), before, "after {signal:?}");
+        lab.wait_running("web", NODES);
+        assert_eq!(container_pids(&lab).unwrap(), before, "after {signal:?}");
     }
     let history = ["service", "ps", "web", "--format", "{{.Name}} {{.CurrentState}}"];
     let tasks = lab.node(0).ctl(&history).unwrap();
-    assert_eq!(tasks.lines().count(), 5, "no task was replaced:\n{tasks}");
+    assert_eq!(tasks.lines().count(), NODES, "no task was replaced:\n{tasks}");
 }
 
 /// Requests the page of the service until `is_over`. Returns the number of requests and the errors.
@@ -69,11 +71,7 @@ mod slow {
     fn services_do_not_notice_the_loss_of_daemons() {
         /// Longer than the disconnect grace period and the time to elect a leader.
         const OUTAGE: Duration = Duration::from_secs(5);
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
-        Demo::new(&mut lab, &mut Silent, None).form().unwrap();
-        lab.load_examples().unwrap();
+        let Some(lab) = harness::swarm(MANAGERS, WORKERS) else { return };
         for command in [
             "update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms",
             "service create -d --name web --mode global --publish 8080:8080 web:1",
@@ -82,28 +80,28 @@ mod slow {
             lab.node(0).run(command);
         }
         for service in ["web", "db"] {
-            lab.wait_running(service, 5);
+            lab.wait_running(service, NODES);
         }
         let lab = &lab;
-        let before = containers(lab).unwrap();
+        let before = container_pids(lab).unwrap();
         let is_over = AtomicBool::new(false);
         let (requests, errors) = std::thread::scope(|scope| {
             let client = scope.spawn(|| request_pages(lab, &is_over));
             // Kill a worker, and then two of three managers. The second loss leaves no quorum, so
             // no manager can observe the states of the nodes.
-            for (lost, observer) in [(&[4][..], Some(0)), (&[1, 2], None)] {
+            for (lost, observer) in [(&[NODES - 1][..], Some(0)), (&[1, 2], None)] {
                 for node in lost {
                     lab.node(*node).stop_daemon(Signal::KILL).unwrap();
                 }
                 std::thread::sleep(OUTAGE);
                 if let Some(observer) = observer {
-                    wait_states(lab.node(observer), &["Disconnected"]);
+                    wait_unready_states(lab.node(observer), &["Disconnected"]);
                 }
                 for node in lost {
                     lab.node(*node).start_daemon().unwrap();
                 }
-                wait_states(lab.node(0), &[]);
-                assert_eq!(containers(lab).unwrap(), before, "without the daemons of {lost:?}");
+                wait_unready_states(lab.node(0), &[]);
+                assert_eq!(container_pids(lab).unwrap(), before, "without the daemons of {lost:?}");
             }
             is_over.store(true, Ordering::Relaxed);
             client.join().unwrap()
@@ -113,8 +111,8 @@ mod slow {
     }
 }
 
-/// Waits until exactly these states are listed besides `Ready`.
-fn wait_states(manager: &Node, states: &[&str]) {
+/// Waits until the nodes that are not `Ready` have exactly these states.
+fn wait_unready_states(manager: &Node, states: &[&str]) {
     wait_ok(&format!("the states {states:?}"), || {
         let list = manager.ctl(&["node", "ls", "--format", "{{.Status}}"])?;
         let others: Vec<&str> = list.lines().filter(|state| *state != "Ready").collect();
@@ -126,9 +124,7 @@ fn wait_states(manager: &Node, states: &[&str]) {
 #[test]
 fn container_exit_during_daemon_restart_is_detected() {
     // Also tests the daemon on a host with all properties that the lab can imitate.
-    let Some(mut lab) = harness::lab_on(HostOptions::real(), &[]) else {
-        return;
-    };
+    let Some(mut lab) = harness::lab_on(HostOptions::real(), &[]) else { return };
     lab.form_swarm(1, 0).unwrap();
     lab.load_examples().unwrap();
     lab.node(0).run("service create -d --name one --restart-delay 0s web:1");

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::ensure;
-use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
+use harness::demo::{MANAGERS, WORKERS};
 use harness::image::ImageRecipe;
 use harness::load::{Load, Outcome};
 use harness::{Lab, Signal, calls, short_or_long, wait_ok, wait_until, words};
@@ -13,7 +13,7 @@ const REPLICAS: usize = 5;
 const PORT: u16 = 8080;
 
 /// Number of successful requests between two changes.
-const ANSWERS_BETWEEN: u64 = 100;
+const RESPONSES_BETWEEN_CHANGES: u64 = 100;
 
 /// The nodes to restart or drain: the first leader and a worker, or in a long run all nodes.
 pub(super) fn disturbed_nodes() -> Vec<usize> {
@@ -37,14 +37,16 @@ fn load_images(lab: &Lab) {
     }
 }
 
-/// Creates five nodes and a service with five replicas. Returns all its addresses.
+/// Creates five nodes and a service with five replicas. Returns its published port at the IPv4 and
+/// IPv6 address of each node.
 fn start_service(lab: &mut Lab) -> Vec<SocketAddr> {
-    Demo::new(lab, &mut Silent, None).form().unwrap();
+    lab.form_swarm(MANAGERS, WORKERS).unwrap();
+    lab.wait_nodes_ready(NODES);
     load_images(lab);
     let create = "service create -d --name web --replicas 5 --publish 8080:8080 \
                   --update-order start-first --update-monitor 500ms --restart-delay 0s checked:1";
     lab.node(0).run(create);
-    lab.wait_running("web", 5);
+    lab.wait_running("web", REPLICAS);
     let nodes = lab.nodes().iter();
     let ips = nodes.flat_map(|node| [node.address(), node.address_v6()]);
     let addresses: Vec<_> = ips.map(|address| SocketAddr::new(address, PORT)).collect();
@@ -55,21 +57,19 @@ fn start_service(lab: &mut Lab) -> Vec<SocketAddr> {
 }
 
 fn wait_for_more_responses(load: &Load) {
-    let enough = load.responses() + ANSWERS_BETWEEN;
+    let enough = load.responses() + RESPONSES_BETWEEN_CHANGES;
     wait_until("more responses", || Ok(load.responses() >= enough));
 }
 
-fn assert_nothing_lost(what: &str, outcome: &Outcome) {
+fn assert_nothing_lost(phase: &str, outcome: &Outcome) {
     let Outcome { responses, lasted, reconnects, lost } = outcome;
-    println!("{what}: {responses} responses in {lasted:.1?}, {reconnects} reconnects");
-    assert!(lost.is_empty(), "{what}: {} lost: {lost:#?}", lost.len());
+    println!("{phase}: {responses} responses in {lasted:.1?}, {reconnects} reconnects");
+    assert!(lost.is_empty(), "{phase}: {} lost: {lost:#?}", lost.len());
 }
 
 #[test]
 fn rolling_updates_lose_no_request() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let addresses = start_service(&mut lab);
 
     let load = Load::start(&lab, &addresses);
@@ -106,6 +106,7 @@ fn rolling_updates_lose_no_request() {
             let counts = nodes.map(|node| Ok(node.container_pids()?.len()));
             Ok(counts.sum::<anyhow::Result<usize>>()? == REPLICAS)
         });
+        // The old tasks close the persistent connections of the load, which then reconnects.
         wait_until("closed connections", || Ok(load.reconnects() > 0));
         wait_for_more_responses(&load);
         assert_nothing_lost(&format!("update to version {version}"), &load.stop().unwrap());
@@ -117,9 +118,7 @@ fn rolling_updates_lose_no_request() {
 
 #[test]
 fn draining_nodes_loses_no_request() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     let addresses = start_service(&mut lab);
     let load = Load::start(&lab, &addresses);
     wait_for_more_responses(&load);
@@ -142,30 +141,29 @@ mod slow {
 
     #[test]
     fn returning_node_keeps_its_tasks_and_loses_no_request() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(mut lab) = harness::lab() else { return };
         let addresses = start_service(&mut lab);
         let ctl = |line: &str| lab.node(0).ctl(&words(line));
         ctl("update --disconnect-grace 5m").unwrap();
-        let running = || {
+        let running_task_ids = || {
             let tasks = ctl("service ps --format {{.ID}}={{.CurrentState}} web")?;
             let running = tasks.lines().filter_map(|line| line.split_once("=Running"));
             anyhow::Ok(running.map(|(id, _)| id.to_owned()).collect::<Vec<_>>())
         };
-        let lost = lab.node(NODES - 1);
-        let tasks = running().unwrap();
-        let containers = lost.container_pids().unwrap();
-        lost.unplug().unwrap();
-        wait_until("a replacement", || Ok(running()?.len() == tasks.len() + 1));
+        let unplugged = lab.node(NODES - 1);
+        let tasks = running_task_ids().unwrap();
+        let containers = unplugged.container_pids().unwrap();
+        unplugged.unplug().unwrap();
+        // The task of the unplugged node is still listed as running, next to its replacement.
+        wait_until("a replacement", || Ok(running_task_ids()?.len() == tasks.len() + 1));
 
         // The last two addresses, IPv4 and IPv6, belong to the unplugged node and get no requests.
         let load = Load::start(&lab, &addresses[..addresses.len() - 2]);
         wait_for_more_responses(&load);
-        lost.plug().unwrap();
-        wait_until("the end of the replacement", || Ok(running()? == tasks));
+        unplugged.plug().unwrap();
+        wait_until("the end of the replacement", || Ok(running_task_ids()? == tasks));
         wait_for_more_responses(&load);
         assert_nothing_lost("return of a node", &load.stop().unwrap());
-        assert!(lost.container_pids().unwrap().contains(&containers[0]));
+        assert!(unplugged.container_pids().unwrap().contains(&containers[0]));
     }
 }

@@ -43,13 +43,13 @@ mod slow {
         let update = format!("update --cert-expiry {VALIDITY} --disconnect-grace 10m");
         lab.node(0).run(&update);
         let leader = lab.leader();
-        let lagging = (leader + 1) % MANAGERS;
-        let healthy: Vec<usize> = (0..MANAGERS).filter(|index| *index != lagging).collect();
-        partition(&lab, lagging, &healthy);
+        let stale = (leader + 1) % MANAGERS;
+        let healthy: Vec<usize> = (0..MANAGERS).filter(|index| *index != stale).collect();
+        partition(&lab, stale, &healthy);
 
         // The partitioned manager misses this join.
         let manager = lab.node(leader);
-        let token = manager.ctl(&["join-token", "-q", "worker"]).unwrap();
+        let token = manager.run("join-token -q worker");
         let remote = format!("{}:2377", manager.address());
         let node = lab.node(worker);
         node.ctl(&["join", "--token", token.trim(), &remote]).unwrap();
@@ -71,7 +71,7 @@ mod slow {
         assert_eq!(node.container_pids().unwrap(), containers);
 
         reconnect(&lab, worker, &healthy);
-        reconnect(&lab, lagging, &healthy);
+        reconnect(&lab, stale, &healthy);
         wait_ok("the worker to renew its certificate", || {
             let status = status(node);
             ensure!(status.starts_with("active"), status);

@@ -12,7 +12,7 @@ fn check_statuses(node: &Node, calls: &[(&str, &str, u16)]) {
     }
 }
 
-/// A line with action, request and name for each event. Empty while the manager starts.
+/// A line `ACTION,REQUEST,NAME` for each audit event. Empty while the manager starts.
 fn audit_log(node: &Node) -> String {
     let list = ["events", "--filter=type=audit", "--since=1h", "--until=0s", "--format=json"];
     let events = node.ctl(&list).unwrap_or_default();
@@ -42,7 +42,8 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
         "the loss of the quorum",
         || Ok(request(second, "GET /services", "")?.status == 503),
     );
-    // Lookups that can concern the swarm fail with 503. Objects of the machine remain available.
+    // Lookups that can concern the swarm fail with 503: `web.1` can name a task, and `nginx:1.2`
+    // cannot. Objects of the machine remain available.
     check_statuses(
         second,
         &[
@@ -66,6 +67,7 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
 
     // The audit events from the time without a quorum survive a restart, and appear exactly once.
     second.stop_daemon(Signal::TERM).unwrap();
+    // This does not wait for the daemon, which has no quorum before the other one starts.
     second.launch_daemon().unwrap();
     first.start_daemon().unwrap();
     let mut events = String::new();
@@ -82,5 +84,6 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
     ] {
         assert_eq!(events.matches(expected).count(), 1, "{expected}: {events}");
     }
+    // An event `missed` would report that audit events were lost.
     assert!(!events.contains("missed"), "{events}");
 }

@@ -6,7 +6,7 @@ use harness::image::ImageRecipe;
 use harness::{Node, has_containers};
 use serde_json::{Map, Value};
 
-/// An answer without its wording, or `None` for a refusal.
+/// The names or the ID in an answer, or `None` if the request was refused.
 type Answer = Option<String>;
 
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,8 @@ const OBJECTS: &[&str] = &[
     "create --name new busybox:1",
 ];
 
-/// Filters, and the names that they select, or `None` if invalid. `$web` and `$front` are IDs.
+/// Filters, and the names that they select, or `None` if they are invalid. `$web` and `$front`
+/// stand for the IDs of that container and that network.
 #[rustfmt::skip]
 const LISTS: &[(Kind, &str, Option<&str>)] = &[
     (Container, "", Some("new seed web")),
@@ -95,7 +96,7 @@ const NAMES: [(Kind, &str); 6] = [
     (Network, "host"),
 ];
 
-/// Removals that fail, with the status in Docker's API and words of both errors.
+/// Removals that fail: the object, the HTTP status of Docker's API, and a text in both errors.
 const REMOVALS: [(Kind, &str, u16, &str); 9] = [
     (Container, "nothing", 404, "No such container"),
     (Container, "web", 409, "running"),
@@ -119,7 +120,7 @@ const PRUNES: [(Kind, &str, &str, &str); 4] = [
 
 #[test]
 fn both_sockets_give_the_same_answers() {
-    let Some(mut lab) = has_containers().then(|| harness::lab_with(&[])).flatten() else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     lab.add_node().unwrap();
@@ -136,10 +137,8 @@ fn both_sockets_give_the_same_answers() {
 }
 
 fn compare_lists(node: &Node) -> Vec<String> {
-    let [web, _] = Container.find(node, "web");
-    let [front, _] = Network.find(node, "front");
-    let web = web.unwrap();
-    let front = front.unwrap();
+    let web = Container.id(node, "web");
+    let front = Network.id(node, "front");
     let mut differences = vec![];
     for (kind, filters, expected) in LISTS {
         let filters = filters.replace("$web", &web).replace("$front", &front);
@@ -154,8 +153,7 @@ fn compare_lists(node: &Node) -> Vec<String> {
 fn compare_lookups(node: &Node) -> Vec<String> {
     let mut differences = vec![];
     for (kind, name) in NAMES {
-        let [id, _] = kind.find(node, name);
-        let id = id.unwrap();
+        let id = kind.id(node, name);
         let short_id: String = id.trim_start_matches("sha256:").chars().take(12).collect();
         let found = Some(id.clone());
         for (key, expected) in
@@ -231,7 +229,7 @@ impl Kind {
         };
         let by_ctl =
             ctl(node, &format!("{} ls --format {format}{}", self.noun(), filter_flags(filters)));
-        let docker = get(node, &format!("{path}{}", filter_parameter(filters))).map(|list| {
+        let by_api = get(node, &format!("{path}{}", filter_parameter(filters))).map(|list| {
             let objects = list.get("Volumes").unwrap_or(&list).as_array().unwrap();
             let names = objects.iter().map(|object| match self {
                 Container => object["Names"][0].as_str().unwrap().trim_start_matches('/'),
@@ -240,7 +238,7 @@ impl Kind {
             });
             sorted(names.collect())
         });
-        [by_ctl.ok().map(|text| sorted(text.lines().collect())), docker]
+        [by_ctl.ok().map(|text| sorted(text.lines().collect())), by_api]
     }
 
     /// The ID of an object according to `swarmctl` and to Docker's API.
@@ -252,11 +250,17 @@ impl Kind {
         };
         let noun = self.noun();
         let by_ctl = ctl(node, &format!("{noun} inspect --format {{{{.{field}}}}} {key}"));
-        let docker = get(node, &format!("/{noun}s/{key}{suffix}"));
+        let by_api = get(node, &format!("/{noun}s/{key}{suffix}"));
         [
             by_ctl.ok().map(|id| id.trim().to_owned()),
-            docker.map(|object| object[field].as_str().unwrap().to_owned()),
+            by_api.map(|object| object[field].as_str().unwrap().to_owned()),
         ]
+    }
+
+    /// The ID of an existing object, according to `swarmctl`.
+    fn id(self, node: &Node, name: &str) -> String {
+        let [by_ctl, _by_api] = self.find(node, name);
+        by_ctl.unwrap()
     }
 
     fn prune_by_ctl(self, node: &Node, filters: &str) {
@@ -279,6 +283,7 @@ fn ctl(node: &Node, line: &str) -> Result<String, String> {
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
+/// The JSON at a path of Docker's API, or `None` if the request is refused.
 fn get(node: &Node, path: &str) -> Option<Value> {
     let response = request(node, &format!("GET {path}"), "").unwrap();
     assert!(response.status < 500, "{path}: {}", response.text());

@@ -12,7 +12,8 @@ use harness::{Lab, Node, has_containers, wait_until};
 
 use crate::docker::images::refuses;
 
-/// A node with the image `busybox` of the recorded builds.
+/// Starts a node and a CLI with these plugins, and imports the base image `busybox`. Returns `None`
+/// if the test is skipped.
 fn start(plugins: &[Client]) -> Option<(Lab, Docker)> {
     let mut lab = has_containers().then(harness::lab).flatten()?;
     lab.add_node().unwrap();
@@ -44,24 +45,25 @@ fn docker_cli_builds_images() {
     for case in ["check-only", "dockerignore", "run-fails", "run-secret"] {
         assert_eq!(recorded::differences(&docker, node, case), [""; 0]);
     }
-    platforms_and_registry_cache(&docker, &lab);
-    targets_of_bake(&docker, node);
-    contexts_and_outputs(&docker, node);
-    host_gateway(&docker);
-    without_buildx(&docker, node);
-    private_registry(&docker, &lab);
-    invalid_requests(node);
-    prune_cache(&docker);
+    check_platforms_and_registry_cache(&docker, &lab);
+    check_bake_targets(&docker, node);
+    check_contexts_and_outputs(&docker, node);
+    check_host_gateway(&docker);
+    check_classic_builder(&docker, node);
+    check_private_registry(&docker, &lab);
+    check_invalid_requests(node);
+    check_cancellation(node);
+    check_cache_pruning(&docker);
 }
 
-fn host_gateway(docker: &Docker) {
+/// `host-gateway` stands for the default gateway of a build step.
+fn check_host_gateway(docker: &Docker) {
     let check = r#"set -- $(grep node.test /etc/hosts); ip route | grep "default via $1 ""#;
     write_dockerfile(docker, &format!("FROM busybox\nRUN {check}"));
-    let build = "docker build --add-host node.test:host-gateway app";
-    docker.sh(build).unwrap();
+    docker.sh("docker build --add-host node.test:host-gateway app").unwrap();
 }
 
-fn contexts_and_outputs(docker: &Docker, node: &Node) {
+fn check_contexts_and_outputs(docker: &Docker, node: &Node) {
     // Clients send several files at once. `large` exceeds the amount that the builder prefetches.
     write_dockerfile(docker, "FROM scratch\nCOPY files /");
     let copy = "mkdir -p app/files/d app/files/d.e; cd app/files
@@ -81,15 +83,14 @@ fn contexts_and_outputs(docker: &Docker, node: &Node) {
     refuses(docker, "docker build --cgroup-parent a app", "cgroup-parent: not supported");
 }
 
-fn without_buildx(docker: &Docker, node: &Node) {
+fn check_classic_builder(docker: &Docker, node: &Node) {
     write_dockerfile(
         docker,
         "FROM busybox\nARG A\nCOPY f /\nRUN echo $A >> /f; grep db /etc/hosts; exit $A",
     );
-    let build = |code| {
-        format!(
-            "DOCKER_BUILDKIT=0 docker build -t old --add-host db:10.9.9.9 --build-arg A={code} app"
-        )
+    let build = |exit_code| {
+        let flags = format!("-t old --add-host db:10.9.9.9 --build-arg A={exit_code}");
+        format!("DOCKER_BUILDKIT=0 docker build {flags} app")
     };
     let output = docker.sh(&build(0)).unwrap();
     for words in ["Step 3/3 : RUN echo", "10.9.9.9", "Successfully tagged old:latest"] {
@@ -97,8 +98,8 @@ fn without_buildx(docker: &Docker, node: &Node) {
     }
     assert_eq!(run_script(node, "old", "cat /f"), "text\n0\n");
     assert!(docker.sh(&build(0)).unwrap().contains("Using cache"));
-    let (exit_code, _) = docker.fails(&build(3)).unwrap();
-    assert_eq!(exit_code, 3);
+    let (client_exit_code, _) = docker.fails(&build(3)).unwrap();
+    assert_eq!(client_exit_code, 3);
     let piped = "DOCKER_BUILDKIT=0 docker build --build-arg A=0 --add-host db:10.9.9.9 -f - app";
     docker.sh(&format!("{piped} < app/Dockerfile")).unwrap();
     let truncated = "tar cC app . | head -c 700 | DOCKER_BUILDKIT=0 docker build -";
@@ -106,7 +107,7 @@ fn without_buildx(docker: &Docker, node: &Node) {
 }
 
 /// The client provides the login for base images, and pushes the result.
-fn private_registry(docker: &Docker, lab: &Lab) {
+fn check_private_registry(docker: &Docker, lab: &Lab) {
     let settings = Settings { auth: Auth::Basic, ..Settings::default() };
     let registry = LabRegistry::start(lab, settings).unwrap();
     let host = registry.host();
@@ -118,6 +119,7 @@ fn private_registry(docker: &Docker, lab: &Lab) {
     docker.sh(&push).unwrap();
     assert!(registry.inner().manifest("base", "latest").is_some());
     write_dockerfile(docker, &format!("FROM {host}/base\nLABEL c=d"));
+    // `DOCKER_BUILDKIT=0` selects the classic builder. Both builders must pull the image again.
     for buildkit in [0, 1] {
         let build = format!("docker rmi {host}/base; DOCKER_BUILDKIT={buildkit} docker build app");
         docker.sh(&build).unwrap();
@@ -126,7 +128,7 @@ fn private_registry(docker: &Docker, lab: &Lab) {
     refuses(docker, "docker build --pull app", "denied");
 }
 
-fn platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
+fn check_platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
     let registry = LabRegistry::start(lab, Settings::default()).unwrap();
     let host = registry.host();
     let text = "FROM --platform=$BUILDPLATFORM busybox AS compile
@@ -140,23 +142,23 @@ fn platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
             format!("docker build --platform linux/amd64,linux/arm64 -t {host}/shop {flags} app");
         docker.sh(&format!("{line} --progress plain 2>&1")).unwrap()
     };
-    let platforms = || {
+    let platform_count = || {
         let (_, index) = registry.inner().manifest("shop", "latest").unwrap();
         let index: serde_json::Value = serde_json::from_slice(&index).unwrap();
         index["manifests"].as_array().map(Vec::len)
     };
     let output = build(&format!("--push --cache-to type=registry,ref={host}/cache,mode=max"));
     assert!(output.contains("compiled-amd64") && output.contains("compiled-arm64"), "{output}");
-    assert_eq!(platforms(), Some(2));
+    assert_eq!(platform_count(), Some(2));
     docker.sh(&format!("docker push {host}/shop")).unwrap();
-    assert_eq!(platforms(), Some(2));
+    assert_eq!(platform_count(), Some(2));
 
     docker.sh("docker builder prune -af").unwrap();
     let output = build(&format!("--cache-from type=registry,ref={host}/cache"));
-    assert!(!output.contains("compiled-a"), "{output}");
+    assert!(!output.contains("compiled-a"), "neither amd64 nor arm64 is compiled: {output}");
 }
 
-fn targets_of_bake(docker: &Docker, node: &Node) {
+fn check_bake_targets(docker: &Docker, node: &Node) {
     let base = "FROM busybox\nARG CODE\nENV FROM=base\nRUN echo made >/made; exit $CODE";
     write_dockerfile(docker, base);
     let file = r#"
@@ -178,7 +180,7 @@ fn targets_of_bake(docker: &Docker, node: &Node) {
     assert_eq!(run_script(node, "saved", "cat /made"), "made\n");
 }
 
-fn invalid_requests(node: &Node) {
+fn check_invalid_requests(node: &Node) {
     for (call, body, words) in [
         ("POST /build?version=3", "", "invalid version"),
         ("POST /build?t=Web", "", "invalid reference format"),
@@ -206,8 +208,10 @@ fn invalid_requests(node: &Node) {
     let mut answer = vec![];
     stream.read_to_end(&mut answer).unwrap();
     assert!(answer.starts_with(b"HTTP/1.1 101 "));
+}
 
-    // A build ends when it is canceled, and when its client disconnects.
+/// A build ends when it is canceled, and when its client disconnects.
+fn check_cancellation(node: &Node) {
     let containers = node.state_dir().join("worker/builds/containers");
     let running_steps = || {
         std::fs::read_dir(&containers)
@@ -231,8 +235,8 @@ fn invalid_requests(node: &Node) {
     }
 }
 
-fn prune_cache(docker: &Docker) {
-    // Row 3 is the build cache.
+fn check_cache_pruning(docker: &Docker) {
+    // The row with index 3 describes the build cache.
     let size = || docker.json("docker system df --format json").unwrap()[3]["Size"].clone();
     docker.sh("docker builder prune -f --filter until=1h").unwrap();
     assert_ne!(size(), "0B");

@@ -37,11 +37,12 @@ fn docker_cli_creates_a_swarm_and_runs_a_service() {
     docker.sh(update_in_place).unwrap();
     docker.sh("docker service scale -d web=0").unwrap();
     // The manager pins a tag to its digest, so that every node runs the same image.
-    let update = "docker service create -d --name pinned --replicas 0 busybox:1 >/dev/null
+    let create_and_retag =
+        "docker service create -d --name pinned --replicas 0 busybox:1 >/dev/null
         docker tag busybox:1 busybox:2
         docker service update -d --no-resolve-image --image busybox:2 pinned >/dev/null
         docker service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} pinned";
-    let image = docker.sh(update).unwrap();
+    let image = docker.sh(create_and_retag).unwrap();
     assert!(image.starts_with("busybox:2@sha256:"), "{image}");
     // An image ID is also pinned to a digest, which other nodes need to download the image.
     let create = "docker service create -d --name by-id --replicas 0 \

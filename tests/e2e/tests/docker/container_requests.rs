@@ -19,11 +19,12 @@ fn invalid_requests_and_clients_leave_nothing_behind() {
     };
     let node = lab.node(0);
     let docker = Docker::new(node).unwrap();
+    // The checks use three containers: `up` runs, `new` has never started, and `ended` has exited.
     docker.sh("docker run -d --name up box; docker create --name new box").unwrap();
     invalid_requests_are_refused(node);
     assert_eq!(docker.sh("docker ps -aq | wc -l").unwrap(), "2\n");
     docker.sh("docker run --name ended box echo b").unwrap();
-    streams_have_several_forms(node);
+    output_is_framed_with_and_without_upgrade(node);
     input_needs_no_upgrade(node, &docker);
     clients_that_leave_release_their_connections(node, &docker);
     check_transcript(&docker, include_str!("containers/archives.txt"));
@@ -32,10 +33,11 @@ fn invalid_requests_and_clients_leave_nothing_behind() {
 fn invalid_requests_are_refused(node: &Node) {
     let create = "POST /containers/create";
     let host_config = |config: &str| format!(r#"{{"Image":"box","HostConfig":{config}}}"#);
-    let plain = |body: &str| body.to_owned();
+    let owned = |text: &str| text.to_owned();
+    // Each row has a call, its body, the expected status, and a text in the response.
     #[rustfmt::skip]
     let table = [
-        (create, plain(""), 400, "Config cannot be empty"),
+        (create, owned(""), 400, "Config cannot be empty"),
         (create, plain(r#"{"Image":"box","Cmd":5}"#), 400, "Cmd: it must be a text"),
         (create, plain(r#"{"Image":"nothing"}"#), 404, "No such image: nothing"),
         (create, plain(r#"{"Image":"box","Env":["=1"]}"#), 400, "Env"),
@@ -49,30 +51,30 @@ fn invalid_requests_are_refused(node: &Node) {
         ("POST /containers/create?name=up", host_config("{}"), 409, "already in use"),
         ("POST /containers/create?name=../a", host_config("{}"), 400, "Invalid container name"),
         ("POST /containers/create?platform=linux/mips", host_config("{}"), 404, "does not match"),
-        ("GET /containers/%00%0a./json", plain(""), 404, "No such container"),
-        ("GET /containers/json?limit=x", plain(""), 400, "limit"),
-        ("GET /containers/json?filters=%7B%22a%22:[%22b%22]%7D", plain(""), 400, "invalid filter"),
-        ("GET /containers/up/logs?stdout=1&since=x", plain(""), 400, "since"),
-        ("GET /containers/up/archive", plain(""), 400, "path"),
-        ("GET /containers/new/logs?stdout=1&tail=-1", plain(""), 200, ""),
-        ("GET /containers/new/stats?stream=0", plain(""), 200, "/new"),
-        ("GET /containers/new/top", plain(""), 409, "not running"),
+        ("GET /containers/%00%0a./json", owned(""), 404, "No such container"),
+        ("GET /containers/json?limit=x", owned(""), 400, "limit"),
+        ("GET /containers/json?filters=%7B%22a%22:[%22b%22]%7D", owned(""), 400, "invalid filter"),
+        ("GET /containers/up/logs?stdout=1&since=x", owned(""), 400, "since"),
+        ("GET /containers/up/archive", owned(""), 400, "path"),
+        ("GET /containers/new/logs?stdout=1&tail=-1", owned(""), 200, ""),
+        ("GET /containers/new/stats?stream=0", owned(""), 200, "/new"),
+        ("GET /containers/new/top", owned(""), 409, "not running"),
         ("PUT /containers/up/archive?path=/", "x".repeat(1024), 400, ""),
-        ("PUT /containers/up/archive?path=/", plain(""), 200, ""),
+        ("PUT /containers/up/archive?path=/", owned(""), 200, ""),
         ("POST /containers/up/exec", plain(r#"{"Cmd":"id","User":"none"}"#), 400, "no such user"),
         (create, host_config(r#"{"VolumesFrom":["none"]}"#), 400, "No such container: none"),
-        ("POST /containers/up/start", plain(""), 304, ""),
-        ("POST /containers/new/stop", plain(""), 304, ""),
-        ("POST /containers/up/stop?t=x", plain(""), 400, "invalid timeout"),
-        ("POST /containers/up/kill?signal=NOPE", plain(""), 400, "Invalid signal: NOPE"),
-        ("POST /containers/up/wait?condition=x", plain(""), 400, "invalid condition"),
-        ("POST /containers/up/resize?h=-1&w=1", plain(""), 400, "invalid resize height"),
-        ("POST /containers/up/attach?detachKeys=alt-a", plain(""), 400, "Invalid detach keys"),
+        ("POST /containers/up/start", owned(""), 304, ""),
+        ("POST /containers/new/stop", owned(""), 304, ""),
+        ("POST /containers/up/stop?t=x", owned(""), 400, "invalid timeout"),
+        ("POST /containers/up/kill?signal=NOPE", owned(""), 400, "Invalid signal: NOPE"),
+        ("POST /containers/up/wait?condition=x", owned(""), 400, "invalid condition"),
+        ("POST /containers/up/resize?h=-1&w=1", owned(""), 400, "invalid resize height"),
+        ("POST /containers/up/attach?detachKeys=alt-a", owned(""), 400, "Invalid detach keys"),
         ("POST /containers/up/update", plain(r#"{"MemorySwap":5}"#), 400, "MemorySwap"),
-        ("POST /containers/up/exec", plain("{}"), 400, "No exec command"),
+        ("POST /containers/up/exec", owned("{}"), 400, "No exec command"),
         ("POST /containers/new/exec", plain(r#"{"Cmd":"ls"}"#), 409, "not running"),
-        ("POST /exec/x/start", plain(""), 404, "No such exec instance"),
-        ("POST /commit?container=up&changes=FROM+x", plain(""), 400, "FROM x"),
+        ("POST /exec/x/start", owned(""), 404, "No such exec instance"),
+        ("POST /commit?container=up&changes=FROM+x", owned(""), 400, "FROM x"),
     ];
     let failures = table.into_iter().filter_map(|(call, body, status, words)| {
         let response = request(node, call, &body).unwrap();
@@ -82,7 +84,8 @@ fn invalid_requests_are_refused(node: &Node) {
     assert_eq!(failures.collect::<String>(), "");
 }
 
-/// Sends a request for a hijacked connection, and `input` right behind it.
+/// Sends a POST that upgrades its connection to a raw stream, and `input` right behind it. Returns
+/// the stream after the head of the response.
 fn upgrade(node: &Node, call: &str, input: &str) -> UnixStream {
     let mut stream = node.inside(|| connect(node)).unwrap();
     let head = "Host: docker\r\nConnection: Upgrade\r\nUpgrade: tcp";
@@ -110,25 +113,30 @@ fn exit_code(node: &Node, exec: &str) -> serde_json::Value {
     described.json().unwrap()["ExitCode"].clone()
 }
 
-/// Output arrives in the frames of a multiplexed stream: the stream (1 is stdout), three zeros, the
-/// length in four bytes, and the data.
-fn streams_have_several_forms(node: &Node) {
+/// A frame of Docker's multiplexed output: the stream (1 is stdout), three zeros, the length in
+/// four bytes, and the data.
+fn stdout_frame(text: &str) -> Vec<u8> {
+    let length = u32::try_from(text.len()).unwrap().to_be_bytes();
+    [&[1, 0, 0, 0][..], &length[..], text.as_bytes()].concat()
+}
+
+fn output_is_framed_with_and_without_upgrade(node: &Node) {
     let exec = create_exec(node, "wc -c; exit 2");
     let mut stream = upgrade(node, &format!("{exec}/start"), "early");
     stream.shutdown(Shutdown::Write).unwrap();
     let mut output = vec![];
     stream.read_to_end(&mut output).unwrap();
-    assert_eq!(output, b"\x01\0\0\0\0\0\0\x025\n");
+    assert_eq!(output, stdout_frame("5\n"));
     assert_eq!(exit_code(node, &exec), 2);
     let again = request(node, &format!("POST {exec}/start"), "").unwrap();
-    assert_eq!(again.status, 409);
+    assert_eq!(again.status, 409, "an exec instance starts only once");
     let call = "/containers/ended/attach?stream=1&logs=1&stdout=1";
     let mut earlier = vec![];
     upgrade(node, call, "").read_to_end(&mut earlier).unwrap();
-    assert_eq!(earlier, b"\x01\0\0\0\0\0\0\x02b\n");
+    assert_eq!(earlier, stdout_frame("b\n"));
     let exec = create_exec(node, "echo a");
     let without_upgrade = request(node, &format!("POST {exec}/start"), "{}").unwrap();
-    assert_eq!(without_upgrade.body, b"\x01\0\0\0\0\0\0\x02a\n");
+    assert_eq!(without_upgrade.body, stdout_frame("a\n"));
 }
 
 fn input_needs_no_upgrade(node: &Node, docker: &Docker) {
@@ -144,7 +152,7 @@ fn input_needs_no_upgrade(node: &Node, docker: &Docker) {
     stream.read_to_end(&mut output).unwrap();
     let response = Response::parse(&output).unwrap();
     assert_eq!(response.status, 200);
-    assert_eq!(response.body, b"\x01\0\0\0\0\0\0\x02a\n");
+    assert_eq!(response.body, stdout_frame("a\n"));
 }
 
 fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
@@ -170,7 +178,7 @@ fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
         let mut stream = node.inside(|| connect(node)).unwrap();
         write!(stream, "{call} HTTP/1.1\r\nHost: docker\r\n\r\n").unwrap();
         // The headers arrive before anything happens.
-        let mut status = [0; 12];
+        let mut status = [0; "HTTP/1.1 200".len()];
         stream.read_exact(&mut status).unwrap();
         assert_eq!(&status, b"HTTP/1.1 200", "{call}");
         streams.push(stream);

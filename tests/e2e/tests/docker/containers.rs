@@ -6,22 +6,23 @@ use harness::image::ImageRecipe;
 use harness::{Lab, TIMEOUT, has_containers};
 
 /// Runs the scripts of a transcript. Each begins with `$ `, continues in lines with `> `, and is
-/// followed by its expected output. `until_true COMMAND` repeats a command.
+/// followed by its expected output. In a script, `until_true COMMAND` waits for its success.
 pub(crate) fn check_transcript(docker: &Docker, transcript: &str) {
     let prelude =
         "exec 2>&1; until_true() { until eval \"$1\" >/dev/null 2>&1; do sleep 0.1; done; }";
     let lines = transcript.lines().filter(|line| !(line.is_empty() || line.starts_with('#')));
     // Each script with its expected output.
-    let mut sessions: Vec<(String, String)> = vec![];
+    let mut cases: Vec<(String, String)> = vec![];
     for line in lines {
-        match (line.split_at_checked(2), sessions.last_mut()) {
-            (Some(("$ ", first)), _) => sessions.push((first.to_owned(), String::new())),
+        match (line.split_at_checked(2), cases.last_mut()) {
+            (Some(("$ ", first)), _) => cases.push((first.to_owned(), String::new())),
             (Some(("> ", next)), Some((script, _))) => *script += &format!("\n{next}"),
-            (_, last) => last.unwrap().1 += &format!("{line}\n"),
+            (_, Some((_, expected))) => *expected += &format!("{line}\n"),
+            (_, None) => panic!("output before the first script: {line}"),
         }
     }
     let mut failures = vec![];
-    for (script, expected) in sessions {
+    for (script, expected) in cases {
         let mut command = docker.program("timeout");
         command.arg(TIMEOUT.as_secs().to_string());
         let output = command.args(["sh", "-c", &format!("{prelude}\n{script}")]).output().unwrap();
@@ -47,6 +48,7 @@ pub(crate) fn machine(daemon_args: &[&str]) -> Option<Lab> {
     Some(lab)
 }
 
+/// Checks the transcripts of container commands and terminals with this version of the CLI.
 pub(crate) fn use_containers(cli: Client) {
     let Some(lab) = machine(&[]) else {
         return;

@@ -23,6 +23,7 @@ fn docker_cli_manages_images_and_volumes() {
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let settings = Settings { auth: Auth::Basic, ..Settings::default() };
     let registry = LabRegistry::start(&lab, settings).unwrap();
+    // Each step uses the images, volumes and files that the previous ones leave.
     import_save_and_load(&docker);
     filter_lists(&docker);
     push_and_pull(&docker, node, &registry);
@@ -31,7 +32,7 @@ fn docker_cli_manages_images_and_volumes() {
     remove_and_prune(&docker, node);
 }
 
-/// Asserts that a command fails with these words.
+/// Asserts that a shell line fails, and that its error output contains `words`.
 pub(crate) fn refuses(docker: &Docker, line: &str, words: &str) {
     let (_, error) = docker.fails(line).unwrap();
     assert!(error.contains(words), "{line}: {error}");
@@ -48,6 +49,7 @@ fn import_save_and_load(docker: &Docker) {
     let import = "echo text > f; tar cf files.tar f
         docker import -m first -c 'LABEL team=shop' -c 'CMD [\"/f\"]' files.tar files:1";
     let id = docker.sh(import).unwrap();
+    // `json` returns all printed documents, and the only one of `inspect` is an array.
     let image = &docker.json("docker image inspect files:1").unwrap()[0][0];
     assert_eq!(image["Id"], id.trim());
     assert_eq!(image["Config"]["Cmd"], json!(["/f"]));
@@ -130,13 +132,15 @@ fn manage_volumes(docker: &Docker, node: &Node) {
     let volume = &docker.json("docker volume inspect data").unwrap()[0][0];
     assert_eq!(volume["Labels"], json!({"team": "shop"}));
     for filter in ["label=team", "name=at", "dangling=false"] {
+        // `grep` omits the anonymous volume, whose name is 64 hexadecimal digits.
         let list = format!("docker volume ls -q -f {filter} | grep -v '^[0-9a-f]\\{{64\\}}'");
         assert_eq!(docker.sh(&list).unwrap(), "data\n", "{filter}");
     }
     let usage = docker.json("docker system df --format json").unwrap();
     // Row 0 describes the images, and row 2 the volumes.
-    let counts = |row: usize| json!([usage[row]["TotalCount"], usage[row]["Active"]]);
-    assert_eq!([counts(0), counts(2)], [json!(["2", "1"]), json!(["3", "1"])]);
+    let total_and_active = |row: usize| json!([usage[row]["TotalCount"], usage[row]["Active"]]);
+    assert_eq!(total_and_active(0), json!(["2", "1"]));
+    assert_eq!(total_and_active(2), json!(["3", "1"]));
     assert_ne!(usage[2]["Size"], "0B");
 
     refuses(docker, "docker volume rm -f data", "volume is in use");

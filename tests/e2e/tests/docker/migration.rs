@@ -15,13 +15,13 @@ fn service(name: &str, stack: &str, mut task: Value) -> Value {
 
 fn fake_response(path: &str) -> Value {
     let socket = json!({"Type": "bind", "Source": "/var/run/docker.sock", "Target": "/s"});
-    let vni = "com.docker.network.driver.overlay.vxlanid_list";
+    let vxlan_ids = "com.docker.network.driver.overlay.vxlanid_list";
     match path {
         "/info" => json!({"Swarm": {"ControlAvailable": true}}),
         "/networks" => json!([
             {"Name": "host", "Driver": "host"},
             {"Name": "ingress", "Driver": "overlay", "Ingress": true},
-            {"Name": "front", "Id": "x", "Driver": "overlay", "Scope": "swarm", "Options": {vni: "4097"},
+            {"Name": "front", "Id": "x", "Driver": "overlay", "Scope": "swarm", "Options": {vxlan_ids: "4097"},
              "EnableIPv4": true, "ConfigFrom": {"Network": ""}, "Labels": null,
              "IPAM": {"Driver": "default", "Options": null, "Config": [{"Subnet": "10.0.1.0/24", "Gateway": "10.0.1.1"}]}},
             {"Name": "mesh\u{1b}[2J", "Driver": "weave"},
@@ -55,6 +55,7 @@ fn docker_check_reports_what_runs_here() {
             write!(stream, "HTTP/1.0 200 OK\r\n\r\n{}", fake_response(path.unwrap())).unwrap();
         }
     });
+    // The exit code is always 1: the check refuses some objects, or cannot reach the socket.
     let check = |socket: &str| {
         let mut command = Command::new(&programs.swarmctl);
         command.current_dir(dir.path()).env("HOME", dir.path());
@@ -65,8 +66,9 @@ fn docker_check_reports_what_runs_here() {
         text
     };
     let text = check("dockerd.sock");
-    let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
-    let lines: Vec<String> = text.lines().skip(1).map(words).collect();
+    let collapse_spaces = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+    let lines: Vec<String> = text.lines().skip(1).map(collapse_spaces).collect();
+    // The start of each row below the header: kind, name, verdict and explanation.
     let expected = [
         "setting labels same swarmd --engine-label a=b",
         "network front same",

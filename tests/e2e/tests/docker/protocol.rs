@@ -26,18 +26,19 @@ fn invalid_requests_to_dockers_api_change_nothing() {
     let unfinished = "POST /services/create HTTP/1.1\r\nContent-Length: 9\r\n\r\n{";
     silent[1].write_all(unfinished.as_bytes()).unwrap();
 
-    invalid_targets(node);
-    invalid_documents(node);
-    invalid_messages(node);
+    check_paths_and_queries(node);
+    check_invalid_json(node);
+    check_invalid_http(node);
     assert_eq!(request(node, "GET /services", "").unwrap().text(), "[]\n");
     // A byte order mark and a trailing line break are accepted.
     let created = request(node, "POST /services/create", format!("\u{feff}{SERVICE}\r\n"));
     assert_eq!(created.unwrap().status, 201);
-    half_closed_connections(node);
+    check_half_closed_connections(node);
 
     // The requests contained the password `hunter2`, which must not be logged.
     let log = node.log_tail(1000);
     assert!(!log.contains("panicked") && !log.contains("hunter2"), "{log}");
+    // These are the unsupported calls in the log that the compatibility page does not explain.
     let unlisted = unlisted_calls(&log);
     assert!(unlisted.contains(&"GET /unknown"), "{log}");
     assert!(!unlisted.iter().any(|call| call.contains("/plugins")));
@@ -53,7 +54,7 @@ fn assert_response(response: &Response, status: u16, words: &str) {
     );
 }
 
-fn invalid_targets(node: &Node) {
+fn check_paths_and_queries(node: &Node) {
     let long_path = format!("GET /services/{}", "a/".repeat(20_000));
     let deep = format!("GET /tasks?filters={}", "%5B".repeat(10_000));
     for (call, status, words) in [
@@ -88,7 +89,7 @@ fn invalid_targets(node: &Node) {
     assert!(moved.head.contains("Location: /tasks?filters=\r"));
 }
 
-fn invalid_documents(node: &Node) {
+fn check_invalid_json(node: &Node) {
     let create = |body: &[u8]| request(node, "POST /services/create", body).unwrap();
     for end in 1..SERVICE.len() {
         assert_response(&create(&SERVICE.as_bytes()[..end]), 400, "invalid JSON");
@@ -112,7 +113,7 @@ fn invalid_documents(node: &Node) {
     }
 }
 
-fn invalid_messages(node: &Node) {
+fn check_invalid_http(node: &Node) {
     let post = |headers: &str, body: &str| {
         format!(
             "POST /services/create HTTP/1.1\r\nConnection: close\r\n\
@@ -153,8 +154,8 @@ fn send_and_close(node: &Node, message: &str) -> Response {
     Response::parse(&response).unwrap()
 }
 
-fn half_closed_connections(node: &Node) {
-    // Larger than the buffer of a socket.
+fn check_half_closed_connections(node: &Node) {
+    // The response with this config is larger than the buffer of a socket.
     let config = json!({"Name": "large", "Data": "YWJj".repeat(200_000)});
     let created = request(node, "POST /configs/create", config.to_string());
     assert_response(&created.unwrap(), 201, "ID");
@@ -166,6 +167,7 @@ fn half_closed_connections(node: &Node) {
 
 #[test]
 fn only_permitted_users_reach_dockers_sockets() {
+    // The socket belongs to the group 4242. The user 4000 and the group 4000 have no privileges.
     let dir = tempfile::tempdir().unwrap();
     let everyone = || std::fs::Permissions::from_mode(0o777);
     std::fs::set_permissions(dir.path(), everyone()).unwrap();

@@ -7,12 +7,13 @@ use harness::docker::Docker;
 use harness::image::ImageRecipe;
 use harness::{Node, TIMEOUT, has_containers, wait_until};
 
-/// The start of a command that uses the certificates in a directory.
+/// The start of a shell line that runs `docker` over TLS, with the directory `certificates`.
 fn remote_cli(node: &Node, certificates: &str) -> String {
     let host = format!("DOCKER_HOST=tcp://{}:2376", node.address());
     format!("{host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={certificates} exec docker")
 }
 
+/// Registers a client, and writes its certificates to the directory `name`.
 fn create_client(node: &Node, docker: &Docker, name: &str, role: &str) -> anyhow::Result<String> {
     let dir = docker.dir().join(name);
     let options = ["--role", role, "--docker-certs", dir.to_str().unwrap()];
@@ -43,7 +44,7 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     let create = "service create -d --name web busybox:1 /bin/busybox sh -c 'echo up; sleep 1000'";
     docker.sh(&format!("{operator} {create}")).unwrap();
     let token = docker.sh(&format!("{operator} swarm join-token -q worker"));
-    assert!(token.unwrap().starts_with("SWMTKN"));
+    assert!(token.unwrap().starts_with("SWMTKN"), "an operator sees the join token");
     check_refusals(manager, &docker);
     check_server_names(manager, &docker);
     check_local_containers(manager, &docker);
@@ -61,7 +62,8 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     assert_eq!(lines.next().unwrap().unwrap(), "up");
     manager.ctl(&["client", "rm", "operator"]).unwrap();
     let start = std::time::Instant::now();
-    assert!(!harness::finish(follow, TIMEOUT) && start.elapsed() < TIMEOUT);
+    let is_success = harness::finish(follow, TIMEOUT);
+    assert!(!is_success && start.elapsed() < TIMEOUT, "the client fails before the timeout");
     let (_, error) = docker.fails(&format!("{operator} node ls")).unwrap();
     assert!(error.contains("is not registered"), "{error}");
 
@@ -78,7 +80,8 @@ fn check_refusals(node: &Node, docker: &Docker) {
     let names = docker.sh(&format!("{reader} service ls --format {{{{.Name}}}}"));
     assert_eq!(names.unwrap(), "web\n");
     let token = docker.sh(&format!("{reader} swarm join-token -q manager"));
-    assert!(!token.unwrap().contains("SWMTKN"));
+    assert!(!token.unwrap().contains("SWMTKN"), "a reader sees no join token");
+    // The directory `node` gets the manager's own certificate, and `none` only that of the CA.
     let certificates = node.state_dir().join("certificates");
     let copy = format!(
         "mkdir node none; cp reader/ca.pem node; cp reader/ca.pem none; cd {}
@@ -114,11 +117,11 @@ fn check_local_containers(node: &Node, docker: &Docker) {
     assert_eq!(docker.sh(&format!("{operator} logs own")).unwrap(), "in\n");
     let (_, error) = docker.fails(&format!("{reader} logs own")).unwrap();
     assert!(error.contains("No such container"), "{error}");
-    let events = |client: &str| {
+    let events_of = |client: &str| {
         docker.sh(&format!("{client} events --since 1h --until $(date +%s.%N)")).unwrap()
     };
-    assert!(events(&operator).contains("name=own"));
-    let events = events(&reader);
+    assert!(events_of(&operator).contains("name=own"));
+    let events = events_of(&reader);
     assert!(events.contains("name=web") && !events.contains("name=own"), "{events}");
 }
 

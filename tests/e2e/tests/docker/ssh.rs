@@ -8,7 +8,8 @@ use harness::docker::Docker;
 
 use crate::docker::containers::check_transcript;
 
-/// A fake `ssh`, which skips the options and the host, and runs the command on the node.
+/// A fake `ssh`, which skips the options and the host, and runs the command on the node. The test
+/// replaces `NODE_PID` and `NODE_VARIABLES`.
 const SSH: &str = r#"#!/bin/sh
 while [ "$1" != -- ]; do shift; done
 shift 2
@@ -28,11 +29,11 @@ fn link_to_swarmctl_serves_ssh_and_scripts() {
     let programs = docker.dir().join("programs");
     fs::create_dir(&programs).unwrap();
     symlink(&lab.programs().swarmctl, programs.join("docker")).unwrap();
-    let script = SSH.replace("NODE_PID", &node.pid().unwrap().to_string());
+    let pid = node.pid().unwrap().to_string();
     let path = programs.display();
     let socket = node.socket();
     let variables = format!("PATH={path} SWARM_HOST=unix://{}", socket.display());
-    let script = script.replace("NODE_VARIABLES", &variables);
+    let script = SSH.replace("NODE_PID", &pid).replace("NODE_VARIABLES", &variables);
     let ssh = docker.dir().join("ssh");
     fs::write(&ssh, script).unwrap();
     fs::set_permissions(&ssh, fs::Permissions::from_mode(0o755)).unwrap();

@@ -12,15 +12,15 @@ use harness::{Lab, Probe, TIMEOUT, Task, calls, wait_for, wait_ok, wait_until};
 /// Two subnets with five free addresses each.
 const SUBNETS: [&str; 2] = ["10.61.0.0/29", "10.62.0.0/29"];
 
-/// Free addresses of each subnet, from `network inspect`.
-fn free_addresses(lab: &Lab, node: usize) -> Vec<u64> {
-    let object = lab.node(node).ctl_json(&["network", "inspect", "tight"]).unwrap();
+/// The number of free addresses in each subnet of the network `tight`.
+fn free_addresses(lab: &Lab) -> Vec<u64> {
+    let object = lab.node(0).ctl_json(&["network", "inspect", "tight"]).unwrap();
     let subnets = object[0]["IPAM"]["Config"].as_array().unwrap();
     let free = subnets.iter().map(|subnet| subnet["Free"].as_u64().unwrap());
     free.collect()
 }
 
-/// Address of each task on the network.
+/// The address of each task on the network `tight`, by task ID.
 fn addresses(tasks: &[Probe]) -> BTreeMap<String, IpAddr> {
     let address = |task: &Probe| {
         let found = SUBNETS.iter().find_map(|subnet| task.address_in(subnet).ok());
@@ -31,12 +31,7 @@ fn addresses(tasks: &[Probe]) -> BTreeMap<String, IpAddr> {
 
 #[test]
 fn subnets_are_connected_and_exhaustion_is_reported() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
-    lab.form_swarm(3, 0).unwrap();
-    lab.wait_nodes_ready(3);
-    lab.load_examples().unwrap();
+    let Some(lab) = harness::swarm(3, 0) else { return };
     let leader = lab.leader();
     let create =
         format!("network create -d overlay --subnet {} --subnet {} tight", SUBNETS[0], SUBNETS[1]);
@@ -50,20 +45,20 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
         let task_count = task_addresses.values().filter(inside).count();
         assert!(task_count > 0, "no task is in {subnet}: {task_addresses:?}");
     }
-    all_are_connected(&tasks, &task_addresses);
-    let free_count: u64 = free_addresses(&lab, 0).iter().sum();
+    wait_all_connected(&tasks, &task_addresses);
+    let free_count: u64 = free_addresses(&lab).iter().sum();
     assert_eq!(free_count, 1, "nine of ten addresses are allocated");
 
     // The virtual IP of the next service takes the last address.
     lab.node(0).run("service create -d --name late --network tight --replicas 2 web:1");
-    reports_exhaustion(&lab);
+    wait_exhaustion_reported(&lab);
 
     // The new leader continues with the allocations of the old one.
     let manager = (leader + 1) % 3;
     // Demote the leader instead of powering it off: tasks of a lost node keep their addresses.
-    lab.node(manager).run(&format!("node demote n{}", leader + 1));
+    lab.node(manager).run(&format!("node demote {}", lab.node(leader).name()));
     wait_for_new_leader(&lab, manager, lab.node(leader).name());
-    // Two addresses are released.
+    // Two addresses are released, so the tasks of `late` can start.
     lab.node(manager).run("service scale -d wide=6");
     let late = Probe::of_service(&lab, manager, "late", 2).unwrap();
     let wide = Probe::of_service(&lab, manager, "wide", 6).unwrap();
@@ -78,19 +73,19 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
 }
 
 /// Checks connections between all tasks, within and across subnets.
-fn all_are_connected(tasks: &[Probe], task_addresses: &BTreeMap<String, IpAddr>) {
+fn wait_all_connected(tasks: &[Probe], task_addresses: &BTreeMap<String, IpAddr>) {
     for task in tasks {
-        for (other, address) in task_addresses {
+        for (server_id, address) in task_addresses {
             let at = SocketAddr::new(*address, WEB_PORT);
             wait_until("all tasks to reach each other", || {
-                Ok(task.whoami(at)?["host"] == harness::probe::hostname(other))
+                Ok(task.whoami(at)?["host"] == harness::probe::hostname(server_id))
             });
         }
     }
 }
 
 /// Waits until the tasks of `late` and the network report that no address is free.
-fn reports_exhaustion(lab: &Lab) {
+fn wait_exhaustion_reported(lab: &Lab) {
     let node = lab.node(0);
     wait_ok("the exhausted network to be reported", || {
         let tasks = node.tasks("late")?;
@@ -107,14 +102,13 @@ fn reports_exhaustion(lab: &Lab) {
 
 fn wait_for_new_leader(lab: &Lab, manager: usize, previous: &str) {
     wait_until("another leader", || {
-        let format = "{{.Hostname}} {{.ManagerStatus}}";
-        let list = lab.node(manager).ctl(&["node", "ls", "--format", format])?;
-        let mut leaders = list.lines().filter(|line| line.ends_with(" Leader"));
-        Ok(leaders.any(|line| !line.starts_with(previous)))
+        let list =
+            lab.node(manager).try_run("node ls --format {{.Hostname}}:{{.ManagerStatus}}")?;
+        Ok(list.lines().any(|line| line.ends_with(":Leader") && !line.starts_with(previous)))
     });
 }
 
-/// Creates a swarm with one manager and these `init` options, and loads the example image.
+/// Creates a swarm of `nodes` nodes with one manager and these `init` options, and loads `web:1`.
 fn start(lab: &mut Lab, nodes: usize, init: &[&str]) {
     lab.form_swarm_with(1, nodes - 1, init).unwrap();
     lab.wait_nodes_ready(nodes);
@@ -138,9 +132,7 @@ fn wait_published_everywhere(lab: &Lab, port: u16) {
 
 #[test]
 fn swarm_within_the_default_address_pool_keeps_its_connections() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab, 5, &[]);
     let create = "service create -d --name web --replicas 3 --publish 8080:8080 web:1";
     lab.node(0).run(create);
@@ -164,23 +156,19 @@ fn swarm_within_the_default_address_pool_keeps_its_connections() {
     for task in tasks {
         task.address_in("172.18.0.0/16").unwrap();
     }
-    for (words, subnet) in [
+    // No network may overlap with the subnet of the nodes, or with one that they have a route to.
+    for (options, subnet) in [
         ("-d overlay --subnet 10.0.0.128/25", "10.0.0.0/24"),
         ("-d overlay --subnet 172.17.5.0/24", "172.17.0.0/16"),
     ] {
-        let create = format!("network create {words} net");
-        let create: Vec<&str> = create.split(' ').collect();
-        let error = lab.node(0).ctl(&create).unwrap_err().to_string();
         let expected = format!("overlaps with {subnet}, which node n");
-        assert!(error.contains(&expected), "{error}");
+        lab.node(0).refuses(&format!("network create {options} net"), &expected);
     }
 }
 
 #[test]
 fn ingress_network_moves_away_from_addresses_of_nodes() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     start(&mut lab, 3, &["--default-addr-pool", "10.50.0.0/16"]);
     let create = "service create -d --name web --mode global --publish 8080:8080 web:1";
     lab.node(0).run(create);
@@ -219,5 +207,5 @@ fn ingress_network_moves_away_from_addresses_of_nodes() {
         moved.unwrap();
     });
     wait_published_everywhere(&lab, 8080);
-    assert_eq!(ids(), before, "the tasks were replaced");
+    assert_eq!(ids(), before, "no task is replaced");
 }

@@ -14,7 +14,7 @@ fn swarm() -> Option<Lab> {
     Some(lab)
 }
 
-/// Waits until a container reaches another one by name at this address.
+/// Waits until `container` on this node can ping `name`, and that name resolves to `address`.
 #[track_caller]
 fn wait_reachable(node: &Node, container: &str, name: &str, address: &str) {
     let ping = ["exec", container, BUSYBOX, "ping", "-c1", "-w2", name];
@@ -52,6 +52,7 @@ fn local_containers_use_attachable_networks() {
     for name in ["tool", "probe"] {
         wait_reachable(manager, "web.1", name, "10.60.0.77");
     }
+    // The name of a service resolves to its virtual IP, the first address after the gateway.
     wait_reachable(worker, "tool", "web", "10.60.0.2");
     assert_eq!(manager.run("ps --format {{.Networks}}").trim(), "front");
 

@@ -10,17 +10,17 @@ const SUBNETS: [&str; 2] = ["10.61.0.0/24", "10.62.0.0/24"];
 
 /// Sends this many bytes on each of the two networks at the same time, and returns the duration.
 fn transfer(from: &Probe, to: &Probe, bytes: usize) -> Duration {
-    let pairs = SUBNETS.map(|subnet| {
-        let address = wait_ok("an address", || to.address_in(subnet));
-        let address = SocketAddr::new(address, 0);
-        let listener = to.within(|| Ok(TcpListener::bind(address)?)).unwrap();
+    let connections = SUBNETS.map(|subnet| {
+        let ip = wait_ok("an address", || to.address_in(subnet));
+        let any_port = SocketAddr::new(ip, 0);
+        let listener = to.within(|| Ok(TcpListener::bind(any_port)?)).unwrap();
         let address = listener.local_addr().unwrap();
         let sender = wait_ok("a connection", || from.connect(address));
         (sender, listener.accept().unwrap().0)
     });
     let start = Instant::now();
     std::thread::scope(|scope| {
-        for (mut sender, mut receiver) in pairs {
+        for (mut sender, mut receiver) in connections {
             sender.set_write_timeout(None).unwrap();
             scope.spawn(move || sender.write_all(&vec![0; bytes]).unwrap());
             scope.spawn(move || receiver.read_exact(&mut vec![0; bytes]).unwrap());
@@ -40,15 +40,16 @@ fn bandwidth_is_limited_on_all_networks_together() {
         node.run(&format!("network create -d overlay --attachable --subnet {subnet} {name}"));
     }
     let limits = "--network-send-bps 512k --network-receive-bps 1m";
-    node.run(&format!("service create -d --name slow --network one -p 8000:8080 {limits} web:1"));
+    node.run(&format!("service create -d --name capped --network one -p 8000:8080 {limits} web:1"));
     node.run("service create -d --name free --network one --network two web:1");
     let task = |service| Probe::of_service(&lab, 0, service, 1).unwrap().remove(0);
-    let limited = task("slow");
+    let capped = task("capped");
     let free = task("free");
-    node.run("network connect two slow.1");
+    node.run("network connect two capped.1");
 
-    // Both networks together carry one second of the limit. The initial burst saves a little time.
-    for (from, to, bytes) in [(&limited, &free, 256 << 10), (&free, &limited, 512 << 10)] {
+    // Each network carries half of the bytes that the limit allows per second, so a shared limit
+    // makes a transfer take one second, less a little for the initial burst.
+    for (from, to, bytes) in [(&capped, &free, 256 << 10), (&free, &capped, 512 << 10)] {
         let duration = transfer(from, to, bytes);
         assert!(duration > Duration::from_millis(900), "{bytes}: {duration:?}");
     }

@@ -34,29 +34,28 @@ fn add_data_network(lab: &Lab) {
     }
 }
 
-fn assert_address_refused(node: &Node, args: &[&str], words: &str) {
-    let output = node.ctl_command(args).output().unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{args:?}: {stderr}");
-    assert!(stderr.contains("data path address"), "{args:?}: {stderr}");
-    assert!(stderr.contains(words), "{args:?}: {stderr}");
+/// Asserts that `command` refuses the data path `address`, with `reason` in its error.
+fn assert_address_refused(node: &Node, command: &str, address: &str, reason: &str) {
+    let refusal = node.refuses(&format!("{command} --data-path-addr {address}"), reason);
+    assert_eq!(refusal.code, 1, "{address}: {refusal:?}");
+    assert!(refusal.errors.contains("data path address"), "{address}: {refusal:?}");
 }
 
 /// After invalid attempts, the manager selects its data path by name, and the worker by address.
 fn form_with_data_path(lab: &Lab) {
     let manager = lab.node(0);
     let worker = lab.node(1);
-    let address = manager.address().to_string();
-    let init = ["init", "--advertise-addr", &address, "--data-path-addr"];
-    assert_address_refused(manager, &[&init[..], &["data9"]].concat(), "nor an interface");
-    assert_address_refused(manager, &[&init[..], &["data0:4789"]].concat(), "has a port");
-    assert_address_refused(manager, &[&init[..], &["10.88.0.7"]].concat(), "10.88.0.1, ");
-    assert_address_refused(manager, &[&init[..], &["fd88::7"]].concat(), "fd88::1");
-    manager.ctl(&[&init[..], &["data0"]].concat()).unwrap();
-    let token = manager.ctl(&["join-token", "-q", "worker"]).unwrap();
-    let join = ["join", "--token", token.trim(), "--data-path-addr"];
-    assert_address_refused(worker, &[&join[..], &["0.0.0.0", &address]].concat(), "reach");
-    worker.ctl(&[&join[..], &["10.88.0.2", &address]].concat()).unwrap();
+    let init = format!("init --advertise-addr {}", manager.address());
+    assert_address_refused(manager, &init, "data9", "nor an interface");
+    assert_address_refused(manager, &init, "data0:4789", "has a port");
+    // The error for an address of another machine lists those of this one.
+    assert_address_refused(manager, &init, "10.88.0.7", "10.88.0.1, ");
+    assert_address_refused(manager, &init, "fd88::7", "fd88::1");
+    manager.run(&format!("{init} --data-path-addr data0"));
+    let token = manager.run("join-token -q worker");
+    let join = format!("join --token {} {}", token.trim(), manager.address());
+    assert_address_refused(worker, &join, "0.0.0.0", "reach");
+    worker.run(&format!("{join} --data-path-addr 10.88.0.2"));
 }
 
 fn data_path_of(lab: &Lab, name: &str) -> String {
@@ -65,8 +64,8 @@ fn data_path_of(lab: &Lab, name: &str) -> String {
     lab.node(0).ctl(&inspect).unwrap().trim().to_owned()
 }
 
-/// Fetches the service's page from outside, through a node without a task.
-fn fetch_through_first(lab: &Lab) -> Result<String> {
+/// Fetches the service's page from outside, through the manager, which has no task.
+fn fetch_through_manager(lab: &Lab) -> Result<String> {
     lab.fetch(lab.node(0).address(), PORT, "/")
 }
 
@@ -90,28 +89,31 @@ fn container_traffic_uses_the_data_path_address() {
 
     assert_eq!(data_path_of(&lab, "n1"), r#"["10.88.0.1","fd88::1"]"#);
     assert_eq!(data_path_of(&lab, "n2"), r#"["10.88.0.2"]"#);
-    let page = wait_ok("a page", || fetch_through_first(&lab));
+    let page = wait_ok("a page", || fetch_through_manager(&lab));
     assert!(page.contains("version 1"), "{page}");
     for (number, node) in [(1, lab.node(0)), (2, lab.node(1))] {
         let tunnels = ip(node, &["-d", "link", "show", "type", "vxlan"]);
         let expected_source = format!("local 10.88.0.{number} ");
-        let locals = tunnels.matches(" local ").count();
-        assert!(locals > 0 && tunnels.matches(&expected_source).count() == locals, "{tunnels}");
+        let source_count = tunnels.matches(" local ").count();
+        assert!(
+            source_count > 0 && tunnels.matches(&expected_source).count() == source_count,
+            "{tunnels}"
+        );
     }
 
     // Without the data path the service is unreachable, but the nodes stay ready.
     ip(lab.node(0), &["link", "set", "data0", "down"]);
-    wait_until("the page to be unreachable", || Ok(fetch_through_first(&lab).is_err()));
-    let nodes = lab.node(0).ctl(&["node", "ls"]).unwrap();
+    wait_until("the page to be unreachable", || Ok(fetch_through_manager(&lab).is_err()));
+    let nodes = lab.node(0).run("node ls");
     assert_eq!(nodes.matches("Ready").count(), 2, "{nodes}");
     ip(lab.node(0), &["link", "set", "data0", "up"]);
-    wait_ok("the page to be available again", || fetch_through_first(&lab));
+    wait_ok("the page to be available again", || fetch_through_manager(&lab));
 
     // The setting survives a restart of the daemon.
     lab.node(1).stop_daemon(Signal::TERM).unwrap();
     lab.node(1).start_daemon().unwrap();
     lab.wait_nodes_ready(2);
-    wait_ok("the page to be available again", || fetch_through_first(&lab));
+    wait_ok("the page to be available again", || fetch_through_manager(&lab));
     assert_eq!(data_path_of(&lab, "n2"), r#"["10.88.0.2"]"#);
 }
 
@@ -135,17 +137,18 @@ fn nodes_do_not_route_and_ignore_router_advertisements() {
     node.ctl(&[&create[..], &["-p", &publish, "web:1"]].concat()).unwrap();
     let task = &Probe::of_service(&lab, 0, "web", 1).unwrap()[0];
 
+    // A host on the node's second network is reachable for tasks, but not for outsiders.
     let listener = lab.in_private(|| Ok(TcpListener::bind(("::", PORT))?));
     let _listener = listener.unwrap();
     for address in lab.private_addresses() {
         let to = SocketAddr::new(address, PORT);
         task.connect(to).unwrap();
-        let stranger = lab.outside(|| Ok(TcpStream::connect_timeout(&to, SILENCE)?));
-        assert!(stranger.is_err(), "{to} through the node");
+        let from_outside = lab.outside(|| Ok(TcpStream::connect_timeout(&to, SILENCE)?));
+        assert!(from_outside.is_err(), "{to} through the node");
     }
     let manager = SocketAddr::new(node.address(), 2377);
     lab.outside(|| Ok(TcpStream::connect(manager)?)).unwrap();
-    assert!(task.connect(manager).is_err(), "a task reaches the manager");
+    assert!(task.connect(manager).is_err(), "a task cannot reach the manager's port");
 
     // Router advertisements from a task must not add a route through a device `sw-*` of the swarm.
     let prefix = "fd66::".parse().unwrap();

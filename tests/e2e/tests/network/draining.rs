@@ -10,6 +10,8 @@ use harness::image::ImageRecipe;
 use harness::{Lab, wait_ok};
 
 const NODES: usize = 3;
+/// The published port of the service.
+const PORT: u16 = 8080;
 
 /// Creates a swarm with one manager and two workers, and an image with a health check.
 fn form(lab: &mut Lab) {
@@ -26,16 +28,16 @@ fn form(lab: &mut Lab) {
     lab.load_image(&recipe).unwrap();
 }
 
-fn published_addresses(lab: &Lab, port: u16) -> Vec<SocketAddr> {
+fn published_addresses(lab: &Lab) -> Vec<SocketAddr> {
     let nodes = lab.nodes().iter();
     let ips = nodes.flat_map(|node| [node.address(), node.address_v6()]);
-    ips.map(|address| SocketAddr::new(address, port)).collect()
+    ips.map(|address| SocketAddr::new(address, PORT)).collect()
 }
 
 /// The nodes whose tasks respond at the port of any node. Tasks report their name as `NODE/TASK`.
-fn responding_nodes(lab: &Lab, port: u16) -> Result<BTreeSet<String>> {
+fn responding_nodes(lab: &Lab) -> Result<BTreeSet<String>> {
     let mut answering = BTreeSet::new();
-    for address in published_addresses(lab, port) {
+    for address in published_addresses(lab) {
         for _ in 0..2 * NODES {
             let host = lab.outside(|| calls::whoami(address))?.host;
             answering.extend(host.split('/').next().map(str::to_owned));
@@ -44,14 +46,14 @@ fn responding_nodes(lab: &Lab, port: u16) -> Result<BTreeSet<String>> {
     Ok(answering)
 }
 
-/// Waits until exactly the tasks on these nodes respond and no request fails.
+/// Waits until exactly the tasks on the nodes with these indexes respond, twice in a row.
 #[track_caller]
-fn wait_served_by(lab: &Lab, port: u16, nodes: &[usize]) {
+fn wait_served_by(lab: &Lab, nodes: &[usize]) {
     let expected: BTreeSet<String> =
         nodes.iter().map(|node| lab.node(*node).name().to_owned()).collect();
     wait_ok(&format!("responses of {expected:?}"), || {
         for _ in 0..2 {
-            let found = responding_nodes(lab, port)?;
+            let found = responding_nodes(lab)?;
             ensure!(found == expected, "{found:?}");
         }
         Ok(())
@@ -59,9 +61,9 @@ fn wait_served_by(lab: &Lab, port: u16, nodes: &[usize]) {
 }
 
 #[track_caller]
-fn wait_closed(lab: &Lab, port: u16) {
+fn wait_closed(lab: &Lab) {
     wait_ok("the port to be closed on every node", || {
-        for address in published_addresses(lab, port) {
+        for address in published_addresses(lab) {
             ensure!(lab.outside(|| calls::is_refused(address))?, "{address} is open");
         }
         Ok(())
@@ -93,19 +95,19 @@ fn only_healthy_tasks_receive_requests() {
         Ok(())
     });
     // The containers run, but none is healthy.
-    wait_closed(&lab, 8080);
+    wait_closed(&lab);
     std::fs::write(ready_file(0), "").unwrap();
-    wait_served_by(&lab, 8080, &[0]);
+    wait_served_by(&lab, &[0]);
     std::fs::write(ready_file(1), "").unwrap();
-    wait_served_by(&lab, 8080, &[0, 1]);
+    wait_served_by(&lab, &[0, 1]);
     // An unhealthy task leaves load balancing, and its replacement does not enter it.
     std::fs::remove_file(ready_file(0)).unwrap();
-    wait_served_by(&lab, 8080, &[1]);
+    wait_served_by(&lab, &[1]);
     std::fs::write(ready_file(0), "").unwrap();
     std::fs::write(ready_file(2), "").unwrap();
-    wait_served_by(&lab, 8080, &[0, 1, 2]);
-    lab.node(0).ctl(&["service", "rm", "web"]).unwrap();
-    wait_closed(&lab, 8080);
+    wait_served_by(&lab, &[0, 1, 2]);
+    lab.node(0).run("service rm web");
+    wait_closed(&lab);
 }
 
 #[test]
@@ -118,14 +120,15 @@ fn stopping_tasks_complete_their_requests() {
                   --replicas-max-per-node 1 --env NAME={{.Node.Hostname}}/{{.Task.ID}} \
                   --publish 8080:8080 web:1";
     lab.node(0).run(create);
-    wait_served_by(&lab, 8080, &[1, 2]);
+    wait_served_by(&lab, &[1, 2]);
     // Requests that take 2500 ms are open on all nodes while the service is scaled down or removed.
     for (command, remaining_tasks) in [("service scale -d web=1", 1), ("service rm web", 0)] {
         let mut pending_requests = Vec::new();
-        for address in published_addresses(&lab, 8080) {
+        for address in published_addresses(&lab) {
             for _ in 0..2 {
                 let connection = lab.outside(|| {
                     let mut connection = Conversation::with(address)?;
+                    // The first response proves that a task has accepted the connection.
                     connection.request("GET /whoami")?;
                     connection.send("GET /slow/2500", "close", &[])?;
                     Ok(connection)
@@ -135,12 +138,13 @@ fn stopping_tasks_complete_their_requests() {
         }
         lab.node(0).run(command);
         wait_ok("requests to reach only the remaining task", || {
-            for address in published_addresses(&lab, 8080) {
-                if remaining_tasks == 0 {
+            if remaining_tasks == 0 {
+                for address in published_addresses(&lab) {
                     ensure!(lab.outside(|| calls::is_refused(address))?, "{address} is open");
                 }
+            } else {
+                ensure!(responding_nodes(&lab)?.len() == remaining_tasks);
             }
-            ensure!(remaining_tasks == 0 || responding_nodes(&lab, 8080)?.len() == remaining_tasks);
             Ok(())
         });
         for (address, mut connection) in pending_requests {

@@ -33,7 +33,7 @@ fn form(lab: &mut Lab, init: &[&str]) -> Result<()> {
     lab.load_example("1")
 }
 
-/// Creates a network with one task per node.
+/// Creates a network, and a service of the same name with one task per node on it.
 fn start_network(lab: &Lab, network: &str, subnet: &str, options: &[&str]) -> Result<Vec<Probe>> {
     let create = ["network", "create", "-d", "overlay", "--subnet", subnet];
     lab.node(0).ctl(&[&create[..], options, &[network]].concat())?;
@@ -78,36 +78,36 @@ fn exchange(from: &Probe, to: &Probe, subnet: &str, text: &str) -> Result<()> {
 
 /// Both ends of a TCP connection between two tasks.
 struct Stream {
-    near: TcpStream,
-    far: TcpStream,
+    client: TcpStream,
+    server: TcpStream,
 }
 
 impl Stream {
     fn open(from: &Probe, to: &Probe, at: SocketAddr) -> Result<Self> {
         let listener = to.within(|| Ok(TcpListener::bind(at)?))?;
-        let near = from.connect(at)?;
-        let (far, _) = listener.accept()?;
-        for end in [&near, &far] {
+        let client = from.connect(at)?;
+        let (server, _) = listener.accept()?;
+        for end in [&client, &server] {
             end.set_nodelay(true)?;
             end.set_read_timeout(Some(TIMEOUT))?;
         }
-        Ok(Self { near, far })
+        Ok(Self { client, server })
     }
 
     /// Sends a text back and forth. The kernel retransmits lost packets.
     fn echo(&mut self, text: &str) -> Result<()> {
         let mut received = vec![0; text.len()];
-        self.near.write_all(text.as_bytes())?;
-        self.far.read_exact(&mut received).context("waiting for the data")?;
-        self.far.write_all(&received)?;
-        self.near.read_exact(&mut received).context("waiting for the data back")?;
+        self.client.write_all(text.as_bytes())?;
+        self.server.read_exact(&mut received).context("waiting for the data")?;
+        self.server.write_all(&received)?;
+        self.client.read_exact(&mut received).context("waiting for the data back")?;
         ensure!(received == text.as_bytes(), "received different data");
         Ok(())
     }
 }
 
 /// Checks connections between all tasks, without retries.
-fn all_exchange(probes: &[Probe], subnet: &str, text: &str) -> Result<()> {
+fn exchange_between_all(probes: &[Probe], subnet: &str, text: &str) -> Result<()> {
     for from in probes {
         for to in probes.iter().filter(|to| to.node != from.node) {
             exchange(from, to, subnet, text)
@@ -118,8 +118,8 @@ fn all_exchange(probes: &[Probe], subnet: &str, text: &str) -> Result<()> {
 }
 
 /// Waits until all tasks reach each other.
-fn eventually_exchange(probes: &[Probe], subnet: &str, text: &str) {
-    wait_ok("all tasks to reach each other", || all_exchange(probes, subnet, text));
+fn wait_all_connected(probes: &[Probe], subnet: &str, text: &str) {
+    wait_ok("all tasks to reach each other", || exchange_between_all(probes, subnet, text));
 }
 
 /// The node's public keys as other nodes receive them, starting with the current one.
@@ -130,6 +130,7 @@ fn wireguard_keys(lab: &Lab, node: &Node) -> Result<Vec<String>> {
     Ok(keys.iter().filter_map(|key| Some(key.as_str()?.to_owned())).collect())
 }
 
+/// Kills the datapath, the process that encrypts the node's traffic with WireGuard.
 fn kill_datapath(node: &Node) -> Result<()> {
     let pids = node.pids_of("swarm-datapath")?;
     ensure!(pids.len() == 1, "datapath processes on {}: {pids:?}", node.name());
@@ -163,8 +164,8 @@ fn sorted_unique(mut lines: Vec<String>) -> Vec<String> {
 }
 
 /// Subnets of the encrypted and of the plain network.
-const ENCRYPTED: &str = "10.91.1.0/24";
-const PLAIN: &str = "10.91.2.0/24";
+const ENCRYPTED_SUBNET: &str = "10.91.1.0/24";
+const PLAIN_SUBNET: &str = "10.91.2.0/24";
 
 #[test]
 fn encrypted_networks_never_send_plaintext() {
@@ -175,13 +176,14 @@ fn encrypted_networks_never_send_plaintext() {
     // The tasks of a node must not be replaced while its daemon is stopped.
     form(&mut lab, &["--disconnect-grace", "300s"]).unwrap();
     let secret = marker("secret");
-    let plaintext = marker("known");
-    let encrypted = start_network(&lab, "sealed", ENCRYPTED, &["--opt", "encrypted"]).unwrap();
+    let plaintext = marker("plaintext");
+    let encrypted =
+        start_network(&lab, "encrypted", ENCRYPTED_SUBNET, &["--opt", "encrypted"]).unwrap();
     // Start immediately: packets that cannot be encrypted yet must wait or be dropped.
-    eventually_exchange(&encrypted, ENCRYPTED, &secret);
+    wait_all_connected(&encrypted, ENCRYPTED_SUBNET, &secret);
     // Also test fragmented datagrams and segmentation offload.
-    all_exchange(&encrypted, ENCRYPTED, &secret.repeat(100)).unwrap();
-    let address = encrypted[1].address_in(ENCRYPTED).unwrap();
+    exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret.repeat(100)).unwrap();
+    let address = encrypted[1].address_in(ENCRYPTED_SUBNET).unwrap();
     let bulk = format!("/bytes/{BULK_BYTES}");
     let page = encrypted[0].get(SocketAddr::new(address, WEB_PORT), &bulk).unwrap();
     assert_eq!(page.len(), BULK_BYTES);
@@ -190,48 +192,48 @@ fn encrypted_networks_never_send_plaintext() {
     stream.echo(&secret).unwrap();
 
     // For comparison: the same on a plain network.
-    let plain = start_network(&lab, "open", PLAIN, &[]).unwrap();
-    eventually_exchange(&plain, PLAIN, &plaintext);
+    let plain = start_network(&lab, "plain", PLAIN_SUBNET, &[]).unwrap();
+    wait_all_connected(&plain, PLAIN_SUBNET, &plaintext);
 
     // Traffic continues without the daemon and after its restart.
-    let worker = encrypted.iter().position(|probe| probe.node != 0).unwrap();
-    let node = lab.node(encrypted[worker].node);
-    node.stop_daemon(Signal::KILL).unwrap();
-    all_exchange(&encrypted, ENCRYPTED, &secret).unwrap();
+    let worker_task = encrypted.iter().find(|task| task.node != 0).unwrap();
+    let peer_task = encrypted.iter().find(|task| task.node != worker_task.node).unwrap();
+    let worker = lab.node(worker_task.node);
+    worker.stop_daemon(Signal::KILL).unwrap();
+    exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret).unwrap();
     stream.echo(&secret).unwrap();
-    node.start_daemon().unwrap();
-    all_exchange(&encrypted, ENCRYPTED, &secret).unwrap();
+    worker.start_daemon().unwrap();
+    exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret).unwrap();
     // The daemon restarts a killed datapath.
     for node in lab.nodes() {
         kill_datapath(node).unwrap();
     }
-    eventually_exchange(&encrypted, ENCRYPTED, &secret);
+    wait_all_connected(&encrypted, ENCRYPTED_SUBNET, &secret);
     stream.echo(&secret).unwrap();
 
     // Key rotations lose no packets, whatever the order in which nodes receive the new keys.
     let previous = wireguard_keys(&lab, lab.node(2)).unwrap();
     wait_ok("another active key", || {
-        all_exchange(&encrypted, ENCRYPTED, &secret)
+        exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret)
             .expect("no datagram is lost during key rotation");
         let keys = wireguard_keys(&lab, lab.node(2))?;
         ensure!(keys[0] != previous[0], "{keys:?}");
         Ok(())
     });
-    all_exchange(&encrypted, ENCRYPTED, &secret).unwrap();
+    exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret).unwrap();
     stream.echo(&secret).unwrap();
 
     // Without its daemon and its datapath, a node sends nothing instead of plaintext.
-    node.stop_daemon(Signal::KILL).unwrap();
-    kill_datapath(node).unwrap();
+    worker.stop_daemon(Signal::KILL).unwrap();
+    kill_datapath(worker).unwrap();
     wait_until("the tunnel to stop", || {
-        let other = usize::from(worker == 0);
-        Ok(exchange(&encrypted[worker], &encrypted[other], ENCRYPTED, &secret).is_err())
+        Ok(exchange(worker_task, peer_task, ENCRYPTED_SUBNET, &secret).is_err())
     });
-    node.start_daemon().unwrap();
+    worker.start_daemon().unwrap();
     // The node may have been marked as down, and its task replaced.
     wait_ok("all tasks to reach each other again", || {
-        let encrypted = Probe::of_service(&lab, 0, "sealed", NODES)?;
-        all_exchange(&encrypted, ENCRYPTED, &secret)
+        let encrypted = Probe::of_service(&lab, 0, "encrypted", NODES)?;
+        exchange_between_all(&encrypted, ENCRYPTED_SUBNET, &secret)
     });
 
     wait_ok("the nodes to match the endpoint table", || lab.node(0).ctl(&["network", "verify"]));
@@ -239,16 +241,17 @@ fn encrypted_networks_never_send_plaintext() {
     check_capture(&lab, &capture, &secret, &plaintext);
 }
 
+/// Checks that the capture shows `plaintext` in VXLAN, but neither `secret` nor its network.
 fn check_capture(lab: &Lab, capture: &Capture, secret: &str, plaintext: &str) {
-    let encrypted = vni(lab, "sealed").unwrap();
-    let plain = vni(lab, "open").unwrap();
+    let encrypted_vni = vni(lab, "encrypted").unwrap();
+    let plain_vni = vni(lab, "plain").unwrap();
     let nodes: Vec<IpAddr> = lab.nodes().iter().map(Node::address).collect();
     let ips = |senders: Vec<Ipv4Addr>| senders.into_iter().map(IpAddr::V4).collect::<Vec<_>>();
     assert!(capture.holding(plaintext) > 0, "the capture contains packets");
-    let by_vxlan = |vni| ips(capture.senders(VXLAN_PORT, |datagram| datagram.vni() == Some(vni)));
-    assert_eq!(by_vxlan(plain), nodes, "the capture distinguishes networks");
-    assert_eq!(capture.holding(secret), 0, "frames with plaintext");
-    assert_eq!(by_vxlan(encrypted), [] as [IpAddr; 0]);
+    let senders_on = |vni| ips(capture.senders(VXLAN_PORT, |datagram| datagram.vni() == Some(vni)));
+    assert_eq!(senders_on(plain_vni), nodes, "the capture distinguishes networks");
+    assert_eq!(capture.holding(secret), 0, "no frame contains the secret");
+    assert_eq!(senders_on(encrypted_vni), [] as [IpAddr; 0]);
     assert_eq!(ips(capture.senders(WIREGUARD_PORT, |_| true)), nodes);
 
     let file = lab.dir().join("wire.pcap");
@@ -257,7 +260,7 @@ fn check_capture(lab: &Lab, capture: &Capture, secret: &str, plaintext: &str) {
         return;
     };
     // tshark can decode the VXLAN packets of the plain network.
-    assert_eq!(sorted_unique(networks), [plain.to_string()]);
+    assert_eq!(sorted_unique(networks), [plain_vni.to_string()]);
     for protocol in ["tcp", "udp"] {
         let filter =
             format!("vxlan && {protocol}.port == {PORT} && frame contains \"{plaintext}\"");
@@ -281,8 +284,8 @@ fn encrypt_all_applies_to_every_network() {
     let capture = lab.outside(Capture::start).unwrap();
     form(&mut lab, &["--encrypt-all"]).unwrap();
     let secret = marker("secret");
-    let probes = start_network(&lab, "plain", ENCRYPTED, &[]).unwrap();
-    eventually_exchange(&probes, ENCRYPTED, &secret);
+    let probes = start_network(&lab, "unmarked", ENCRYPTED_SUBNET, &[]).unwrap();
+    wait_all_connected(&probes, ENCRYPTED_SUBNET, &secret);
     // With only one task, requests to the other nodes cross the ingress network.
     let publish = format!("published=8081,target={WEB_PORT}");
     let create = ["service", "create", "-d", "--name", "public", "--publish", &publish, "web:1"];
@@ -296,19 +299,19 @@ fn encrypt_all_applies_to_every_network() {
     lab.node_mut(2).power_on().unwrap();
     lab.node(2).start_daemon().unwrap();
     wait_ok("all tasks to reach each other again", || {
-        let probes = Probe::of_service(&lab, 0, "plain", NODES)?;
-        all_exchange(&probes, ENCRYPTED, &secret)
+        let probes = Probe::of_service(&lab, 0, "unmarked", NODES)?;
+        exchange_between_all(&probes, ENCRYPTED_SUBNET, &secret)
     });
     assert_ne!(wireguard_keys(&lab, lab.node(2)).unwrap()[0], previous[0]);
 
     let nodes: Vec<IpAddr> = lab.nodes().iter().map(Node::address).collect();
-    let carried = capture.senders(WIREGUARD_PORT, |_| true);
-    assert_eq!(carried.into_iter().map(IpAddr::V4).collect::<Vec<_>>(), nodes);
+    let wireguard_senders = capture.senders(WIREGUARD_PORT, |_| true);
+    assert_eq!(wireguard_senders.into_iter().map(IpAddr::V4).collect::<Vec<_>>(), nodes);
     assert_eq!(capture.senders(VXLAN_PORT, |_| true), [] as [Ipv4Addr; 0]);
     assert_eq!(capture.holding(&secret), 0);
 
     // The tunnel devices (`sw-t*`) are removed with the network's last task.
-    lab.node(0).ctl(&["service", "rm", "plain", "public"]).unwrap();
+    lab.node(0).run("service rm unmarked public");
     for node in lab.nodes() {
         wait_ok("all tunnels to be removed", || {
             let links = ["-n", node.namespace(), "-o", "link"];

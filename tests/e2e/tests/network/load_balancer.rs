@@ -6,7 +6,7 @@ use harness::image::ImageRecipe;
 use harness::{Lab, has_containers, wait_ok};
 
 /// Imitates a load balancer that forwards `from` to `to` with its own source address. Like many
-/// gateways, it lacks hairpinning: it drops connections from the target itself.
+/// gateways, it drops connections from the target itself (no hairpinning).
 fn forward(lab: &Lab, from: SocketAddr, to: SocketAddr) {
     let listener = lab.outside(|| Ok(TcpListener::bind(from)?)).unwrap();
     lab.stay_outside(move || {
@@ -15,6 +15,7 @@ fn forward(lab: &Lab, from: SocketAddr, to: SocketAddr) {
                 continue;
             }
             let server = TcpStream::connect(to)?;
+            // One thread copies each direction, until either side closes or fails.
             for (mut reader, mut writer) in
                 [(client.try_clone()?, server.try_clone()?), (server, client)]
             {
@@ -31,7 +32,7 @@ fn forward(lab: &Lab, from: SocketAddr, to: SocketAddr) {
 
 #[test]
 fn manager_advertises_a_load_balancer() {
-    let Some(Some(mut lab)) = has_containers().then(harness::lab) else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     for _ in 0..2 {

@@ -12,8 +12,8 @@ use harness::{Lab, Node, Probe, Signal, has_containers, wait_ok};
 mod options;
 mod removal;
 
-/// Longest pause of a connection. Retransmissions of lost packets take longer.
-const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// Timeout of connecting to a container, and of each read.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 const BUSYBOX: &str = "/bin/busybox";
 /// Keeps a container running.
@@ -28,8 +28,8 @@ fn machine() -> Option<Lab> {
     Some(lab)
 }
 
-/// Starts a container with a shell command.
-fn run(node: &Node, options: &str, command: &str) {
+/// Starts a container of `busybox:1` in the background, with a shell command.
+fn run_container(node: &Node, options: &str, command: &str) {
     let words: Vec<&str> = ["run", "-d"]
         .into_iter()
         .chain(options.split_whitespace())
@@ -65,9 +65,9 @@ fn wait_web_page(from: &Probe, host: &str) {
 fn connect(node: &Node, port: u16) -> TcpStream {
     let at = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let stream = wait_ok("a connection to the published port", || {
-        node.inside(|| Ok(TcpStream::connect_timeout(&at, PAUSE_MAX)?))
+        node.inside(|| Ok(TcpStream::connect_timeout(&at, CONNECTION_TIMEOUT)?))
     });
-    stream.set_read_timeout(Some(PAUSE_MAX)).unwrap();
+    stream.set_read_timeout(Some(CONNECTION_TIMEOUT)).unwrap();
     stream
 }
 
@@ -86,16 +86,16 @@ fn start_containers(node: &Node) {
     node.run("network create back");
     let serve = "echo hello > index.html; exec busybox httpd -f -p 80";
     let options = "--network front --network-alias www -p 127.0.0.1:8080:80";
-    run(node, &format!("--name web {options}"), serve);
-    run(node, "--name client --network front", SLEEP);
-    run(node, "--name stranger --network back", SLEEP);
+    run_container(node, &format!("--name web {options}"), serve);
+    run_container(node, "--name client --network front", SLEEP);
+    run_container(node, "--name stranger --network back", SLEEP);
     let echo = "exec busybox nc -l -p 7 -e /bin/busybox cat";
-    run(node, "--name echo -p 127.0.0.1:7070:7", echo);
-    run(node, "--name plain --link echo:server", SLEEP);
+    run_container(node, "--name echo -p 127.0.0.1:7070:7", echo);
+    run_container(node, "--name plain --link echo:server", SLEEP);
 }
 
 /// `network inspect` and `inspect` of a container show the same endpoint ID.
-fn descriptions_agree(node: &Node) {
+fn check_endpoint_ids(node: &Node) {
     let id = node.run("inspect --format {{.NetworkSettings.Networks.back.EndpointID}} stranger");
     let network = node.run("network inspect back");
     assert_eq!(id.trim().len(), 64, "{id}");
@@ -113,15 +113,13 @@ fn check_refusals(node: &Node) {
 }
 
 /// A container keeps its port if a service later publishes the same one, and the user is warned.
-fn container_keeps_its_port(lab: &Lab) {
+fn check_container_keeps_its_port(lab: &Lab) {
     let node = lab.node(0);
     let serve = "echo shop > index.html; exec busybox httpd -f -p 80";
-    run(node, "--name shop -p 8090:80", serve);
+    run_container(node, "--name shop -p 8090:80", serve);
     let create =
         "service create --name mesh -p 8090:80 --stop-signal KILL busybox:1 /bin/busybox httpd -f";
-    let create: Vec<&str> = create.split(' ').collect();
-    let created = node.ctl_command(&create).output().unwrap();
-    let warning = String::from_utf8_lossy(&created.stderr);
+    let warning = node.finish(create, "").errors;
     assert!(warning.contains("8090/tcp reach container shop"), "{warning}");
     wait_ok("the finding", || {
         let output = node.ctl_command(&["doctor"]).output()?;
@@ -145,6 +143,7 @@ fn local_networks_survive_restart_init_and_leave() {
     };
     let node = lab.node(0);
     start_containers(node);
+    // This connection to the container `echo` must survive all following steps.
     let mut stream = connect(node, 7070);
     assert_echo(&mut stream);
     let [client, stranger, plain] = ["client", "stranger", "plain"].map(|name| probe(&lab, name));
@@ -155,11 +154,12 @@ fn local_networks_survive_restart_init_and_leave() {
     // On the default bridge, only links have names.
     assert!(plain.addresses_of("client").unwrap().is_empty());
     assert!(!plain.addresses_of("server").unwrap().is_empty());
+    // `web` is published on the loopback address only.
     drop(connect(node, 8080));
     let outside = lab.fetch(node.address(), 8080, "/");
     assert!(outside.is_err(), "{outside:?}");
     check_refusals(node);
-    descriptions_agree(node);
+    check_endpoint_ids(node);
 
     node.run("network connect --ip 10.70.0.77 front stranger");
     wait_web_page(&stranger, "web");
@@ -175,7 +175,7 @@ fn local_networks_survive_restart_init_and_leave() {
     node.run(&format!("init --advertise-addr {}", node.address()));
     assert_echo(&mut stream);
     wait_web_page(&client, "www");
-    container_keeps_its_port(&lab);
+    check_container_keeps_its_port(&lab);
     // In a swarm, a new network has the scope `swarm` by default, even with the driver `bridge`.
     node.run("network create -d bridge shared");
     node.run("network create --scope local mine");
@@ -200,8 +200,9 @@ fn network_commands_do_only_what_was_requested() {
         return;
     };
     let node = lab.node(0);
+    // The first check needs a network that is older than the swarm.
     node.run("network create early");
-    // Also shows that containers start in a swarm without another address.
+    // The checks also show that containers start in a swarm that has only a loopback address.
     node.run("init --advertise-addr 127.0.0.1");
     removal::names_of_both_scopes_are_not_confused(node);
     removal::network_rm_keeps_other_and_used_networks(node);

@@ -6,20 +6,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use harness::calls::{self, Caller};
-use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
+use harness::demo::{MANAGERS, WORKERS};
 use harness::{Lab, Node, wait_ok, words};
 
 const NODES: usize = MANAGERS + WORKERS;
 const REPLICAS: usize = 5;
+/// The port on which tasks listen. The service `web` is also published there.
+const PORT: u16 = 8080;
 
 /// Requests of one client to one address of a node.
 const CALLS: usize = 40;
-
-/// Creates a swarm and loads the example images.
-fn form(lab: &mut Lab) {
-    Demo::new(lab, &mut Silent, None).form().unwrap();
-    lab.load_examples().unwrap();
-}
 
 /// Creates a service whose tasks report their name as `NODE/TASK`, and waits for its replicas.
 fn create(lab: &Lab, name: &str, replicas: usize, flags: &str) {
@@ -54,17 +50,17 @@ fn wait_responding(lab: &Lab, at: SocketAddr, tasks: usize) {
     });
 }
 
-/// Sends a request with a certain protocol.
+/// Requests `/whoami` over TCP, UDP or SCTP. The response names the task and the client it saw.
 type Call = fn(SocketAddr) -> Result<Caller>;
 
 /// Sends requests to both addresses of every node, and checks that tasks see the client's address
 /// and receive similar shares.
-fn calls_from_outside(lab: &Lab, port: u16, tasks: usize, call: Call) {
+fn check_calls_from_outside(lab: &Lab, call: Call) {
     let clients = lab.outside_addresses();
     let mut all: BTreeMap<String, usize> = BTreeMap::new();
     for node in lab.nodes() {
         for (address, client) in node_addresses(node).into_iter().zip(clients) {
-            let at = SocketAddr::new(address, port);
+            let at = SocketAddr::new(address, PORT);
             let responses = lab
                 .outside(|| (0..CALLS).map(|_| call(at)).collect::<Result<Vec<_>>>())
                 .with_context(|| format!("calling {at}"))
@@ -76,21 +72,18 @@ fn calls_from_outside(lab: &Lab, port: u16, tasks: usize, call: Call) {
                 *all.entry(whoami.host).or_default() += 1;
             }
             // Round robin per node; the limits are half and twice the share.
-            let share = CALLS / tasks;
-            let is_fair = per_task.len() == tasks
+            let share = CALLS / REPLICAS;
+            let is_fair = per_task.len() == REPLICAS
                 && per_task.values().all(|count| (share / 2..=share * 2).contains(count));
             assert!(is_fair, "at {at}: {per_task:?}");
         }
     }
-    println!("port {port}: {all:?}");
+    println!("port {PORT}: {all:?}");
 }
 
 #[test]
 fn published_ports_work_on_every_node_and_keep_client_addresses() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
-    form(&mut lab);
+    let Some(lab) = harness::swarm(MANAGERS, WORKERS) else { return };
     // The last node has no task.
     let idle = lab.node(NODES - 1).name().to_owned();
     create(
@@ -104,20 +97,20 @@ fn published_ports_work_on_every_node_and_keep_client_addresses() {
     );
     for node in lab.nodes() {
         for address in node_addresses(node) {
-            wait_responding(&lab, SocketAddr::new(address, 8080), REPLICAS);
+            wait_responding(&lab, SocketAddr::new(address, PORT), REPLICAS);
         }
     }
-    calls_from_outside(&lab, 8080, REPLICAS, calls::whoami);
-    calls_from_outside(&lab, 8080, REPLICAS, calls::whoami_by_udp);
+    check_calls_from_outside(&lab, calls::whoami);
+    check_calls_from_outside(&lab, calls::whoami_by_udp);
     if calls::has_sctp() {
-        calls_from_outside(&lab, 8080, REPLICAS, calls::whoami_by_sctp);
+        check_calls_from_outside(&lab, calls::whoami_by_sctp);
     } else {
         println!("skipped: sctp: this kernel does not have it");
     }
-    from_nodes_themselves(&lab);
-    from_containers_of_other_networks(&lab);
+    check_calls_from_nodes(&lab);
+    check_calls_from_other_network(&lab);
     remove(&lab, &["web", "caller"]);
-    let gone = SocketAddr::new(lab.node(0).address(), 8080);
+    let gone = SocketAddr::new(lab.node(0).address(), PORT);
     wait_ok("the port to be closed", || {
         ensure!(lab.outside(|| calls::is_refused(gone))?, "it is open");
         Ok(())
@@ -125,9 +118,9 @@ fn published_ports_work_on_every_node_and_keep_client_addresses() {
 }
 
 /// A node connects to its own published ports and to those of other nodes.
-fn from_nodes_themselves(lab: &Lab) {
+fn check_calls_from_nodes(lab: &Lab) {
     for node in lab.nodes() {
-        let at = SocketAddr::new([127, 0, 0, 1].into(), 8080);
+        let at = SocketAddr::new([127, 0, 0, 1].into(), PORT);
         let mut hosts = BTreeSet::new();
         for _ in 0..2 * REPLICAS {
             let whoami = node
@@ -137,11 +130,11 @@ fn from_nodes_themselves(lab: &Lab) {
         }
         assert_eq!(hosts.len(), REPLICAS, "{} at {at}", node.name());
         // The port is closed on ::1, so a program that tries it first quickly falls back to IPv4.
-        let at = SocketAddr::new(IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1]), 8080);
+        let at = SocketAddr::new(std::net::Ipv6Addr::LOCALHOST.into(), PORT);
         assert!(node.inside(|| calls::is_refused(at)).unwrap());
         for other in lab.nodes() {
             for (address, own) in node_addresses(other).into_iter().zip(node_addresses(node)) {
-                let at = SocketAddr::new(address, 8080);
+                let at = SocketAddr::new(address, PORT);
                 let whoami = node
                     .inside(|| calls::whoami(at))
                     .with_context(|| format!("{} calling {at}", node.name()));
@@ -152,7 +145,7 @@ fn from_nodes_themselves(lab: &Lab) {
 }
 
 /// A container on another network connects to published ports of all nodes.
-fn from_containers_of_other_networks(lab: &Lab) {
+fn check_calls_from_other_network(lab: &Lab) {
     lab.node(0).run("network create -d overlay --ipv6 apart");
     let hostname = lab.node(1).name().to_owned();
     let flags = format!("--network apart --constraint node.hostname=={hostname}");
@@ -163,7 +156,7 @@ fn from_containers_of_other_networks(lab: &Lab) {
     let pid = *now.iter().find(|pid| !before.contains(pid)).unwrap();
     for other in lab.nodes() {
         for address in node_addresses(other) {
-            let at = SocketAddr::new(address, 8080);
+            let at = SocketAddr::new(address, PORT);
             let mut hosts = BTreeSet::new();
             for _ in 0..2 * REPLICAS {
                 let whoami = node.inside_of(pid, || calls::whoami(at));
@@ -176,20 +169,15 @@ fn from_containers_of_other_networks(lab: &Lab) {
 
 #[test]
 fn published_ports_respect_their_options() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
-    lab.form_swarm(1, 2).unwrap();
-    lab.wait_nodes_ready(3);
-    lab.load_examples().unwrap();
+    let Some(lab) = harness::swarm(1, 2) else { return };
     port_range_and_conflicts(&lab);
     addresses_and_interfaces(&lab);
     host_mode_ports(&lab);
     prefer_local_and_source_affinity(&lab);
 }
 
-/// A socket address of a node.
-fn at(lab: &Lab, node: usize, port: u16) -> SocketAddr {
+/// The port at the IPv4 address of the node with this index.
+fn at_v4(lab: &Lab, node: usize, port: u16) -> SocketAddr {
     SocketAddr::new(lab.node(node).address(), port)
 }
 
@@ -199,7 +187,7 @@ fn at_v6(lab: &Lab, node: usize, port: u16) -> SocketAddr {
 
 /// Expects a command to fail with these words in its message.
 #[track_caller]
-fn refused(node: &Node, line: &str, expected: &[&str]) {
+fn assert_refused(node: &Node, line: &str, expected: &[&str]) {
     let output = node.ctl_command(&words(line)).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{line} is accepted");
@@ -210,18 +198,22 @@ fn refused(node: &Node, line: &str, expected: &[&str]) {
 
 fn port_range_and_conflicts(lab: &Lab) {
     create(lab, "range", 1, "--publish 8100-8101:8080-8081");
-    wait_responding(lab, at(lab, 2, 8100), 1);
+    wait_responding(lab, at_v4(lab, 2, 8100), 1);
     // No program listens on the second port of the task.
-    assert!(lab.outside(|| calls::is_refused(at(lab, 2, 8101))).unwrap());
+    assert!(lab.outside(|| calls::is_refused(at_v4(lab, 2, 8101))).unwrap());
     let node = lab.node(0);
     let taken = ["8101/tcp", "service range"];
-    refused(node, "service create -d --publish 8101:80 web:1", &taken);
-    refused(node, "service create -d --publish mode=host,published=8101,target=80 web:1", &taken);
-    for (port, purpose) in [("2377", "managers"), ("7946", "gossip"), ("4789", "overlay networks")]
+    assert_refused(node, "service create -d --publish 8101:80 web:1", &taken);
+    assert_refused(
+        node,
+        "service create -d --publish mode=host,published=8101,target=80 web:1",
+        &taken,
+    );
+    for (port, protocol, purpose) in
+        [(2377, "tcp", "managers"), (7946, "udp", "gossip"), (4789, "udp", "overlay networks")]
     {
-        let protocol = if port == "2377" { "tcp" } else { "udp" };
         let line = format!("service create -d --publish {port}:80/{protocol} web:1");
-        refused(node, &line, &["reserved for", purpose]);
+        assert_refused(node, &line, &["reserved for", purpose]);
     }
     remove(lab, &["range"]);
 }
@@ -234,19 +226,20 @@ fn addresses_and_interfaces(lab: &Lab) {
         format!("--publish published={port},target=8080,interface={interface}")
     };
     create(lab, "limited", 1, &publish_on("eth0", 8111));
+    // No node has an interface `eth7`.
     create(lab, "elsewhere", 1, &publish_on("eth7", 8112));
     create(lab, "local", 1, "--publish 127.0.0.1:8113:8080");
-    wait_responding(lab, at(lab, 0, 8110), 1);
+    wait_responding(lab, at_v4(lab, 0, 8110), 1);
     for node in 0..3 {
-        wait_responding(lab, at(lab, node, 8111), 1);
+        wait_responding(lab, at_v4(lab, node, 8111), 1);
         wait_responding(lab, at_v6(lab, node, 8111), 1);
     }
     let closed = [
-        at(lab, 1, 8110),
+        at_v4(lab, 1, 8110),
         at_v6(lab, 0, 8110),
-        at(lab, 0, 8112),
+        at_v4(lab, 0, 8112),
         at_v6(lab, 1, 8112),
-        at(lab, 0, 8113),
+        at_v4(lab, 0, 8113),
         at_v6(lab, 1, 8113),
     ];
     for at in closed {
@@ -263,7 +256,7 @@ fn addresses_and_interfaces(lab: &Lab) {
             lab.node(node).inside(|| calls::whoami(loopback(8113)))
         });
     }
-    let whoami = lab.node(2).inside(|| calls::whoami(at(lab, 0, 8110))).unwrap();
+    let whoami = lab.node(2).inside(|| calls::whoami(at_v4(lab, 0, 8110))).unwrap();
     assert_eq!(whoami.client, lab.node(2).address());
     remove(lab, &["bound", "limited", "elsewhere", "local"]);
 }
@@ -276,8 +269,9 @@ fn host_mode_ports(lab: &Lab) {
     let [client, client_v6] = lab.outside_addresses();
     for node in [1, 2] {
         let name = lab.node(node).name().to_owned();
-        wait_responding(lab, at(lab, node, 8120), 1);
-        for (at, client) in [(at(lab, node, 8120), client), (at_v6(lab, node, 8120), client_v6)] {
+        wait_responding(lab, at_v4(lab, node, 8120), 1);
+        for (at, client) in [(at_v4(lab, node, 8120), client), (at_v6(lab, node, 8120), client_v6)]
+        {
             for call in [calls::whoami as Call, calls::whoami_by_udp] {
                 let whoami = lab.outside(|| call(at)).with_context(|| at.to_string()).unwrap();
                 assert_eq!(whoami.client, client, "at {at}");
@@ -288,15 +282,14 @@ fn host_mode_ports(lab: &Lab) {
         lab.node(node).inside(|| calls::whoami(own)).unwrap();
         // The container reaches its own published port at the address of its node.
         let pid = only_container(lab, node);
-        let itself = at(lab, node, 8120);
+        let itself = at_v4(lab, node, 8120);
         let whoami = lab.node(node).inside_of(pid, || calls::whoami(itself));
         whoami.context("a container calling its own port").unwrap();
     }
-    assert!(lab.outside(|| calls::is_refused(at(lab, 0, 8120))).unwrap());
+    assert!(lab.outside(|| calls::is_refused(at_v4(lab, 0, 8120))).unwrap());
     // Another service cannot use the port on this node.
     let flags = "--constraint node.hostname==n2 --publish mode=host,published=8120,target=8080";
-    let line = format!("service create -d --name second {flags} web:1");
-    lab.node(0).run(&line);
+    lab.node(0).run(&format!("service create -d --name second {flags} web:1"));
     wait_ok("the second service to report the port conflict", || {
         let tasks = ["service", "ps", "--no-trunc", "second"];
         let text = lab.node(0).ctl(&tasks)?;
@@ -307,32 +300,36 @@ fn host_mode_ports(lab: &Lab) {
     let flags = "--network host --constraint node.hostname==n3 --env PORT=8122";
     create(lab, "program", 1, flags);
     let flags = "--constraint node.hostname==n3 --publish mode=host,published=8122,target=8080";
-    let line = format!("service create -d --name third --restart-condition none {flags} web:1");
-    lab.node(0).run(&line);
+    lab.node(0)
+        .run(&format!("service create -d --name third --restart-condition none {flags} web:1"));
     lab.node(0).wait_task_error("third", "port 8122/tcp of this node is in use by web (pid");
     remove(lab, &["program", "third"]);
-    // Another container on the node reaches the port at the node's address only.
+    check_neighbor_access(lab);
+    remove(lab, &["hosted", "second", "neighbor"]);
+    wait_ok("the port to be closed", || {
+        ensure!(lab.outside(|| calls::is_refused(at_v4(lab, 1, 8120)))?, "open");
+        Ok(())
+    });
+}
+
+/// A container reaches the host port of another one on its node only at the node's address.
+fn check_neighbor_access(lab: &Lab) {
     let flags = "--constraint node.hostname==n2 --publish mode=host,published=8121,target=8080";
     let pid = only_container(lab, 1);
-    create(lab, "neighbour", 1, flags);
+    create(lab, "neighbor", 1, flags);
     let node = lab.node(1);
-    for at in [at(lab, 1, 8121), at_v6(lab, 1, 8121)] {
+    for at in [at_v4(lab, 1, 8121), at_v6(lab, 1, 8121)] {
         let whoami = node.inside_of(pid, || calls::whoami(at));
         whoami.with_context(|| at.to_string()).unwrap();
     }
     let now = node.pids_of("web").unwrap();
-    let other = *now.iter().find(|other| **other != pid).unwrap();
-    let direct = SocketAddr::new(outer_address(node, other), 8080);
+    let neighbor_pid = *now.iter().find(|other| **other != pid).unwrap();
+    let direct = SocketAddr::new(bridge_address(node, neighbor_pid), PORT);
     let reached = node.inside_of(pid, || {
         let limit = Duration::from_millis(500);
         Ok(std::net::TcpStream::connect_timeout(&direct, limit).is_ok())
     });
-    assert!(!reached.unwrap(), "{direct} is open to neighbors");
-    remove(lab, &["hosted", "second", "neighbour"]);
-    wait_ok("the port to be closed", || {
-        ensure!(lab.outside(|| calls::is_refused(at(lab, 1, 8120)))?, "open");
-        Ok(())
-    });
+    assert!(!reached.unwrap(), "{direct} must be closed to neighbors");
 }
 
 /// The PID of the only container on a node. Waits until the containers of removed services have
@@ -345,8 +342,8 @@ fn only_container(lab: &Lab, node: usize) -> u32 {
     })
 }
 
-/// The container's address on the node's outbound bridge.
-fn outer_address(node: &Node, pid: u32) -> IpAddr {
+/// The container's address on the bridge through which containers reach the outside.
+fn bridge_address(node: &Node, pid: u32) -> IpAddr {
     let address = node.inside_of(pid, || {
         let probe = std::net::UdpSocket::bind("0.0.0.0:0")?;
         // No packet is sent; the kernel only selects the source address.
@@ -359,11 +356,11 @@ fn outer_address(node: &Node, pid: u32) -> IpAddr {
 /// `prefer-local` selects the task on the same node, and `source-ip` keeps a client on one task.
 fn prefer_local_and_source_affinity(lab: &Lab) {
     let flags = "--mode global --publish published=8130,target=8080,prefer-local";
-    create(lab, "near", 3, flags);
-    create(lab, "faithful", 4, "--replicas 4 --affinity source-ip --publish 8131:8080");
+    create(lab, "nearest", 3, flags);
+    create(lab, "sticky", 4, "--replicas 4 --affinity source-ip --publish 8131:8080");
     for node in 0..3 {
         let name = format!("{}/", lab.node(node).name());
-        for at in [at(lab, node, 8130), at_v6(lab, node, 8130)] {
+        for at in [at_v4(lab, node, 8130), at_v6(lab, node, 8130)] {
             wait_responding(lab, at, 1);
             let whoami = lab.outside(|| calls::whoami(at)).unwrap();
             assert!(whoami.host.starts_with(&name), "{whoami:?} answers at {at}");
@@ -375,7 +372,7 @@ fn prefer_local_and_source_affinity(lab: &Lab) {
         // A node that does not know all tasks yet may select another one.
         let task = wait_ok("one client uses one task", || {
             let mut hosts = BTreeSet::new();
-            for at in (0..3).map(|node| at(lab, node, 8131)) {
+            for at in (0..3).map(|node| at_v4(lab, node, 8131)) {
                 for _ in 0..2 {
                     hosts.insert(lab.outside(|| calls::whoami_from(client, at))?.host);
                 }
@@ -385,8 +382,8 @@ fn prefer_local_and_source_affinity(lab: &Lab) {
         });
         tasks.insert(task);
     }
-    assert!(tasks.len() > 1, "all clients use the same task");
-    remove(lab, &["near", "faithful"]);
+    assert!(tasks.len() > 1, "different clients use different tasks");
+    remove(lab, &["nearest", "sticky"]);
 }
 
 /// Size of a transfer that exceeds all buffers.
@@ -394,9 +391,7 @@ const BULK_BYTES: usize = 2_000_000;
 
 #[test]
 fn large_transfers_work_across_different_mtus() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
+    let Some(mut lab) = harness::lab() else { return };
     lab.form_swarm(1, 2).unwrap();
     lab.node(1).set_mtu(1400).unwrap();
     lab.wait_nodes_ready(3);
@@ -405,7 +400,7 @@ fn large_transfers_work_across_different_mtus() {
     let flags = "--mode global --network inner --publish 8080:8080";
     create(&lab, "web", 3, flags);
     let get = format!("GET /bytes/{BULK_BYTES}");
-    let both_ways = |at: SocketAddr| -> Result<()> {
+    let download_and_upload = |at: SocketAddr| -> Result<()> {
         // One connection per task, because they are selected in turn.
         for _ in 0..3 {
             let body = calls::Conversation::with(at)?.last(&get)?;
@@ -416,22 +411,22 @@ fn large_transfers_work_across_different_mtus() {
         Ok(())
     };
     for node in 0..3 {
-        for at in [at(&lab, node, 8080), at_v6(&lab, node, 8080)] {
+        for at in [at_v4(&lab, node, PORT), at_v6(&lab, node, PORT)] {
             wait_responding(&lab, at, 3);
-            let outside = lab.outside(|| both_ways(at));
+            let outside = lab.outside(|| download_and_upload(at));
             outside.with_context(|| at.to_string()).unwrap();
         }
     }
+    // The same between tasks, through the virtual IP of the service on the network `inner`.
     let service = lab.node(0).ctl_json(&["service", "inspect", "web"]).unwrap();
     let network = lab.node(0).ctl_json(&["network", "inspect", "inner"]).unwrap();
     let addresses = service[0]["Endpoint"]["VirtualIPs"].as_array().unwrap();
     let is_inner = |address: &&serde_json::Value| address["NetworkID"] == network[0]["Id"];
-    let address = addresses.iter().find(is_inner).unwrap();
-    let address = address["Addr"].as_str().unwrap();
-    let address: IpAddr = address.split('/').next().unwrap().parse().unwrap();
+    let cidr = addresses.iter().find(is_inner).unwrap()["Addr"].as_str().unwrap();
+    let virtual_ip: IpAddr = cidr.split('/').next().unwrap().parse().unwrap();
     for node in lab.nodes() {
         let pid = node.pids_of("web").unwrap()[0];
-        let inside = node.inside_of(pid, || both_ways(SocketAddr::new(address, 8080)));
+        let inside = node.inside_of(pid, || download_and_upload(SocketAddr::new(virtual_ip, PORT)));
         inside.with_context(|| node.name().to_owned()).unwrap();
     }
 }

@@ -8,17 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use harness::image::WEB_PORT;
-use harness::{Lab, Node, Probe, Random, Signal, short_or_long, wait_ok, wait_until};
+use harness::{Lab, Node, Probe, Random, Signal, short_or_long, swarm, wait_ok, wait_until};
 
-fn swarm(managers: usize, workers: usize) -> Option<Lab> {
-    let mut lab = harness::lab()?;
-    lab.form_swarm(managers, workers).unwrap();
-    lab.wait_nodes_ready(managers + workers);
-    lab.load_examples().unwrap();
-    Some(lab)
-}
-
-fn tasks(lab: &Lab, service: &str, count: usize) -> Vec<Probe> {
+/// Waits until `count` tasks of a service run, and returns probes of their network namespaces.
+fn wait_tasks(lab: &Lab, service: &str, count: usize) -> Vec<Probe> {
     Probe::of_service(lab, 0, service, count).unwrap()
 }
 
@@ -46,11 +39,10 @@ fn wait_resolves(task: &Probe, name: &str, wanted: &[IpAddr]) {
 /// Sends HTTP and UDP requests to an address until all `wanted` tasks have responded.
 fn wait_all_respond(task: &Probe, address: IpAddr, wanted: &[Probe]) {
     let wanted: BTreeSet<String> = wanted.iter().map(Probe::hostname).collect();
-    for by_datagram in [false, true] {
+    for request in [Probe::whoami, Probe::whoami_udp] {
         let mut answered = BTreeSet::new();
         wait_ok("all tasks to respond", || {
-            let server = web_address(address);
-            let whoami = if by_datagram { task.whoami_udp(server)? } else { task.whoami(server)? };
+            let whoami = request(task, web_address(address))?;
             answered.insert(whoami["host"].clone());
             ensure!(answered.is_subset(&wanted), "{answered:?} respond instead of {wanted:?}");
             ensure!(answered == wanted, "{answered:?} responded of {wanted:?}");
@@ -73,6 +65,8 @@ fn tasks_on_different_nodes_reach_each_other_by_name() {
     };
     lab.node(0).run("network create -d overlay --subnet 10.50.0.0/24 front");
     lab.node(0).run("network create -d overlay --subnet 10.51.0.0/24 back");
+    // The tasks of `a` are the clients. `b` has a virtual IP and aliases, `rr` uses DNS round robin
+    // instead, and `other` is on another network.
     let create = "service create -d --replicas-max-per-node 1";
     lab.node(0).run(&format!("{create} --name a --replicas 3 --network front web:1"));
     let aliased = "--network name=front,alias=www,alias=site";
@@ -81,19 +75,16 @@ fn tasks_on_different_nodes_reach_each_other_by_name() {
     lab.node(0).run(&format!("{create} --name rr {rr} web:1"));
     let named = "--hostname other-{{.Task.Slot}} --network back";
     lab.node(0).run(&format!("{create} --name other --replicas 3 {named} web:1"));
-    let a = tasks(&lab, "a", 3);
-    let b = tasks(&lab, "b", 2);
-    let rr = tasks(&lab, "rr", 3);
-    let other = tasks(&lab, "other", 3);
+    let a = wait_tasks(&lab, "a", 3);
+    let b = wait_tasks(&lab, "b", 2);
+    let rr = wait_tasks(&lab, "rr", 3);
+    let other = wait_tasks(&lab, "other", 3);
     let nodes: BTreeSet<usize> = a.iter().map(|task| task.node).collect();
     assert_eq!(nodes.len(), 3, "one task on each node");
-    let vip = |service: &str, subnet: &str| {
-        let found = a[0].addresses_of(service).unwrap();
-        assert_eq!(found.len(), 1, "{service}: {found:?}");
-        assert!(found[0].to_string().starts_with(&subnet[..6]));
-        found[0]
-    };
-    let vip_b = vip("b", FRONT);
+    let vips = a[0].addresses_of("b").unwrap();
+    assert_eq!(vips.len(), 1, "{vips:?}");
+    let vip_b = vips[0];
+    assert!(vip_b.to_string().starts_with("10.50."), "{vip_b} is on the network `front`");
     for task in &a {
         wait_resolves(task, "b", &[vip_b]);
         wait_resolves(task, "B.front.", &[vip_b]);
@@ -114,35 +105,34 @@ fn tasks_on_different_nodes_reach_each_other_by_name() {
             assert_eq!(whoami["client"], own, "tasks see the client's own address");
         }
     }
+    // The hostname `other-1` of the task `other.1` is also a name on its network.
     for task in &other {
         let address = task.address_in("10.51.0.0/24").unwrap();
         wait_resolves(&other[0], &task.name.replace('.', "-"), &[address]);
     }
-    dns_port_is_free(&a[0]);
-    networks_are_isolated(&a[0], &other[0], vip_b);
+    check_dns_port_is_free(&a[0]);
+    check_isolation(&a[0], &other[0], vip_b);
     assert_unreachable(&other[0], b[0].address_in(FRONT).unwrap());
 
-    without_a_daemon(&lab, &a, &b, vip_b);
+    check_without_daemons(&lab, &a, &b, vip_b);
     lab.node(0).run("service rm a b rr other");
     remove_network(&lab, "front");
     remove_network(&lab, "back");
-    nothing_is_left(&lab);
+    wait_all_clean(&lab);
 }
 
 /// Checks that a program in a container can listen on port 53 of all its addresses.
-fn dns_port_is_free(task: &Probe) {
+fn check_dns_port_is_free(task: &Probe) {
     let all = SocketAddr::new(IpAddr::from([0, 0, 0, 0]), 53);
     let answered = task.within(|| {
-        let held = (UdpSocket::bind(all)?, TcpListener::bind(all)?);
-        let answered = task.addresses_of("a");
-        drop(held);
-        answered
+        let _sockets = (UdpSocket::bind(all)?, TcpListener::bind(all)?);
+        task.addresses_of("a")
     });
     assert!(!answered.unwrap().is_empty(), "names are still resolved");
 }
 
 /// Checks that tasks on different networks can neither resolve nor reach each other.
-fn networks_are_isolated(a: &Probe, other: &Probe, vip_b: IpAddr) {
+fn check_isolation(a: &Probe, other: &Probe, vip_b: IpAddr) {
     let other_vip = other.addresses_of("other").unwrap()[0];
     for (client, name, address) in [(a, "other", other_vip), (other, "b", vip_b)] {
         for name in [name, &format!("tasks.{name}")] {
@@ -154,21 +144,21 @@ fn networks_are_isolated(a: &Probe, other: &Probe, vip_b: IpAddr) {
     assert_unreachable(a, other.address_in("10.51.0.0/24").unwrap());
 }
 
-/// Checks that DNS and connections work while no daemon runs.
-fn without_a_daemon(lab: &Lab, a: &[Probe], b: &[Probe], vip: IpAddr) {
+/// Checks that DNS and connections to the service `b` work while no daemon runs.
+fn check_without_daemons(lab: &Lab, clients: &[Probe], servers: &[Probe], vip: IpAddr) {
     for node in lab.nodes() {
         node.stop_daemon(Signal::KILL).unwrap();
     }
-    for task in a {
+    for task in clients {
         assert_eq!(task.addresses_of("b").unwrap(), [vip]);
-        wait_all_respond(task, vip, b);
+        wait_all_respond(task, vip, servers);
     }
     for node in lab.nodes() {
         node.start_daemon().unwrap();
     }
-    for task in a {
+    for task in clients {
         assert_eq!(task.addresses_of("b").unwrap(), [vip]);
-        wait_all_respond(task, vip, b);
+        wait_all_respond(task, vip, servers);
     }
 }
 
@@ -183,8 +173,8 @@ fn services_use_ipv4_and_ipv6() {
     let create = "service create -d --replicas 2 --replicas-max-per-node 1 --network both";
     lab.node(0).run(&format!("{create} --name a web:1"));
     lab.node(0).run(&format!("{create} --name b web:1"));
-    let a = tasks(&lab, "a", 2);
-    let b = tasks(&lab, "b", 2);
+    let a = wait_tasks(&lab, "a", 2);
+    let b = wait_tasks(&lab, "b", 2);
     for task in &a {
         let vips = task.addresses_of("b").unwrap();
         assert!(vips.len() == 2 && vips[0].is_ipv4() && vips[1].is_ipv6(), "{vips:?}");
@@ -204,7 +194,7 @@ fn services_use_ipv4_and_ipv6() {
     }
     lab.node(0).run("service rm a b");
     remove_network(&lab, "both");
-    nothing_is_left(&lab);
+    wait_all_clean(&lab);
 }
 
 #[test]
@@ -222,21 +212,21 @@ fn killed_daemons_leave_no_network_resources() {
         std::thread::sleep(Duration::from_millis(random.below(400) as u64));
         victim.stop_daemon(Signal::KILL).unwrap();
         victim.start_daemon().unwrap();
-        tasks(&lab, "web", 4);
+        wait_tasks(&lab, "web", 4);
         lab.node(0).run("service rm web");
         std::thread::sleep(Duration::from_millis(random.below(400) as u64));
         victim.stop_daemon(Signal::KILL).unwrap();
         victim.start_daemon().unwrap();
         println!("round {round}");
         remove_network(&lab, "net");
-        nothing_is_left(&lab);
+        wait_all_clean(&lab);
     }
     // A node that leaves the swarm also removes everything.
     lab.node(0).run("network create -d overlay --ipv6 net");
     let create = "service create -d --name web --network net -p 8081:8080";
     lab.node(0).run(&format!("{create} --replicas 4 web:1"));
-    tasks(&lab, "web", 4);
-    lab.node(1).ctl(&["leave"]).unwrap();
+    wait_tasks(&lab, "web", 4);
+    lab.node(1).run("leave");
     wait_clean(lab.node(1));
 }
 
@@ -246,7 +236,7 @@ fn remove_network(lab: &Lab, name: &str) {
 }
 
 /// Waits until no node has any devices, rules, containers or namespaces left.
-fn nothing_is_left(lab: &Lab) {
+fn wait_all_clean(lab: &Lab) {
     lab.nodes().iter().for_each(wait_clean);
 }
 
@@ -263,6 +253,7 @@ fn leftovers(node: &Node) -> Result<Vec<String>> {
     let mut left = node.inside(|| {
         let links = output_of(Command::new("ip").args(["-o", "link"]))?;
         let names = links.lines().filter_map(|line| line.split(": ").nth(1));
+        // The names of all interfaces that the daemon creates start with `sw-`.
         let ours = names.filter(|name| name.starts_with("sw-"));
         let mut left: Vec<String> = ours.map(|name| format!("link {name}")).collect();
         let tables = output_of(Command::new("nft").args(["list", "tables"]))?;
@@ -289,6 +280,7 @@ fn namespaces(node: &Node) -> Result<Vec<String>> {
     let processes = processes_in_namespace(init)?;
     let mut found = Vec::new();
     for pid in processes {
+        // A process can end at any time, so read errors are ignored.
         let files = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
         let held = files.filter_map(|file| std::fs::read_link(file.path()).ok());
         let is_namespace = |path: &std::path::PathBuf| path.to_string_lossy().starts_with("net:[");

@@ -10,38 +10,36 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
-use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
+use anyhow::{Context as _, Result, ensure};
+use harness::demo::{MANAGERS, WORKERS};
 use harness::image::WEB_PORT;
 use harness::{Lab, Probe, Random, Signal, finish, number_from_env, short_or_long, wait_for};
 use serde_json::Value;
 
 const NODES: usize = MANAGERS + WORKERS;
+/// Number of partitions in a long run.
 const ROUNDS: usize = 12;
 /// Timeout of a command during a partition.
 const COMMAND_MAX: Duration = Duration::from_millis(700);
-/// Maximum duration of the usual short partitions, and of those that outlast failure detection.
-const CUT_MS_MAX: [usize; 2] = [400, 2500];
+/// Maximum random durations of the usual partitions, and of those that outlast failure detection.
+const SHORT_CUT_MS: usize = 400;
+const LONG_CUT_MS: usize = 2500;
 /// The networks and their subnets.
 const NETWORKS: [(&str, &str); 2] = [("front", "10.80.0.0/24"), ("back", "10.81.0.0/24")];
 const TEMPORARY_SERVICES_MAX: usize = 3;
 
 /// Directions `(from, to)` between nodes in which packets are dropped.
-type Pairs = BTreeSet<(usize, usize)>;
+type Cuts = BTreeSet<(usize, usize)>;
 
 mod slow {
     use super::*;
 
     #[test]
     fn cluster_converges_after_every_partition() {
-        let Some(mut lab) = harness::lab() else {
-            return;
-        };
+        let Some(lab) = harness::swarm(MANAGERS, WORKERS) else { return };
         let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
         let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, ROUNDS));
         let minutes: Option<u64> = number_from_env("SWARM_TEST_MINUTES");
-        Demo::new(&mut lab, &mut Silent, None).form().unwrap();
-        lab.load_examples().unwrap();
         create_permanent_services(&lab);
         let mut random = Random::new(seed);
         let splits = splits();
@@ -60,21 +58,21 @@ mod slow {
                 assert!(changes > 0, "no change was accepted");
                 break;
             }
-            let (name, pairs) = random_partition(&mut random, &splits);
+            let (name, cuts) = random_partition(&mut random, &splits);
             for node in lab.nodes() {
                 node.remark(&format!("round {round}: {name}")).unwrap();
             }
-            let began = Instant::now();
-            let accepted = cut_and_churn(&lab, &mut random, &pairs);
+            let cut_at = Instant::now();
+            let accepted = partition_and_change(&lab, &mut random, &cuts);
             changes += accepted;
-            let healing = Instant::now();
+            let mended_at = Instant::now();
             wait_converged(&lab).unwrap_or_else(|error| {
-                panic!("round {round}, seed {seed}, {name} for {:?}: {error:#}", healing - began)
+                panic!("round {round}, seed {seed}, {name} for {:?}: {error:#}", mended_at - cut_at)
             });
             println!(
                 "round {round}: {name}: {accepted} changes, partitioned for {:?}, converged after {:?}",
-                healing - began,
-                healing.elapsed()
+                mended_at - cut_at,
+                mended_at.elapsed()
             );
         }
         let (nodes, _) = verify(&lab).unwrap();
@@ -86,6 +84,7 @@ mod slow {
 
 /// All ways to split the nodes into two or more groups, as the group number of each node.
 fn splits() -> Vec<[usize; NODES]> {
+    // Each further node joins one of the existing groups, or starts a new one.
     let mut all = vec![vec![0]];
     for _ in 1..NODES {
         let longer = all.into_iter().flat_map(|groups| {
@@ -107,15 +106,15 @@ fn all_partitions_are_tested() {
 }
 
 /// Selects the connections to cut: a split into groups, or random directions between nodes.
-fn random_partition(random: &mut Random, splits: &[[usize; NODES]]) -> (String, Pairs) {
+fn random_partition(random: &mut Random, splits: &[[usize; NODES]]) -> (String, Cuts) {
     let all = (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b))).filter(|(a, b)| a != b);
     if random.below(4) > 0 {
         let groups = splits[random.below(splits.len())];
-        let pairs = all.filter(|(a, b)| groups[*a] != groups[*b]).collect();
-        return (format!("split {groups:?}"), pairs);
+        let cuts = all.filter(|(a, b)| groups[*a] != groups[*b]).collect();
+        return (format!("split {groups:?}"), cuts);
     }
-    let pairs: Pairs = all.filter(|_| random.below(3) == 0).collect();
-    (format!("one-way {pairs:?}"), pairs)
+    let cuts: Cuts = all.filter(|_| random.below(3) == 0).collect();
+    (format!("one-way {cuts:?}"), cuts)
 }
 
 /// Creates permanent services: one on every node, one on both networks, one without a virtual IP.
@@ -135,19 +134,19 @@ fn create_permanent_services(lab: &Lab) {
 
 /// Cuts connections, changes services on any side, and restores the connections. Sometimes kills a
 /// daemon. Returns the number of accepted changes.
-fn cut_and_churn(lab: &Lab, random: &mut Random, pairs: &Pairs) -> usize {
-    let longest = CUT_MS_MAX[usize::from(random.below(6) == 0)];
+fn partition_and_change(lab: &Lab, random: &mut Random, cuts: &Cuts) -> usize {
+    let longest = if random.below(6) == 0 { LONG_CUT_MS } else { SHORT_CUT_MS };
     let duration = Duration::from_millis(100 + random.below(longest) as u64);
     let victim = (random.below(5) == 0).then(|| lab.node(random.below(NODES)));
     // The threads get their own generators, so that their timing cannot affect later rounds.
     let seed = random.below(usize::MAX) as u64;
-    for (from, to) in pairs {
+    for (from, to) in cuts {
         lab.cut(*from, *to).unwrap();
     }
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         // Each manager gets a thread, because a manager without a quorum blocks its client.
-        let churning: Vec<_> = (0..MANAGERS)
+        let writers: Vec<_> = (0..MANAGERS)
             .map(|manager| {
                 let mut random = Random::new(seed ^ manager as u64);
                 let is_over = &is_over;
@@ -168,21 +167,21 @@ fn cut_and_churn(lab: &Lab, random: &mut Random, pairs: &Pairs) -> usize {
         if let Some(victim) = victim {
             victim.start_daemon().unwrap();
         }
-        for (from, to) in pairs {
+        for (from, to) in cuts {
             lab.mend(*from, *to).unwrap();
         }
         is_over.store(true, Ordering::Relaxed);
-        churning.into_iter().map(|thread| thread.join().unwrap()).sum()
+        writers.into_iter().map(|thread| thread.join().unwrap()).sum()
     })
 }
 
 /// Changes a temporary service. The change may be rejected or time out, and a change that timed out
 /// may still be committed. Returns whether it was accepted.
 fn change_something(lab: &Lab, manager: usize, random: &mut Random) -> bool {
-    let name = format!("pass{}", random.below(TEMPORARY_SERVICES_MAX));
+    let name = format!("temporary{}", random.below(TEMPORARY_SERVICES_MAX));
     let (network, _) = NETWORKS[random.below(NETWORKS.len())];
     let replicas = 1 + random.below(3);
-    let words = match random.below(5) {
+    let line = match random.below(5) {
         0 | 1 => format!(
             "service create -d --name {name} --replicas {replicas} --restart-delay 0s \
              --update-delay 0s --update-monitor 0s --network {network} web:1"
@@ -191,8 +190,7 @@ fn change_something(lab: &Lab, manager: usize, random: &mut Random) -> bool {
         3 => format!("service update -d --env-add TURN={} {name}", random.below(1000)),
         _ => format!("service rm {name}"),
     };
-    let words: Vec<&str> = words.split_whitespace().collect();
-    let mut command = lab.node(manager).ctl_command(&words);
+    let mut command = lab.node(manager).ctl_command(&harness::words(&line));
     command.stdout(Stdio::null()).stderr(Stdio::null());
     finish(command.spawn().unwrap(), COMMAND_MAX)
 }
@@ -205,23 +203,22 @@ fn wait_converged(lab: &Lab) -> Result<()> {
         let ready = nodes.lines().filter(|line| line.ends_with(" Ready")).count();
         Ok(if ready == NODES { Ok(()) } else { Err(nodes) })
     })?;
-    wait_for("all services to have their replicas", || {
-        services(lab).map(|services| services.map(drop))
-    })?;
+    wait_for("all services to have their replicas", || Ok(running_tasks(lab)?.map(drop)))?;
     let mut clean_checks = 0;
+    // A node reports as stale the records in which it differed from the managers.
     let mut stale = Vec::new();
     wait_for("every node to match the endpoint table", || {
-        let (nodes, good) = verify(lab)?;
+        let (nodes, is_success) = verify(lab)?;
         let is_stale = |node: &&Value| node["Details"]["Stale"] != Value::Array(vec![]);
         stale.extend(nodes.iter().filter(is_stale).map(ToString::to_string));
-        clean_checks = if good { clean_checks + 1 } else { 0 };
+        clean_checks = if is_success { clean_checks + 1 } else { 0 };
         // Check twice, to verify that repairs are permanent.
         Ok(if clean_checks == 2 { Ok(()) } else { Err(format!("{nodes:?}")) })
     })?;
     ensure!(stale.is_empty(), "managers did not send updates: {stale:?}");
     wait_for("all tasks to reach each other", || {
         // A change that timed out may still be committed.
-        let probes = match services(lab)? {
+        let probes = match running_tasks(lab)? {
             Ok(probes) => probes,
             Err(list) => return Ok(Err(list)),
         };
@@ -232,8 +229,9 @@ fn wait_converged(lab: &Lab) -> Result<()> {
     })
 }
 
-/// All services with their tasks, or the output while tasks are missing.
-fn services(lab: &Lab) -> Result<Result<BTreeMap<String, Vec<Probe>>, String>> {
+/// The tasks of each service. The inner error is the listing that shows that tasks are missing;
+/// `wait_for` then tries again.
+fn running_tasks(lab: &Lab) -> Result<Result<BTreeMap<String, Vec<Probe>>, String>> {
     let list = ["service", "ls", "--format", "{{.Name}} {{.Replicas}}"];
     let list = lab.node(0).ctl(&list)?;
     let Some(counts) = list.lines().map(parse_converged_service).collect::<Option<Vec<_>>>() else {
@@ -329,19 +327,17 @@ fn check_service(client: &Probe, network: &str, service: &ServiceTasks) -> Resul
     for _ in &service.tasks {
         let whoami = client.whoami(SocketAddr::new(vip, WEB_PORT))?;
         let is_task_of_service = service.tasks.values().any(|host| *host == whoami["host"]);
-        if !is_task_of_service {
-            bail!("{whoami:?} answers at {vip}");
-        }
+        ensure!(is_task_of_service, "{whoami:?} answers at {vip}");
     }
     Ok(())
 }
 
 /// Virtual IP of a service on a network.
-fn vip(lab: &Lab, service: &str, network: &str) -> Result<Option<IpAddr>> {
+fn vip(lab: &Lab, service: &str, network_id: &str) -> Result<Option<IpAddr>> {
     let inspect = ["service", "inspect", "--format", "json", service];
     let service = lab.node(0).ctl_json(&inspect)?;
     let vips = service["Endpoint"]["VirtualIPs"].as_array();
-    let vip = vips.into_iter().flatten().find(|vip| vip["NetworkID"] == network);
+    let vip = vips.into_iter().flatten().find(|vip| vip["NetworkID"] == network_id);
     let Some(address) = vip.and_then(|vip| vip["Addr"].as_str()) else {
         return Ok(None);
     };

@@ -1,4 +1,5 @@
-//! Trials and moves as clients see them: shares, names, and no lost request.
+//! Trials and rebalancing as clients see them. In a *trial*, the new version of a service (the
+//! *candidate*) runs beside the *stable* one, and gets a *share* of the connections in each step.
 
 mod slow;
 
@@ -34,7 +35,7 @@ fn wait_share(lab: &Lab, percent: usize) {
     }
 }
 
-fn tasks(lab: &Lab, service: &str) -> BTreeSet<String> {
+fn running_task_ids(lab: &Lab, service: &str) -> BTreeSet<String> {
     let list = lab.node(0).run(&format!("service ps -q --filter desired-state=running {service}"));
     list.lines().map(str::to_owned).collect()
 }
@@ -44,7 +45,8 @@ fn assert_no_loss(load: Load) {
     assert!(outcome.responses > 0 && outcome.lost.is_empty(), "{outcome:#?}");
 }
 
-/// Counts the connections through the published port and the virtual IP on each node.
+/// Starts a trial at 5 %, and counts the connections through the published port and the virtual IP
+/// on each node. `clients` has one task per node.
 fn check_canary(lab: &Lab, clients: &[Probe]) {
     let manager = lab.node(0);
     manager.run("service update --env-add VERSION=2 --update-steps 5% web");
@@ -82,17 +84,18 @@ fn check_canary(lab: &Lab, clients: &[Probe]) {
 fn third_node_receives_four_of_twelve_tasks_without_a_lost_request() {
     let Some(mut lab) = swarm(1, 1) else { return };
     lab.node(0).run(&format!("{CREATE} --replicas 12 web:1"));
-    let before = tasks(&lab, "web");
+    let before = running_task_ids(&lab, "web");
     let third = lab.add_node().unwrap();
     lab.node(third).start_daemon().unwrap();
     lab.join(third, "worker").unwrap();
     lab.load_example("1").unwrap();
+    // This waits until all three nodes serve the published port.
     wait_share(&lab, 0);
     let manager = lab.node(0);
     let load = Load::start(&lab, &published_addresses(&lab));
     assert_eq!(manager.run("service rebalance --plan").matches("-> n3").count(), 4);
     manager.run("service rebalance");
-    assert_eq!(tasks(&lab, "web").difference(&before).count(), 4);
+    assert_eq!(running_task_ids(&lab, "web").difference(&before).count(), 4);
     Probe::of_service(&lab, 0, "web", 12).unwrap();
     // Each running task matches twice: with its desired and with its current state.
     wait_until("the end of the old tasks", || {
@@ -105,9 +108,7 @@ fn third_node_receives_four_of_twelve_tasks_without_a_lost_request() {
 #[test]
 fn docker_stack_deploy_uses_the_labels() {
     let Some(lab) = swarm(1, 0) else { return };
-    let Some(docker) = Docker::new(lab.node(0)) else {
-        return;
-    };
+    let Some(docker) = Docker::new(lab.node(0)) else { return };
     let file = lab.dir().join("shop.yaml");
     std::fs::write(lab.dir().join("key"), "unchanged").unwrap();
     let deploy = |version: u32, steps: &str| {
@@ -145,10 +146,11 @@ services:
     let inspect = || lab.node(0).run("service inspect --pretty shop_web");
     wait_until("fewer replicas", || Ok(inspect().contains("CPUs in use")));
     lab.node(0).refuses("service scale shop_web=3", "scales automatically");
+    // Repeating a deployment changes nothing. Two stable tasks and one candidate run.
     for _ in 0..2 {
         deploy(2, "50%").unwrap();
         wait_share(&lab, 50);
-        assert_eq!(tasks(&lab, "shop_web").len(), 3);
+        assert_eq!(running_task_ids(&lab, "shop_web").len(), 3);
     }
     docker.run(&["service", "rollback", "--detach", "shop_web"]).unwrap();
     wait_share(&lab, 0);
@@ -156,6 +158,7 @@ services:
     wait_until("the end of the rollback", || Ok(inspect().contains("rollback completed")));
     deploy(2, "50%").unwrap();
     wait_share(&lab, 50);
+    // Without steps, the new version gets all connections.
     deploy(2, "").unwrap();
     wait_share(&lab, 100);
 }

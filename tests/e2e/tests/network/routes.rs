@@ -12,22 +12,25 @@ use harness::load::Load;
 use harness::site::Site;
 use harness::{Lab, Node, Probe, Programs, Signal, swarm, wait_until};
 
+/// The start of a command that creates a service whose updates take no longer than necessary.
 const CREATE: &str = "service create -q --update-order start-first --update-monitor 0s --rollback-monitor 0s \
     --update-parallelism 0 --no-resolve-image";
 
-/// The route for [`Load`] and [`Conversation`].
-const PLAIN: &str = "--route service,port=8080,tls=off";
+/// A route without TLS for the host `service`, which [`Load`] and [`Conversation`] request.
+const PLAIN_ROUTE: &str = "--route service,port=8080,tls=off";
 
-const ON_ALL_NODES: &str = "update --route-constraint node.platform.os==linux";
+/// The command that makes all nodes serve the routes, each with its own proxy.
+const SERVE_ON_ALL_NODES: &str = "update --route-constraint node.platform.os==linux";
 
 fn addresses(lab: &Lab) -> Vec<IpAddr> {
     lab.nodes().iter().map(Node::address).collect()
 }
 
-fn start_load(lab: &Lab, nodes: usize) -> Load {
-    Site::http("service").wait(lab, 0..nodes).unwrap();
+/// Waits until the first `node_count` nodes serve the plain route, and keeps sending them requests.
+fn start_load(lab: &Lab, node_count: usize) -> Load {
+    Site::http("service").wait(lab, 0..node_count).unwrap();
     let ports: Vec<_> =
-        addresses(lab)[..nodes].iter().map(|address| SocketAddr::new(*address, 80)).collect();
+        addresses(lab)[..node_count].iter().map(|address| SocketAddr::new(*address, 80)).collect();
     Load::start(lab, &ports)
 }
 
@@ -51,8 +54,9 @@ fn next_release(lab: &Lab) -> Programs {
 fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
     let Some(mut lab) = swarm(1, 2) else { return };
     let programs = next_release(&lab);
-    lab.node(0).run(ON_ALL_NODES);
-    lab.node(0).run(&format!("{CREATE} --name web --replicas 3 {PLAIN} web:1"));
+    lab.node(0).run(SERVE_ON_ALL_NODES);
+    lab.node(0).run(&format!("{CREATE} --name web --replicas 3 {PLAIN_ROUTE} web:1"));
+    // The third node gets no requests, because it is unplugged at the end.
     let load = start_load(&lab, 2);
     lab.node(0).run("service update -q --env-add VERSION=2 web");
     lab.node(0).run("node update --availability drain n2");
@@ -64,7 +68,7 @@ fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
     lab.node(0).stop_daemon(Signal::KILL).unwrap();
     wait_responses(&load);
     lab.node(0).start_daemon().unwrap();
-    lab.node(0).wait_printed("route ls", "3/3");
+    lab.node(0).wait_printed("route ls", "3/3"); // The column TASKS.
     assert_eq!(proxies(&lab), old_proxy_pids);
 
     lab.node_mut(0).install(programs);
@@ -86,8 +90,8 @@ fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
 #[test]
 fn proxies_with_equal_source_ports_reach_one_task() {
     let Some(lab) = swarm(1, 2) else { return };
-    lab.node(0).run(ON_ALL_NODES);
-    lab.node(0).run(&format!("{CREATE} --name web {PLAIN} web:1"));
+    lab.node(0).run(SERVE_ON_ALL_NODES);
+    lab.node(0).run(&format!("{CREATE} --name web {PLAIN_ROUTE} web:1"));
     Site::http("service").wait(&lab, 0..3).unwrap();
     let mut clients = vec![];
     for node in lab.nodes() {
@@ -98,6 +102,7 @@ fn proxies_with_equal_source_ports_reach_one_task() {
         for _ in 0..8 {
             let mut client =
                 lab.outside(|| Conversation::with((node.address(), 80).into())).unwrap();
+            // The slow request keeps its source port in use, and a proxy must not retry a POST.
             client.send("POST /slow/2000", "close", b"not repeated").unwrap();
             clients.push(client);
         }
@@ -113,28 +118,27 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     let manager = lab.node(0);
     let site = Site::http("service");
     let port_blocker = manager.inside(|| Ok(TcpListener::bind("0.0.0.0:80")?)).unwrap();
-    assert_eq!(manager.pids_of("swarm-proxy").unwrap(), [0; 0]);
-    manager.run(&format!("{CREATE} --name web --env NAME=web {PLAIN} web:1"));
+    assert!(manager.pids_of("swarm-proxy").unwrap().is_empty());
+    manager.run(&format!("{CREATE} --name web --env NAME=web {PLAIN_ROUTE} web:1"));
     for line in ["route ls", "doctor"] {
         manager.wait_printed(line, "port 80/tcp is in use by");
     }
     drop(port_blocker);
     site.wait(&lab, [0]).unwrap();
-    assert_eq!(lab.node(1).pids_of("swarm-proxy").unwrap(), [0; 0]);
+    assert!(lab.node(1).pids_of("swarm-proxy").unwrap().is_empty(), "a worker has no proxy");
 
     manager.run(&format!("{CREATE} --name api --mode global --env NAME=api --route service/api,port=8080,tls=off,strip web:1"));
     let get = |path| lab.outside(|| site.get(manager.address_v6(), path, &[]));
     wait_until("the path", || Ok(get("/api/whoami")?.contains("host=api")));
     let whoami = get("/whoami").unwrap();
+    // 192.168.255.254 is the default address from which proxies connect to tasks.
     assert!(whoami.contains("host=web") && whoami.contains("client=192.168.255.254"), "{whoami}");
 
     // The node reaches a task on the ingress network, but the tasks of another service do not.
     let web = Probe::of_service(&lab, 0, "web", 1).unwrap().remove(0);
-    let subnet = manager.ctl_json(&["network", "inspect", "ingress"]).unwrap();
-    let at = SocketAddr::new(
-        web.address_in(subnet[0]["IPAM"]["Config"][0]["Subnet"].as_str().unwrap()).unwrap(),
-        8080,
-    );
+    let ingress = manager.ctl_json(&["network", "inspect", "ingress"]).unwrap();
+    let subnet = ingress[0]["IPAM"]["Config"][0]["Subnet"].as_str().unwrap();
+    let at = SocketAddr::new(web.address_in(subnet).unwrap(), 8080);
     manager.inside(|| Conversation::with(at)).unwrap();
     for api in Probe::of_service(&lab, 0, "api", 2).unwrap() {
         assert!(api.connect(at).is_err(), "{api:?}");

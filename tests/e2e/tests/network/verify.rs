@@ -1,14 +1,13 @@
 //! `swarmctl network verify` reports, repairs and counts damage, and reports unreachable nodes.
 
-use std::process::Command;
-
-use anyhow::{Result, ensure};
+use anyhow::ensure;
 use harness::{Lab, Probe, wait_ok};
 use serde_json::Value;
 
-/// Output per node, and whether the command succeeded.
-fn verify(lab: &Lab, manager: usize, words: &[&str]) -> (Vec<Value>, bool) {
-    let words = [&["network", "verify", "--format", "json"], words].concat();
+/// Runs `network verify` on the manager with this index, for `networks` or else for all. Returns
+/// the report of each node, and whether the command succeeded.
+fn verify(lab: &Lab, manager: usize, networks: &[&str]) -> (Vec<Value>, bool) {
+    let words = [&["network", "verify", "--format", "json"], networks].concat();
     let output = lab.node(manager).ctl_command(&words).output().unwrap();
     let lines = String::from_utf8_lossy(&output.stdout).into_owned();
     let nodes = lines.lines().map(|line| serde_json::from_str(line).unwrap());
@@ -25,25 +24,9 @@ fn wait_no_differences(lab: &Lab) {
     });
 }
 
-fn run_on_node(lab: &Lab, node: usize, words: &str) -> Result<()> {
-    lab.node(node).inside(|| run(words))
-}
-
-fn run(words: &str) -> Result<()> {
-    let mut words = words.split(' ');
-    let output = Command::new(words.next().unwrap()).args(words).output()?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(())
-}
-
 #[test]
 fn network_verify_reports_and_repairs_differences() {
-    let Some(mut lab) = harness::lab() else {
-        return;
-    };
-    lab.form_swarm(2, 1).unwrap();
-    lab.wait_nodes_ready(3);
-    lab.load_examples().unwrap();
+    let Some(mut lab) = harness::swarm(2, 1) else { return };
     lab.node(0).run("network create -d overlay --subnet 10.70.0.0/24 front");
     lab.node(0).run("network create -d overlay back");
     let create = "service create -d --replicas 3 --replicas-max-per-node 1 --network front";
@@ -52,13 +35,14 @@ fn network_verify_reports_and_repairs_differences() {
     wait_no_differences(&lab);
 
     let network = lab.node(0).run("network inspect --format {{.Id}} front");
+    // The name of the bridge of an overlay network ends with the end of the network's ID.
     let bridge = format!("sw-o{}", &network.trim()[15..]);
     let damaged_task = web.iter().find(|task| task.node == 1).unwrap();
     let address = damaged_task.address_in("10.70.0.0/24").unwrap();
     // Damage a container and a bridge. The daemon is not notified of changes inside a container, so
     // only `network verify` finds the first one.
     damaged_task.ip(&["addr", "del", &format!("{address}/24"), "dev", "eth0"]).unwrap();
-    run_on_node(&lab, 2, &format!("ip link del {bridge}")).unwrap();
+    lab.node(2).net().ip(&format!("link del {bridge}")).unwrap();
     let (nodes, is_success) = verify(&lab, 1, &[]);
     assert!(!is_success);
     let differences = |node: usize| nodes[node]["Details"]["Differences"].to_string();
@@ -71,6 +55,7 @@ fn network_verify_reports_and_repairs_differences() {
     // ran. Only the counter of repairs is certain.
     let (nodes, _) = verify(&lab, 0, &[]);
     assert_ne!(nodes[2]["Details"]["Repairs"]["link"], 0, "{nodes:?}");
+    // Both nodes have the same number of records about networks, tasks, services and nodes.
     assert_eq!(nodes[0]["Records"], nodes[1]["Records"]);
     for task in &web {
         let whoami = task.whoami(std::net::SocketAddr::new(address, 8080)).unwrap();

@@ -34,9 +34,9 @@ fn start_job(node: &Node, name: &str) {
     wait_until("the start of the program", || Ok(node.ctl(&["logs", name])?.contains("ready")));
 }
 
-/// Lets the program end, and returns the output of `wait`.
+/// Sends the line that ends the program, and returns the exit code as `wait` prints it.
 fn end_job(node: &Node, name: &str) -> String {
-    node.finish(&format!("attach {name}"), "it\n");
+    node.finish(&format!("attach {name}"), "input\n");
     node.finish(&format!("wait {name}.1"), "").output
 }
 
@@ -46,15 +46,18 @@ fn inspect(node: &Node, format: &str, name: &str) -> String {
 
 fn attach_passes_the_streams_and_the_exit_code(node: &Node) {
     start_job(node, "streams");
-    let attached = node.finish("attach streams", "it\n");
-    assert_eq!((attached.code, &*attached.output, &*attached.errors), (7, "got it\n", "error\n"));
+    let attached = node.finish("attach streams", "input\n");
+    assert_eq!(
+        (attached.code, &*attached.output, &*attached.errors),
+        (7, "got input\n", "error\n")
+    );
 }
 
 fn ended_container_keeps_its_exit_code_and_logs(node: &Node) {
     start_job(node, "logged");
     assert_eq!(end_job(node, "logged"), "7\n");
     let logs = node.finish("logs --raw logged", "");
-    assert_eq!((&*logs.output, &*logs.errors), ("ready\ngot it\n", "error\n"));
+    assert_eq!((&*logs.output, &*logs.errors), ("ready\ngot input\n", "error\n"));
 }
 
 fn ended_container_refuses_attach(node: &Node) {
@@ -71,7 +74,7 @@ fn inspect_follows_the_state_of_a_container(node: &Node) {
     start_job(node, "state");
     assert_eq!(inspect(node, "{{.State.Status}}", "state.1"), "running\n");
     let address = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
-    assert!(inspect(node, address, "state.1").contains('.'));
+    assert!(inspect(node, address, "state.1").contains('.'), "it has an IPv4 address");
     end_job(node, "state");
     let format = "{{.State.Status}} {{.State.ExitCode}} {{.Path}} {{(index .Mounts 0).Name}}";
     assert_eq!(inspect(node, format, "state.1"), "exited 7 /bin/busybox state-data\n");
@@ -99,7 +102,8 @@ fn terminals_share_a_container(node: &Node) {
                   while read line; do eval $line; done";
     let create = words("service create --name console -it busybox:1 /bin/busybox sh -c");
     node.ctl(&[create, vec![script]].concat()).unwrap();
-    let [mut first, mut second] = [(); 2].map(|()| Terminal::open(node, &["attach", "console"]));
+    let mut first = Terminal::open(node, &["attach", "console"]);
+    let mut second = Terminal::open(node, &["attach", "console"]);
     first.until("33 44\r\n");
     second.until("33 44\r\n");
     first.press("echo $((40+2))\n");

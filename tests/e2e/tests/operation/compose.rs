@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use harness::image::ImageRecipe;
-use harness::{HostOptions, Node, Signal, has_containers};
+use harness::{Node, Signal, has_containers};
 
 /// A web server that depends on a job and on a healthy database, with data, a secret and a port.
 const FILE: &str = r#"
@@ -72,17 +72,15 @@ volumes: {old: {external: true}}
     let words = "-p shop -f more.yaml run --rm named /bin/busybox true";
     let (is_success, text) = run(node, directory, words);
     assert!(!is_success && text.contains("volume create old"), "{text}");
-    node.ctl(&["volume", "create", "old"]).unwrap();
+    node.run("volume create old");
     let (is_success, text) = run(node, directory, words);
     assert!(is_success && text.contains("did not complete"), "{text}");
-    node.ctl(&["volume", "rm", "old"]).unwrap();
+    node.run("volume rm old");
 }
 
 #[test]
 fn applications_run_without_a_swarm() {
-    let Some(mut lab) =
-        has_containers().then(|| harness::lab_on(HostOptions::default(), &[])).flatten()
-    else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     lab.add_node().unwrap();
@@ -103,7 +101,7 @@ fn applications_run_without_a_swarm() {
     let position = |text: &str| first_up.find(text).unwrap_or_else(|| panic!("{text}: {first_up}"));
     assert!(position("shop-db-1 started") < position("shop-web-1 started"));
     assert!(position("shop-job-1 started") < position("shop-web-1 started"));
-    let exec_web = ["exec", "-T", "web", "/bin/busybox"].join(" ");
+    let exec_web = "exec -T web /bin/busybox";
     let read = succeeds(&format!("{exec_web} cat /run/secrets/key /run/secrets/inline /data/done"));
     assert_eq!(read, "from a file\nhidden\ncompleted\n");
     assert!(succeeds(&format!("{exec_web} nslookup db")).contains("db"));
@@ -117,9 +115,8 @@ fn applications_run_without_a_swarm() {
     assert!(changed.contains("shop-web-1 started"), "{changed}");
     assert!(changed.contains("shop-db-1 is up to date"), "{changed}");
     assert!(succeeds(&format!("{exec_web} env")).contains("LEVEL=debug"));
-    let job = "run --rm --no-deps job /bin/busybox sh -c ";
-    let (is_success, text) = run(node, directory, &format!("{job}exit"));
-    assert!(is_success, "{text}");
+    // `run --rm` leaves no container behind.
+    succeeds("run --rm --no-deps job /bin/busybox sh -c exit");
     let names = succeeds("ps --all --format {{.Names}}");
     assert_eq!(names.lines().count(), 3, "{names}");
     assert_eq!(succeeds("ps --format {{.Names}} db"), "shop-db-1\n");
@@ -131,15 +128,15 @@ fn applications_run_without_a_swarm() {
     let pid = rustix::process::Pid::from_child(&up);
     rustix::process::kill_process(pid, Signal::INT).unwrap();
     assert_eq!(lines.filter(|line| line.contains("error")).count(), 0);
-    assert_eq!(up.wait().unwrap().code(), Some(130));
+    assert_eq!(up.wait().unwrap().code(), Some(130), "the exit code after SIGINT");
     assert_eq!(succeeds("ps --format {{.Names}}"), "");
 
     check_special_services(node, directory);
 
     succeeds("down --volumes --remove-orphans");
-    assert_eq!(node.ctl(&["ps", "--all", "--quiet"]).unwrap(), "");
-    assert_eq!(node.ctl(&["volume", "ls", "--quiet"]).unwrap(), "");
-    assert!(!node.ctl(&["network", "ls"]).unwrap().contains("shop"));
+    assert_eq!(node.run("ps --all --quiet"), "");
+    assert_eq!(node.run("volume ls --quiet"), "");
+    assert!(!node.run("network ls").contains("shop"));
     assert!(!directory.join(".swarm/compose/shop").exists());
 
     changes::check(node, directory);

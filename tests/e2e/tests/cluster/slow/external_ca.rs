@@ -1,4 +1,4 @@
-//! A swarm whose certificates cfssl signs from its start.
+//! A swarm that is created with an external CA: the program cfssl signs all its certificates.
 
 use std::fs;
 use std::net::TcpStream;
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 const PORT: u16 = 8888;
 
+/// The process of cfssl, which is killed on drop.
 struct Server(Child);
 
 impl Drop for Server {
@@ -35,8 +36,9 @@ fn serve(lab: &Lab, program: &Path) -> Server {
         "profiles": {"server": profile(&["signing", "server auth"])},
     }});
     fs::write(dir.join("signing.json"), signing.to_string()).unwrap();
-    let authority = "-ca ca.pem -ca-key ca-key.pem -config signing.json";
-    let tls_options = format!("{authority} -hostname {address}");
+    let ca_options = "-ca ca.pem -ca-key ca-key.pem -config signing.json";
+    let tls_options = format!("{ca_options} -hostname {address}");
+    // First the root, then the certificate with which cfssl itself serves HTTPS.
     for (name, options) in [("ca", "-initca"), ("tls", &tls_options)] {
         let request = json!({"CN": name, "key": {"algo": "ecdsa", "size": 256}});
         fs::write(dir.join("request.json"), request.to_string()).unwrap();
@@ -48,7 +50,7 @@ fn serve(lab: &Lab, program: &Path) -> Server {
         }
     }
     let mut serve = cfssl(&format!(
-        "serve {authority} -address {address} -port {PORT} -tls-cert tls.pem -tls-key tls-key.pem"
+        "serve {ca_options} -address {address} -port {PORT} -tls-cert tls.pem -tls-key tls-key.pem"
     ));
     let server = Server(lab.outside(|| Ok(serve.stderr(Stdio::null()).spawn()?)).unwrap());
     wait_ok("cfssl", || lab.outside(|| Ok(TcpStream::connect((address, PORT))?)));
@@ -72,6 +74,7 @@ fn init_uses_the_external_ca() {
         let external = format!("protocol=cfssl,url={url},cacert={}{extra_options}", root.display());
         format!("init --advertise-addr {} --external-ca {external}", manager.address())
     };
+    // `init` creates no swarm if nothing listens at the port, or if the certificate lacks a usage.
     for (line, reason) in [
         (init(PORT + 1, ""), "is reachable"),
         (init(PORT, ",profile=server"), "did not sign a valid certificate"),

@@ -1,4 +1,5 @@
-//! A swarm is upgraded from the last release while it runs services, and back.
+//! A swarm with running services is upgraded from the last release (`old`) to the programs of this
+//! source tree (`new`), and downgraded again.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -61,7 +62,7 @@ fn container_pids(lab: &Lab) -> BTreeMap<String, Vec<u32>> {
 
 /// Runs `exec` in two containers of the worker: in the task `db.1` through `manager`, and in the
 /// local container directly.
-fn enter_containers(lab: &Lab, manager: usize) {
+fn check_exec(lab: &Lab, manager: usize) {
     let program = busybox::PROGRAM;
     for (node, container) in [(manager, "db.1"), (WORKER, "local")] {
         wait_ok("a command in a container", || {
@@ -73,9 +74,9 @@ fn enter_containers(lab: &Lab, manager: usize) {
     }
 }
 
-/// The addresses at which `web` reaches `other`. There must be none, because the services share
-/// only the ingress network, which isolates its tasks.
-fn open_addresses(lab: &Lab) -> Vec<SocketAddr> {
+/// The addresses at which the service `web` reaches the service `other`. There must be none,
+/// because they share only the ingress network, which isolates its tasks.
+fn reachable_addresses_of_other(lab: &Lab) -> Vec<SocketAddr> {
     let clients = Probe::of_service(lab, 0, "web", MANAGERS + WORKERS).unwrap();
     let client = clients.iter().find(|task| task.node == WORKER).unwrap();
     let server = &Probe::of_service(lab, 0, "other", 1).unwrap()[0];
@@ -132,27 +133,28 @@ fn running_swarm_is_upgraded_and_downgraded() {
     }
     for node in 0..MANAGERS {
         install(&mut lab, node, &new);
-        enter_containers(&lab, node);
+        check_exec(&lab, node);
     }
     install_without_managers(&mut lab, WORKER, &new);
-    enter_containers(&lab, 0);
-    assert_eq!(open_addresses(&lab), []);
+    check_exec(&lab, 0);
+    assert_eq!(reachable_addresses_of_other(&lab), []);
     // Nothing has used a new feature, so all nodes can be downgraded and upgraded again.
     for programs in [&old, &new] {
         for node in (0..MANAGERS + WORKERS).rev() {
             install(&mut lab, node, programs);
-            enter_containers(&lab, 0);
+            check_exec(&lab, 0);
         }
     }
 
     let outcome = load.stop().unwrap();
     assert!(outcome.lost.is_empty(), "{:#?}", outcome.lost);
     println!("{} requests were answered", outcome.responses);
-    assert_eq!(container_pids(&lab), before, "a container was replaced");
+    assert_eq!(container_pids(&lab), before, "no container is replaced");
+    // The upgraded swarm can still replace the tasks.
     lab.node(2).run("service update --env-add A=B web");
 }
 
-fn wait_status(lab: &Lab, name: &str, expected: &str) {
+fn wait_update_state(lab: &Lab, name: &str, expected: &str) {
     let inspect = format!("service inspect --format {{{{.UpdateStatus.State}}}} {name}");
     wait_ok(expected, || {
         let state = lab.node(0).try_run(&inspect)?;
@@ -175,6 +177,8 @@ fn deployments_of_the_release_continue_after_the_upgrade() {
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     lab.load_example("1").unwrap();
     let create = "service create -q --replicas 2 --update-order start-first --update-monitor 1s";
+    // Three updates stay incomplete: `tried` at its first step, `rolling` in its delay of an hour,
+    // and `paused` after a failed task.
     for line in [
         &format!("{create} --name tried --route service,port=8080,tls=off web:1"),
         &format!("{create} --name rolling --publish 8080:8080 web:1"),
@@ -185,17 +189,19 @@ fn deployments_of_the_release_continue_after_the_upgrade() {
     ] {
         lab.node(0).run(line);
     }
-    wait_status(&lab, "paused", "paused");
+    wait_update_state(&lab, "paused", "paused");
+    // Port 80 serves the route of `tried`, and `PORT` is published by `rolling`.
     let addresses = [80, PORT].map(|port| SocketAddr::new(lab.node(0).address(), port));
     let load = Load::start(&lab, &addresses);
     for node in 0..MANAGERS + WORKERS {
         install(&mut lab, node, &new);
     }
     for (name, status) in [("tried", "updating"), ("rolling", "updating"), ("paused", "paused")] {
-        wait_status(&lab, name, status);
+        wait_update_state(&lab, name, status);
     }
 
-    // The last release stored no working version, so the new one derives it from the update status.
+    // The last release did not store the spec to which a rollback returns, so the new daemon
+    // derives it from the update status.
     for line in [
         "service scale -q paused=3",
         "service rollback -q paused",

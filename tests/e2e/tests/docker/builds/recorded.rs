@@ -1,10 +1,11 @@
 //! Runs a build of `tests/builds` with `docker build`.
 //!
-//! The tests of the builder compare its results with the recordings. So it is enough that
-//! `docker build` has the result of `swarmctl build`: the same image, which requires the same
-//! content in all steps, or the same error. What only Docker's client prints is compared with the
-//! recording. A case has flags in `args`, variables in `env`, and a script `setup` for its context.
-//! The script `again` changes the context for a second build, with the flags in `args2`.
+//! Each case is a directory whose `expected.json` records the result of Docker's own builder. The
+//! tests of our builder compare that with `swarmctl build`. So here it is enough that both clients
+//! get the same image ID or the same error, and that Docker's client prints what was recorded.
+//!
+//! A case may have flags in `args`, variables in `env`, and a script `setup` for its context. The
+//! script `again` changes the context for a second build, with the flags in `args2`.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -22,14 +23,15 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
     let case = directory().join(name);
     let context = docker.dir().join(name);
     let read = |file: &str| std::fs::read_to_string(case.join(file)).ok();
-    let script =
+    let run_script =
         |file| docker.sh(&format!("cd {name}; {}", read(file).unwrap_or_default())).unwrap();
     let copy = format!(
         "cp -r {} .; cd {name}; rm -f args args2 again env setup expected.json",
         case.display()
     );
     docker.sh(&copy).unwrap();
-    script("setup");
+    run_script("setup");
+    // Returns the output of a client, and the image ID, which is empty after a failure.
     let build = |mut command: Command, args: &str| {
         let env = read("env").unwrap_or_default();
         command.envs(env.lines().filter_map(|line| line.split_once('=')));
@@ -40,8 +42,9 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
     };
     let mut args = read("args").unwrap_or_default();
     if read("again").is_some() {
-        assert!(build(docker.command(&[]), &args).0.status.success(), "{name}");
-        script("again");
+        let (first_output, _) = build(docker.command(&[]), &args);
+        assert!(first_output.status.success(), "{name}");
+        run_script("again");
         args = read("args2").unwrap_or(args);
     }
     let (output, id) = build(docker.command(&[]), &args);
@@ -50,13 +53,13 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
     let text = printed(&output);
     let ctl_text = printed(&ctl_output);
     let expected: Value = serde_json::from_str(&read("expected.json").unwrap()).unwrap();
-    let error = text.rsplit_once("failed to solve: ").map_or("", |(_, error)| error.trim());
+    let error = text.rsplit_once("failed to solve: ").map(|(_, error)| error.trim());
     let mut problems = vec![];
     let has_same_status = output.status.success() == ctl_output.status.success();
-    if !has_same_status || id != ctl_id || !ctl_text.contains(error) {
+    if !has_same_status || id != ctl_id || error.is_some_and(|error| !ctl_text.contains(error)) {
         problems.push("another result".to_owned());
     }
-    // For a repeated parser directive, the builder marks another line than the recording does.
+    // For a repeated parser directive, our error marks another line, so the recording is ignored.
     let expected = if name == "directive-twice" { Value::Null } else { expected };
     let missing =
         required_output(&expected, error).into_iter().filter(|words| !text.contains(words));
@@ -66,16 +69,16 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
     problems.into_iter().map(describe).collect()
 }
 
-/// The parts of a recording that the client must print. The tests of the builder list the errors
-/// that differ on purpose.
-fn required_output<'a>(expected: &'a Value, error: &str) -> Vec<&'a str> {
+/// The parts of a recording that the client must print, given the `error` of this build. An error
+/// that differs from the recorded one is accepted: the tests of the builder check those.
+fn required_output<'a>(expected: &'a Value, error: Option<&str>) -> Vec<&'a str> {
     let mut parts = Vec::from_iter(expected["output"].as_str());
     match expected["error"].as_str().and_then(|text| text.rsplit_once("ERROR: ")) {
         // The same error must quote the same lines of the Dockerfile, which `>>>` marks.
-        Some((excerpt, recorded)) if !error.is_empty() && recorded.ends_with(error) => {
+        Some((excerpt, recorded)) if error.is_some_and(|error| recorded.ends_with(error)) => {
             parts.extend(excerpt.lines().filter(|line| line.contains("| >>>")));
         }
-        None if error.is_empty() => {
+        None if error.is_none() => {
             let warnings = expected["warnings"].as_array().into_iter().flatten();
             parts.extend(warnings.filter_map(|warning| warning["text"].as_str()));
         }

@@ -1,4 +1,4 @@
-//! All recorded builds, and builds that need further programs.
+//! All cases of `tests/builds`, and builds that need Compose or OpenSSH.
 
 use harness::clients::Client;
 
@@ -6,13 +6,11 @@ use super::{recorded, run_script, start, write_dockerfile};
 
 #[test]
 fn recorded_builds_have_the_same_result() {
-    let Some((lab, docker)) = start(&[Client::Buildx]) else {
-        return;
-    };
+    let Some((lab, docker)) = start(&[Client::Buildx]) else { return };
     let entries = std::fs::read_dir(recorded::directory()).unwrap().flatten();
     let cases = entries.filter(|entry| entry.path().is_dir());
     let names: Vec<_> = cases.map(|entry| entry.file_name().into_string().unwrap()).collect();
-    assert!(names.len() > 100);
+    assert!(names.len() > 100, "the cases are found");
     let differences: Vec<_> =
         names.iter().flat_map(|name| recorded::differences(&docker, lab.node(0), name)).collect();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
@@ -20,9 +18,7 @@ fn recorded_builds_have_the_same_result() {
 
 #[test]
 fn compose_builds_several_services_at_once() {
-    let Some((lab, docker)) = start(&[Client::DebianBuildx, Client::Compose]) else {
-        return;
-    };
+    let Some((lab, docker)) = start(&[Client::DebianBuildx, Client::Compose]) else { return };
     write_dockerfile(&docker, "FROM busybox\nARG NAME\nCOPY f /\nRUN echo $NAME >> /f");
     let service = |name| format!("  {name}:\n    build: {{context: app, args: [NAME={name}]}}\n");
     let file = ["name: shop\nservices:\n".to_owned(), service("web"), service("db")].concat();
@@ -36,9 +32,7 @@ fn compose_builds_several_services_at_once() {
 
 #[test]
 fn steps_reach_the_ssh_agent_of_the_client() {
-    let Some((_lab, docker)) = start(&[Client::Buildx]) else {
-        return;
-    };
+    let Some((_lab, docker)) = start(&[Client::Buildx]) else { return };
     if !harness::has_program("ssh-add") {
         return harness::missing("SSH agents need OpenSSH");
     }

@@ -12,9 +12,7 @@ fn docker_cli_28_uses_containers() {
 
 #[test]
 fn compose_runs_three_services() {
-    let Some(lab) = machine(&[]) else {
-        return;
-    };
+    let Some(lab) = machine(&[]) else { return };
     if let Some(docker) = Docker::with(lab.node(0), Client::Cli29, &[Client::Compose]) {
         check_transcript(&docker, include_str!("../containers/compose.txt"));
     }
@@ -29,15 +27,14 @@ fn in_container(docker: &Docker, flags: &str, script: &str) -> anyhow::Result<St
     ))
 }
 
+/// Prints `inside`, the name `inner` of the removed container, and `again`.
 const START_AND_REMOVE: &str =
     "/docker run -d --name inner box >/dev/null; /docker exec inner echo inside
     /docker rm -f inner; /docker run --rm box echo again";
 
 #[test]
 fn client_in_a_container_starts_others() {
-    let Some(lab) = machine(&[]) else {
-        return;
-    };
+    let Some(lab) = machine(&[]) else { return };
     let docker = Docker::new(lab.node(0)).unwrap();
     let output = in_container(&docker, "", START_AND_REMOVE).unwrap();
     assert_eq!(output, "inside\ninner\nagain\n");
@@ -45,9 +42,7 @@ fn client_in_a_container_starts_others() {
 
 #[test]
 fn client_in_a_remapped_container_needs_the_users_of_the_host() {
-    let Some(lab) = machine(&["--userns-remap", "300000000:65536"]) else {
-        return;
-    };
+    let Some(lab) = machine(&["--userns-remap", "300000000:65536"]) else { return };
     let docker = Docker::new(lab.node(0)).unwrap();
     let output = in_container(&docker, "--userns host", START_AND_REMOVE).unwrap();
     assert_eq!(output, "inside\ninner\nagain\n");

@@ -50,19 +50,20 @@ fn traefik_routes_to_services_by_their_labels() {
     let start = "docker service update -d --replicas 1 --args '--entrypoints.web.address=:80 \
         --global.checknewversion=false --providers.swarm.refreshseconds=1' traefik";
     docker.sh(start).unwrap();
-    let until_tasks_answer = |count: usize| {
+    // Each task has its own page. Traefik is published at port 8000.
+    let wait_for_tasks = |count: usize| {
         let mut pages = BTreeSet::new();
         let answered = wait_for("answers of all tasks", || {
             pages.insert(lab.fetch(lab.node(1).address(), 8000, "/")?);
-            Ok((pages.len() == count).then_some(()).ok_or(format!("{pages:?}")))
+            Ok(if pages.len() == count { Ok(()) } else { Err(format!("{pages:?}")) })
         });
         let logs =
             || docker.sh("docker service logs traefik; docker service ps --no-trunc traefik");
         answered.unwrap_or_else(|error| panic!("{error}: {:?}", logs()));
     };
-    until_tasks_answer(2);
+    wait_for_tasks(2);
     docker.sh("docker service scale -d web=3").unwrap();
-    until_tasks_answer(3);
+    wait_for_tasks(3);
 }
 
 #[test]

@@ -5,20 +5,19 @@ use std::process::Command;
 
 use harness::clients::{self, Client};
 use harness::docker::Docker;
-use harness::{HostOptions, Lab, missing, run};
+use harness::{HostOptions, missing, run};
 
 fn crate_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// Runs a program, which checks the answers itself, against a new swarm.
-fn run_in_swarm(program: &Path, prepare: impl FnOnce(&mut Command)) -> Option<Lab> {
-    let lab = harness::lab_with_busybox(HostOptions::default(), &[])?;
-    let docker = Docker::new(lab.node(0))?;
+/// Runs a program against a new swarm. The program checks the answers itself, and prints `done`.
+fn run_in_swarm(program: &Path, prepare: impl FnOnce(&mut Command)) {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else { return };
+    let Some(docker) = Docker::new(lab.node(0)) else { return };
     let mut command = docker.program(program);
     prepare(&mut command);
     assert_eq!(run(&mut command).unwrap(), "done\n");
-    Some(lab)
 }
 
 /// The path of the real interpreter. `python3` can be a wrapper that needs the user's environment.
@@ -62,9 +61,7 @@ fn testcontainers_connects_containers_and_copies_files() {
 
 #[test]
 fn dockerode_manages_services() {
-    let Some(library) = Client::Dockerode.install() else {
-        return;
-    };
+    let Some(library) = Client::Dockerode.install() else { return };
     run_in_swarm(Path::new("node"), |command| {
         let script = crate_path("tests/docker/slow/programs/dockerode.js");
         command.env("NODE_PATH", library).arg(script);
@@ -81,6 +78,7 @@ fn bollard_decodes_services() {
     if let Err(error) = run(&mut cargo("fetch --locked")) {
         return missing(&format!("cannot download bollard: {error:#}"));
     }
+    // The client is a crate outside of the workspace, which is built next to the other clients.
     let dir = clients::directory().unwrap().join("bollard");
     let mut install = cargo("install --locked --debug --force --path . --root");
     run(install.arg(&dir).arg("--target-dir").arg(&dir)).unwrap();

@@ -4,9 +4,10 @@ use harness::docker::{http, unlisted_calls};
 use harness::{HostOptions, Node, wait_until};
 use serde_json::{Value, json};
 
-/// Makes a call, which must succeed. Returns `null` if the response is not JSON.
+/// Makes a call, which must succeed; a `body` of `null` sends none. Returns `null` if the response
+/// is not JSON.
 #[track_caller]
-fn call(node: &Node, call: &str, body: &Value) -> Value {
+fn send(node: &Node, call: &str, body: &Value) -> Value {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let response = http::request(node, &call.replacen(" /", " /v1.41/", 1), body).unwrap();
     assert!(response.status < 300, "{call}: {}", response.text());
@@ -17,9 +18,9 @@ fn call(node: &Node, call: &str, body: &Value) -> Value {
 /// pointer accepts any response.
 #[track_caller]
 fn check_calls(node: &Node, calls: &[(&str, &str)]) {
-    for (name, pointer) in calls {
-        let answer = call(node, name, &Value::Null);
-        assert!(answer.pointer(pointer).is_some(), "{name}: no {pointer} in {answer}");
+    for (call, pointer) in calls {
+        let answer = send(node, call, &Value::Null);
+        assert!(answer.pointer(pointer).is_some(), "{call}: no {pointer} in {answer}");
     }
 }
 
@@ -32,12 +33,13 @@ fn calls_of_portainer_are_answered() {
     create_objects(node);
     read_objects(node);
     update_and_remove_objects(node);
+    // The daemon has logged no unsupported call that the compatibility page does not explain.
     assert_eq!(unlisted_calls(&node.log_tail(10_000)), [""; 0]);
 }
 
 fn create_objects(node: &Node) {
     let task = json!({"ContainerSpec": {"Image": "busybox:1", "StopGracePeriod": 1000}});
-    for (name, body, key) in [
+    for (path, body, id_field) in [
         (
             "networks/create",
             json!({"Name": "front", "Driver": "overlay", "CheckDuplicate": true}),
@@ -52,11 +54,11 @@ fn create_objects(node: &Node) {
             "ID",
         ),
     ] {
-        let answer = call(node, &format!("POST /{name}"), &body);
-        assert!(answer[key].is_string(), "{name}: {answer}");
+        let answer = send(node, &format!("POST /{path}"), &body);
+        assert!(answer[id_field].is_string(), "{path}: {answer}");
     }
     wait_until("the task", || {
-        Ok(call(node, "GET /tasks", &Value::Null)[0]["Status"]["State"] == "running")
+        Ok(send(node, "GET /tasks", &Value::Null)[0]["Status"]["State"] == "running")
     });
 }
 
@@ -92,10 +94,10 @@ fn read_objects(node: &Node) {
 }
 
 fn update_and_remove_objects(node: &Node) {
-    let mut service = call(node, "GET /services/web", &Value::Null);
+    let mut service = send(node, "GET /services/web", &Value::Null);
     service["Spec"]["TaskTemplate"]["ForceUpdate"] = json!(1);
     let update = format!("POST /services/web/update?version={}", service["Version"]["Index"]);
-    call(node, &update, &service["Spec"]);
+    send(node, &update, &service["Spec"]);
     check_calls(
         node,
         &[

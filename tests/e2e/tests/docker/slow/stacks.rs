@@ -44,6 +44,7 @@ fn docker_stack_deploys_the_samples() {
             dir.display()
         );
         docker.sh(&deploy).unwrap();
+        // This file records the specs that Docker's CLI sends for the sample.
         let sent = std::fs::read_to_string(dir.join(format!("expected/{sample}.json"))).unwrap();
         let sent: Value = serde_json::from_str(&sent).unwrap();
         for spec in sent["services"].as_array().unwrap() {
@@ -67,12 +68,12 @@ fn docker_stack_deploys_the_samples() {
 
 /// The tasks of the stack run, and a second deployment does not replace them.
 fn assert_redeployment_keeps_tasks(docker: &Docker, deploy: &str) {
-    let wait = deploy.replace(" -d ", " --detach=false --prune ");
-    docker.sh(&wait).unwrap();
+    let deploy_and_wait = deploy.replace(" -d ", " --detach=false --prune ");
+    docker.sh(&deploy_and_wait).unwrap();
     let tasks = "docker stack ps -q -f desired-state=running demo | sort";
     let before = docker.sh(tasks).unwrap();
     assert_eq!(before.lines().count(), 3, "{before}");
-    docker.sh(&wait).unwrap();
+    docker.sh(&deploy_and_wait).unwrap();
     assert_eq!(docker.sh(tasks).unwrap(), before);
 }
 
@@ -91,12 +92,13 @@ fn assert_contains(stored: &Value, sent: &Value, path: &str) {
                 assert_contains(&stored[index], value, path);
             }
         }
-        // The recordings have placeholders for IDs and for the directory of the files.
+        // The files in `expected` have placeholders for IDs and for the directory of the samples.
         Value::String(text) if text.starts_with("ID of ") || text.starts_with("DIR") => {}
         // The name of a network is stored as its ID.
         Value::String(_) if path.ends_with("Networks.Target") => {}
         Value::Null => {}
-        _ if *sent == "" || stored.is_null() && (*sent == 0 || *sent == false) => {}
+        // Empty texts are not compared, and the daemon may omit a zero or `false`.
+        _ if *sent == "" || (stored.is_null() && (*sent == 0 || *sent == false)) => {}
         _ => assert_eq!(stored, sent, "{path}"),
     }
 }

@@ -26,23 +26,25 @@ fn life_of_a_swarm(cli: Client) {
         lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
     }
-    let Some(nodes) =
+    // One CLI for each node: `n1` to `n3` become managers, `n4` and `n5` workers.
+    let Some(clis) =
         lab.nodes().iter().map(|node| Docker::with(node, cli, &[])).collect::<Option<Vec<_>>>()
     else {
         return;
     };
-    form_swarm(&lab, &nodes);
+    form_swarm(&lab, &clis);
     // The second manager is a follower, so it forwards changes to the leader.
-    let manager = &nodes[1];
-    create_services(&lab, &nodes, manager);
+    let manager = &clis[1];
+    create_services(&lab, &clis, manager);
     every_format_is_json(manager);
     change_services(&lab, manager);
-    change_nodes(manager, &nodes[3]);
-    change_keys(&lab, &nodes);
-    dissolve_swarm(&nodes);
+    let n4 = &clis[3];
+    change_nodes(manager, n4);
+    change_keys(&lab, &clis);
+    dissolve_swarm(&clis);
 }
 
-/// Waits until the sorted lines of a command are these.
+/// Repeats a shell line until it succeeds, and its sorted output has exactly these lines.
 #[track_caller]
 fn wait_lines(docker: &Docker, line: &str, expected: &[&str]) {
     wait_ok(line, || {
@@ -60,15 +62,15 @@ fn assert_refused(docker: &Docker, line: &str, words: &str) {
     assert!(error.contains(words), "{line}: {error}");
 }
 
-fn form_swarm(lab: &Lab, nodes: &[Docker]) {
-    assert_refused(&nodes[0], "docker service ls", "docker swarm init");
+fn form_swarm(lab: &Lab, clis: &[Docker]) {
+    assert_refused(&clis[0], "docker service ls", "docker swarm init");
     let init = "docker swarm init --advertise-addr eth0 --dispatcher-heartbeat 20s";
-    nodes[0].sh(init).unwrap();
-    assert_refused(&nodes[0], init, "already part of a swarm");
-    for (index, docker) in nodes.iter().enumerate().skip(1) {
+    clis[0].sh(init).unwrap();
+    assert_refused(&clis[0], init, "already part of a swarm");
+    for (index, docker) in clis.iter().enumerate().skip(1) {
         let role = if index < 3 { "manager" } else { "worker" };
         let print_join_command = format!("docker swarm join-token {role} | grep -e --token");
-        let join = nodes[0].sh(&print_join_command).unwrap();
+        let join = clis[0].sh(&print_join_command).unwrap();
         assert!(join.contains(&format!(" {}:2377", lab.node(0).address())));
         let joined = docker.sh(&join).unwrap();
         assert_eq!(joined, format!("This node joined a swarm as a {role}.\n"));
@@ -82,19 +84,19 @@ fn form_swarm(lab: &Lab, nodes: &[Docker]) {
         "n4 Ready Ready",
         "n5 Ready Ready",
     ];
-    wait_lines(&nodes[2], list, &expected);
-    assert_refused(&nodes[4], "docker node ls", "Worker nodes can't be used");
+    wait_lines(&clis[2], list, &expected);
+    assert_refused(&clis[4], "docker node ls", "Worker nodes can't be used");
     let info = "docker info -f '{{.Swarm.LocalNodeState}} {{.Swarm.Managers}} {{.Swarm.Nodes}}'";
-    wait_lines(&nodes[1], info, &["active 3 5"]);
-    wait_lines(&nodes[4], info, &["active 0 0"]);
+    wait_lines(&clis[1], info, &["active 3 5"]);
+    wait_lines(&clis[4], info, &["active 0 0"]);
 }
 
 /// Only one node gets `web:1`, so the others must download it from that node. All get `web:2`.
-fn create_services(lab: &Lab, nodes: &[Docker], manager: &Docker) {
-    for (version, nodes) in [("1", &nodes[..1]), ("2", nodes)] {
+fn create_services(lab: &Lab, clis: &[Docker], manager: &Docker) {
+    for (version, clis) in [("1", &clis[..1]), ("2", clis)] {
         let archive = lab.dir().join("web.tar");
         write_example_image(&lab.programs().web, version, &archive).unwrap();
-        for docker in nodes {
+        for docker in clis {
             docker.sh(&format!("docker load -i {}", archive.display())).unwrap();
         }
     }
@@ -126,6 +128,7 @@ fn create_services(lab: &Lab, nodes: &[Docker], manager: &Docker) {
     assert_refused(manager, "docker secret rm password", "in use");
     assert_refused(manager, "docker network rm front", "in use");
     assert_refused(manager, "docker service create -d --name web web:1", "already exists");
+    // The first letter is omitted, so that both `No` and `no` match.
     assert_refused(manager, "docker service inspect missing", "o such service");
 }
 
@@ -193,14 +196,15 @@ fn change_nodes(manager: &Docker, worker: &Docker) {
     wait_lines(manager, list, &["n4 Drain"]);
     let is_manager = "docker info -f {{.Swarm.ControlAvailable}}";
     manager.sh("docker node promote n4").unwrap();
+    // Only a manager can list nodes, so this waits for the promotion.
     wait_lines(worker, list, &["n4 Drain"]);
     manager.sh("docker node demote n4").unwrap();
     wait_lines(worker, is_manager, &["false"]);
 }
 
-fn change_keys(lab: &Lab, nodes: &[Docker]) {
-    let docker = &nodes[0];
-    let change = |show: &str, rotate: &str| {
+fn change_keys(lab: &Lab, clis: &[Docker]) {
+    let docker = &clis[0];
+    let assert_changes = |show: &str, rotate: &str| {
         let show = || docker.sh(&format!("docker {show}")).unwrap();
         let before = show();
         docker.sh(&format!("docker {rotate}")).unwrap();
@@ -211,7 +215,7 @@ fn change_keys(lab: &Lab, nodes: &[Docker]) {
         ("swarm ca", "swarm ca --rotate -q"),
         ("swarm unlock-key -q 2>&1 || true", "swarm update --autolock"),
     ] {
-        change(show, rotate);
+        assert_changes(show, rotate);
     }
     let key = docker.sh("docker swarm unlock-key -q").unwrap();
     let state = "docker info -f {{.Swarm.LocalNodeState}}";
@@ -221,28 +225,28 @@ fn change_keys(lab: &Lab, nodes: &[Docker]) {
         lab.node(2).start_daemon()?;
         lab.node(2).ctl(&["info"])?;
         let unlock = format!("echo {} | docker swarm unlock", key.trim());
-        if nodes[2].sh(state)? == "locked\n" {
-            assert_refused(&nodes[2], "docker node ls", "needs to be unlocked");
+        if clis[2].sh(state)? == "locked\n" {
+            assert_refused(&clis[2], "docker node ls", "needs to be unlocked");
         }
-        nodes[2].sh(&unlock)
+        clis[2].sh(&unlock)
     });
-    wait_lines(&nodes[2], "docker config ls --format {{.Name}}", &["site"]);
+    wait_lines(&clis[2], "docker config ls --format {{.Name}}", &["site"]);
     // This rotation comes last: a manager that stops right after it still needs the previous key.
-    change("swarm unlock-key -q", "swarm unlock-key --rotate");
+    assert_changes("swarm unlock-key -q", "swarm unlock-key --rotate");
 }
 
-fn dissolve_swarm(nodes: &[Docker]) {
-    let first = &nodes[0];
+fn dissolve_swarm(clis: &[Docker]) {
+    let first = &clis[0];
     let remove = "docker service rm web agent job; docker network rm front
         docker secret rm password; docker config rm site; docker node demote n2 n3";
     first.sh(remove).unwrap();
-    for (docker, name) in nodes[1..].iter().zip(["n2", "n3", "n4", "n5"]) {
+    for (docker, name) in clis[1..].iter().zip(["n2", "n3", "n4", "n5"]) {
         wait_lines(docker, "docker swarm leave", &["Node left the swarm."]);
         wait_lines(first, &format!("docker node rm {name}"), &[name]);
     }
     assert_refused(first, "docker swarm leave", "--force");
     first.sh("docker swarm leave --force").unwrap();
-    for docker in nodes {
+    for docker in clis {
         let state = "docker info -f {{.Swarm.LocalNodeState}}";
         wait_lines(docker, state, &["inactive"]);
     }

@@ -1,8 +1,8 @@
 //! Options that restrict the networks and ports of a container.
 
-use harness::wait_ok;
+use harness::{Lab, Node, wait_ok};
 
-use super::*;
+use super::{BUSYBOX, SLEEP, probe, run_container};
 
 const SERVE: &str = "echo hello > index.html; exec busybox httpd -f -p 80";
 
@@ -10,7 +10,7 @@ const SERVE: &str = "echo hello > index.html; exec busybox httpd -f -p 80";
 pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
     let node = lab.node(0);
     let ports = "-p 0.0.0.0:8004:80 -p [::]:8006:80 -p 0.0.0.0:8046:80 -p [::]:8046:80";
-    run(node, &format!("--name families {ports}"), SERVE);
+    run_container(node, &format!("--name families {ports}"), SERVE);
     let service = "service create -d --name meshed -p 0.0.0.0:8104:80 busybox:1";
     let service: Vec<&str> = service.split(' ').collect();
     let command = [BUSYBOX, "sh", "-c", SERVE];
@@ -24,6 +24,8 @@ pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
     node.run(&format!("compose -p app -f {} up -d", file.display()));
     let ipv4 = node.address();
     let ipv6 = node.address_v6();
+    // Ports 80xx belong to the container, 81xx to the service, and 82xx to compose. The last digits
+    // name the families on which a port is open: 4, 6 or both.
     for (address, port) in [
         (ipv4, 8004),
         (ipv6, 8006),
@@ -53,19 +55,19 @@ pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
 /// that address only on networks with `--ipv6`.
 pub(super) fn names_have_only_the_families_of_their_network(lab: &Lab) {
     let node = lab.node(0);
-    for (name, flag, families) in [("single", "", 1), ("dual", "--ipv6", 2)] {
+    for (name, flag, family_count) in [("single", "", 1), ("dual", "--ipv6", 2)] {
         node.run(&format!("network create --scope local {flag} {name}"));
         let options = format!("--name {name} --hostname own --network {name} -p 80");
-        run(node, &options, SLEEP);
+        run_container(node, &options, SLEEP);
         let addresses = probe(lab, name).addresses_of(name).unwrap();
-        assert_eq!(addresses.len(), families, "{name}: {addresses:?}");
+        assert_eq!(addresses.len(), family_count, "{name}: {addresses:?}");
         let hosts = node.run(&format!("exec {name} {BUSYBOX} grep own /etc/hosts"));
-        assert_eq!(hosts.lines().count(), families, "{name}: {hosts}");
+        assert_eq!(hosts.lines().count(), family_count, "{name}: {hosts}");
     }
 }
 
 pub(super) fn network_none_excludes_other_networks(node: &Node) {
-    run(node, "--name alone --network none", SLEEP);
+    run_container(node, "--name alone --network none", SLEEP);
     let connect = "network connect bridge alone";
     node.refuses(connect, "disconnect it from network none first");
     // A container that has left its last network can join another one.
@@ -75,17 +77,18 @@ pub(super) fn network_none_excludes_other_networks(node: &Node) {
     }
 }
 
-/// The default of 0 never overwrites a requested value. Needs the network `dual` created above.
+/// The daemon sets this sysctl to 0 by default, but never overwrites a requested value. Needs the
+/// network `dual` that [`names_have_only_the_families_of_their_network`] creates.
 pub(super) fn requested_sysctls_are_kept(node: &Node) {
-    const NAME: &str = "net.ipv4.ip_unprivileged_port_start";
-    let read = format!("{BUSYBOX} sysctl -n {NAME}");
-    run(node, &format!("--name strict --sysctl {NAME}=1024"), SLEEP);
+    const SYSCTL: &str = "net.ipv4.ip_unprivileged_port_start";
+    let read = format!("{BUSYBOX} sysctl -n {SYSCTL}");
+    run_container(node, &format!("--name strict --sysctl {SYSCTL}=1024"), SLEEP);
     node.run("network connect dual strict");
     assert_eq!(node.run(&format!("exec strict {read}")).trim(), "1024");
     for (options, expected) in [
         (String::new(), "0"),
         ("--network container:strict".to_owned(), "1024"),
-        (format!("--network container:strict --sysctl {NAME}=9"), "9"),
+        (format!("--network container:strict --sysctl {SYSCTL}=9"), "9"),
     ] {
         let value = node.run(&format!("run --rm {options} busybox:1 {read}"));
         assert_eq!(value.trim(), expected, "{options}");

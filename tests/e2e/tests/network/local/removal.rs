@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use harness::Node;
 use harness::docker::http::request;
 
-use super::*;
+use super::{SLEEP, run_container};
 
 fn network_names(node: &Node) -> BTreeSet<String> {
     let listed = node.run("network ls --format {{.Name}}");
@@ -27,6 +28,7 @@ fn assert_api_status(node: &Node, call: &str, body: &str, status: u16) {
     assert_eq!(response.status, status, "{call}: {}", response.text());
 }
 
+/// Returns the ID of the new network.
 fn create_network(node: &Node, options: &str) -> String {
     let id = node.run(&format!("network create {options}"));
     id.trim().to_owned()
@@ -61,10 +63,9 @@ pub(super) fn names_of_both_scopes_are_not_confused(node: &Node) {
 }
 
 pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
-    let front_ends: [&dyn Fn(&str); 2] =
-        [&|id| drop(node.run(&format!("network rm {id}"))), &|id| {
-            assert_api_status(node, &format!("DELETE /networks/{id}"), "", 204)
-        }];
+    let by_ctl = |id: &str| drop(node.run(&format!("network rm {id}")));
+    let by_api = |id: &str| assert_api_status(node, &format!("DELETE /networks/{id}"), "", 204);
+    let front_ends: [&dyn Fn(&str); 2] = [&by_ctl, &by_api];
     for remove in front_ends {
         for scope in ["local", "swarm"] {
             // The second network is named after the ID of the first. The ID takes precedence.
@@ -75,7 +76,7 @@ pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
         }
     }
     create_network(node, "--scope local of-container");
-    run(node, "--name user --network of-container", SLEEP);
+    run_container(node, "--name user --network of-container", SLEEP);
     create_network(node, "of-service");
     let service = "service create -d --name user --replicas 0 --network of-service busybox:1";
     node.run(service);
@@ -93,9 +94,9 @@ pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
 }
 
 /// Must keep the predefined networks, the ingress network, `of-container` and `of-service`, which
-/// the previous function has left in use.
+/// [`network_rm_keeps_other_and_used_networks`] has left in use.
 pub(super) fn network_prune_keeps_used_and_unselected_networks(node: &Node) {
-    let prune = |filters: &str| {
+    let prune_by_api = |filters: &str| {
         let filters = filters.replace('"', "%22");
         let call = format!("POST /networks/prune?filters=%7B{filters}%7D");
         assert_api_status(node, &call, "", 200);
@@ -109,11 +110,11 @@ pub(super) fn network_prune_keeps_used_and_unselected_networks(node: &Node) {
     assert_removes(node, &["local-a", "swarm-a"], || {
         node.run("network prune --force --filter label=stage=a");
     });
-    assert_removes(node, &[], || prune(r#""until":["1h"]"#));
-    assert_removes(node, &[], || prune(r#""label!":["stage"]"#));
-    assert_removes(node, &["local-b"], || prune(r#""label":["stage=b"]"#));
+    assert_removes(node, &[], || prune_by_api(r#""until":["1h"]"#));
+    assert_removes(node, &[], || prune_by_api(r#""label!":["stage"]"#));
+    assert_removes(node, &["local-b"], || prune_by_api(r#""label":["stage=b"]"#));
     // As in Docker, the API keeps the networks of the swarm.
-    assert_removes(node, &["local-c"], || prune(""));
+    assert_removes(node, &["local-c"], || prune_by_api(""));
     assert_removes(node, &["swarm-b", "swarm-c"], || {
         node.run("network prune --force");
     });

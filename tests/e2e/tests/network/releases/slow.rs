@@ -1,4 +1,5 @@
-//! Trials under load: the shares of connections, and nginx while leaders are killed.
+//! Trials under load, also while leaders are killed. In a trial, a new version (the *candidate*)
+//! runs beside the *stable* one. `wait_share` waits until version 2 gets that percentage.
 
 use std::path::Path;
 
@@ -15,11 +16,11 @@ fn trials_divide_connections_and_lose_no_request() {
     manager.run("network create -d overlay back");
     manager.run(&format!("{CREATE} --replicas 3 --network back web:1"));
     let clients = Probe::of_service(&lab, 0, "web", 3).unwrap();
-    let addresses =
+    let resolve =
         |name: &str| BTreeSet::from_iter(clients[0].addresses_of(name).unwrap_or_default());
-    wait_until("the names", || Ok(addresses("tasks.web").len() == 3));
-    let stable = tasks(&lab, "web");
-    let stable_addresses = addresses("tasks.web");
+    wait_until("the names", || Ok(resolve("tasks.web").len() == 3));
+    let stable = running_task_ids(&lab, "web");
+    let stable_addresses = resolve("tasks.web");
     wait_share(&lab, 0);
 
     let load = Load::start(&lab, &published_addresses(&lab));
@@ -27,12 +28,12 @@ fn trials_divide_connections_and_lose_no_request() {
     for version in [2, 3] {
         manager.run(&format!("service update --env-add VERSION={version} --update-steps 0% web"));
         wait_until("the name of the candidate", || {
-            let next = addresses("next.web").first().map(|address| SocketAddr::new(*address, 8080));
+            let next = resolve("next.web").first().map(|address| SocketAddr::new(*address, 8080));
             Ok(next.is_some_and(|at| {
                 clients[0].whoami(at).is_ok_and(|answer| answer["version"] == version.to_string())
             }))
         });
-        assert_eq!(addresses("tasks.web"), stable_addresses);
+        assert_eq!(resolve("tasks.web"), stable_addresses);
     }
     manager.refuses("service update --network-rm back web", "need all their networks");
     manager.run("service rollback web");
@@ -43,10 +44,10 @@ fn trials_divide_connections_and_lose_no_request() {
     manager.run("service update --env-add VERSION=2 --update-steps 0%,100% web");
     manager.run("service promote web");
     wait_share(&lab, 100);
-    wait_until("the switch of the names", || Ok(addresses("tasks.web") == addresses("next.web")));
+    wait_until("the switch of the names", || Ok(resolve("tasks.web") == resolve("next.web")));
     manager.run("service rollback web");
     wait_share(&lab, 0);
-    assert_eq!(tasks(&lab, "web"), stable);
+    assert_eq!(running_task_ids(&lab, "web"), stable);
     assert_no_loss(load);
     check_canary(&lab, &clients);
 }
@@ -89,14 +90,15 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
     lab.node(0).run(&format!("{CREATE} --replicas 3 --config source=v1,{target} nginx:1"));
     wait_share(&lab, 0);
     let load = Load::start(&lab, &published_addresses(&lab));
-    // The last column is the share of version 2 after update, promotion and final command.
+    // Each row updates from the config `old` to `new`, promotes, and runs the final command.
+    // `shares` are the percentages of version 2 after each of these three commands.
     for (old, new, steps, final_command, shares) in [
         (1, 2, "5%,50%", "rollback", [5, 50, 0]),
         (1, 2, "0%,100%", "rollback", [0, 100, 0]),
         (1, 2, "5%,50%", "promote", [5, 50, 100]),
         (2, 1, "0%,100%", "promote", [100, 0, 0]),
     ] {
-        let stable = tasks(&lab, "web");
+        let stable = running_task_ids(&lab, "web");
         let update = format!(
             "update --config-rm v{old} --config-add source=v{new},{target} --update-steps {steps}"
         );
@@ -107,11 +109,12 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
                 let message = lab
                     .node(0)
                     .try_run("service inspect --format {{.UpdateStatus.Message}} web")?;
+                // A trial that waits at a step tells the user to run `service promote web`.
                 Ok(message.trim().ends_with("promote web`") || message.contains("completed"))
             });
             wait_share(&lab, share);
         }
-        let kept = tasks(&lab, "web").intersection(&stable).count();
+        let kept = running_task_ids(&lab, "web").intersection(&stable).count();
         assert_eq!(kept, if final_command == "rollback" { 3 } else { 0 });
     }
     println!("{} responses", load.responses());

@@ -12,13 +12,15 @@ use super::*;
 
 const HOST: &str = "shop.example.com";
 
-fn leader_of_all_managers(lab: &Lab) -> usize {
+/// Waits until all three managers are ready and reachable, and returns the index of the leader.
+fn wait_for_leader(lab: &Lab) -> usize {
     wait_ok("a leader with two followers", || {
         let list =
             lab.node(0).try_run("node ls --format {{.Hostname}}:{{.Status}}:{{.ManagerStatus}}")?;
         let leads = |node: &Node| list.contains(&format!("{}:Ready:Leader", node.name()));
         let leader = lab.nodes().iter().position(leads);
-        leader.filter(|_| list.matches("Ready:Reachable").count() == 2).context(list)
+        anyhow::ensure!(list.matches("Ready:Reachable").count() == 2, list);
+        leader.context(list)
     })
 }
 
@@ -31,13 +33,14 @@ mod slow {
             return;
         };
         let authority = Authority::start(&lab, &[], lab.node(0).address()).unwrap();
+        // This command makes the swarm order its certificates from Pebble.
         lab.node(0).run(&authority.consent);
-        lab.node(0).run(&format!("{CREATE} --name web {PLAIN} web:1"));
+        lab.node(0).run(&format!("{CREATE} --name web {PLAIN_ROUTE} web:1"));
         // Pebble's paths for order, authorization, challenge, finalization and download.
         let phases = ["/order-plz", "/authZ/", "/chalZ/", "/finalize-order/", "/certZ/"];
         for (number, phase) in phases.map(|phase| format!("POST {phase}")).iter().enumerate() {
             let host = format!("{number}.example.com");
-            let leader = lab.node(leader_of_all_managers(&lab));
+            let leader = lab.node(wait_for_leader(&lab));
             Authority::point(&lab, &host, lab.node(number % 3).address()).unwrap();
             let before = authority.count(phase);
             let start = Instant::now();
@@ -59,13 +62,10 @@ mod slow {
             let served = addresses(&lab)
                 .into_iter()
                 .map(|address| lab.outside(|| site.certificate(address)).unwrap());
-            assert_eq!(
-                (served.collect::<BTreeSet<_>>().len(), authority.issued()),
-                (1, number + 1),
-                "{phase}"
-            );
+            assert_eq!(served.collect::<BTreeSet<_>>().len(), 1, "one certificate: {phase}");
+            assert_eq!(authority.issued(), number + 1, "one order per host: {phase}");
         }
-        let manager = lab.node(leader_of_all_managers(&lab));
+        let manager = lab.node(wait_for_leader(&lab));
         Authority::point(&lab, HOST, manager.address()).unwrap();
         manager.run(&format!("{} --wait", deploy_command(&lab)));
         let states = manager.run("route ls --format {{.Service}}={{.Certificate}}");
@@ -94,12 +94,12 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     let dir = lab.dir().display().to_string();
     let deploy = deploy_command(&lab);
     manager.refuses(&deploy, "swarmctl update --acme");
-    assert_eq!(authority.count("POST"), 0);
-    manager.run(&authority.consent);
+    assert_eq!(authority.count("POST"), 0, "no request before the user's consent");
+    manager.run(&authority.consent); // Makes the swarm order its certificates from Pebble.
     manager.wait_printed(&deploy.replace("deploy", "plan"), HOST);
     manager.wait_printed(&deploy, "plaintext");
 
-    let status = || {
+    let http_status = || {
         lab.outside(|| Site::http(HOST).request(manager.address(), "GET /", &[])).unwrap().status
     };
     manager.refuses(&format!("{deploy} --wait"), "has no certificate");
@@ -109,16 +109,17 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     manager.wait_printed("route ls", "Behind NAT");
     manager.wait_printed("doctor", "point its records to 10.0.0.1");
     manager.wait_printed("events --since 1h --until 0s", "service certificate");
-    assert_eq!(status(), 503);
+    assert_eq!(http_status(), 503, "unavailable without a certificate");
     Authority::point(&lab, HOST, manager.address()).unwrap();
     manager.run(&format!("route retry {HOST}"));
     manager.run(&format!("{deploy} --wait"));
+    // A deployment without changes still counts its services as running.
     let unchanged = manager.finish(&format!("{deploy} --wait"), "").errors;
     assert!(unchanged.contains(" services run") && !unchanged.contains("0 of "), "{unchanged}");
     let site = Site::https(HOST, &authority.root).unwrap();
     site.wait(&lab, [0]).unwrap();
     manager.wait_printed("route ls", "valid, renewal in");
-    assert_eq!(status(), 308);
+    assert_eq!(http_status(), 308, "a redirect to HTTPS");
 
     // Neither a new deployment nor a restored backup orders another certificate.
     let requests = authority.count("POST");
@@ -154,12 +155,12 @@ fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
     });
     manager.run(&format!("secret create own {dir}/old.pem"));
     manager.run(&format!(
-        "{CREATE} --name web {PLAIN} --route *.example.com,port=8080,tls=secret:own web:1"
+        "{CREATE} --name web {PLAIN_ROUTE} --route *.example.com,port=8080,tls=secret:own web:1"
     ));
     old.wait(&lab, [0]).unwrap();
     let tasks = manager.run("service ps -q web");
     manager.run(&format!("secret update own {dir}/new.pem"));
-    manager.run(ON_ALL_NODES);
+    manager.run(SERVE_ON_ALL_NODES);
     new.wait(&lab, 0..2).unwrap();
 
     let load = start_load(&lab, 2);

@@ -20,6 +20,7 @@ struct Visit {
 }
 
 impl Visit {
+    /// Deploys the application, and checks that HTTP redirects to HTTPS. `None` skips the test.
     fn begin(application: &str) -> Option<Self> {
         let packages = download(env!("CARGO_TARGET_TMPDIR").as_ref(), |debian| {
             Packages::download(debian, &[application])
@@ -41,6 +42,7 @@ impl Visit {
         Some(Self { lab, site })
     }
 
+    /// Sends a request such as `GET /` over HTTPS, and asserts the `status` of the response.
     #[track_caller]
     fn send(&self, call: &str, headers: &[&str], body: &[u8], status: u16) -> Response {
         let node = self.lab.node(0).address();
@@ -98,8 +100,9 @@ fn dokuwiki_works_behind_a_route() {
 
     let session = cookies(&login);
     let page = visit.send("GET /doku.php?id=start", &[&session], b"", 200).text();
-    let (_, after_key) = page.split_once("sectok=").unwrap();
-    let token = &after_key[..32];
+    // An upload needs the CSRF token of the page, which has 32 characters.
+    let (_, rest) = page.split_once("sectok=").unwrap();
+    let token = &rest[..32];
     let upload = format!("POST /lib/exe/ajax.php?call=mediaupload&qqfile=a.zip&sectok={token}");
     let headers = [&session, "Content-Type: application/octet-stream"];
     visit.send(&upload, &headers, &archive(), 200);

@@ -1,6 +1,7 @@
-//! A/B tests, shadows, error rates and autoscaling by requests. A visitor reaches the candidate if
-//! the number in the cookie `swarm-trial` is below the share in percent. With `FAULT=error` the
-//! example service answers with 500, and with `FAULT=hang` not at all.
+//! Trials of routed services, and autoscaling by requests. In a trial, a new version (*candidate*)
+//! runs beside the *stable* one; these are the two *sides*. A visitor reaches the candidate if the
+//! number in the cookie `swarm-trial` is below its share in percent. A *shadow* only gets copies of
+//! requests. With `FAULT=error` the example service answers 500, and with `FAULT=hang` not at all.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +20,8 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     let manager = lab.node(0);
     let site = Site::http("service");
     let nodes = addresses(&lab);
-    manager.run(ON_ALL_NODES);
-    manager.run(&format!("{CREATE} --name web {PLAIN} --update-match header:X-Beta=1 web:1"));
+    manager.run(SERVE_ON_ALL_NODES);
+    manager.run(&format!("{CREATE} --name web {PLAIN_ROUTE} --update-match header:X-Beta=1 web:1"));
     let is_new = |node: usize, header: &str| {
         lab.outside(|| site.get(nodes[node % 3], "/", &[header])).unwrap().contains("version 2")
     };
@@ -33,6 +34,7 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
         ));
         let tasks = manager.run("service ps --filter desired-state=running web");
         let candidate = tasks.lines().find(|line| line.contains("candidate")).unwrap();
+        // The row starts with the short ID of the task, whose log must show the copied requests.
         manager.wait_printed(&format!("service logs --tail 1 {}", &candidate[..12]), "GET /whoami");
     }
     manager.run("service promote web");
@@ -54,6 +56,7 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
             (number, format!("Cookie: {cookie}"), response.text().contains("version 2"))
         })
         .collect();
+    // Each visitor returns through the next node, and stays on the same side.
     for (number, cookie, was_new) in &visitors {
         assert_eq!(is_new(number + 1, cookie), *was_new, "{cookie}");
     }
@@ -72,12 +75,13 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
 fn only_errors_above_the_stable_rate_roll_back() {
     let Some(lab) = swarm(1, 0) else { return };
     let manager = lab.node(0);
-    let port = [SocketAddr::new(lab.node(0).address(), 80)];
-    manager.run(&format!("{CREATE} --name web {PLAIN} --update-failure-action rollback web:1"));
+    let proxy = [SocketAddr::new(lab.node(0).address(), 80)];
+    manager
+        .run(&format!("{CREATE} --name web {PLAIN_ROUTE} --update-failure-action rollback web:1"));
     let trial = "service update -d --update-steps 50%:1s --update-max-error-rate 2%";
     manager.run(&format!("{trial} --env-add FAULT=error web"));
     manager.wait_printed(INSPECT, "waiting for 100 requests");
-    let load = Load::start(&lab, &port);
+    let load = Load::start(&lab, &proxy);
     manager.wait_printed(INSPECT, "rollback_completed");
     manager.wait_printed(INSPECT, "errors in 100.0%");
 
@@ -94,7 +98,7 @@ fn late_failures_of_a_withdrawn_shadow_do_not_count_against_the_next_trial() {
     let Some(lab) = swarm(1, 0) else { return };
     let manager = lab.node(0);
     manager.run(&format!(
-        "{CREATE} --name web {PLAIN} --stop-grace-period 3s --update-max-error-rate 2% web:1"
+        "{CREATE} --name web {PLAIN_ROUTE} --stop-grace-period 3s --update-max-error-rate 2% web:1"
     ));
     manager.run("service update -q --env-add FAULT=hang --update-steps shadow-100% web");
     let load = start_load(&lab, 1);
@@ -114,11 +118,12 @@ fn late_failures_of_a_withdrawn_shadow_do_not_count_against_the_next_trial() {
 #[test]
 fn replicas_follow_the_requests() {
     let Some(lab) = swarm(1, 1) else { return };
-    lab.node(0).run(ON_ALL_NODES);
-    lab.node(0)
-        .run(&format!("{CREATE} --name web {PLAIN} --autoscale max=3,rps=5,cooldown=0s web:1"));
+    lab.node(0).run(SERVE_ON_ALL_NODES);
+    lab.node(0).run(&format!(
+        "{CREATE} --name web {PLAIN_ROUTE} --autoscale max=3,rps=5,cooldown=0s web:1"
+    ));
     let load = start_load(&lab, 2);
-    lab.node(0).wait_printed("route ls", "3/3");
+    lab.node(0).wait_printed("route ls", "3/3"); // Three of three replicas.
     assert_eq!(load.stop().unwrap().lost, [""; 0]);
     lab.node(0).wait_printed("route ls", "1/1");
 }
@@ -151,12 +156,13 @@ fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
     manager.run("service update -q --env-add VERSION=3 --update-steps 50% web");
     assert_eq!(
         evaluate(
-            "new Promise(done => { chat.onmessage = it => done(it.data); chat.send('open') })"
+            "new Promise(done => { chat.onmessage = event => done(event.data); chat.send('open') })"
         ),
         "open"
     );
 
-    let visit = "fetch('/', {cache: 'no-store'}).then(it => it.text())";
+    let visit = "fetch('/', {cache: 'no-store'}).then(response => response.text())";
+    // The browser drops its cookie until it gets this version, and then keeps that side.
     for version in ["version 3", "version 2"] {
         let page = wait_ok(version, || {
             browser.devtools("Network.clearBrowserCookies", &serde_json::json!({}))?;
@@ -175,7 +181,7 @@ fn update_that_changes_the_port_of_a_route_loses_no_request() {
     let Some(lab) = swarm(1, 0) else { return };
     let manager = lab.node(0);
     manager.run(&format!(
-        "{CREATE} --name web {PLAIN} --no-healthcheck --update-order start-first --update-failure-action rollback \
+        "{CREATE} --name web {PLAIN_ROUTE} --no-healthcheck --update-order start-first --update-failure-action rollback \
          --update-listen-timeout 2s --rollback-monitor 0s web:1"
     ));
     let load = start_load(&lab, 1);

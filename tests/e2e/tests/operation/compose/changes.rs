@@ -22,6 +22,7 @@ impl User<'_> {
         std::fs::write(self.directory.join("compose.yaml"), text).unwrap();
     }
 
+    /// Runs `swarmctl compose` with these words, and returns all that it printed.
     pub(super) fn succeeds(&self, words: &str) -> String {
         let (is_success, text) = super::run(self.node, self.directory, words);
         assert!(is_success, "{words}: {text}");
@@ -36,8 +37,7 @@ impl User<'_> {
 
     /// The sorted words of the output of `swarmctl`.
     pub(super) fn ctl(&self, words: &str) -> String {
-        let words: Vec<&str> = words.split(' ').collect();
-        let text = self.node.ctl(&words).unwrap();
+        let text = self.node.run(words);
         let mut words: Vec<&str> = text.split_whitespace().collect();
         words.sort_unstable();
         words.join(" ")
@@ -47,6 +47,7 @@ impl User<'_> {
         self.ctl("ps --all --format {{.Names}}")
     }
 
+    /// Name, ID and state of all containers. The ID changes if a container is replaced.
     pub(super) fn states(&self) -> String {
         self.ctl("ps --all --format {{.Names}}/{{.ID}}/{{.State}}")
     }
@@ -57,6 +58,8 @@ impl User<'_> {
     }
 }
 
+/// Imports `box:1`, which has an anonymous volume at `/own`, and runs all checks. The first three
+/// share the container `db`.
 pub(super) fn check(node: &Node, directory: &Path) {
     let archive = directory.join("box.tar");
     std::fs::write(&archive, harness::busybox::archive(&[]).unwrap()).unwrap();
@@ -185,8 +188,10 @@ fn up_completes_its_step_despite_signals_and_other_commands(user: &User) {
         command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
     };
     let mut up = start("up -d");
+    // `up` renames the old container to `NAME.replaced` while it replaces it.
     wait_until("the stop", || Ok(user.names().contains(".replaced")));
     rustix::process::kill_process(Pid::from_child(&up), Signal::TERM).unwrap();
+    // A second command must wait until `up`, which defers the signal, has completed the step.
     let mut run = start("run --rm job true");
     let mut notes = BufReader::new(run.stderr.take().unwrap()).lines();
     assert!(notes.any(|line| line.unwrap().contains("Waiting for another")));
@@ -209,13 +214,13 @@ fn dependents_follow_their_dependency(user: &User) {
   other: {{<<: *box, network_mode: none, depends_on: [vpn]}}"
         ));
     };
-    let services = |text: &str, start: &str, end: &str| {
+    let names_between = |text: &str, start: &str, end: &str| {
         let lines = text.lines();
         let names = lines.filter_map(|line| line.strip_prefix(start)?.strip_suffix(end));
         names.collect::<Vec<_>>().join(" ")
     };
-    let replaced = |text: &str| services(text, "Replacing container app-", "-1");
-    let restarted = |text: &str| services(text, "Container app-", "-1 restarted");
+    let replaced = |text: &str| names_between(text, "Replacing container app-", "-1");
+    let restarted = |text: &str| names_between(text, "Container app-", "-1 restarted");
     let assert_connected = || {
         let namespace = |name| user.ctl(&format!("exec app-{name}-1 readlink /proc/1/ns/net"));
         assert_eq!(namespace("web"), namespace("vpn"));
@@ -241,9 +246,9 @@ fn dependents_follow_their_dependency(user: &User) {
     user.succeeds("up -d");
     assert_connected();
 
+    // `run --rm` must keep the volume that it shares with `vpn`; the second `ls` shows that.
     user.ctl("stop app-files-1");
-    let shared = "run --rm --no-deps files touch /own/kept";
-    user.succeeds(shared);
+    user.succeeds("run --rm --no-deps files touch /own/kept");
     user.ctl("stop app-vpn-1");
     assert_eq!(user.succeeds("run --rm --no-deps files ls /own"), "kept\n");
     assert_eq!(user.succeeds("run --rm --no-deps files ls /own"), "kept\n");

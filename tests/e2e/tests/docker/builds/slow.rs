@@ -1,4 +1,4 @@
-//! All recorded builds, and builds that need further programs.
+//! All cases of `tests/builds`, and builds that need Compose or OpenSSH.
 
 use harness::clients::Client;
 
@@ -10,7 +10,7 @@ fn recorded_builds_have_the_same_result() {
     let entries = std::fs::read_dir(recorded::directory()).unwrap().flatten();
     let cases = entries.filter(|entry| entry.path().is_dir());
     let names: Vec<_> = cases.map(|entry| entry.file_name().into_string().unwrap()).collect();
-    assert!(names.len() > 100);
+    assert!(names.len() > 100, "the cases are found");
     let differences: Vec<_> =
         names.iter().flat_map(|name| recorded::differences(&docker, lab.node(0), name)).collect();
     assert!(differences.is_empty(), "{}", differences.join("\n"));

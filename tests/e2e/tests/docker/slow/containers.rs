@@ -27,6 +27,7 @@ fn in_container(docker: &Docker, flags: &str, script: &str) -> anyhow::Result<St
     ))
 }
 
+/// Prints `inside`, the name `inner` of the removed container, and `again`.
 const START_AND_REMOVE: &str =
     "/docker run -d --name inner box >/dev/null; /docker exec inner echo inside
     /docker rm -f inner; /docker run --rm box echo again";

@@ -135,7 +135,6 @@ pub(crate) const TEST: &[Tool] = &[
     CURL,
     Tool { program: "script", package: "bsdutils", purpose: "runs commands in a terminal" },
     MKFS,
-    Tool { program: "iptables", package: "iptables", purpose: "is the firewall of hosts in tests" },
 ];
 
 /// The additional tools of `cargo xtask test --all`.

@@ -235,9 +235,7 @@ fn main() -> Result<()> {
     exit_on_signal()?;
     let mut results = Results::default();
     run_on_cluster(&options, &system, &machines, &mut results)?;
-    let Some(system) = fresh_system else {
-        return results.finish();
-    };
+    let Some(system) = fresh_system else { return results.finish() };
     let mut fresh = Fresh { system, site: options.site.clone(), hypervisor, dir: machines };
     for test in on_fresh {
         results.record(test.name, || (test.run)(&mut fresh));

@@ -142,9 +142,7 @@ impl Sequence<'_> {
         }
         let machine = self.random.below(MACHINES);
         let choice = self.random.below(8);
-        let Some(id) = self.refresh_id(machine) else {
-            return self.join(machine);
-        };
+        let Some(id) = self.refresh_id(machine) else { return self.join(machine) };
         let manager = self.random_manager();
         // Any command may be rejected. `run_command` has already counted the result.
         let _result = match choice {

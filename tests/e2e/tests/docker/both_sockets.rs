@@ -120,9 +120,7 @@ const PRUNES: [(Kind, &str, &str, &str); 4] = [
 
 #[test]
 fn both_sockets_give_the_same_answers() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
-        return;
-    };
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
     lab.add_node().unwrap();
     let node = lab.node(0);
     node.start_daemon().unwrap();

@@ -32,9 +32,7 @@ fn forward(lab: &Lab, from: SocketAddr, to: SocketAddr) {
 
 #[test]
 fn manager_advertises_a_load_balancer() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
-        return;
-    };
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
     for _ in 0..2 {
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();

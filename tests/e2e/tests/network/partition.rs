@@ -336,9 +336,7 @@ fn vip(lab: &Lab, service: &str, network_id: &str) -> Result<Option<IpAddr>> {
     let service = lab.node(0).ctl_json(&inspect)?;
     let vips = service["Endpoint"]["VirtualIPs"].as_array();
     let vip = vips.into_iter().flatten().find(|vip| vip["NetworkID"] == network_id);
-    let Some(address) = vip.and_then(|vip| vip["Addr"].as_str()) else {
-        return Ok(None);
-    };
+    let Some(address) = vip.and_then(|vip| vip["Addr"].as_str()) else { return Ok(None) };
     let address = address.split('/').next().unwrap_or(address);
     Ok(Some(address.parse()?))
 }

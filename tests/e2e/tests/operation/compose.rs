@@ -80,9 +80,7 @@ volumes: {old: {external: true}}
 
 #[test]
 fn applications_run_without_a_swarm() {
-    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
-        return;
-    };
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else { return };
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();

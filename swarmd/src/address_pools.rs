@@ -48,8 +48,10 @@ mod tests {
             ("fd00::/48", 64, Some("overlaps with fd00::/64")),
         ] {
             let base = base.parse().unwrap();
-            let error = check_overlap(&[SubnetPool { base, size }], &used, "n1").err();
-            let error = error.map(|error| error.to_string()).unwrap_or_default();
+            let error = check_overlap(&[SubnetPool { base, size }], &used, "n1")
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default();
             assert_eq!(error.is_empty(), expected.is_none(), "{base}: {error}");
             assert!(error.contains(expected.unwrap_or_default()), "{error}");
         }

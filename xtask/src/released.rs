@@ -73,7 +73,7 @@ fn elements(text: &str) -> Vec<String> {
 /// The columns of swarmctl's lists that templates and JSON can name. Its source declares them with
 /// `shown("NAME", …)` or `hidden("NAME", …)`.
 fn columns(source: &str) -> impl Iterator<Item = &str> {
-    let calls = source.split(['\n', ' ']).filter_map(|word| {
+    let calls = source.split(['\n', ' ', '[']).filter_map(|word| {
         let call = word.strip_prefix("shown(\"").or(word.strip_prefix("hidden(\""))?;
         call.split('"').next()
     });

@@ -127,8 +127,8 @@ macro_rules! control_service {
                 ) -> Result<Response<Responses<wire::$item>>, Status> {
                     let api = self.api(&request, stringify!($query));
                     let unconfirmed = catch_up(&api, request.metadata()).await;
-                    let messages = $source(&api, request.into_inner()).await;
-                    let messages = messages.map(|all| all.map(|result| result.map_err(status::of)).boxed());
+                    let opened = $source(&api, request.into_inner()).await;
+                    let messages = opened.map(|stream| stream.map(|result| result.map_err(status::of)).boxed());
                     respond(messages.map_err(status::of), unconfirmed)
                 }
             )*

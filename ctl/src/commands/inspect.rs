@@ -116,8 +116,10 @@ fn select(key: &str, mut found: Vec<(Kind, Value)>) -> Result<Option<Value>, Err
 
 /// Whether the key is only the start of the object's ID.
 fn is_id_prefix(object: &Value, key: &str) -> bool {
-    let id = object["Id"].as_str().or_else(|| object["ID"].as_str());
-    let id = id.map(|id| id.trim_start_matches("sha256:"));
+    let id = object["Id"]
+        .as_str()
+        .or_else(|| object["ID"].as_str())
+        .map(|id| id.trim_start_matches("sha256:"));
     let key = key.trim_start_matches("sha256:");
     id.is_some_and(|id| id != key && id.starts_with(key))
 }

@@ -88,8 +88,11 @@ impl Leadership {
     fn former_holders(&self, state: &State, digest: &str) -> Vec<String> {
         let planned = self.copy_plan().hostnames.get(digest).cloned();
         let mut hostnames = planned.unwrap_or_default();
-        let lost = state.cluster().into_iter().flat_map(|cluster| &cluster.lost_images);
-        let lost = lost.filter(|lost| lost.digest == digest);
+        let lost = state
+            .cluster()
+            .into_iter()
+            .flat_map(|cluster| &cluster.lost_images)
+            .filter(|lost| lost.digest == digest);
         hostnames.extend(lost.map(|lost| lost.hostname.clone()));
         hostnames.into_iter().collect()
     }

@@ -249,8 +249,7 @@ fn find_network<'a>(state: &'a State, key: &str) -> Result<&'a Network, String> 
 /// The action that raises the feature level of the cluster, if that is necessary. Managers with an
 /// older daemon would remove tasks without a service.
 fn raise_level(state: &State) -> Result<Option<Action>, String> {
-    let cluster = state.cluster();
-    let cluster = cluster.filter(|cluster| cluster.feature_level < LOCAL_CONTAINER_LEVEL);
+    let cluster = state.cluster().filter(|cluster| cluster.feature_level < LOCAL_CONTAINER_LEVEL);
     let Some(cluster) = cluster else { return Ok(None) };
     let nodes = state.nodes().map(|node| -> &Node { node });
     if let Some(manager) = unsupporting_manager(nodes, LOCAL_CONTAINER_LEVEL) {

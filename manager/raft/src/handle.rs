@@ -74,12 +74,12 @@ impl Raft {
         // The first key encrypts, and all of them decrypt.
         let keyring = Keyring::new(Sealer::new(&keys[0], &keys[1..]));
 
-        let opened = {
+        let joined = {
             let options = options.clone();
             let keyring = keyring.clone();
             tokio::task::spawn_blocking(move || open_storage(&options, &keyring)).await
         };
-        let opened = opened.map_err(|error| interrupted_open_error(&options, &error))??;
+        let opened = joined.map_err(|error| interrupted_open_error(&options, &error))??;
         let Storage { recovered, wal, snapshots } = opened;
 
         let shared = Arc::new(SharedState::new(recovered.member_id, &options));

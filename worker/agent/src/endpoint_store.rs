@@ -207,8 +207,8 @@ fn encode(changes: impl Iterator<Item = Change>) -> Vec<u8> {
 
 /// The changes that build this table from an empty one. The settings come last.
 fn as_changes(endpoints: &EndpointTable) -> impl Iterator<Item = Change> {
-    let settings = endpoints.settings.as_ref();
-    let settings = settings.map(|settings| Change::NetworkSettings(settings.into()));
+    let settings =
+        endpoints.settings.as_ref().map(|settings| Change::NetworkSettings(settings.into()));
     endpoints
         .networks
         .values()

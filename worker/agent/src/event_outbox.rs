@@ -177,7 +177,7 @@ impl NodeEvents {
     }
 
     /// Writes the file, unless the backlog still has the extent `saved`. Returns the extent that
-    /// the file now has, or `None` if there is no directory to write to. Blocks.
+    /// the file now has, or `None` if it has no directory. Blocks.
     fn save(&self, saved: Option<Extent>) -> std::io::Result<Option<Extent>> {
         let Some(dir) = self.existing_dir() else { return Ok(None) };
         let mut backlog = self.backlog.lock();

@@ -74,8 +74,8 @@ impl ContainerExecutor {
             cgroup_parent,
             userns_remap,
             selinux_enabled,
-        });
-        let runtime = runtime.and_then(|runtime| runtime.remove_unfinished().map(|()| runtime));
+        })
+        .and_then(|runtime| runtime.remove_unfinished().map(|()| runtime));
         let records = Records::open(&run_dir.join("records"))?;
         for task in records.tasks() {
             if let Some(record) = records.get(task) {

@@ -42,8 +42,12 @@ pub(crate) fn own_hosts(task: &Task, hostname: &str, own_addresses: Vec<IpAddr>)
 /// The names for a hostname: with the container's domain appended, as given, and cut at its first
 /// dot. `hostname -f` prints the first of them.
 fn with_variants(hostname: String, task: &Task) -> Vec<String> {
-    let domain = task.spec.container.sysctls.get(&Text::from(DOMAIN_NAME));
-    let domain = domain.filter(|domain| !domain.is_empty());
+    let domain = task
+        .spec
+        .container
+        .sysctls
+        .get(&Text::from(DOMAIN_NAME))
+        .filter(|domain| !domain.is_empty());
     let full = domain.map(|domain| format!("{hostname}.{domain}"));
     let short = hostname.split_once('.').map(|(short, _)| short.to_owned());
     full.into_iter().chain([hostname]).chain(short).collect()

@@ -61,8 +61,10 @@ pub(crate) struct LogRecord {
 impl Record {
     /// Name of the task without its ID, such as `web.1`.
     pub(crate) fn task_name(&self, task: TaskId) -> String {
-        let name = self.labels.get(TASK_NAME_LABEL);
-        let name = name.and_then(|name| name.strip_suffix(&format!(".{task}")));
+        let name = self
+            .labels
+            .get(TASK_NAME_LABEL)
+            .and_then(|name| name.strip_suffix(&format!(".{task}")));
         name.map_or_else(|| task.to_string(), str::to_owned)
     }
 

@@ -270,7 +270,7 @@ impl Plugin<'_> {
     }
 
     /// Whether the plugin has a volume. An error in its response counts as `false`, so this fails
-    /// only if there is no valid response.
+    /// only without a valid response.
     async fn has_volume(&self, name: &str, limit: Duration) -> Result<bool, Error> {
         let body = serde_json::json!({"Name": name}).to_string().into_bytes();
         let response = self

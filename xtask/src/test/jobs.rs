@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use parking_lot::Mutex;
 
 use super::results::{self, Results};
 use crate::build::{BIN_DIR_VAR, Executable};
@@ -69,7 +69,7 @@ pub(super) struct Tests {
 /// Tests of one program that run in one process.
 struct Job<'a> {
     program: &'a Executable,
-    /// What a user would type to select them: the name of a test or of a module. `None` for all
+    /// The name of a test or of a module, which selects them on a command line. `None` for all
     /// selected tests of the program that are not slow.
     filter: Option<String>,
     tests: Vec<String>,
@@ -174,8 +174,8 @@ impl Plan<'_> {
         for job in exclusive {
             total.add(self.run_job(job)?);
         }
-        let queue = Mutex::new(others.into_iter());
-        let next = || queue.lock().next();
+        let started = AtomicUsize::new(0);
+        let next = || others.get(started.fetch_add(1, Ordering::Relaxed));
         let run_queue = || -> Result<Results> {
             let mut total = Results::default();
             while let Some(job) = next() {

@@ -139,8 +139,9 @@ pub(crate) async fn write(mut request: Request) -> Answer {
         owner,
     };
     let (parts, receiver) = mpsc::channel(1);
-    let messages = stream::iter([Part::Options(options)]).chain(ReceiverStream::new(receiver));
-    let messages = messages.map(|part| WriteFilesRequest { part: Some(part) });
+    let messages = stream::iter([Part::Options(options)])
+        .chain(ReceiverStream::new(receiver))
+        .map(|part| WriteFilesRequest { part: Some(part) });
     let mut body = request.body.into_data_stream();
     let receiving = async move {
         let mut is_empty = true;

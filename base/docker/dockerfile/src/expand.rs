@@ -218,8 +218,7 @@ impl Expansion<'_, '_, '_> {
             other => return unsupported(&other.to_string()),
         }
         let word = self.expand_until(Some('}'), Escapes::Removed)?;
-        let value = self.look_up(name);
-        let value = value.filter(|value| !(empty_counts_as_unset && value.is_empty()));
+        let value = self.look_up(name).filter(|value| !(empty_counts_as_unset && value.is_empty()));
         // `-` gives a default, `+` replaces a value that is set, and `?` requires a value.
         match (modifier, value) {
             ('-', value) => Ok(value.unwrap_or(word)),

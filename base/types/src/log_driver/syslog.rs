@@ -96,9 +96,11 @@ pub(super) fn receiver(options: &BTreeMap<String, String>) -> Result<LogReceiver
     let facility = match text(facility_key) {
         None => FACILITY_DEFAULT,
         Some(name) => {
-            let number =
-                FACILITIES.iter().position(|known| *known == name).or_else(|| name.parse().ok());
-            let number = number.filter(|number| *number < FACILITIES.len());
+            let number = FACILITIES
+                .iter()
+                .position(|known| *known == name)
+                .or_else(|| name.parse().ok())
+                .filter(|number| *number < FACILITIES.len());
             let problem = || {
                 let names = FACILITIES.join(", ");
                 format!("{name:?} is not a facility: use a number below 24, or {names}")

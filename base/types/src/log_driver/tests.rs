@@ -28,8 +28,7 @@ fn files_have_limits() {
         ("journald cache-disabled=true", None),
         ("none", None),
     ] {
-        let files = parsed(line).files;
-        let files = files.map(|files| (files.size_max, files.count_max));
+        let files = parsed(line).files.map(|files| (files.size_max, files.count_max));
         assert_eq!(files, expected, "{line}");
     }
     let is_compressed = |line| parsed(line).files.unwrap().compress;

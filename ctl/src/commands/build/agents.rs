@@ -67,8 +67,9 @@ impl Agents {
             let failed = |problem: &str| Error::Usage(format!("--ssh {id}: {problem}"));
             let socket = match &paths[..] {
                 [] => {
-                    let socket = std::env::var_os("SSH_AUTH_SOCK").map(PathBuf::from);
-                    let socket = socket.filter(|socket| is_socket(socket));
+                    let socket = std::env::var_os("SSH_AUTH_SOCK")
+                        .map(PathBuf::from)
+                        .filter(|socket| is_socket(socket));
                     socket.ok_or_else(|| {
                         failed("SSH_AUTH_SOCK names no agent: start ssh-agent, or add =KEY")
                     })?

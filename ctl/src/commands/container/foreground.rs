@@ -55,7 +55,7 @@ pub(crate) async fn start(connection: &Connection, id: &str) -> Result<(), Error
 /// The error for a failed start. As in a shell, the daemon reports the exit code 127 for a missing
 /// program and 126 for one that cannot be executed; other failures get 125 ([`NOT_EXECUTED`]).
 fn not_started(status: &Status) -> Error {
-    let code = status.metadata().get(EXIT_CODE_KEY);
-    let code = code.and_then(|code| code.to_str().ok()?.parse().ok());
+    let code =
+        status.metadata().get(EXIT_CODE_KEY).and_then(|code| code.to_str().ok()?.parse().ok());
     Error::Program { code: code.unwrap_or(NOT_EXECUTED), reason: status.message().to_owned() }
 }

@@ -124,8 +124,10 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
                 "name" => value.clone_into(&mut endpoint.network),
                 "alias" => endpoint.aliases.push(value.to_owned()),
                 "ip" | "ip6" => {
-                    let address = value.parse::<IpAddr>().ok();
-                    let address = address.filter(|address| address.is_ipv6() == (key == "ip6"));
+                    let address = value
+                        .parse::<IpAddr>()
+                        .ok()
+                        .filter(|address| address.is_ipv6() == (key == "ip6"));
                     let problem = || format!("{key} {value:?} is not a valid address");
                     endpoint.ips.push(address.ok_or_else(problem)?);
                 }

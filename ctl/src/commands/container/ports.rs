@@ -8,12 +8,15 @@ use types::network::{Protocol, PublishedPort};
 /// The IPv4 and IPv6 wildcard addresses, shown for a port without a host address.
 const WILDCARD_ADDRESSES: [&str; 2] = ["0.0.0.0", "[::]"];
 
+/// A range of ports.
+type FirstAndLast = (u16, u16);
+
 /// The ports in a list: `0.0.0.0:8080->80/tcp, 443/tcp`. Consecutive ports are shown as a range if
 /// they are only exposed, or published under their own numbers.
 pub(super) fn summary(ports: &[PublishedPort]) -> String {
     // The first and last port of each range, by host address and protocol. A port that is only
     // exposed has the published port 0, and no address.
-    let mut ranges: BTreeMap<(Option<String>, &str), Vec<(u16, u16)>> = BTreeMap::new();
+    let mut ranges: BTreeMap<(Option<String>, &str), Vec<FirstAndLast>> = BTreeMap::new();
     let mut remapped = vec![];
     let mut sorted: Vec<&PublishedPort> = ports.iter().collect();
     sorted.sort_by_key(|port| (port.target_port, port.published_port));

@@ -108,8 +108,9 @@ fn details_json(report: &NodeCheck) -> Value {
 /// One line for each difference or error.
 fn detail_lines(report: &NodeCheck) -> Vec<String> {
     let name = &report.hostname;
-    let problem = Some(&report.problem).filter(|problem| !problem.is_empty());
-    let problem = problem.map(|problem| format!("{name}: {problem}"));
+    let problem = Some(&report.problem)
+        .filter(|problem| !problem.is_empty())
+        .map(|problem| format!("{name}: {problem}"));
     let stale = report.stale.iter().map(|text| format!("{name}: missed update: {text}"));
     let differences = report
         .check

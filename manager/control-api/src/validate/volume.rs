@@ -123,8 +123,10 @@ mod tests {
             (mount(Image, "web:1", "a", "", ""), "VolumeOptions: is not valid"),
             (mount(Image, "", "", "", ""), "image reference must be provided"),
         ] {
-            let error = volume_and_image("Mounts[0]", &mount).err();
-            let error = error.map(|error| error.to_string()).unwrap_or_default();
+            let error = volume_and_image("Mounts[0]", &mount)
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default();
             assert_eq!(error.is_empty(), expected.is_empty(), "{mount:?}: {error}");
             assert!(error.contains(expected), "{mount:?}: {error}");
         }

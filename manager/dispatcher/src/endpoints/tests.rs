@@ -231,8 +231,8 @@ fn number_of(id: &str) -> u128 {
 
 /// Numbers of the networks of a service.
 fn networks(service: &Service) -> Vec<u128> {
-    let requested = service.spec.task.networks.iter();
-    let requested = requested.map(|requested| number_of(&requested.target.to_string()));
+    let requested =
+        service.spec.task.networks.iter().map(|requested| number_of(&requested.target.to_string()));
     let publishes = !service.spec.endpoint.ports.is_empty();
     requested.chain(publishes.then_some(INGRESS)).collect()
 }

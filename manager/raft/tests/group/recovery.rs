@@ -77,7 +77,7 @@ fn member_without_log_cannot_be_recovered() {
 #[test]
 fn new_group_continues_after_a_snapshot() {
     run(async {
-        let mut group = Group::new(1).await;
+        let group = Group::new(1).await;
         for number in 0..5 {
             group.nodes[0].propose(&format!("{number}")).await;
         }

@@ -32,8 +32,7 @@ pub(crate) fn log(
     let driver = LogDriver::of_task(task.spec.log_driver.as_ref(), node_driver);
     let settings = driver.parse().map_err(|error| Error::Log(error.to_string()))?;
     let mut details = details(plan, image, &settings);
-    let tag = settings.tag.as_deref();
-    let tag = tag.map(|tag| expand_tag(tag, task, node)).transpose()?;
+    let tag = settings.tag.as_deref().map(|tag| expand_tag(tag, task, node)).transpose()?;
     let receiver = match &settings.receiver {
         None => None,
         Some(receiver) => {

@@ -18,8 +18,6 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-use crate::state::Phase;
-
 /// Limit for the handshake, for the headers of a request, and for closing.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -28,6 +26,16 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Shorter writes do not reset the idle time: they can be answers to HTTP/2 pings, which must not
 /// keep a connection open.
 const RESPONSE_BYTES_MIN: usize = 256;
+
+/// How far the replacement of this process by a successor has advanced.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Phase {
+    Serving,
+    /// A successor has the listening sockets.
+    Retired,
+    /// Retired, and without the daemon, so that the routes may be outdated.
+    Stale,
+}
 
 /// The connection of a client.
 pub(crate) struct Client {

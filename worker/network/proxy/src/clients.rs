@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::activity::{Client, Verdict};
-use crate::state::Phase;
+use crate::activity::{Client, Phase, Verdict};
 
 /// Least time between two searches for idle connections, so that a flood of connections does not
 /// cause a search for each.

@@ -30,9 +30,10 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
+use crate::activity::Phase;
 use crate::clients::Clients;
 use crate::connection::{ACCEPT_PAUSE, accept};
-use crate::state::{Phase, State};
+use crate::state::State;
 use crate::task::Task;
 use crate::{privileges, tls};
 

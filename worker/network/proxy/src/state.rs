@@ -10,6 +10,7 @@ use proxy_client::message::{WARNING_CHARS_MAX, WARNINGS_MAX};
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
+use crate::activity::Phase;
 use crate::clients::Clients;
 use crate::routes::Routes;
 use crate::tls::Keyring;
@@ -22,16 +23,6 @@ const COPIES_MAX: usize = 100;
 
 /// Time in which at most [`WARNINGS_MAX`] errors are reported.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
-
-/// How far the replacement of this process by a successor has advanced.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Phase {
-    Serving,
-    /// A successor has the listening sockets.
-    Retired,
-    /// Retired, and without the daemon, so that the routes may be outdated.
-    Stale,
-}
 
 pub(crate) struct State {
     pub(crate) routes: ArcSwap<Routes>,

@@ -264,8 +264,8 @@ impl Mount {
                         self.size_bytes = Some(types::size::bytes(value).map_err(|_| invalid())?)
                     }
                     "mode" => {
-                        let mode = u32::from_str_radix(value, 8).ok();
-                        let mode = mode.filter(|mode| *mode <= 0o7777);
+                        let mode =
+                            u32::from_str_radix(value, 8).ok().filter(|mode| *mode <= 0o7777);
                         self.mode = Some(mode.ok_or_else(invalid)?);
                     }
                     "uid" => self.uid = value.parse().map_err(|_| invalid())?,

@@ -8,7 +8,7 @@ use crate::build::{self, cargo, root, run};
 use crate::{arm, packages, tidy};
 
 /// The version of cargo-deny that `deny.toml` is written for.
-const DENY_VERSION: &str = "0.22.3";
+const DENY_VERSION: &str = "0.19.0";
 
 /// Checks everything that needs no build: the format, the project rules and the licenses.
 pub(crate) fn rules() -> Result<()> {

@@ -228,7 +228,8 @@ fn command_reaches_every_node_through_every_manager() {
     let text = "line\n".repeat(1_000_000);
     let cat = ["-i", "web.1", BUSYBOX, "cat"];
     assert!(exec(follower, &cat, &text) == (0, text, String::new()));
-    let (code, _, errors) = exec(worker, &["db", "true"], "");
+    // A name like `db` would sometimes be the start of the hexadecimal ID of a container.
+    let (code, _, errors) = exec(worker, &["unknown", "true"], "");
     assert!(code == 1 && errors.contains("on a manager"), "{errors}");
 
     check_terminal(follower);

@@ -62,7 +62,7 @@ async fn read(mut events: Streaming<WatchResponse>, received: Arc<AtomicU64>) ->
 
 /// Creates and removes configs, and returns the processor time of the node, in percent of a core.
 async fn cpu_during_changes(node: &Node) -> Result<f64> {
-    let mut control = connect(node.socket()).await?;
+    let control = connect(node.socket()).await?;
     let start = Instant::now();
     let before = node.cpu_time()?;
     let mut pace = tokio::time::interval(Duration::from_secs(1) / CHANGES_PER_SECOND as u32);

@@ -70,7 +70,7 @@ fn create_services(node: &Node) -> Result<()> {
     runtime.block_on(async {
         let mut clients = tokio::task::JoinSet::new();
         for client in 0..CLIENTS {
-            let mut control = connect(node.socket()).await?;
+            let control = connect(node.socket()).await?;
             clients.spawn(async move {
                 for number in (client..SERVICES).step_by(CLIENTS) {
                     let request = creation(unschedulable_service(&format!("s{number}")));

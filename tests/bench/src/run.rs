@@ -159,20 +159,20 @@ impl LocalClient {
         let container = Some(sleeping_container());
         let task = Some(objects::TaskSpec { container, ..Default::default() });
         let spec = ContainerSpec { task, ..Default::default() };
-        self.for_each_container(count, |mut client, name| {
+        self.for_each_container(count, |client, name| {
             let spec = Some(spec.clone());
             async move { client.create(CreateRequest { name, spec }).await.map(drop) }
         })
     }
 
     pub(crate) fn start(&self, count: usize) -> Result<()> {
-        self.for_each_container(count, |mut client, key| async move {
+        self.for_each_container(count, |client, key| async move {
             client.start(StartRequest { key }).await.map(drop)
         })
     }
 
     pub(crate) fn remove(&self, count: usize) -> Result<()> {
-        self.for_each_container(count, |mut client, key| async move {
+        self.for_each_container(count, |client, key| async move {
             let request = RemoveRequest { key, force: true, ..Default::default() };
             client.remove(request).await.map(drop)
         })

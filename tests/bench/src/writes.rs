@@ -80,7 +80,7 @@ fn create_all(node: &Node, clients: usize) -> Result<f64> {
         let mut writers = tokio::task::JoinSet::new();
         let start = Instant::now();
         for client in 0..clients {
-            let mut control = connect(node.socket()).await?;
+            let control = connect(node.socket()).await?;
             writers.spawn(async move {
                 for number in (client..SERVICES).step_by(clients) {
                     let request = creation(spec_with_replicas(&format!("s{number}"), 0));

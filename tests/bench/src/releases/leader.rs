@@ -35,7 +35,7 @@ pub(super) fn cost(results: &mut Results) -> Result<()> {
 }
 
 async fn enable_autoscaling(leader: &Machine) -> Result<()> {
-    let mut control = leader.control().await?;
+    let control = leader.control().await?;
     let list = control.list_services(ListServicesRequest::default()).await?;
     for service in list.services.into_iter().filter_map(|view| view.service) {
         let mut spec = service.spec.context("a spec")?;

@@ -92,7 +92,9 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
     use types::update::{FailureAction, UpdateOrder::StartFirst};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 9] = [
+    let sequences: [&[Command]; 10] = [
+        // The user prefers a version that never worked, and deploys again at once.
+        &[Deploy(Web, Crashes), Update(Web, Good), Wait(1000), Rollback(Web), Deploy(Web, Good), Rollback(Web)],
         // The first version has crashed before the next one is deployed.
         &[Deploy(Web, CrashesLate), Wait(4000), Command::UpdateBack(Web, 1), Deploy(Web, CrashesLate), Wait(300), Rollback(Web)],
         // During a return to the working version, a slot of that version loses its machine.

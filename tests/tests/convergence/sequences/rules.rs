@@ -38,7 +38,8 @@ struct Observations {
     /// The versions that received all requests at some time while they were the current or previous
     /// spec. A candidate only counts with a share of 100 %.
     worked: BTreeSet<u64>,
-    /// The faulty versions that were rolled back, although they may have served for a moment.
+    /// Versions that may have served, but to which no rollback has to return: faulty ones that were
+    /// rolled back, and any that a rollback has given up for a version that never worked.
     rejected: BTreeSet<u64>,
     /// Whether any task served at the previous check.
     is_up: bool,
@@ -340,7 +341,7 @@ impl Observations {
         let present = version(&old.spec.task);
         let has_no_choice =
             self.worked.difference(&self.rejected).all(|version| *version == present);
-        if !is_good(&old.spec.task) {
+        if !is_good(&old.spec.task) || !has_worked {
             self.rejected.insert(present);
         }
         // A rollback within the same version only undoes a placement change made during its update.

@@ -90,7 +90,7 @@ fn service_uses_the_plugin_of_another_node() {
     );
     wait_until("the reason", || {
         let errors = manager.run("service ps --no-trunc --format {{.Error}} web");
-        Ok(errors.contains("it is not installed on this node"))
+        Ok(errors.contains("missing plugin on 2 nodes"))
     });
     let install = format!("plugin install --node n2 --grant-all-permissions {name}");
     manager.run(&install);

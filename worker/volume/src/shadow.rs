@@ -19,6 +19,9 @@ use crate::{Error, Volume, VolumeStore, directory};
 const QUICK_PASS: Duration = Duration::from_secs(1);
 const PASSES_MAX: u32 = 3;
 const BUFFER_BYTES: usize = 256 << 10;
+/// Free space that is enough for the containers on a disk of any size. It is twice the amount below
+/// which a node accepts no new tasks.
+const RESERVE_BYTES_MAX: u64 = 2 << 30;
 
 /// A copy of a volume, which is removed when this value is dropped.
 pub struct Shadow {
@@ -32,13 +35,12 @@ pub struct Shadow {
 }
 
 impl Shadow {
-    /// `None` if less than a tenth of the disk would remain free. The caller must have reserved the
-    /// volume.
+    /// `None` if the disk has no room for the copy. The caller must have reserved the volume.
     pub(crate) fn create(store: &VolumeStore, volume: &Volume) -> Result<Option<Self>, Error> {
         let directory = &store.shared.directory;
         let source = directory.data(volume);
         let (free, total) = directory.space()?;
-        if free.saturating_sub(directory::size(&source)) < total / 10 {
+        if !has_room(directory::size(&source), free, total) {
             return Ok(None);
         }
         let sender = Sender::new(&OsRandom.bytes()).map_err(failed_to("copy", &source))?;
@@ -109,6 +111,29 @@ impl Drop for Shadow {
     fn drop(&mut self) {
         if let Err(error) = self.store.shared.directory.end_import(&self.volume_name) {
             tracing::warn!(%error, "failed to remove the copy of a volume");
+        }
+    }
+}
+
+/// Whether a copy leaves a tenth of the disk free, or [`RESERVE_BYTES_MAX`] of a large one.
+fn has_room(copy_bytes: u64, free_bytes: u64, disk_bytes: u64) -> bool {
+    free_bytes.saturating_sub(copy_bytes) >= (disk_bytes / 10).min(RESERVE_BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn reserve_is_relative_with_an_upper_limit() {
+        // The MiB of the copy, of the free space and of the disk.
+        for (copy, free, disk, fits) in [
+            (400, 500, 1_000, true),
+            (401, 500, 1_000, false),
+            (600, 500, 1_000, false),
+            (32, 20_000, 250_000, true),
+            (18_000, 20_000, 250_000, false),
+        ] {
+            let has_room = super::has_room(copy << 20, free << 20, disk << 20);
+            assert_eq!(has_room, fits, "{copy} in {free} of {disk}");
         }
     }
 }

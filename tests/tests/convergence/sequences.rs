@@ -92,7 +92,9 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
     use types::update::{FailureAction, UpdateOrder::StartFirst};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 10] = [
+    let sequences: [&[Command]; 11] = [
+        // A node loses its label at the moment when a rollback stops its first task.
+        &[DeployAgain, Command::Constraint, Wait(20000), Deploy(Web, Good), Wait(4000), Rollback(Web), Command::NodeLabel(3)],
         // The user prefers a version that never worked, and deploys again at once.
         &[Deploy(Web, Crashes), Update(Web, Good), Wait(1000), Rollback(Web), Deploy(Web, Good), Rollback(Web)],
         // The first version has crashed before the next one is deployed.

@@ -121,13 +121,14 @@ pub(super) fn check_stops(
                     || !all_match(&service.spec.task.placement.constraints, node)
             })
     };
-    let stopped = tasks().find(|task| {
-        !task.is_runnable()
-            && previous.task(task.id).is_some_and(|old| serves(previous, old))
-            && is_good(&task.spec)
-            && !is_stop_requested(task)
-            && is_down(&slot(task))
+    let just_stopped = tasks().filter(|task| {
+        !serves(state, task) && previous.task(task.id).is_some_and(|old| serves(previous, old))
     });
+    let (requested, unrequested): (Vec<_>, Vec<_>) =
+        just_stopped.partition(|task| is_stop_requested(task));
+    let stopped = unrequested
+        .iter()
+        .find(|task| !task.is_runnable() && is_good(&task.spec) && is_down(&slot(task)));
     let Some(stopped) = stopped else { return Ok(()) };
     // Slots that are new, or wait for a node, are not the fault of an update.
     let is_replacement = |task: &&std::sync::Arc<Task>| {
@@ -140,8 +141,10 @@ pub(super) fn check_stops(
             && service.side(task) == service.side(stopped)
     };
     let slots = tasks().filter(is_replacement).map(|task| slot(task));
-    let down: BTreeSet<SlotName> =
+    let mut down: BTreeSet<SlotName> =
         slots.filter(|name| served.contains(name) && is_down(name)).collect();
+    // A requested stop does not wait for the update, and may have come just after its decision.
+    down.retain(|name| requested.iter().all(|task| slot(task) != *name));
     let specs = service.previous_spec.iter().chain([&service.spec]);
     let configs = specs.flat_map(|spec| [&spec.update_config, &spec.rollback_config]);
     let limit = configs.map(slots_down_max).max().unwrap_or_default();

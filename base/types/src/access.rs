@@ -21,7 +21,7 @@ pub struct Access {
     /// Credentials for registries, by host and port.
     pub registries: BTreeMap<String, RegistryLogin>,
     /// Time of the last recovery, in which one manager replaced all others after a loss of quorum
-    /// or from a backup; zero if there was none. The other managers from before it are obsolete.
+    /// or from a backup; zero if there was none. The managers that it replaced are obsolete.
     pub recovered_at: Timestamp,
 }
 
@@ -57,7 +57,7 @@ pub struct NamedToken {
     /// Text of the token. It contains the digest of the root CA at the time of its creation.
     pub token: String,
     pub created_at: Timestamp,
-    /// Expiry time; `None` means that the token does not expire.
+    /// `None` means that the token does not expire.
     pub expires_at: Option<Timestamp>,
     /// Maximum number of nodes that can join, at least 1; `None` means unlimited.
     pub uses_max: Option<u64>,
@@ -70,7 +70,7 @@ pub struct NamedToken {
 impl NamedToken {
     /// The reason why the token is invalid at `now`, if it is.
     pub fn ended(&self, now: Timestamp) -> Option<&'static str> {
-        if self.expires_at.is_some_and(|at| now >= at) {
+        if self.expires_at.is_some_and(|expires_at| now >= expires_at) {
             Some("expired")
         } else if self.uses_max.is_some_and(|max| self.uses >= max) {
             Some("used up")

@@ -1,8 +1,8 @@
 //! Conflicts between the subnets of networks and those that machines use.
 //!
 //! If both overlap, packets go to the wrong destination: those of containers and, for the ingress
-//! network, those of the node itself. Therefore new networks get subnets that no machine uses, and
-//! the conflicts of existing networks are reported.
+//! network, those of the node itself. Therefore new networks get subnets that no machine uses.
+//! Conflicts of existing ones are reported, and managers give the ingress network another subnet.
 
 use std::fmt;
 
@@ -18,15 +18,15 @@ pub struct AddressConflict {
     /// The subnet of the network.
     pub subnet: IpNet,
     /// Hostname of the first node with this conflict.
-    pub node: String,
+    pub hostname: String,
     /// The subnet that this machine uses.
     pub machine_subnet: IpNet,
 }
 
 impl fmt::Display for AddressConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { subnet, node, machine_subnet } = self;
-        write!(f, "{subnet} overlaps with {machine_subnet}, which node {node} uses")
+        let Self { subnet, hostname, machine_subnet } = self;
+        write!(f, "{subnet} overlaps with {machine_subnet}, which node {hostname} uses")
     }
 }
 
@@ -34,6 +34,7 @@ impl AddressConflict {
     /// The problem with this network, and its solution.
     pub fn finding(&self, network: &Network) -> Finding {
         let name = &network.spec.name;
+        // Managers do not move the ingress network out of class E, so the user has to act.
         if network.spec.ingress && is_class_e(&self.subnet) {
             let problem = format!("subnet {self}: published ports can fail there");
             let remedy = "give the machine other addresses, or replace the ingress network with \
@@ -57,7 +58,7 @@ pub fn overlap(one: &IpNet, other: &IpNet) -> bool {
     one.contains(&other.network()) || other.contains(&one.network())
 }
 
-/// Whether a subnet has class E addresses (RFC 1112), the default of the ingress network.
+/// Whether the last address of a subnet is in class E, 240.0.0.0/4, the ingress network's default.
 ///
 /// Managers report conflicts in this range, but do not give the network another subnet: a malicious
 /// node could otherwise interrupt all published ports again and again.
@@ -75,7 +76,11 @@ pub fn conflict<'a>(
         let description = node.description.as_ref()?;
         description.network.used_subnets().find_map(|used| {
             let subnet = subnets.iter().find(|subnet| overlap(subnet, &used))?;
-            Some(AddressConflict { subnet: *subnet, node: node.hostname(), machine_subnet: used })
+            Some(AddressConflict {
+                subnet: *subnet,
+                hostname: node.hostname(),
+                machine_subnet: used,
+            })
         })
     })
 }
@@ -97,8 +102,9 @@ pub fn network_conflict<'a>(
         return None;
     }
     let requested = network.spec.pools.iter().map(|pool| pool.subnet);
-    let allocated = network.subnets.iter().map(|subnet| subnet.subnet);
-    conflict(&requested.chain(allocated).collect::<Vec<_>>(), nodes)
+    let allocated = network.subnets.iter().map(|allocation| allocation.subnet);
+    let subnets: Vec<IpNet> = requested.chain(allocated).collect();
+    conflict(&subnets, nodes)
 }
 
 #[cfg(test)]
@@ -108,7 +114,7 @@ mod tests {
     use crate::{NetworkId, NetworkSpec, NodeId};
 
     #[test]
-    fn conflict_names_the_node_and_its_subnet() {
+    fn conflicts_name_their_node_subnet_and_remedy() {
         let machines = [("n1", "10.0.0.0/24"), ("n2", "10.9.0.0/16"), ("n3", "241.0.0.0/16")];
         let nodes = machines.map(|(hostname, subnet)| {
             let mut description =
@@ -137,10 +143,10 @@ mod tests {
                 spec: NetworkSpec { driver, pools: vec![pool], ..NetworkSpec::default() },
                 subnets: vec![],
             };
-            let found = network_conflict(&network, &nodes);
-            let node = found.as_ref().map(|found| found.node.as_str());
+            let detected = network_conflict(&network, &nodes);
+            let node = detected.as_ref().map(|conflict| conflict.hostname.as_str());
             assert_eq!(node, expected, "{subnet}");
-            if let Some(found) = &found {
+            if let Some(found) = &detected {
                 let mut ingress = network;
                 ingress.spec.ingress = true;
                 // The subnet of n3 is in class E, where managers never assign another subnet.

@@ -9,9 +9,10 @@ use crate::{TaskId, Timestamp, cpus, duration};
 /// Interval at which nodes report the load of tasks.
 pub const REPORT_PERIOD: Duration = Duration::from_secs(2);
 
+const MIN_DEFAULT: u64 = 1;
 const COOLDOWN_DEFAULT: Duration = Duration::from_mins(5);
 const COOLDOWN_MAX: Duration = Duration::from_hours(24);
-/// 0.001 CPUs or requests per second, in billionths.
+/// The smallest target: 0.001 CPUs or requests per second, in billionths.
 const TARGET_MIN: u64 = 1_000_000;
 
 /// The limits for the number of replicas, and the load per task that the user requests.
@@ -30,21 +31,21 @@ pub struct Autoscale {
 impl Autoscale {
     /// Parses `min=2,max=20,cpu=0.5,cooldown=5m`.
     pub fn parse(text: &str) -> Result<Self, String> {
-        const SYNTAX_ERROR: &str = "it must have max and cpu or rps, and can have min and cooldown, each once, such as \
-                            min=2,max=20,cpu=0.5,cooldown=5m";
-        let mut min = None;
-        let mut max = None;
-        let mut cpu = None;
-        let mut rps = None;
-        let mut cooldown = None;
+        const SYNTAX_ERROR: &str = "it must have max and cpu or rps, and can have min and \
+                                    cooldown, each once, such as min=2,max=20,cpu=0.5,cooldown=5m";
+        let mut min_text = None;
+        let mut max_text = None;
+        let mut cpu_text = None;
+        let mut rps_text = None;
+        let mut cooldown_text = None;
         for option in text.split(',') {
             let (key, value) = option.split_once('=').ok_or(SYNTAX_ERROR)?;
             let setting = match key.trim() {
-                "min" => &mut min,
-                "max" => &mut max,
-                "cpu" => &mut cpu,
-                "rps" => &mut rps,
-                "cooldown" => &mut cooldown,
+                "min" => &mut min_text,
+                "max" => &mut max_text,
+                "cpu" => &mut cpu_text,
+                "rps" => &mut rps_text,
+                "cooldown" => &mut cooldown_text,
                 _ => return Err(SYNTAX_ERROR.to_owned()),
             };
             if setting.replace(value.trim()).is_some() {
@@ -55,29 +56,25 @@ impl Autoscale {
             let count = value.parse().ok().filter(|count| *count >= lowest);
             count.ok_or_else(|| format!("{key} must be a whole number of at least {lowest}"))
         };
-        let min = parse_count("min", min.unwrap_or("1"), 1)?;
-        let cooldown = cooldown.map_or(Ok(COOLDOWN_DEFAULT), duration::parse).ok();
-        if cpu.is_none() && rps.is_none() {
+        let min = min_text.map_or(Ok(MIN_DEFAULT), |text| parse_count("min", text, 1))?;
+        if cpu_text.is_none() && rps_text.is_none() {
             return Err(SYNTAX_ERROR.to_owned());
         }
-        // A missing target is 0, and an invalid one `None`. Requests per second are stored in
-        // billionths too, so they use the parser for CPUs.
-        let parse_target = |text: Option<&str>| match text {
-            None => Some(0),
-            Some(text) => cpus::nano_cpus(text).ok().filter(|nanos| *nanos >= TARGET_MIN),
-        };
-        Ok(Self {
-            min,
-            max: parse_count("max", max.ok_or(SYNTAX_ERROR)?, min)?,
-            nano_rps: parse_target(rps).ok_or(
-                "rps must be a number of requests per second of at least 0.001, such as 200",
-            )?,
-            nano_cpus: parse_target(cpu)
-                .ok_or("cpu must be a number of CPUs of at least 0.001, such as 0.5")?,
-            cooldown: cooldown
-                .filter(|time| *time <= COOLDOWN_MAX)
-                .ok_or("cooldown must be a duration of at most 24h, such as 5m")?,
-        })
+        let max = parse_count("max", max_text.ok_or(SYNTAX_ERROR)?, min)?;
+        // Requests per second are stored in billionths too, so they use the parser for CPUs.
+        let parse_target =
+            |text: &str| cpus::nano_cpus(text).ok().filter(|nanos| *nanos >= TARGET_MIN);
+        let nano_rps = rps_text
+            .map_or(Some(0), parse_target)
+            .ok_or("rps must be a number of requests per second of at least 0.001, such as 200")?;
+        let nano_cpus = cpu_text
+            .map_or(Some(0), parse_target)
+            .ok_or("cpu must be a number of CPUs of at least 0.001, such as 0.5")?;
+        let cooldown = cooldown_text
+            .map_or(Some(COOLDOWN_DEFAULT), |text| duration::parse(text).ok())
+            .filter(|time| *time <= COOLDOWN_MAX)
+            .ok_or("cooldown must be a duration of at most 24h, such as 5m")?;
+        Ok(Self { min, max, nano_cpus, nano_rps, cooldown })
     }
 
     /// Clamps a number of replicas to the limits.
@@ -94,11 +91,11 @@ pub struct Scaling {
     /// Time of the last change of the number. The store sets it.
     pub since: Timestamp,
     pub reason: String,
-    /// Why the service may have too few or too many tasks; empty without a problem.
+    /// Why the service may have too few or too many tasks; stored as an empty text without one.
     pub problem: String,
 }
 
-/// The processor use of a task since its previous report.
+/// The average processor use of a task since its previous report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskLoad {
     pub task: TaskId,

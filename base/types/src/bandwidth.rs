@@ -9,13 +9,12 @@ use crate::{Labels, size};
 pub const RECEIVE_LABEL: &str = "swarm.network-receive-bps";
 pub const SEND_LABEL: &str = "swarm.network-send-bps";
 
-/// Names of the `ifb` devices (Linux's Intermediate Functional Block) through which the traffic of
-/// a container is limited. Statistics skip them, because the real interfaces count the same
-/// traffic.
+/// Name of the `ifb` device (Intermediate Functional Block) whose queue limits received traffic.
 pub const RECEIVE_QUEUE: &str = "sw-receive";
+/// The same for sent traffic. Statistics skip both, because real interfaces count the same bytes.
 pub const SEND_QUEUE: &str = "sw-send";
 
-/// Bytes per second on all networks of a container together. Zero means no limit.
+/// Bytes per second on all networks of a container together. As in the labels, 0 means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bandwidth {
     pub receive: u64,

@@ -12,10 +12,10 @@ pub struct Certificate {
     pub id: CertificateId,
     pub meta: Meta,
     pub host: String,
-    /// The ACME directory URL of the authority to which `order` and `failures` refer. If `issued`
-    /// is from another authority, it is due for renewal.
+    /// The ACME directory URL of the authority to which `order` and `failures` refer. A certificate
+    /// in `issued` that another authority has issued is due for renewal.
     pub directory: String,
-    /// The addresses to which the host resolved at the last attempt to order a certificate.
+    /// The host's addresses at the last attempt to order. New ones bring the next attempt forward.
     pub addresses: BTreeSet<IpAddr>,
     pub issued: Option<Issued>,
     pub order: Option<OpenOrder>,
@@ -25,7 +25,7 @@ pub struct Certificate {
 /// A certificate that an authority has issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issued {
-    /// Chain and key in PEM format, encrypted with the content key of the cluster.
+    /// Chain and key in PEM format, encrypted.
     pub pem: SecretBytes,
     pub not_before: Timestamp,
     pub not_after: Timestamp,
@@ -39,45 +39,46 @@ pub struct Issued {
 /// An order that the authority has not completed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenOrder {
+    /// The URL at which the authority reports the state of the order.
     pub url: String,
-    /// Private key of the new certificate as PEM, encrypted with the content key of the cluster.
+    /// Private key of the new certificate in PEM format, encrypted.
     pub key: SecretBytes,
 }
 
-/// The failed orders since the last certificate.
+/// The failed orders since the last certificate. Without any, times are zero and `error` is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failures {
     pub count: u32,
     pub first_at: Timestamp,
-    /// The times of the last few failures, oldest first.
+    /// The times of as many last failures as the hourly limit of attempts allows, oldest first.
     pub recent: Vec<Timestamp>,
     /// The last error, also if it occurred before an order was placed.
     pub error: String,
     /// Earliest time of the next attempt, after the backoff and `retry_after`.
     pub next_at: Timestamp,
-    /// Time before which the authority wants no attempt, from its `Retry-After` header.
+    /// Time before which the authority wants no attempt; zero without a `Retry-After` header.
     pub retry_after: Timestamp,
 }
 
 /// The key with which the cluster registers at authorities.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcmeAccount {
-    /// PKCS #8, encrypted with the content key of the cluster.
+    /// In PKCS #8 format, encrypted.
     pub key: SecretBytes,
     /// Thumbprint of the key (RFC 7638), which is part of the response to each challenge.
     pub thumbprint: String,
 }
 
-/// The keys that a proxy needs for HTTPS. Nodes keep them in memory only.
+/// The decrypted keys that a proxy needs for HTTPS. Nodes keep them in memory only.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteKeys {
-    /// See [`AcmeAccount::thumbprint`].
+    /// See [`AcmeAccount::thumbprint`]; empty if the cluster has no account, or the node no proxy.
     pub thumbprint: String,
     /// Chain and key in PEM format, by host.
     pub certificates: BTreeMap<String, SecretBytes>,
 }
 
-/// Associated data (AEAD) that binds encrypted keys to their host.
+/// The context of the encryption of a key: associated data (AEAD) that binds it to its host.
 #[must_use]
 pub fn key_context(host: &str) -> Vec<u8> {
     format!("certificate of {host}").into_bytes()

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub struct ChangePlan {
     /// The affected objects, in the order in which the change handles them.
     pub objects: Vec<ObjectPlan>,
-    /// Tasks that would stop, start or wait, by name.
+    /// Tasks that would stop, start or wait, sorted by name.
     pub tasks: Vec<TaskPlan>,
     /// Number of tasks of the affected services that would continue to run.
     pub kept_tasks: u64,
@@ -16,7 +16,6 @@ pub struct ChangePlan {
     pub warnings: Vec<String>,
 }
 
-/// The effect on an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ObjectPlan {
@@ -49,7 +48,7 @@ pub struct FieldChange {
     pub new: Option<String>,
 }
 
-/// The effect on a task.
+/// The effect on a task. In the JSON output, absent values are empty texts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskPlan {
@@ -62,6 +61,7 @@ pub struct TaskPlan {
     pub reason: String,
 }
 
+/// Tasks with the same name are listed in the order of these variants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TaskEffect {

@@ -1,4 +1,4 @@
-//! The cluster object: settings, root CA and shared keys.
+//! The cluster object: settings, root CA, shared keys, and the data that was lost with nodes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,7 +23,6 @@ pub struct Cluster {
     pub id: ClusterId,
     pub meta: Meta,
     pub spec: ClusterSpec,
-    /// State of the certificate authority.
     pub root_ca: RootCaState,
     /// Keys that encrypt the managers' state on disk.
     pub lock: ClusterLock,
@@ -40,7 +39,7 @@ pub struct Cluster {
     pub content_key: SecretBytes,
     /// The highest level of features that the cluster can use: see [`crate::feature_level`].
     pub feature_level: u32,
-    /// Multiplies the timeouts of Raft on slow networks. 0 means 1.
+    /// Multiplies the timeouts of Raft on slow networks. It is 0, which means 1, until it is set.
     pub timeout_factor: u32,
     /// Volumes of removed nodes, until a user accepts their loss with `swarmctl node abandon`.
     pub lost_volumes: Vec<LostVolume>,
@@ -71,8 +70,7 @@ pub struct LostImage {
     pub hostname: String,
 }
 
-/// The command that lets tasks start without these volumes, which were lost with a node or its
-/// disk.
+/// The command that lets tasks start without volumes that were lost with a node or its disk.
 #[must_use]
 pub fn abandon_command(node: NodeId, volumes: &[&str]) -> String {
     format!("swarmctl node abandon {node} {}", volumes.join(" "))
@@ -82,14 +80,14 @@ pub fn abandon_command(node: NodeId, volumes: &[&str]) -> String {
 #[must_use]
 pub fn missing_volume_remedy(node: &crate::Node, volume: &str) -> String {
     format!(
-        "mount its disk and restart swarmd, restore a backup with `swarmctl volume import --node {} --replace {volume} FILE`, \
-         or start with a new volume after `{}`",
+        "mount its disk and restart swarmd, restore a backup with `swarmctl volume import --node \
+         {} --replace {volume} FILE`, or start with a new volume after `{}`",
         node.hostname(),
         abandon_command(node.id, &[volume])
     )
 }
 
-/// The value of [`ClusterSpec::replace_after`] in a new cluster.
+/// [`ClusterSpec::replace_after`] in a new cluster. Its first manager sets it, and not `Default`.
 pub const REPLACE_AFTER_DEFAULT: Duration = Duration::from_secs(2);
 
 /// Settings that users can change.
@@ -102,11 +100,11 @@ pub struct ClusterSpec {
     /// Interval between heartbeats of an agent.
     #[serde(with = "crate::duration")]
     pub heartbeat_period: Duration,
-    /// Time without contact after which a node is marked down and its tasks are given up.
+    /// Time without contact after which a node is marked down, and its tasks are given up.
     #[serde(with = "crate::duration")]
     pub disconnect_grace: Duration,
-    /// Time a node may be unreachable before replacements of its tasks start; `None` means
-    /// `disconnect_grace`. In a request, `None` keeps the stored value.
+    /// Time without contact after which replacements of a node's tasks already start; `None` waits
+    /// until the node is down. In a request, `None` keeps the stored value.
     #[serde(with = "crate::container_spec::optional_nanos")]
     pub replace_after: Option<Duration>,
     /// Number of log entries between Raft snapshots.
@@ -117,7 +115,6 @@ pub struct ClusterSpec {
     /// Whether the keys of managers are encrypted on disk, so that a restart needs the unlock key.
     #[serde(rename = "AutoLockManagers")]
     pub autolock_managers: bool,
-    /// Network settings, fixed when the cluster is created.
     pub network: ClusterNetworkSpec,
     /// External CAs that sign node certificates instead of the managers.
     #[serde(rename = "ExternalCAs")]
@@ -132,6 +129,35 @@ pub struct ClusterSpec {
     /// request, `None` keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routes: Option<RouteSettings>,
+}
+
+impl ClusterSpec {
+    #[must_use]
+    pub fn verifies_local_images(&self) -> bool {
+        self.verify_local_images == Some(true)
+    }
+}
+
+impl Default for ClusterSpec {
+    /// Swarm's defaults, except for the heartbeat: 1 s instead of 5 s. A node is down after three
+    /// missed heartbeats.
+    fn default() -> Self {
+        Self {
+            labels: Labels::new(),
+            task_history_limit: 5,
+            heartbeat_period: Duration::from_secs(1),
+            disconnect_grace: Duration::from_secs(10),
+            replace_after: None,
+            snapshot_interval: 10_000,
+            node_cert_expiry: Duration::from_hours(90 * 24),
+            autolock_managers: false,
+            network: ClusterNetworkSpec::default(),
+            external_cas: vec![],
+            trusted_keys: vec![],
+            verify_local_images: None,
+            routes: None,
+        }
+    }
 }
 
 /// Network settings, fixed when the cluster is created.
@@ -160,35 +186,6 @@ pub struct SubnetPool {
     pub size: u8,
 }
 
-impl ClusterSpec {
-    #[must_use]
-    pub fn verifies_local_images(&self) -> bool {
-        self.verify_local_images == Some(true)
-    }
-}
-
-impl Default for ClusterSpec {
-    /// Swarm's defaults, except for the heartbeat: 1 s instead of 5 s. A node is down after three
-    /// missed heartbeats.
-    fn default() -> Self {
-        Self {
-            labels: Labels::new(),
-            task_history_limit: 5,
-            heartbeat_period: Duration::from_secs(1),
-            disconnect_grace: Duration::from_secs(10),
-            replace_after: None,
-            snapshot_interval: 10_000,
-            node_cert_expiry: Duration::from_secs(90 * 24 * 3600),
-            autolock_managers: false,
-            network: ClusterNetworkSpec::default(),
-            external_cas: vec![],
-            trusted_keys: vec![],
-            verify_local_images: None,
-            routes: None,
-        }
-    }
-}
-
 /// An external CA that signs node certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -204,7 +201,6 @@ pub struct ExternalCa {
     pub ca_cert_pem: String,
 }
 
-/// Protocol of an external CA.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ExternalCaProtocol {
@@ -221,7 +217,6 @@ impl fmt::Display for ExternalCaProtocol {
     }
 }
 
-/// The protocol is not supported.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid external CA protocol {0:?}: valid values are \"cfssl\"")]
 pub struct UnknownProtocol(String);
@@ -270,7 +265,6 @@ pub struct RootCaState {
     pub key_pem: String,
     pub worker_token: String,
     pub manager_token: String,
-    /// The root rotation in progress, if any.
     pub rotation: Option<RootRotation>,
     /// Cross-signed certificates of previous rotations, oldest first: each contains the key of a
     /// newer root CA, signed by the one before it. A node that was offline during a rotation
@@ -290,6 +284,13 @@ impl RootCaState {
     }
 }
 
+impl fmt::Debug for RootCaState {
+    /// Shows only the certificate, because logs must never contain keys or tokens.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RootCaState").field("cert_pem", &self.cert_pem).finish_non_exhaustive()
+    }
+}
+
 /// A root rotation in progress.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct RootRotation {
@@ -306,19 +307,12 @@ pub struct RootRotation {
 }
 
 impl fmt::Debug for RootRotation {
-    /// Omits the keys.
+    /// Omits the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RootRotation")
             .field("cert_pem", &self.cert_pem)
             .field("skip_unreachable", &self.skip_unreachable)
             .field("started_at", &self.started_at)
             .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for RootCaState {
-    /// Shows only the certificate, because logs must never contain keys or tokens.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RootCaState").field("cert_pem", &self.cert_pem).finish_non_exhaustive()
     }
 }

@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use ipnet::IpNet;
+
 use crate::Node;
 use crate::node::NodeDescription;
 use crate::platform::same_architecture;
@@ -15,8 +17,7 @@ const ENGINE_LABEL_PREFIX: &str = "engine.labels.";
 /// compared literally, and are no wildcards.
 const VALUE_SYMBOLS: &str = ":-_.*()?+[]\\^$|/";
 
-/// A condition that a node must fulfill to run a task, such as `node.role==worker`. An invalid one
-/// excludes every node.
+/// A condition for the nodes of a task, such as `node.role==worker`. An invalid one excludes all.
 pub type Constraint = Text<Condition>;
 
 /// The parsed text of a [`Constraint`].
@@ -24,7 +25,8 @@ pub type Constraint = Text<Condition>;
 pub struct Condition {
     key: Key,
     operator: Operator,
-    value: String,
+    /// The right side of the operator.
+    expected: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,10 +76,11 @@ impl FromStr for Condition {
     fn from_str(text: &str) -> Result<Self, ConstraintError> {
         let constraint = || text.to_owned();
         // Swarm searches for `==` first, so `a!=b==c` has the key `a!=b` and is invalid.
-        let (operator, (key, value)) = [(Operator::Equal, "=="), (Operator::NotEqual, "!=")]
-            .into_iter()
-            .find_map(|(operator, sign)| Some((operator, text.split_once(sign)?)))
-            .ok_or_else(|| ConstraintError::Operator { constraint: constraint() })?;
+        let (operator, key, value) = match (text.split_once("=="), text.split_once("!=")) {
+            (Some((key, value)), _) => (Operator::Equal, key, value),
+            (None, Some((key, value))) => (Operator::NotEqual, key, value),
+            (None, None) => return Err(ConstraintError::Operator { constraint: constraint() }),
+        };
         let key = key.trim();
         let value = value.trim();
         if !is_key(key) {
@@ -89,37 +92,44 @@ impl FromStr for Condition {
                 value: value.to_owned(),
             });
         }
-        Ok(Self { key: Key::named(key), operator, value: value.to_owned() })
+        Ok(Self { key: Key::named(key), operator, expected: value.to_owned() })
     }
 }
 
+/// Allows [`Text`] to keep the user's text, and to return the parsed condition from `value()`.
 impl Value for Condition {}
 
 fn is_key(key: &str) -> bool {
     let mut chars = key.chars();
-    let has_valid_start = chars.next().is_some_and(|c| c.is_ascii_alphabetic() || c == '_');
+    let has_valid_start =
+        chars.next().is_some_and(|character| character.is_ascii_alphabetic() || character == '_');
     let rest = chars.as_str();
     has_valid_start
         && !rest.is_empty()
-        && rest.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
+        && rest.chars().all(|character| {
+            character.is_ascii_alphanumeric() || matches!(character, '-' | '_' | '.')
+        })
 }
 
 fn is_value(value: &str) -> bool {
-    let allowed =
-        |c: char| c.is_ascii_alphanumeric() || c.is_ascii_whitespace() || VALUE_SYMBOLS.contains(c);
+    let allowed = |character: char| {
+        character.is_ascii_alphanumeric()
+            || character.is_ascii_whitespace()
+            || VALUE_SYMBOLS.contains(character)
+    };
     !value.is_empty() && value.chars().all(allowed)
 }
 
 impl Key {
     fn named(key: &str) -> Self {
-        let label = |prefix: &str| {
+        let label_name = |prefix: &str| {
             let (head, name) = key.split_at_checked(prefix.len())?;
             (head.eq_ignore_ascii_case(prefix) && !name.is_empty()).then(|| name.to_owned())
         };
-        if let Some(name) = label(NODE_LABEL_PREFIX) {
+        if let Some(name) = label_name(NODE_LABEL_PREFIX) {
             return Self::NodeLabel(name);
         }
-        if let Some(name) = label(ENGINE_LABEL_PREFIX) {
+        if let Some(name) = label_name(ENGINE_LABEL_PREFIX) {
             return Self::EngineLabel(name);
         }
         match key.to_ascii_lowercase().as_str() {
@@ -148,8 +158,7 @@ impl Constraint {
         })
     }
 
-    /// True if `node` fulfills the constraint. Properties that the node has not reported yet count
-    /// as empty.
+    /// True if `node` fulfills the constraint. Properties that it has not reported count as empty.
     pub fn matches(&self, node: &Node) -> bool {
         self.value().is_ok_and(|condition| condition.matches(node))
     }
@@ -159,68 +168,49 @@ impl Condition {
     fn matches(&self, node: &Node) -> bool {
         let reported =
             |field: fn(&NodeDescription) -> &str| node.description.as_ref().map_or("", field);
-        match &self.key {
-            Key::NodeId => self.holds(self.equals(node.id.as_str())),
-            Key::Hostname => self.holds(self.equals(reported(|description| &description.hostname))),
-            Key::Ip => self.covers(node.status.addr).is_some_and(|covers| self.holds(covers)),
-            Key::Role => self.holds(self.equals(&node.role.to_string())),
-            Key::Os => self.holds(self.equals(reported(|description| &description.platform.os))),
-            Key::Arch => self.holds(same_architecture(
-                &self.value,
+        let equals = |actual: &str| self.expected.eq_ignore_ascii_case(actual);
+        let label_equals = |label: Option<&String>| equals(label.map_or("", String::as_str));
+        let is_equal = match &self.key {
+            Key::NodeId => equals(node.id.as_str()),
+            Key::Hostname => equals(reported(|description| &description.hostname)),
+            Key::Ip => match self.covers(node.status.addr) {
+                Some(is_covered) => is_covered,
+                None => return false,
+            },
+            Key::Role => equals(&node.role.to_string()),
+            Key::Os => equals(reported(|description| &description.platform.os)),
+            Key::Arch => same_architecture(
+                &self.expected,
                 reported(|description| &description.platform.architecture),
-            )),
-            Key::NodeLabel(name) => {
-                self.holds(self.equals(node.spec.labels.get(name).map_or("", String::as_str)))
-            }
+            ),
+            Key::NodeLabel(name) => label_equals(node.spec.labels.get(name)),
             Key::EngineLabel(name) => {
                 let labels =
                     node.description.as_ref().map(|description| &description.engine_labels);
-                let value = labels.and_then(|labels| labels.get(name));
-                self.holds(self.equals(value.map_or("", String::as_str)))
+                label_equals(labels.and_then(|labels| labels.get(name)))
             }
-            Key::Unknown => false,
-        }
-    }
-
-    /// Applies the operator to the result of a comparison for equality.
-    fn holds(&self, equal: bool) -> bool {
+            Key::Unknown => return false,
+        };
         match self.operator {
-            Operator::Equal => equal,
-            Operator::NotEqual => !equal,
+            Operator::Equal => is_equal,
+            Operator::NotEqual => !is_equal,
         }
     }
 
-    fn equals(&self, value: &str) -> bool {
-        self.value.eq_ignore_ascii_case(value)
-    }
-
-    /// True if `addr` is in the value, which is an address or a network. `None` if the value is
-    /// neither, because then the constraint never matches.
+    /// True if `addr` is the expected address, or in the expected network. `None` if the expected
+    /// text is neither, because then the constraint never matches.
     fn covers(&self, addr: Option<IpAddr>) -> Option<bool> {
         let addr = addr.map(|addr| addr.to_canonical());
-        if let Ok(wanted) = self.value.parse::<IpAddr>() {
+        if let Ok(wanted) = self.expected.parse::<IpAddr>() {
             return Some(addr == Some(wanted.to_canonical()));
         }
-        let (network, prefix_len) = self.value.split_once('/')?;
-        let network: IpAddr = network.parse().ok()?;
+        let (start, prefix_len) = self.expected.split_once('/')?;
         // `parse` alone would also accept a sign.
-        if !prefix_len.bytes().all(|b| b.is_ascii_digit()) {
+        if !prefix_len.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }
-        let prefix_len: u32 = prefix_len.parse().ok()?;
-        match (network, addr) {
-            (IpAddr::V4(_), _) if prefix_len > 32 => None,
-            (IpAddr::V6(_), _) if prefix_len > 128 => None,
-            (IpAddr::V4(network), Some(IpAddr::V4(addr))) => {
-                let mask = u32::MAX.checked_shl(32 - prefix_len).unwrap_or(0);
-                Some(network.to_bits() & mask == addr.to_bits() & mask)
-            }
-            (IpAddr::V6(network), Some(IpAddr::V6(addr))) => {
-                let mask = u128::MAX.checked_shl(128 - prefix_len).unwrap_or(0);
-                Some(network.to_bits() & mask == addr.to_bits() & mask)
-            }
-            (IpAddr::V4(_) | IpAddr::V6(_), _) => Some(false),
-        }
+        let network = IpNet::new(start.parse().ok()?, prefix_len.parse().ok()?).ok()?;
+        Some(addr.is_some_and(|addr| network.contains(&addr)))
     }
 }
 

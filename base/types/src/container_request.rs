@@ -5,7 +5,7 @@ use crate::{Author, TaskId};
 /// Maximum length of [`ContainerRequest::subject`] in bytes, without the ellipsis.
 const SUBJECT_BYTES_MAX: usize = 1024;
 
-/// A request of a user to a container.
+/// The description of a request that its events contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerRequest {
     /// Name of the RPC, such as `Exec`.
@@ -16,14 +16,14 @@ pub struct ContainerRequest {
     pub user: String,
     /// Address or name of the machine of the user.
     pub origin: String,
-    /// ID of the client certificate; empty for users of the local socket.
+    /// ID of the client certificate. As in [`Author`], it is empty for users of the local socket.
     pub certificate: String,
     /// The command, path or port. Never contains environment variables or input.
     pub subject: String,
 }
 
 impl ContainerRequest {
-    /// The user, for events.
+    /// The author of the events of this request.
     pub fn author(&self) -> Author {
         Author {
             user: self.user.clone(),

@@ -1,4 +1,5 @@
-//! Container settings of a service's tasks.
+//! Container settings. As in Docker's JSON, many use an empty text or zero for "not set". A
+//! [`Text`] keeps the user's text together with the result of parsing it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -42,7 +43,7 @@ pub use ulimit::{Ulimit, UlimitError, UlimitName, UlimitNameError};
 /// Time between stop signal and kill if the spec does not set one, as in Docker.
 pub const STOP_GRACE_DEFAULT: Duration = Duration::from_secs(10);
 
-/// The sysctl in which a spec stores the NIS domain name of its container.
+/// Name of the sysctl in which a spec stores the NIS domain name of its container.
 pub const DOMAIN_NAME: &str = "kernel.domainname";
 
 /// Command, environment, mounts and restrictions of a container.
@@ -58,7 +59,7 @@ pub struct ContainerSpec {
     pub args: Vec<String>,
     /// Hostname of the container; empty means its short ID.
     pub hostname: String,
-    /// [`Variable`]s, which take precedence over the image's environment.
+    /// Variables as `NAME=VALUE` (see [`Variable`]), which override the image's environment.
     pub env: Vec<String>,
     /// Working directory; empty means the image's.
     pub dir: Text<WorkingDirectory>,
@@ -71,11 +72,12 @@ pub struct ContainerSpec {
     /// Time between stop signal and kill; `None` means [`STOP_GRACE_DEFAULT`].
     #[serde(with = "optional_nanos")]
     pub stop_grace_period: Option<Duration>,
-    /// Time from the task's removal from load balancing and DNS until the stop signal; `None` means
-    /// as long as other nodes and clients need to notice the removal.
+    /// Time from the task's removal from load balancing and DNS until the stop signal. With `None`,
+    /// the agent waits up to 1.75 s, so that other nodes and DNS caches notice the removal.
     #[serde(with = "optional_nanos")]
     pub stop_delay: Option<Duration>,
     pub mounts: Vec<Mount>,
+    /// Whether the root file system is read-only.
     pub read_only: bool,
     /// Capabilities to add to the default set, `CAP_…` or `ALL`.
     pub capability_add: BTreeSet<Text<Capability>>,
@@ -86,9 +88,7 @@ pub struct ContainerSpec {
     pub ulimits: Vec<Ulimit>,
     /// Health check; `None` means the image's.
     pub healthcheck: Option<Healthcheck>,
-    /// Secrets that the container can access.
     pub secrets: Vec<SecretReference>,
-    /// Configs that the container can access.
     pub configs: Vec<ConfigReference>,
     /// Resolver settings for names outside of the container's networks.
     #[serde(rename = "DNSConfig")]
@@ -110,12 +110,11 @@ pub struct ContainerSpec {
     pub shm_size_bytes: u64,
     /// Devices of the node that appear in the container.
     pub devices: Vec<Device>,
-    /// Further devices that it may access, such as `c 42:* rmw`.
+    /// Further devices that the container may access, such as `c 42:* rmw`.
     pub device_cgroup_rules: Vec<Text<DeviceRule>>,
 }
 
 impl ContainerSpec {
-    /// The stop grace period, or its default.
     pub fn stop_grace(&self) -> Duration {
         self.stop_grace_period.unwrap_or(STOP_GRACE_DEFAULT)
     }
@@ -146,7 +145,7 @@ pub struct Healthcheck {
     /// Maximum duration of a check; 30 s by default.
     #[serde(with = "crate::duration")]
     pub timeout: Duration,
-    /// Start period in which failures are not counted; none by default.
+    /// Time after the start in which failures are not counted; by default there is no such time.
     #[serde(with = "crate::duration")]
     pub start_period: Duration,
     /// Time between checks during the start period, until the first success; 5 s by default.
@@ -166,7 +165,7 @@ where
 }
 
 pub(crate) mod optional_nanos {
-    //! `null`, or a duration in whole nanoseconds.
+    //! `null`, or a duration in whole nanoseconds that saturates as in [`crate::duration`].
     use std::time::Duration;
 
     use serde::{Deserialize, Deserializer, Serializer};

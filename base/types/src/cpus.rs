@@ -8,7 +8,7 @@ pub fn nano_cpus(text: &str) -> Result<u64, String> {
         return Err("it cannot be negative".to_owned());
     }
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let is_digits = |text: &str| text.bytes().all(|c| c.is_ascii_digit());
+    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if !is_digits(whole) || !is_digits(fraction) || (whole.is_empty() && fraction.is_empty()) {
         return Err(syntax_error());
     }
@@ -16,15 +16,11 @@ pub fn nano_cpus(text: &str) -> Result<u64, String> {
     if fraction.len() > DECIMALS {
         return Err(format!("it can have at most {DECIMALS} decimals"));
     }
-    let parse = |text: &str| {
-        if text.is_empty() { Ok(0) } else { text.parse::<u64>() }
-    };
-    let whole = parse(whole).map_err(|_| syntax_error())?;
+    let parse = |digits: &str| if digits.is_empty() { Ok(0) } else { digits.parse::<u64>() };
+    let whole_cpus = parse(whole).map_err(|_| syntax_error())?;
     let nanos = parse(&format!("{fraction:0<DECIMALS$}")).map_err(|_| syntax_error())?;
-    whole
-        .checked_mul(1_000_000_000)
-        .and_then(|whole| whole.checked_add(nanos))
-        .ok_or_else(|| "it is too large".to_owned())
+    let total = whole_cpus.checked_mul(1_000_000_000).and_then(|scaled| scaled.checked_add(nanos));
+    total.ok_or_else(|| "it is too large".to_owned())
 }
 
 /// Billionths of a CPU as a decimal number, rounded to thousandths.

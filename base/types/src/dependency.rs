@@ -2,16 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A service that must be up before the tasks of another one start.
+/// A service that must reach `condition` before the tasks of another one, the dependent, start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Dependency {
     /// Name of the service to wait for.
     pub service: String,
     pub condition: DependencyCondition,
-    /// Whether an update of the service also replaces the tasks of the dependent one.
+    /// Whether an update of the awaited service also replaces the tasks of the dependent one.
     pub restart: bool,
-    /// Whether tasks also wait while the service does not exist.
+    /// Whether the dependent also waits for a missing service. True by default, as in Compose.
     pub required: bool,
 }
 

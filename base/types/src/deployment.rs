@@ -1,10 +1,10 @@
 //! Deployments: the numbered changes of a service or stack, to which a rollback can return.
 //!
-//! A service stores two specs, its sides: the present and the previous one. Its [`Rollout`] says
-//! which of them has last run successfully ("worked"). While that is the previous spec, the
-//! deployment is in progress, and that spec stays the target of a rollback. For example, `web:1`
-//! works, `web:2` fails, and a user scales the service and deploys `web:3`: a rollback then returns
-//! to `web:1` with the new scale. [`TABLE`] has the effect of every command and event.
+//! A service stores two specs: the present and the previous one. Its [`Rollout`] says which of them
+//! has last run successfully ("worked"). While that is the previous spec, the deployment is in
+//! progress, and that spec stays the target of a rollback. For example, `web:1` works, `web:2`
+//! fails, and a user scales the service and deploys `web:3`: until `web:3` works, a rollback
+//! returns to `web:1` with the new scale. [`TABLE`] has the effect of every command and event.
 
 mod table;
 
@@ -19,7 +19,7 @@ pub const DEPLOYMENTS_MAX: usize = 10;
 pub struct Deployment {
     /// Position in the history, from 1.
     pub number: u64,
-    /// Zero if unknown. If a stack has changed the service, the time of the stack's deployment.
+    /// The services that a stack changes share the time of its deployment. Zero if unknown.
     pub created_at: Timestamp,
     /// The user as in the audit log; empty if there was none, or if it is unknown.
     pub user: String,
@@ -29,9 +29,9 @@ pub struct Deployment {
     pub is_automatic: bool,
     /// The result of the deployment that it has replaced, for the history.
     pub replaced: Outcome,
-    /// Whether the replaced deployment has failed because a user has rolled it back.
+    /// Whether this deployment is a user's rollback that has made the replaced one fail.
     pub rejects: bool,
-    /// The encoded changes of a stack. Empty for a service, whose changes follow from its specs.
+    /// For a stack, its [`ChangePlan`] as protobuf. Empty for a service: its specs show them.
     pub changes: SecretBytes,
 }
 
@@ -49,7 +49,7 @@ impl Deployment {
     }
 }
 
-/// The state of the present deployment of a service.
+/// The progress of the present deployment of a service, which changes while [`Deployment`] stays.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rollout {
     /// Success is final. A failed deployment can be tried again.
@@ -57,12 +57,12 @@ pub struct Rollout {
     pub working: Working,
     /// The number of the deployment that has introduced the previous spec; 0 if it is unknown.
     pub previous_number: u64,
-    /// Whether the next deployment treats the present spec as working, although this one has not
-    /// ended: its tasks have replaced all others and are only being monitored, or it is a rollback
-    /// to a spec that has worked.
+    /// Whether a further deployment would take the present spec as its working version, although
+    /// the present deployment has not ended. That applies once the new tasks have replaced all
+    /// others and are only being monitored, and during a rollback to a spec that has worked.
     pub has_taken_over: bool,
     /// Whether a failed version has started with a named volume or a writable bind mount. It may
-    /// have migrated the data, so new slots then do not get the previous version.
+    /// have migrated the data, so slots that a scale-up adds do not get the previous version.
     pub has_touched_data: bool,
 }
 
@@ -80,7 +80,7 @@ impl Rollout {
     }
 }
 
-/// The side of a service whose version of the tasks has last worked.
+/// The spec of a service whose tasks have last worked: `previous_spec` or the present `spec`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Working {
     /// No task has worked yet, or the service is a job.
@@ -100,7 +100,7 @@ pub enum Outcome {
     Failed,
 }
 
-/// A deployment as users see it in a history.
+/// A deployment as users see it in a history. Fields without a comment are as in [`Deployment`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeploymentView {
     pub number: u64,
@@ -114,6 +114,6 @@ pub struct DeploymentView {
     pub is_rejected: bool,
     /// The objects and fields that it has changed.
     pub changes: ChangePlan,
-    /// The progress of its running canary deployments, such as `step 1/2: 5%`; empty without one.
+    /// The progress of a running trial, such as `step 1/2: 5%`; empty if none runs.
     pub trial: String,
 }

@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serializer};
 
+/// As in Go, the limit is 63 bits of nanoseconds, or 292 years.
+const NANOS_MAX: f64 = 9.2e18;
+
+/// For `#[serde(with = "types::duration")]`. A duration beyond 584 years saturates.
 pub fn serialize<S: Serializer>(value: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_u64(u64::try_from(value.as_nanos()).unwrap_or(u64::MAX))
 }
@@ -22,17 +26,18 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         let is_duration = parse(rest).is_ok();
         return Err(if is_duration { "it cannot be negative".to_owned() } else { syntax_error() });
     }
-    let mut rest = text;
-    let mut nanos: f64 = 0.0;
-    if rest.is_empty() {
+    if text.is_empty() {
         return Err(syntax_error());
     }
+    let is_in_number = |character: char| character.is_ascii_digit() || character == '.';
+    let mut rest = text;
+    let mut nanos: f64 = 0.0;
     while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(syntax_error)?;
-        let number: f64 = rest[..end].parse().map_err(|_| syntax_error())?;
-        rest = &rest[end..];
-        let end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        let unit_nanos = match &rest[..end] {
+        let number_end = rest.find(|next| !is_in_number(next)).ok_or_else(syntax_error)?;
+        let number: f64 = rest[..number_end].parse().map_err(|_| syntax_error())?;
+        rest = &rest[number_end..];
+        let unit_end = rest.find(is_in_number).unwrap_or(rest.len());
+        let unit_nanos = match &rest[..unit_end] {
             "ns" => 1.0,
             "us" | "µs" | "μs" => 1e3, // The micro sign, and the Greek letter mu.
             "ms" => 1e6,
@@ -41,20 +46,18 @@ pub fn parse(text: &str) -> Result<Duration, String> {
             "h" => 3600e9,
             _ => return Err(syntax_error()),
         };
-        rest = &rest[end..];
+        rest = &rest[unit_end..];
         nanos += number * unit_nanos;
     }
-    // As in Go, the limit is 63 bits of nanoseconds, or 292 years.
-    if nanos > 9.2e18 {
+    if nanos > NANOS_MAX {
         return Err("it is too long".to_owned());
     }
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "in range and without a sign"
+        reason = "the checks above exclude a sign and larger values"
     )]
-    let nanos = nanos.round() as u64;
-    Ok(Duration::from_nanos(nanos))
+    Ok(Duration::from_nanos(nanos.round() as u64))
 }
 
 #[cfg(test)]

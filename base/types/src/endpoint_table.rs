@@ -3,7 +3,7 @@
 //! Managers derive the records from the store, and send each node those of the networks that it
 //! uses. Its network configuration, load balancing and DNS follow from them and its own tasks.
 //!
-//! In a trial (a canary deployment), the tasks with a service's new spec are its candidates.
+//! In a trial (canary or blue-green), the tasks with a service's new spec are its candidates.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use crate::network::{
 };
 use crate::route::{ProxySettings, Route};
 use crate::trial::Match;
-use crate::{NetworkId, NodeId, ServiceId, TaskId, Timestamp};
+use crate::{NetworkId, NodeId, SecretBytes, ServiceId, TaskId, Timestamp};
 
 /// All records that a node has received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct EndpointTable {
     pub tasks: BTreeMap<TaskId, Arc<TaskEndpoint>>,
     /// Services on these networks.
     pub services: BTreeMap<ServiceId, Arc<ServiceEndpoint>>,
-    /// Nodes with which it exchanges traffic or gossip.
+    /// Nodes with which this node exchanges traffic or gossip.
     pub peers: BTreeMap<NodeId, Arc<Peer>>,
 }
 
@@ -41,7 +41,7 @@ pub struct TaskEndpoint {
     pub node: NodeId,
     /// Name of the task, `service.slot` or `service.node`.
     pub name: String,
-    /// Hostname of the container; empty means the short ID of the task.
+    /// Hostname of the container. As in the spec, empty means the short ID of the task.
     pub hostname: String,
     /// Attachments to the networks of the node.
     pub attachments: Vec<NetworkAttachment>,
@@ -52,7 +52,7 @@ pub struct TaskEndpoint {
     pub weight: u16,
     /// Whether it has the new spec in a trial.
     pub is_candidate: bool,
-    /// The routes of its service for which it has another port or protocol, with its own values.
+    /// The routes whose port or protocol has changed since the task's start, with the old values.
     pub other_routes: Vec<Route>,
 }
 
@@ -83,8 +83,8 @@ pub struct Routing {
     pub shadow_share: u8,
     /// Requests that always reach the candidates.
     pub matches: Vec<Match>,
-    /// `Some` if proxies must count its requests: the start of the trial's step that they count
-    /// for, or zero if only the autoscaler needs the counts.
+    /// `None` if proxies need not count its requests. Otherwise they repeat this time in their
+    /// reports: it is the start of the trial's step, or zero if only the autoscaler reads them.
     pub counted_since: Option<Timestamp>,
 }
 
@@ -110,7 +110,7 @@ pub struct NetworkSettings {
     /// UDP port for VXLAN on every node.
     pub data_path_port: u16,
     /// Gossip keys: the first encrypts, all of them decrypt.
-    pub gossip_keys: Vec<crate::secret_bytes::SecretBytes>,
-    /// Present if this node is one of those that run an HTTP proxy as soon as a route exists.
+    pub gossip_keys: Vec<SecretBytes>,
+    /// Present if this node is selected to run an HTTP proxy, which starts with the first route.
     pub proxy: Option<ProxySettings>,
 }

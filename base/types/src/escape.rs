@@ -7,16 +7,16 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-/// Longest color sequence that is kept, in bytes. Real ones are shorter.
-const COLOR_BYTES_MAX: usize = 32;
+/// Maximum length of the parameters of a color sequence that is kept. Real ones are shorter.
+const COLOR_PARAMETERS_MAX: usize = 32;
 
 /// The escape sequence that resets all colors and text attributes.
 const RESET: &str = "\x1b[0m";
 
 /// Escapes a text of several lines: keeps line breaks and tabs.
 #[must_use]
-pub fn text(text: &str) -> Cow<'_, str> {
-    escape(text, |rest| match rest.as_bytes() {
+pub fn text(raw: &str) -> Cow<'_, str> {
+    escape(raw, |rest| match rest.as_bytes() {
         [b'\n' | b'\t', ..] => 1,
         [b'\r', b'\n', ..] => 2,
         _ => 0,
@@ -25,36 +25,44 @@ pub fn text(text: &str) -> Cow<'_, str> {
 
 /// Escapes a single line: keeps tabs only.
 #[must_use]
-pub fn line(text: &str) -> Cow<'_, str> {
-    escape(text, |rest| usize::from(rest.starts_with('\t')))
+pub fn line(raw: &str) -> Cow<'_, str> {
+    escape(raw, tab_len)
 }
 
 /// Escapes a value that shares its line with others, such as a table cell.
 #[must_use]
-pub fn value(text: &str) -> Cow<'_, str> {
-    escape(text, |_| 0)
+pub fn value(raw: &str) -> Cow<'_, str> {
+    escape(raw, |_| 0)
 }
 
 /// Escapes a line of program output: keeps tabs and colors, and ends the colors with the line.
 #[must_use]
-pub fn colored_line(text: &str) -> Cow<'_, str> {
+pub fn colored_line(raw: &str) -> Cow<'_, str> {
     // Programs that write to a terminal end their lines with "\r\n".
-    let text = text.strip_suffix('\r').unwrap_or(text);
-    let line = escape(text, |rest| color_len(rest).unwrap_or(usize::from(rest.starts_with('\t'))));
-    if line.contains('\x1b') { Cow::Owned(line.into_owned() + RESET) } else { line }
+    let content = raw.strip_suffix('\r').unwrap_or(raw);
+    let escaped = escape(content, |rest| color_len(rest).unwrap_or_else(|| tab_len(rest)));
+    if escaped.contains('\x1b') { Cow::Owned(escaped.into_owned() + RESET) } else { escaped }
+}
+
+fn tab_len(rest: &str) -> usize {
+    usize::from(rest.starts_with('\t'))
 }
 
 /// Length of the color sequence (SGR, ECMA-48 8.3.117) that starts the text.
 fn color_len(text: &str) -> Option<usize> {
     let parameters = text.strip_prefix("\x1b[")?;
-    let len = parameters.find(|c: char| !matches!(c, '0'..='9' | ';' | ':'))?;
-    let is_color = len <= COLOR_BYTES_MAX && parameters[len..].starts_with('m');
-    is_color.then_some("\x1b[m".len() + len)
+    let parameters_len = parameters.find(|next| !matches!(next, '0'..='9' | ';' | ':'))?;
+    let is_color =
+        parameters_len <= COLOR_PARAMETERS_MAX && parameters[parameters_len..].starts_with('m');
+    is_color.then_some("\x1b[m".len() + parameters_len)
 }
 
 /// Escapes unprintable characters. For each of them, `kept_len` receives the rest of the text from
 /// that character on, and returns how many bytes to copy unescaped; 0 escapes the character.
 fn escape(text: &str, kept_len: impl Fn(&str) -> usize) -> Cow<'_, str> {
+    if !text.contains(is_unprintable) {
+        return Cow::Borrowed(text);
+    }
     let mut out = String::new();
     let mut rest = text;
     while let Some(at) = rest.find(is_unprintable) {
@@ -67,29 +75,24 @@ fn escape(text: &str, kept_len: impl Fn(&str) -> usize) -> Cow<'_, str> {
             continue;
         }
         let mut chars = tail.chars();
-        match chars.next() {
-            Some('\n') => out.push_str("\\n"),
-            Some('\r') => out.push_str("\\r"),
-            Some('\t') => out.push_str("\\t"),
-            // Writing to a string cannot fail.
-            Some(c) => drop(write!(out, "\\u{:04x}", u32::from(c))),
-            None => {}
+        match chars.next().expect("the tail starts with the character that was found") {
+            '\n' => out.push_str("\\n"),
+            '\r' => out.push_str("\\r"),
+            '\t' => out.push_str("\\t"),
+            other => write!(out, "\\u{:04x}", u32::from(other)).expect("a string grows"),
         }
         rest = chars.as_str();
-    }
-    if out.is_empty() {
-        return Cow::Borrowed(text);
     }
     out.push_str(rest);
     Cow::Owned(out)
 }
 
-/// Control characters (C0, DEL, C1), line and paragraph separators, and characters that change the
-/// reading direction.
-fn is_unprintable(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
-        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+/// Control characters (C0, DEL, C1), and characters that break lines or change their direction.
+fn is_unprintable(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}') // Direction marks.
+        || matches!(character, '\u{2028}'..='\u{202e}') // Separators, embeddings and overrides.
+        || matches!(character, '\u{2066}'..='\u{2069}') // Direction isolates.
 }
 
 #[cfg(test)]
@@ -153,17 +156,17 @@ mod tests {
             let shown = colored_line(hostile);
             assert!(!shown.contains(char::is_control), "{shown:?}");
         }
-        let long = format!("\x1b[{}m", "1;".repeat(COLOR_BYTES_MAX));
+        let long = format!("\x1b[{}m", "1;".repeat(COLOR_PARAMETERS_MAX));
         assert!(!colored_line(&long).contains('\x1b'));
     }
 
     #[test]
     fn escaped_json_keeps_its_meaning() {
-        let value = serde_json::json!({ "a": "\x1b[2J\n\t\u{9b}\u{202e}\x7f" });
-        for json in [value.to_string(), format!("{value:#}")] {
+        let object = serde_json::json!({ "a": "\x1b[2J\n\t\u{9b}\u{202e}\x7f" });
+        for json in [object.to_string(), format!("{object:#}")] {
             let escaped = text(&json);
             assert_ne!(escaped, json);
-            assert_eq!(serde_json::from_str::<serde_json::Value>(&escaped).unwrap(), value);
+            assert_eq!(serde_json::from_str::<serde_json::Value>(&escaped).unwrap(), object);
         }
     }
 }

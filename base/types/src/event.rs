@@ -6,6 +6,7 @@ mod index;
 mod kind;
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::ser::{SerializeStruct as _, Serializer};
@@ -18,13 +19,12 @@ pub use index::EventIndex;
 pub use kind::EventKind;
 
 /// Approximate size of an event without its texts, in bytes.
-const EVENT_BYTES: usize = 200;
+const OVERHEAD_BYTES: usize = 200;
 
 /// Something that happened to an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Position in the list of all events. It determines their order, because the clocks of nodes
-    /// differ.
+    /// Position among all events. It determines their order, because the clocks of nodes differ.
     pub index: EventIndex,
     pub time: Timestamp,
     pub kind: EventKind,
@@ -55,13 +55,13 @@ pub struct EventQuery {
 }
 
 impl Event {
-    /// Creates an event of an object of this machine. The list that records it sets its index.
+    /// Like [`Self::of_cluster`], for an object of this machine.
     #[must_use]
     pub fn local(time: Timestamp, kind: EventKind, action: &str, id: impl ToString) -> Self {
         Self { is_local: true, ..Self::of_cluster(time, kind, action, id) }
     }
 
-    /// Creates an event of an object of the cluster.
+    /// Creates an event of an object of the cluster. Its index is set when it is recorded.
     #[must_use]
     pub fn of_cluster(time: Timestamp, kind: EventKind, action: &str, id: impl ToString) -> Self {
         Self {
@@ -76,7 +76,7 @@ impl Event {
         }
     }
 
-    /// Adds an attribute, unless it is empty.
+    /// Adds an attribute, unless its value is empty.
     #[must_use]
     pub fn with(mut self, name: &str, value: impl ToString) -> Self {
         let value = value.to_string();
@@ -95,15 +95,15 @@ impl Event {
             .with("request", &author.request)
     }
 
-    /// The value of an attribute; empty if it is missing.
+    /// The value of an attribute; empty if it is missing, because [`Self::with`] omits empty ones.
     pub fn attribute(&self, name: &str) -> &str {
         self.attributes.get(name).map_or("", String::as_str)
     }
 
-    /// Approximate size in memory and in messages.
+    /// The approximate number of bytes that the event takes in memory and in messages.
     pub fn bytes(&self) -> usize {
         let attributes = self.attributes.iter().map(|(name, value)| name.len() + value.len());
-        EVENT_BYTES + self.id.len() + self.action.len() + attributes.sum::<usize>()
+        OVERHEAD_BYTES + self.id.len() + self.action.len() + attributes.sum::<usize>()
     }
 
     /// The scope of the object, as in Docker.
@@ -138,7 +138,7 @@ impl Serialize for Event {
         fields.serialize_field("Action", &self.action)?;
         fields.serialize_field("Actor", &actor)?;
         fields.serialize_field("scope", self.scope())?;
-        fields.serialize_field("time", &(self.time.0 / 1_000_000_000))?;
+        fields.serialize_field("time", &Duration::from_nanos(self.time.0).as_secs())?;
         fields.serialize_field("timeNano", &self.time.0)?;
         fields.end()
     }

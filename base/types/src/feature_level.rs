@@ -22,8 +22,7 @@ use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};
 use crate::resources::{BlockIoKind, ResourceRequirements, Resources};
 use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 
-/// The highest feature level that this daemon supports. It increases once in every release that
-/// stores something new.
+/// The highest feature level of this daemon. It rises in every release that stores something new.
 ///
 /// | level | features |
 /// |---|---|
@@ -73,8 +72,7 @@ pub const MACHINE_REQUESTS_LEVEL: u32 = 5;
 /// The feature level that managers need to store jobs.
 pub const JOB_LEVEL: u32 = 4;
 
-/// The feature level that managers need to store tasks without a service, for local containers on
-/// networks of the swarm.
+/// The feature level that managers need to store local containers on networks of the swarm.
 pub const LOCAL_CONTAINER_LEVEL: u32 = 4;
 
 /// The feature level that managers need to store stacks.
@@ -89,8 +87,7 @@ pub const TRUST_LEVEL: u32 = 4;
 /// The feature level that managers need to store [`ClusterSpec::replace_after`].
 pub const REPLACE_AFTER_LEVEL: u32 = 4;
 
-/// The feature level that managers need to read snapshots in which tasks omit the spec of their
-/// service.
+/// The feature level that managers need to read snapshots in which tasks omit their service's spec.
 pub const SHARED_SPEC_LEVEL: u32 = 4;
 
 /// The feature level of managers that adopt the Raft timeouts of their leader.
@@ -119,8 +116,7 @@ pub fn unsupporting_manager<'a>(
     nodes: impl IntoIterator<Item = &'a Node>,
     level: u32,
 ) -> Option<&'a Node> {
-    let mut nodes = nodes.into_iter();
-    nodes.find(|node| {
+    nodes.into_iter().find(|node| {
         let is_manager = node.spec.role == NodeRole::Manager || node.manager_status.is_some();
         is_manager && !supports(node, level)
     })

@@ -24,7 +24,6 @@ const FIXED_VALUES: [(&str, &[&str]); 7] = [
     ("type", &["builtin", "custom"]),
 ];
 
-/// A filter of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     /// Name of the property.
@@ -33,7 +32,6 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// True if the filter has this key.
     pub fn is(&self, key: &str) -> bool {
         self.key == key
     }
@@ -101,8 +99,7 @@ impl<'a> Filters<'a> {
         conditions.peek().is_none() || conditions.any(|filter| is_match(&filter.value))
     }
 
-    /// True if a boolean filter with this key (`true`, `1`, `false`, `0`) equals `actual`, or if
-    /// there is no such filter.
+    /// Like [`Self::any`], for boolean filters (`true`, `1`, `false`, `0`) that equal `actual`.
     pub fn flag(&self, key: &str, actual: bool) -> bool {
         self.any(key, |value| (value == "1" || value.eq_ignore_ascii_case("true")) == actual)
     }

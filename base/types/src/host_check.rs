@@ -21,13 +21,11 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// An error: something does not work.
     #[must_use]
     pub fn error(check: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { is_error: true, ..Self::warning(check, problem, remedy) }
     }
 
-    /// A warning: a feature is limited.
     #[must_use]
     pub fn warning(check: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self {
@@ -84,7 +82,7 @@ pub struct HostCheck {
     pub firewall: Option<Firewall>,
 }
 
-/// The program with which an administrator has closed the ports of a machine.
+/// The program that manages the firewall of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Firewall {
     Ufw,
@@ -104,13 +102,15 @@ impl Firewall {
         }
     }
 
-    /// The shell command that opens ports such as `4789/udp`, for everyone or for the address or
-    /// subnet `source`.
+    /// The shell command that opens ports, for everyone or for the address or subnet `source`. Each
+    /// port has the form `4789/udp`, as in [`BlockedPath::port`]; other texts are skipped.
     #[must_use]
     pub fn command(self, ports: &[impl AsRef<str>], source: Option<&str>) -> String {
         let is_ipv6 = source.is_some_and(|source| source.contains(':'));
-        let (family, iptables) = if is_ipv6 { ("ipv6", "ip6tables") } else { ("ipv4", "iptables") };
+        let family = if is_ipv6 { "ipv6" } else { "ipv4" };
+        let iptables = if is_ipv6 { "ip6tables" } else { "iptables" };
         let ports = ports.iter().filter_map(|port| port.as_ref().split_once('/'));
+        // A rule is a whole command for ufw and iptables, but only an argument for firewalld.
         let opening_rule = |(port, protocol)| match (self, source) {
             (Self::Ufw, None) => format!("ufw allow {port}/{protocol}"),
             (Self::Ufw, Some(source)) => {
@@ -126,11 +126,11 @@ impl Firewall {
                 format!("{iptables} -I INPUT{from} -p {protocol} --dport {port} -j ACCEPT")
             }
         };
-        let parts: Vec<String> = ports.map(opening_rule).collect();
+        let rules: Vec<String> = ports.map(opening_rule).collect();
         match self {
-            Self::Ufw | Self::Iptables => parts.join(" && "),
+            Self::Ufw | Self::Iptables => rules.join(" && "),
             Self::Firewalld => {
-                format!("firewall-cmd --permanent {} && firewall-cmd --reload", parts.join(" "))
+                format!("firewall-cmd --permanent {} && firewall-cmd --reload", rules.join(" "))
             }
         }
     }

@@ -9,22 +9,21 @@ pub const ID_LEN: usize = 25;
 /// Length of an ID or a digest in tables and messages, as in Docker.
 pub const SHORT_ID_LEN: usize = 12;
 
+const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+const BASE: u128 = DIGITS.len() as u128;
+
 /// The short ID: the start of an ID or of the digits of a digest, as tables and messages show it.
 #[must_use]
 pub fn short_id(id: &str) -> &str {
     &id[..id.floor_char_boundary(SHORT_ID_LEN)]
 }
 
-const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-
-/// The text is not a valid ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid ID {0:?}: expected {ID_LEN} characters from 0-9 and a-z")]
 pub struct ParseIdError(pub String);
 
 /// Source of the random bytes in new IDs: the operating system, or a counter in simulations.
 pub trait RandomSource {
-    /// Returns the next 16 random bytes.
     fn bytes(&mut self) -> [u8; 16];
 }
 
@@ -46,8 +45,8 @@ fn encode(bytes: [u8; 16]) -> [u8; ID_LEN] {
     let mut value = u128::from_be_bytes(bytes);
     let mut text = [b'0'; ID_LEN];
     for digit in text.iter_mut().rev() {
-        *digit = DIGITS[(value % 36) as usize];
-        value /= 36;
+        *digit = DIGITS[(value % BASE) as usize];
+        value /= BASE;
     }
     text
 }
@@ -55,8 +54,8 @@ fn encode(bytes: [u8; 16]) -> [u8; ID_LEN] {
 fn parse(text: &str) -> Result<[u8; ID_LEN], ParseIdError> {
     let bytes: [u8; ID_LEN] =
         text.as_bytes().try_into().map_err(|_| ParseIdError(text.to_owned()))?;
-    // Snapshots contain hundreds of thousands of IDs: searching in `DIGITS` would take longer.
-    if bytes.iter().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'z')) {
+    // Snapshots contain very many IDs, so this matches ranges instead of searching in `DIGITS`.
+    if bytes.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z')) {
         Ok(bytes)
     } else {
         Err(ParseIdError(text.to_owned()))
@@ -70,6 +69,7 @@ macro_rules! id {
         pub struct $name([u8; ID_LEN]);
 
         impl $name {
+            /// A new random ID.
             pub fn generate(source: &mut (impl RandomSource + ?Sized)) -> Self {
                 Self(encode(source.bytes()))
             }
@@ -80,7 +80,6 @@ macro_rules! id {
                 Self(encode(number.to_be_bytes()))
             }
 
-            /// The 25 characters of the ID.
             pub fn as_str(&self) -> &str {
                 std::str::from_utf8(&self.0).expect("an id holds only ASCII digits and letters")
             }
@@ -171,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_roundtrip_as_text() {
+    fn ids_are_unique_texts_in_base_36() {
         for number in [0, 1, 35, 36, u128::MAX] {
             let id = TaskId::from_number(number);
             assert_eq!(id.to_string().len(), ID_LEN);
@@ -183,6 +182,7 @@ mod tests {
 
     #[test]
     fn invalid_ids_are_rejected() {
+        // The last text has 25 bytes, but only 24 characters.
         for text in
             ["", "abc", "ABCDEFGHIJKLMNOPQRSTUVWXY", &"z".repeat(26), "é23456789012345678901234"]
         {

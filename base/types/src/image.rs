@@ -11,6 +11,9 @@ const DOMAIN_LEGACY: &str = "index.docker.io";
 /// Namespace of repositories with a single component (`web`) in the default registry.
 const NAMESPACE_DEFAULT: &str = "library";
 const TAG_DEFAULT: &str = "latest";
+/// An image ID is this prefix and the hexadecimal digits of a SHA-256 digest.
+const ID_PREFIX: &str = "sha256:";
+const SHA256_DIGITS: usize = 64;
 /// Maximum length of `domain/path` in bytes, as in Docker's Go package `distribution/reference`.
 const NAME_BYTES_MAX: usize = 255;
 /// Maximum length of a tag in bytes (in the same Go package: `[\w][\w.-]{0,127}`).
@@ -33,8 +36,7 @@ pub enum ImageNameError {
     Invalid { text: String, problem: ReferenceError },
 }
 
-/// An image reference, `registry/repository:tag@sha256:…`, in normalized form: `web` becomes
-/// `docker.io/library/web`.
+/// A normalized reference, `registry/repository:tag@sha256:…`: `web` is `docker.io/library/web`.
 ///
 /// `Display` writes the short form (`web:latest`), [`Reference::canonical`] the complete one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,8 +84,8 @@ impl FromStr for ImageName {
         match text.parse::<Reference>() {
             Ok(reference) => Ok(Self::Reference(reference)),
             Err(ReferenceError::LooksLikeId) => {
-                let digits = text.trim_start_matches("sha256:");
-                Ok(Self::Id(format!("sha256:{digits}")))
+                let digits = text.trim_start_matches(ID_PREFIX);
+                Ok(Self::Id(format!("{ID_PREFIX}{digits}")))
             }
             Err(ReferenceError::Empty) => Err(ImageNameError::Missing),
             Err(problem) => Err(ImageNameError::Invalid { text: text.to_owned(), problem }),
@@ -91,6 +93,7 @@ impl FromStr for ImageName {
     }
 }
 
+/// Allows specs to contain the name as [`crate::Text`].
 impl Value for ImageName {}
 
 impl Reference {
@@ -143,12 +146,9 @@ impl Reference {
         Ok(self)
     }
 
-    /// The same repository with `digest` and without a tag.
-    pub fn with_digest(mut self, digest: &str) -> Result<Self, ReferenceError> {
-        check_digest(digest)?;
-        self.tag = None;
-        self.digest = Some(digest.to_owned());
-        Ok(self)
+    /// Like [`Self::pinned_to`], but removes the tag.
+    pub fn with_digest(self, digest: &str) -> Result<Self, ReferenceError> {
+        Ok(Self { tag: None, ..self.pinned_to(digest)? })
     }
 
     /// Whether both refer to the same repository, regardless of tags and digests.
@@ -161,7 +161,7 @@ impl Reference {
         self.append_tag_and_digest(&format!("{}/{}", self.domain, self.path))
     }
 
-    /// Registry and repository in short form, without tag and digest: `web`.
+    /// Registry and repository in short form (`web`), which Docker calls the familiar name.
     pub fn familiar_name(&self) -> String {
         let long_name = || format!("{}/{}", self.domain, self.path);
         if self.domain != DOMAIN_DEFAULT {
@@ -218,8 +218,9 @@ impl FromStr for Reference {
         };
         // A colon before the last slash separates the registry's port.
         let after_slash = rest.rfind('/').map_or(0, |at| at + 1);
-        let (name, tag) = match rest[after_slash..].find(':') {
-            Some(at) => (&rest[..after_slash + at], Some(&rest[after_slash + at + 1..])),
+        let tag_colon = rest[after_slash..].find(':').map(|offset| after_slash + offset);
+        let (name, tag) = match tag_colon {
+            Some(at) => (&rest[..at], Some(&rest[at + 1..])),
             None => (rest, None),
         };
         let (domain, path) = split_name(name)?;
@@ -247,7 +248,7 @@ fn split_name(name: &str) -> Result<(String, String), ReferenceError> {
     } else {
         path.to_owned()
     };
-    if domain.len() + 1 + path.len() > NAME_BYTES_MAX {
+    if domain.len() + "/".len() + path.len() > NAME_BYTES_MAX {
         return Err(ReferenceError::TooLong);
     }
     Ok((domain.to_owned(), path))
@@ -257,12 +258,12 @@ fn split_name(name: &str) -> Result<(String, String), ReferenceError> {
 fn is_domain(first_component: &str) -> bool {
     first_component.contains(['.', ':'])
         || first_component == "localhost"
-        || first_component.bytes().any(|b| b.is_ascii_uppercase())
+        || first_component.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
 fn is_image_id(text: &str) -> bool {
-    let text = text.strip_prefix("sha256:").unwrap_or(text);
-    text.len() == 64 && text.bytes().all(is_lower_hex)
+    let digits = text.strip_prefix(ID_PREFIX).unwrap_or(text);
+    digits.len() == SHA256_DIGITS && digits.bytes().all(is_lower_hex)
 }
 
 fn is_lower_hex(byte: u8) -> bool {
@@ -270,28 +271,18 @@ fn is_lower_hex(byte: u8) -> bool {
 }
 
 fn check_domain(domain: &str) -> Result<(), ReferenceError> {
-    // An IPv6 address in brackets is checked at once, and leaves no hostname to check.
-    let (host, port) = if let Some(bracketed) = domain.strip_prefix('[') {
-        let (address, rest) = bracketed.split_once(']').ok_or(ReferenceError::BadDomain)?;
-        let is_address =
-            !address.is_empty() && address.bytes().all(|b| b.is_ascii_hexdigit() || b == b':');
-        if !is_address {
-            return Err(ReferenceError::BadDomain);
-        }
-        match rest.strip_prefix(':') {
-            Some(port) => (None, Some(port)),
-            None if rest.is_empty() => (None, None),
-            None => return Err(ReferenceError::BadDomain),
-        }
-    } else {
-        match domain.split_once(':') {
-            Some((host, port)) => (Some(host), Some(port)),
-            None => (Some(domain), None),
-        }
+    // The colons of an IPv6 address are in brackets, and separate no port.
+    let (host, port) = match domain.rsplit_once(':') {
+        Some((host, port)) if !port.contains(']') => (host, Some(port)),
+        Some(_) | None => (domain, None),
     };
-    let is_valid_host = host.is_none_or(|host| host.split('.').all(is_domain_component));
+    let is_in_ipv6 = |byte: u8| byte.is_ascii_hexdigit() || byte == b':';
+    let is_valid_host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => !address.is_empty() && address.bytes().all(is_in_ipv6),
+        None => host.split('.').all(is_domain_component),
+    };
     let is_valid_port =
-        port.is_none_or(|port| !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()));
+        port.is_none_or(|port| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()));
     if is_valid_host && is_valid_port { Ok(()) } else { Err(ReferenceError::BadDomain) }
 }
 
@@ -299,14 +290,14 @@ fn is_domain_component(part: &str) -> bool {
     !part.is_empty()
         && !part.starts_with('-')
         && !part.ends_with('-')
-        && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+        && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
 fn check_path(path: &str) -> Result<(), ReferenceError> {
     if path.split('/').all(is_path_component) {
         return Ok(());
     }
-    if path.bytes().any(|b| b.is_ascii_uppercase()) {
+    if path.bytes().any(|byte| byte.is_ascii_uppercase()) {
         return Err(ReferenceError::Uppercase);
     }
     Err(ReferenceError::BadPath)
@@ -314,22 +305,24 @@ fn check_path(path: &str) -> Result<(), ReferenceError> {
 
 /// Letters and digits, separated by one `.`, one or two `_`, or any number of dashes.
 fn is_path_component(part: &str) -> bool {
-    let is_alphanumeric = |b: u8| matches!(b, b'a'..=b'z' | b'0'..=b'9');
+    let is_lower_alphanumeric = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9');
     let bytes = part.as_bytes();
     let (Some(&first), Some(&last)) = (bytes.first(), bytes.last()) else { return false };
-    if !is_alphanumeric(first) || !is_alphanumeric(last) {
+    if !is_lower_alphanumeric(first) || !is_lower_alphanumeric(last) {
         return false;
     }
-    bytes.split(|&b| is_alphanumeric(b)).all(|separator| {
-        matches!(separator, b"" | b"." | b"_" | b"__") || separator.iter().all(|&b| b == b'-')
+    // Splitting at the letters and digits leaves the separators, and empty slices.
+    bytes.split(|&byte| is_lower_alphanumeric(byte)).all(|separator| {
+        matches!(separator, b"" | b"." | b"_" | b"__") || separator.iter().all(|&byte| byte == b'-')
     })
 }
 
-/// Checks the tag of a reference.
+/// Accepts letters, digits and `_` and, except at the start, `.` and `-`.
 pub fn check_tag(tag: &str) -> Result<(), ReferenceError> {
-    let is_word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
+    let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let has_valid_start = tag.bytes().next().is_some_and(is_word);
-    let has_valid_characters = tag.bytes().all(|b| is_word(b) || b == b'.' || b == b'-');
+    let has_valid_characters =
+        tag.bytes().all(|byte| is_word(byte) || byte == b'.' || byte == b'-');
     if has_valid_start && has_valid_characters && tag.len() <= TAG_BYTES_MAX {
         Ok(())
     } else {
@@ -340,10 +333,10 @@ pub fn check_tag(tag: &str) -> Result<(), ReferenceError> {
 fn check_digest(digest: &str) -> Result<(), ReferenceError> {
     let (algorithm, hex) = digest.split_once(':').ok_or(ReferenceError::BadDigest)?;
     let digits = match algorithm {
-        "sha256" => 64,
+        "sha256" => SHA256_DIGITS,
         "sha384" => 96,
         "sha512" => 128,
-        _other => return Err(ReferenceError::BadDigest),
+        _ => return Err(ReferenceError::BadDigest),
     };
     if hex.len() == digits && hex.bytes().all(is_lower_hex) {
         Ok(())

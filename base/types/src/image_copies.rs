@@ -19,8 +19,8 @@ pub const NODE_COPIES_MAX: usize = NODE_IMAGES_MAX - 64;
 /// An image that a node must keep.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ImageCopy {
-    /// `REPOSITORY@DIGEST`, without a tag, because the tag may already name a newer image. Only a
-    /// copy that follows a moved volume keeps its tag, if the node has no image with that tag.
+    /// `REPOSITORY@DIGEST`, usually without a tag, which may already name a newer image. It has a
+    /// tag if the image is copied along with a moving volume, for tasks that look it up by tag.
     pub name: Reference,
     /// Nodes from which to download the image; empty if this node has it with all signatures.
     pub sources: Vec<(NodeId, IpAddr)>,
@@ -47,7 +47,7 @@ pub fn is_available(node: &Node) -> bool {
     }
 }
 
-/// The nodes that have reported an image, in any state.
+/// The nodes that have reported an image, in any state, each with its description of the image.
 #[derive(Clone, Debug, Default)]
 pub struct Holders<'a>(pub BTreeMap<NodeId, (&'a Node, &'a NodeImage)>);
 
@@ -74,7 +74,7 @@ impl<'a> Holders<'a> {
         let mut by_digest: BTreeMap<&str, Self> =
             digests.map(|digest| (digest, Self::default())).collect();
         if by_digest.is_empty() {
-            return by_digest;
+            return by_digest; // This only saves the pass over all nodes.
         }
         for node in nodes {
             for image in node.description.iter().flat_map(|description| &description.images) {
@@ -102,19 +102,17 @@ impl<'a> Holders<'a> {
         self.nodes().filter(|node| is_available(node))
     }
 
-    /// Whether a node lacks the image, and can get a copy from an available holder.
+    /// Whether `receiver` lacks the image, and can get a copy from an available holder.
     #[must_use]
-    pub fn can_supply(&self, node: &Node) -> bool {
-        let mut available = self.available();
-        is_available(node)
-            && !self.contains(node)
-            && supports(node, IMAGE_COPIES_LEVEL)
-            && available.any(|holder| has_same_platform(holder, node))
+    pub fn can_supply(&self, receiver: &Node) -> bool {
+        is_available(receiver)
+            && !self.contains(receiver)
+            && supports(receiver, IMAGE_COPIES_LEVEL)
+            && self.available().any(|holder| has_same_platform(holder, receiver))
     }
 }
 
-/// Whether two nodes can use each other's images. A node stores only the layers for its own
-/// platform.
+/// Whether two nodes can use each other's images: each stores only the layers for its platform.
 #[must_use]
 pub fn has_same_platform(node: &Node, other: &Node) -> bool {
     let descriptions = node.description.as_ref().zip(other.description.as_ref());
@@ -139,8 +137,7 @@ mod tests {
             let mut task = TaskSpec::default();
             task.container.image = image.into();
             task.placement.platforms = platforms;
-            let found = task.image_without_registry();
-            assert_eq!(found.is_some(), expected, "{image}");
+            assert_eq!(task.image_without_registry().is_some(), expected, "{image}");
         }
     }
 }

@@ -52,7 +52,7 @@ pub mod system;
 pub mod task;
 pub mod task_key;
 pub mod task_state;
-pub mod testing;
+pub mod testing; // Not `cfg(test)`, because the tests of other crates use it.
 pub mod text;
 pub mod text_file;
 pub mod timestamp;
@@ -121,10 +121,10 @@ pub struct Meta {
     pub updated_at: Timestamp,
 }
 
-/// User-defined labels. The order is fixed, which keeps listings stable.
+/// User-defined labels, sorted by key, which keeps listings stable.
 pub type Labels = std::collections::BTreeMap<String, String>;
 
-/// For serde's `skip_serializing_if`.
+/// Whether a value equals its default, so that serde's `skip_serializing_if` can omit it.
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -23,7 +23,7 @@ pub const CPU_PERIODS: RangeInclusive<u64> = 1000..=1_000_000;
 /// Fields of Docker's API as a client has written them, by name.
 pub type Requested = serde_json::Map<String, serde_json::Value>;
 
-/// Settings of a local container.
+/// Settings of a local container. As in Docker's API, an empty text or 0 means "not set".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocalSpec {
@@ -31,7 +31,7 @@ pub struct LocalSpec {
     pub task: Arc<TaskSpec>,
     pub network_mode: NetworkMode,
     pub networks: Vec<NetworkEndpoint>,
-    /// The published port 0 selects any free port, which can differ for each run.
+    /// Ports to publish on the node. The number 0 selects any free one, again for each run.
     pub ports: Vec<PublishedPort>,
     pub port_ranges: Vec<PortRange>,
     /// Whether all exposed ports are published.
@@ -39,41 +39,41 @@ pub struct LocalSpec {
     /// Exposed ports such as `80/tcp`, in addition to those of the image.
     pub exposed_ports: Vec<String>,
     pub restart: RestartPolicy,
-    /// Whether it is removed with its anonymous volumes when it ends.
+    /// Whether the container is removed with its anonymous volumes when it ends.
     pub auto_remove: bool,
-    /// Whether its programs can control the node.
+    /// Whether the container's programs can control the node.
     pub privileged: bool,
     pub pid_mode: PidMode,
     pub ipc_mode: IpcMode,
     pub uts_mode: HostMode,
-    /// Containers whose mounts it receives when it is created, as `CONTAINER[:ro|:rw]`.
+    /// Containers whose mounts this one receives when it is created, as `CONTAINER[:ro|:rw]`.
     pub volumes_from: Vec<String>,
     pub userns_mode: HostMode,
     /// Legacy links to other containers (`--link`), as `CONTAINER[:ALIAS]`.
     pub links: Vec<String>,
     /// Parent cgroup; empty for the node's default.
     pub cgroup_parent: String,
-    /// Maximum size of the files that it writes; 0 means unlimited.
+    /// Maximum size of the files that the container writes; 0 means unlimited.
     pub storage_bytes: u64,
     /// Arbitrary values for programs that prepare the container.
     pub annotations: Labels,
-    /// Whether it sees the cgroups of the node.
+    /// Whether the container sees the cgroups of the node.
     #[serde(skip_serializing_if = "HostMode::is_isolated")]
     pub cgroupns_mode: HostMode,
-    /// Whether its standard input is closed when an attached client closes its own. With `None`,
-    /// only a client that has attached before the start closes it.
+    /// Whether standard input is closed when an attached client closes its own: with `true` for any
+    /// client, with `false` for none, and with `None` for one that has attached before the start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin_once: Option<bool>,
     /// The masked and read-only kernel paths; `None` means the defaults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub system_paths: Option<SystemPaths>,
-    /// The period of its CPU quota; `None` means [`CPU_PERIOD_DEFAULT`].
+    /// The period of the CPU quota; `None` means [`CPU_PERIOD_DEFAULT`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_period_us: Option<u64>,
     /// The shell that runs a `CMD-SHELL` health check; empty for the shell of the image.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
-    /// Size of its terminal until a client sets another one.
+    /// Size of the terminal until a client sets another one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console_size: Option<ConsoleSize>,
     /// The fields as the client has sent them, because clients compare the result of `inspect` with
@@ -91,13 +91,13 @@ pub struct ConsoleSize {
 
 /// Converts a limit in billionths of a CPU to microseconds per period.
 pub fn cpu_quota_us(nano_cpus: u64, period_us: u64) -> u64 {
-    // Rounds up, because the conversion from a quota to billionths has rounded down.
+    // A quota from Docker's API is stored as billionths, rounded down. Rounding up restores it.
     let quota = (u128::from(nano_cpus) * u128::from(period_us)).div_ceil(1_000_000_000);
     u64::try_from(quota).unwrap_or(u64::MAX)
 }
 
 impl LocalSpec {
-    /// The names or IDs of the containers whose namespaces it joins.
+    /// The keys of the containers whose namespaces this one joins, for the caller to replace.
     pub fn namespace_owners(&mut self) -> impl Iterator<Item = &mut String> {
         let mut keys = vec![];
         if let NetworkMode::Container(key) = &mut self.network_mode {
@@ -112,7 +112,7 @@ impl LocalSpec {
         keys.into_iter()
     }
 
-    /// Publishes the ports of one request on this node. Several node ports for the same container
+    /// Publishes the ports of one `--publish` value. Several node ports for the same container
     /// port, as in `8000-8010:80`, become a range of which the first free port is used.
     pub fn publish(&mut self, mut ports: Vec<PublishedPort>) {
         for port in &mut ports {
@@ -136,7 +136,7 @@ pub struct PortRange {
 }
 
 impl PortRange {
-    /// The range, if these are several ports of the node for the same port of the container.
+    /// The range, if the consecutive ports of one `--publish` value all lead to one container port.
     pub fn of(ports: &[PublishedPort]) -> Option<Self> {
         let [first, .., last] = ports else { return None };
         let range = Self { port: first.clone(), last: last.published_port };
@@ -184,7 +184,7 @@ pub struct ContainerAttachments {
     pub problem: String,
 }
 
-/// Condition for starting a container again after its end.
+/// When and how often a container starts again after its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestartPolicy {

@@ -14,7 +14,7 @@ pub use syslog::{SyslogAddress, SyslogFormat, SyslogTls};
 
 const DRIVERS: [&str; 5] = ["json-file", "local", "journald", "syslog", "none"];
 
-/// Options of the drivers that write files.
+/// Options of the drivers that write files: the size, the number and the compression of these.
 const FILE_OPTIONS: [&str; 3] = ["max-size", "max-file", "compress"];
 /// The same options for the cache: the local copy of logs that go to journald or syslog.
 const CACHE_OPTIONS: [&str; 3] = ["cache-max-size", "cache-max-file", "cache-compress"];
@@ -22,10 +22,10 @@ const CACHE_DISABLED: &str = "cache-disabled";
 const COMMON_OPTIONS: [&str; 7] =
     ["mode", "max-buffer-size", "tag", "labels", "labels-regex", "env", "env-regex"];
 
-/// Smallest size of a log file or a buffer in bytes.
-const SIZE_MIN: u64 = 1 << 10;
+/// Smallest size of a log file or a buffer.
+const SIZE_BYTES_MIN: u64 = 1 << 10;
 /// Largest buffer in bytes, because it is memory of the node and not of the container.
-const BUFFER_MAX: u64 = 1 << 30;
+const BUFFER_BYTES_MAX: u64 = 1 << 30;
 /// Default size of the buffer in bytes, as in Docker.
 pub const BUFFER_DEFAULT: u64 = 1 << 20;
 /// Maximum number of log files of a container.
@@ -58,7 +58,7 @@ pub struct LogDriverError {
 /// The parsed options of a [`LogDriver`].
 #[derive(Clone, Debug)]
 pub struct LogSettings {
-    /// Files on the node, which `service logs` reads.
+    /// Files on the node, which `service logs` reads; `None` if the node keeps no logs.
     pub files: Option<LogFiles>,
     /// Where logs are sent in addition.
     pub receiver: Option<LogReceiver>,
@@ -114,9 +114,10 @@ impl LogDriver {
         if driver.name == node.name {
             // TLS options are invalid for a syslog server without TLS, so it inherits none.
             let is_tls = syslog::has_tls(&requested.options, &node.options);
-            let options = node.options.iter();
-            for (key, value) in options.filter(|(key, _)| is_tls || !syslog::is_tls_option(key)) {
-                driver.options.entry(key.clone()).or_insert_with(|| value.clone());
+            for (key, value) in &node.options {
+                if is_tls || !syslog::is_tls_option(key) {
+                    driver.options.entry(key.clone()).or_insert_with(|| value.clone());
+                }
             }
         }
         driver
@@ -139,13 +140,14 @@ impl LogDriver {
                     allowed.join(", ")
                 ),
             };
-            return Err(error(unknown, problem));
+            return Err(option_error(unknown, problem));
         }
         let (files, receiver) = match self.name.as_str() {
             "none" => (None, None),
             "journald" => (self.cache()?, Some(LogReceiver::Journald)),
             "syslog" => (self.cache()?, Some(syslog::receiver(&self.options)?)),
-            _ => (Some(self.files(FILE_OPTIONS)?), None),
+            // `allowed_options` has rejected all other names except `json-file` and `local`.
+            _ => (Some(self.parse_files(FILE_OPTIONS)?), None),
         };
         Ok(LogSettings {
             files,
@@ -179,7 +181,7 @@ impl LogDriver {
         })
     }
 
-    fn files(&self, keys: [&str; 3]) -> Result<LogFiles, LogDriverError> {
+    fn parse_files(&self, keys: [&str; 3]) -> Result<LogFiles, LogDriverError> {
         let [size_key, count_key, compress_key] = keys;
         let default = LogFiles::default();
         let count_max = match self.options.get(count_key) {
@@ -187,26 +189,26 @@ impl LogDriver {
             Some(text) => {
                 let number = text.parse().ok().filter(|number| (1..=FILES_MAX).contains(number));
                 let problem = || format!("{text:?} is not a number from 1 to {FILES_MAX}");
-                number.ok_or_else(|| error(count_key, problem()))?
+                number.ok_or_else(|| option_error(count_key, problem()))?
             }
         };
-        let is_compressed = boolean(&self.options, compress_key)?;
+        let is_compressed = parse_boolean(&self.options, compress_key)?;
         if is_compressed && count_max == 1 {
             let problem =
                 format!("only complete files are compressed: set {count_key} to 2 or more");
-            return Err(error(compress_key, problem));
+            return Err(option_error(compress_key, problem));
         }
         Ok(LogFiles {
-            size_max: self.size(size_key, u64::MAX)?.unwrap_or(default.size_max),
+            size_max: self.parse_size(size_key)?.unwrap_or(default.size_max),
             count_max,
             compress: is_compressed,
         })
     }
 
-    /// The local copy of logs that a driver sends elsewhere; `None` if it is disabled.
+    /// The local copy of logs that go elsewhere; `None` if disabled. Its options must be valid.
     fn cache(&self) -> Result<Option<LogFiles>, LogDriverError> {
-        let files = self.files(CACHE_OPTIONS)?;
-        let is_disabled = boolean(&self.options, CACHE_DISABLED)?;
+        let files = self.parse_files(CACHE_OPTIONS)?;
+        let is_disabled = parse_boolean(&self.options, CACHE_DISABLED)?;
         Ok(if is_disabled { None } else { Some(files) })
     }
 
@@ -216,42 +218,46 @@ impl LogDriver {
             Some("non-blocking") => false,
             Some(other) => {
                 let problem = format!("{other:?} is not a mode: use blocking or non-blocking");
-                return Err(error("mode", problem));
+                return Err(option_error("mode", problem));
             }
         };
-        match self.size("max-buffer-size", BUFFER_MAX)? {
-            Some(_) if is_blocking => {
-                let problem = "it requires the option mode=non-blocking".to_owned();
-                Err(error("max-buffer-size", problem))
+        let key = "max-buffer-size";
+        match self.parse_size(key)? {
+            Some(size) if size > BUFFER_BYTES_MAX => {
+                Err(self.size_error(key, "it must be at most 1g"))
             }
-            None if is_blocking => Ok(None),
-            size => Ok(Some(size.unwrap_or(BUFFER_DEFAULT))),
+            size if !is_blocking => Ok(Some(size.unwrap_or(BUFFER_DEFAULT))),
+            Some(_) => {
+                Err(option_error(key, "it requires the option mode=non-blocking".to_owned()))
+            }
+            None => Ok(None),
         }
     }
 
-    /// The value of a size option. `max` is `BUFFER_MAX`, which the error names, or `u64::MAX`.
-    fn size(&self, key: &str, max: u64) -> Result<Option<u64>, LogDriverError> {
+    fn parse_size(&self, key: &str) -> Result<Option<u64>, LogDriverError> {
         let Some(text) = self.options.get(key) else { return Ok(None) };
-        let invalid =
-            |problem: &str| error(key, format!("{text:?} is not a valid size: {problem}"));
-        match size::bytes(text).map_err(|problem| invalid(&problem))? {
-            ..SIZE_MIN => Err(invalid("it must be at least 1k")),
-            size if size > max => Err(invalid("it must be at most 1g")),
+        match size::bytes(text).map_err(|problem| self.size_error(key, &problem))? {
+            ..SIZE_BYTES_MIN => Err(self.size_error(key, "it must be at least 1k")),
             size => Ok(Some(size)),
         }
     }
+
+    /// The error for the size in an option that is set.
+    fn size_error(&self, key: &str, problem: &str) -> LogDriverError {
+        option_error(key, format!("{:?} is not a valid size: {problem}", self.options[key]))
+    }
 }
 
-fn error(key: &str, problem: String) -> LogDriverError {
+fn option_error(key: &str, problem: String) -> LogDriverError {
     LogDriverError { field: format!("Options[{key:?}]"), problem }
 }
 
 /// The value of an option that is false by default.
-fn boolean(options: &BTreeMap<String, String>, key: &str) -> Result<bool, LogDriverError> {
+fn parse_boolean(options: &BTreeMap<String, String>, key: &str) -> Result<bool, LogDriverError> {
     match options.get(key).map(String::as_str) {
         None | Some("false") => Ok(false),
         Some("true") => Ok(true),
-        Some(other) => Err(error(key, format!("{other:?} is not true or false"))),
+        Some(other) => Err(option_error(key, format!("{other:?} is not true or false"))),
     }
 }
 

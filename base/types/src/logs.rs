@@ -15,7 +15,6 @@ pub struct LogSelector {
 }
 
 impl LogSelector {
-    /// Whether the logs of this task are selected.
     pub fn selects(&self, task: &Task) -> bool {
         self.tasks.contains(&task.id)
             || self.services.contains(&task.service_id)
@@ -30,9 +29,9 @@ pub struct LogOptions {
     pub follow: bool,
     /// Number of lines from the end; `None` for all.
     pub tail: Option<u64>,
-    /// Only lines since this time; zero for all.
+    /// Only lines since this time. As in Docker's API, zero means no limit.
     pub since: Timestamp,
-    /// Only lines until this time; zero for all.
+    /// Only lines until this time; zero means no limit too.
     pub until: Timestamp,
     /// Include the labels and environment variables that the log driver selects.
     pub details: bool,
@@ -69,8 +68,7 @@ pub struct LogLine {
     pub stream: LogStreamName,
     /// The line without its line break.
     pub text: Vec<u8>,
-    /// Whether the program wrote no line break after the text: it is a part of a long line, or the
-    /// last output.
+    /// Whether no line break followed the text: it is a part of a long line, or the last output.
     pub is_partial: bool,
     /// Labels and environment variables of the container, if requested.
     pub details: Labels,
@@ -85,7 +83,7 @@ pub struct TaskLogLine {
     pub line: LogLine,
 }
 
-/// New lines, and errors about missing output.
+/// Lines of several tasks, and errors about missing output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogBatch {
     /// The lines of each task are in order; those of different tasks can be mixed.

@@ -25,19 +25,19 @@ pub const DATA_PATH_PORT_DEFAULT: u16 = 4789;
 /// UDP port for gossip between nodes, the same as in Docker.
 pub const GOSSIP_PORT: u16 = 7946;
 
-/// TCP port for transfers of images between nodes. Docker uses this port between nodes too.
+/// TCP port for transfers of images between nodes. Firewalls set up for Docker already allow it.
 pub const IMAGE_PORT: u16 = GOSSIP_PORT;
 
 /// UDP port for encrypted traffic between nodes (WireGuard).
 pub const ENCRYPTED_PORT: u16 = 51_820;
 
-/// The first VXLAN network identifier (VNI) to allocate, as in Swarm.
+/// The first VXLAN network identifier (VNI) to allocate, as in Docker.
 pub const VNI_MIN: u32 = 4096;
 
 /// The last VXLAN network identifier: it has 24 bits.
 pub const VNI_MAX: u32 = (1 << 24) - 1;
 
-/// Ports that are allocated for services without a published port number, as in Swarm.
+/// Ports that are allocated for services without a published port number, as in Docker.
 pub const PORTS_DYNAMIC: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 
 /// Seconds for which clients may cache the addresses of tasks. A task that is to stop keeps serving
@@ -51,17 +51,6 @@ pub const PROXY_ADDRESS_OPTION: &str = "swarm.proxy-address";
 /// default applications trust forwarding headers only from such addresses.
 pub const PROXY_ADDRESS_DEFAULT: &str = "192.168.255.254";
 
-impl NetworkSpec {
-    /// The value of [`PROXY_ADDRESS_OPTION`]. Without one, tasks see the gateway of the ingress
-    /// network.
-    #[must_use]
-    pub fn proxy_address(&self) -> Option<Ipv4Addr> {
-        let address: Ipv4Addr = self.options.get(PROXY_ADDRESS_OPTION)?.parse().ok()?;
-        (self.ingress && address.is_private()).then_some(address)
-    }
-}
-
-/// A network of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Network {
@@ -125,9 +114,20 @@ impl Default for NetworkSpec {
     }
 }
 
+impl NetworkSpec {
+    /// The value of [`PROXY_ADDRESS_OPTION`]; `None` unless this is the ingress network, and the
+    /// value is a private IPv4 address. Tasks then see the gateway of the ingress network.
+    #[must_use]
+    pub fn proxy_address(&self) -> Option<Ipv4Addr> {
+        let address: Ipv4Addr = self.options.get(PROXY_ADDRESS_OPTION)?.parse().ok()?;
+        (self.ingress && address.is_private()).then_some(address)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkDriver {
+    /// One network across all nodes, tunneled with VXLAN.
     #[default]
     Overlay,
     /// A bridge on each node, with NAT for external traffic.
@@ -232,7 +232,7 @@ pub fn endpoint_mac(address: IpAddr) -> Mac {
     }
 }
 
-/// MAC address of a node's bridge on the ingress network: `02:4e` and the node's unique number.
+/// MAC address of a node's bridge on the ingress network: `02:4e` and its `Node::network_index`.
 #[must_use]
 pub fn node_mac(index: u32) -> Mac {
     let [a, b, c, d] = index.to_be_bytes();
@@ -253,9 +253,9 @@ mod tests {
     use super::{endpoint_mac, node_mac};
 
     #[test]
-    fn endpoint_and_node_macs_differ() {
-        assert_eq!(endpoint_mac("10.0.0.5".parse().unwrap()), [2, 0x42, 10, 0, 0, 5]);
-        assert_eq!(endpoint_mac("fd00::1:2".parse().unwrap()), [2, 0x46, 0, 1, 0, 2]);
-        assert_eq!(node_mac(258), [2, 0x4e, 0, 0, 1, 2]);
+    fn macs_are_derived_from_address_or_index() {
+        assert_eq!(endpoint_mac("10.0.0.5".parse().unwrap()), [0x02, 0x42, 10, 0, 0, 5]);
+        assert_eq!(endpoint_mac("fd00::1:2".parse().unwrap()), [0x02, 0x46, 0, 1, 0, 2]);
+        assert_eq!(node_mac(0x0102), [0x02, 0x4e, 0, 0, 1, 2]);
     }
 }

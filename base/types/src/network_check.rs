@@ -1,5 +1,5 @@
-//! Results of `swarmctl network verify`. Managers compare the store with the records of networks,
-//! tasks, services and nodes that a node has received, and the node compares those with its kernel.
+//! Results of `swarmctl network verify`. Managers compare the store with the records in a node's
+//! endpoint table, and the node compares that table with its kernel.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +16,13 @@ pub struct NetworkCheck {
     pub networks: Vec<NetworkId>,
     /// Differences that were found. All were repaired, except those in `unrepaired`.
     pub differences: Vec<NetworkDifference>,
-    /// Differences that could not be repaired, with reasons.
+    /// Messages about differences that could not be repaired, and about failed checks.
     pub unrepaired: Vec<String>,
-    /// Number of complete comparisons since the daemon started.
+    /// Number of passes, which are complete comparisons, since the daemon started.
     pub passes: u64,
-    /// Duration of the last comparison in microseconds.
+    /// Duration of the last pass in microseconds.
     pub pass_last_us: u64,
-    /// Number of differences found since the daemon started, by kind.
+    /// Number of differences since the daemon started, by kind. A repair is attempted for each.
     pub repairs: BTreeMap<String, u64>,
     /// Number of changes that the kernel rejected since the daemon started.
     pub failed_changes: u64,
@@ -32,7 +32,7 @@ pub struct NetworkCheck {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkDifference {
-    /// Kind of the state: link, address, forwarding, neighbor, filter, container or dns.
+    /// The kind, only for display: link, address, forwarding, neighbor, filter, container or dns.
     pub kind: String,
     /// The network, if the difference affects only one.
     pub network: Option<NetworkId>,
@@ -47,20 +47,20 @@ pub struct NodeCheck {
     pub hostname: String,
     /// The reason why there is no result; empty on success.
     pub problem: String,
-    /// Records that differed from the store. The node has received them again.
+    /// Records that differed from the store, such as `task ID`. The node has received them again.
     pub stale: Vec<String>,
     /// Number of records that the node has now: networks, tasks, services and nodes.
     pub records: u64,
-    /// Fingerprint of these records; the same on the node and the managers.
+    /// Checksum of the records that were sent. If the node's differs, all are sent again.
     pub fingerprint: u64,
     /// Result of the node's comparison.
     pub check: NetworkCheck,
-    /// Result of checking the machine, if requested.
+    /// Result of checking the machine; the default value if that was not requested.
     pub host: HostCheck,
 }
 
 impl NodeCheck {
-    /// True if the node responded and its state matched the store.
+    /// True if the node responded, and store, records and kernel all matched. Ignores `host`.
     pub fn is_good(&self) -> bool {
         self.problem.is_empty()
             && self.stale.is_empty()

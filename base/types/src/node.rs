@@ -1,4 +1,5 @@
-//! Nodes of the cluster.
+//! Nodes of the cluster. Serde only writes the view of `inspect`: the store uses protobuf, in which
+//! an absent value is zero or an empty text, and can include fields with `serde(skip)`.
 
 use std::net::IpAddr;
 
@@ -9,7 +10,6 @@ use crate::resources::Resources;
 use crate::volume_move::MoveReport;
 use crate::{Labels, Meta, NodeId, Platform, Timestamp};
 
-/// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Node {
@@ -34,12 +34,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// See [`NodeDescription::missing_volumes`].
-    #[must_use]
-    pub fn missing_volumes(&self) -> &[String] {
-        self.description.as_ref().map_or(&[], |description| &description.missing_volumes)
-    }
-
     /// A worker that has not registered yet.
     #[must_use]
     pub fn new(id: NodeId) -> Self {
@@ -54,6 +48,12 @@ impl Node {
             network_index: 0,
             certificate: NodeCertificate::default(),
         }
+    }
+
+    /// See [`NodeDescription::missing_volumes`].
+    #[must_use]
+    pub fn missing_volumes(&self) -> &[String] {
+        self.description.as_ref().map_or(&[], |description| &description.missing_volumes)
     }
 
     /// The hostname, or the node ID if no hostname was reported yet.
@@ -104,6 +104,7 @@ pub struct NodeSpec {
     pub availability: Availability,
 }
 
+/// Every node can run tasks; a worker does nothing else.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -124,7 +125,7 @@ impl std::fmt::Display for NodeRole {
     }
 }
 
-/// Availability of a node for tasks.
+/// Whether a node accepts new tasks (`Active`), only keeps its tasks, or gives them up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Availability {
@@ -159,7 +160,6 @@ pub struct NodeDescription {
     /// Labels from the daemon's command line.
     pub engine_labels: Labels,
     pub network: NodeNetwork,
-    /// Trusted root CA and certificate issuer.
     #[serde(rename = "TLSInfo", skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsInfo>,
     /// Images on the node, at most [`NODE_IMAGES_MAX`].
@@ -175,7 +175,7 @@ pub struct NodeDescription {
     /// missing. Only the node sets this field, and managers do not store it.
     #[serde(skip)]
     pub removed_volumes: Vec<String>,
-    /// Volumes that the node had, and has lost. Tasks wait for them. Only managers set it.
+    /// Volumes that the node no longer reports although no user removed them. Set by managers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_volumes: Vec<String>,
     /// Progress of the volume moves in which the node takes part.
@@ -183,7 +183,7 @@ pub struct NodeDescription {
     pub volume_moves: Vec<MoveReport>,
     /// Highest feature level that the daemon supports; 0 from the first releases.
     pub feature_level: u32,
-    /// Whether its default log driver keeps no logs on the node for `service logs` to read.
+    /// Whether its default log driver keeps no local logs, so that `service logs` shows nothing.
     pub has_unreadable_logs: bool,
 }
 
@@ -196,13 +196,16 @@ pub const NODE_VOLUMES_MAX: usize = 512;
 /// Maximum number of public addresses that a node reports.
 pub const PUBLIC_ADDRESSES_MAX: usize = 16;
 
+/// Maximum number of subnets that a node reports.
+pub const MACHINE_SUBNETS_MAX: usize = 256;
+
 /// Whether an address is routed on the internet. The ranges for documentation count as public.
 #[must_use]
 pub fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => {
-            // "This network", loopback, multicast and above, and 100.64.0.0/10, which carrier-grade
-            // NAT and Tailscale use.
+            // 0.0.0.0/8, 127.0.0.0/8 (loopback), everything from 224.0.0.0 (multicast and
+            // reserved), and 100.64.0.0/10, which carrier-grade NAT and Tailscale use.
             let is_reserved =
                 matches!(address.octets(), [0 | 127 | 224.., ..] | [100, 64..128, ..]);
             !(is_reserved || address.is_private() || address.is_link_local())
@@ -211,9 +214,6 @@ pub fn is_public(address: IpAddr) -> bool {
         IpAddr::V6(address) => (0x2000..0x4000).contains(&address.segments()[0]),
     }
 }
-
-/// Maximum number of subnets that a node reports.
-pub const MACHINE_SUBNETS_MAX: usize = 256;
 
 /// A volume on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -271,8 +271,7 @@ impl NodeNetwork {
     }
 }
 
-/// The trusted root CA and the certificate issuer that a node reports. Shows the progress of a root
-/// rotation.
+/// The root CA and the issuer that a node reports, which show the progress of a root rotation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TlsInfo {
@@ -293,8 +292,8 @@ pub struct NodeStatus {
     pub message: String,
     /// Address of the node's last connection.
     pub addr: Option<IpAddr>,
-    /// Whether its machine has not answered for [`crate::ClusterSpec::replace_after`]. Its state is
-    /// `Unknown` until it returns or is down.
+    /// Whether its machine has not answered for [`crate::ClusterSpec::replace_after`], so that
+    /// replacements of its tasks start. Its state is `Unknown` until it returns or is down.
     #[serde(skip)]
     pub is_unreachable: bool,
 }
@@ -305,7 +304,7 @@ pub enum NodeState {
     /// The node has not connected since the last leader election, or is unreachable.
     #[default]
     Unknown,
-    /// The node has been unreachable for the grace period, and its tasks are given up.
+    /// It was unreachable for [`crate::ClusterSpec::disconnect_grace`]; its tasks are given up.
     Down,
     /// The node is connected.
     Ready,

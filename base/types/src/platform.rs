@@ -4,8 +4,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Operating system and architecture. In the placement of a service, an empty field matches any
-/// value.
+/// Added to the fit of images with the processor's own architecture, so that they beat 32-bit ones.
+const NATIVE_BONUS: u32 = 1000;
+/// The level, or number of the variant, of 64-bit ARM. It also runs 32-bit images up to that level.
+const ARM_V8: u32 = 8;
+
+/// Operating system and architecture. In a service's placement, an empty field matches any value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Platform {
@@ -46,29 +50,28 @@ impl Platform {
         }
     }
 
-    /// Whether an image for `other` runs on this platform.
-    pub fn can_run(&self, other: &Self) -> bool {
-        self.fit(other).is_some()
+    /// Whether an image for the platform `image` runs on this one.
+    pub fn can_run(&self, image: &Self) -> bool {
+        self.fit(image).is_some()
     }
 
-    /// Compatibility of an image for `other` with this platform: `None` if it cannot run, otherwise
-    /// higher values are better.
-    ///
-    /// As in containerd, 64-bit processors also run 32-bit images if there is no other, and images
-    /// without a platform (old archives) are considered compatible.
-    pub fn fit(&self, other: &Self) -> Option<u32> {
-        if !other.os.is_empty() && !self.os.eq_ignore_ascii_case(&other.os) {
+    /// How well an image for the platform `image` suits this one: `None` if it cannot run, and
+    /// otherwise higher is better. As in containerd, 32-bit images rank below native ones on 64-bit
+    /// processors, and images without an architecture (old archives) count as native.
+    pub fn fit(&self, image: &Self) -> Option<u32> {
+        if !image.os.is_empty() && !self.os.eq_ignore_ascii_case(&image.os) {
             return None;
         }
         let (own_arch, own_level) = self.normalized()?;
-        let (image_arch, image_level) = other.normalized()?;
-        let (level_max, bonus) = match (own_arch.as_str(), image_arch.as_str()) {
+        let (image_arch, image_level) = image.normalized()?;
+        let level_max = match (own_arch.as_str(), image_arch.as_str()) {
             (_, "") => return Some(NATIVE_BONUS),
-            (own, image) if own == image => (own_level, NATIVE_BONUS),
-            ("amd64", "386") => (own_level, 0),
-            ("arm64", "arm") => (8, 0), // 32-bit variants up to v8.
-            _other => return None,
+            _ if own_arch == image_arch => own_level,
+            ("amd64", "386") => own_level,
+            ("arm64", "arm") => ARM_V8,
+            _ => return None,
         };
+        let bonus = if own_arch == image_arch { NATIVE_BONUS } else { 0 };
         (image_level <= level_max).then_some(bonus + image_level)
     }
 
@@ -91,7 +94,7 @@ fn go_name_and_baseline(architecture: &str) -> (String, u32) {
     let (name, baseline) = match name.as_str() {
         "x86_64" | "x86-64" => ("amd64", 1),
         "i386" => ("386", 1),
-        "aarch64" | "arm64" => ("arm64", 8),
+        "aarch64" | "arm64" => ("arm64", ARM_V8),
         "arm" | "armhf" => ("arm", 7),
         "armel" => ("arm", 6),
         other => (other, 1),
@@ -102,18 +105,17 @@ fn go_name_and_baseline(architecture: &str) -> (String, u32) {
 /// True if both names are the same architecture. The kernel uses `x86_64` and `aarch64`, image
 /// indexes use `amd64` and `arm64`. Ignores case.
 #[must_use]
-pub fn same_architecture(a: &str, b: &str) -> bool {
-    let [(a, _), (b, _)] = [a, b].map(go_name_and_baseline);
-    a == b
+pub fn same_architecture(first: &str, second: &str) -> bool {
+    let (first_name, _) = go_name_and_baseline(first);
+    let (second_name, _) = go_name_and_baseline(second);
+    first_name == second_name
 }
-
-/// Added to the fit of images with the processor's own architecture, so that they beat 32-bit ones.
-const NATIVE_BONUS: u32 = 1000;
 
 impl fmt::Display for Platform {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let or_unknown = |text: &str| if text.is_empty() { "?" } else { text }.to_owned();
-        write!(f, "{}/{}", or_unknown(&self.os), or_unknown(&self.architecture))?;
+        let os = if self.os.is_empty() { "?" } else { &self.os };
+        let architecture = if self.architecture.is_empty() { "?" } else { &self.architecture };
+        write!(f, "{os}/{architecture}")?;
         if self.variant.is_empty() { Ok(()) } else { write!(f, "/{}", self.variant) }
     }
 }
@@ -151,7 +153,7 @@ mod tests {
             let (compatible, incompatible) = images.split_once(" - ").unwrap();
             let fits: Vec<_> =
                 compatible.split(' ').map(|name| own.fit(&platform(name)).unwrap()).collect();
-            assert!(fits.is_sorted_by(|a, b| a > b), "{own}: {fits:?}");
+            assert!(fits.is_sorted_by(|better, worse| better > worse), "{own}: {fits:?}");
             for other in incompatible.split(' ') {
                 assert!(!own.can_run(&platform(other)), "{own} {other}");
             }
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn architectures_have_several_names() {
+    fn aliases_of_a_platform_have_the_same_fit() {
         let linux = |name: &str| platform(&format!("linux/{name}"));
         for names in [
             &["amd64", "x86_64", "X86-64", "amd64/v1"][..],
@@ -179,8 +181,8 @@ mod tests {
     }
 
     #[test]
-    fn architecture_aliases_are_equal() {
-        for (a, b, same) in [
+    fn same_architecture_ignores_aliases_and_case() {
+        for (first, second, same) in [
             ("x86_64", "amd64", true),
             ("AMD64", "x86_64", true),
             ("aarch64", "arm64", true),
@@ -188,8 +190,8 @@ mod tests {
             ("riscv64", "RISCV64", true),
             ("", "amd64", false),
         ] {
-            assert_eq!(same_architecture(a, b), same, "{a} {b}");
-            assert_eq!(same_architecture(b, a), same, "{b} {a}");
+            assert_eq!(same_architecture(first, second), same, "{first} {second}");
+            assert_eq!(same_architecture(second, first), same, "{second} {first}");
         }
     }
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NodeId, TaskId, Timestamp};
 
-/// The state of rebalancing for one service.
+/// The state of rebalancing for one service. It is stored with empty and zero for absent values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Rebalancing {
@@ -13,12 +13,12 @@ pub struct Rebalancing {
     pub moves: Vec<TaskMove>,
     /// Why the last moves were given up; empty if they were not.
     pub error: String,
-    /// End of the cooldown after a failure. Until then, moves only start on the request of a user.
+    /// After a failure, rebalancing rests until this time: moves only start on a user's request.
     pub rests_until: Timestamp,
 }
 
 impl Rebalancing {
-    /// The state after the request of a user, which also clears the error and the cooldown.
+    /// The state after the request of a user, which also clears `error` and `rests_until`.
     #[must_use]
     pub fn requested(&self) -> Self {
         Self { is_requested: true, moves: self.moves.clone(), ..Self::default() }
@@ -29,6 +29,7 @@ impl Rebalancing {
         self.is_requested || !self.moves.is_empty()
     }
 
+    /// Whether the state is the default, so that the JSON of a service can omit it.
     #[must_use]
     pub fn is_unused(&self) -> bool {
         *self == Self::default()

@@ -7,18 +7,15 @@ use serde::{Deserialize, Serialize};
 /// Minimum memory limit in bytes, as in Docker. No container can start with less.
 pub const MEMORY_LIMIT_MIN: u64 = 6 << 20;
 
-/// Resource limits and reservations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ResourceRequirements {
-    /// Upper limits for the container.
     pub limits: Limits,
     /// Resources that the scheduler reserves on the node.
     pub reservations: Resources,
-    /// Swap in bytes in addition to the memory limit; -1 means unlimited, `None` as much as the
-    /// memory limit.
+    /// Swap in addition to the memory limit; -1 means unlimited, and `None` as much as that limit.
     pub swap_bytes: Option<i64>,
-    /// Tendency to swap, from 0 to 100; `None` means the node's.
+    /// Tendency to swap, from 0 to 100; `None` means the node's setting.
     pub memory_swappiness: Option<u8>,
     #[serde(rename = "CPU")]
     pub cpu: CpuOptions,
@@ -116,19 +113,19 @@ impl From<Vec<GenericResource>> for GenericResources {
     }
 }
 
-/// Processors of a container and its share of their time. Empty fields have no effect.
+/// Processors of a container and its share of their time. Zero and empty values keep the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CpuOptions {
     /// Relative weight when processors are busy, usually 1024.
     pub shares: u64,
-    /// Processors that it can use, such as `0-2,4`.
+    /// Processors that the container can use, such as `0-2,4`.
     pub cpuset_cpus: String,
-    /// NUMA memory nodes that it can use.
+    /// NUMA memory nodes that the container can use.
     pub cpuset_mems: String,
 }
 
-/// Limits for block devices of the node. Empty fields have no effect.
+/// Limits for block devices of the node. A weight of zero keeps the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BlockIo {
@@ -148,7 +145,7 @@ pub struct BlockIoLimit {
     pub rate: u64,
 }
 
-/// Operations that a [`BlockIoLimit`] limits.
+/// The quantity that a [`BlockIoLimit`] sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BlockIoKind {

@@ -34,9 +34,9 @@ pub struct Route {
     pub tls: Tls,
     /// Whether the proxy reaches tasks with HTTP/2 without TLS (h2c) instead of HTTP/1.1.
     pub is_h2c: bool,
-    /// Whether tasks receive the path without the prefix.
+    /// Whether the proxy strips the prefix `path` from requests before tasks receive them.
     pub strips: bool,
-    /// Time limit from a request to the headers of its response; zero means unlimited.
+    /// Time limit until the headers of a response. As in `timeout=0`, zero means unlimited.
     pub timeout: Duration,
 }
 
@@ -46,18 +46,18 @@ pub enum Tls {
     /// The ACME authority of the cluster.
     Auto,
     Off,
-    /// The newest version of the secret with this name, in lower case.
+    /// The newest version of the secret with this name. Like all options, the name is lowercased.
     Secret(String),
 }
 
 /// Parses routes that are separated by white space.
 pub fn list(text: &str) -> Result<Vec<Route>, String> {
-    if text.split_whitespace().nth(ROUTES_MAX).is_some() {
+    if text.split_whitespace().count() > ROUTES_MAX {
         return Err(format!("a service can have at most {ROUTES_MAX} routes"));
     }
     let mut routes: Vec<Route> = vec![];
-    for text in text.split_whitespace() {
-        let route: Route = text.parse()?;
+    for word in text.split_whitespace() {
+        let route: Route = word.parse()?;
         for other in routes.iter().filter(|other| other.host == route.host) {
             if other.path == route.path {
                 return Err(format!("route {} is there twice", route.name()));
@@ -71,13 +71,13 @@ pub fn list(text: &str) -> Result<Vec<Route>, String> {
     Ok(routes)
 }
 
-/// Parses `HOST[/PATH]`.
+/// Parses `HOST[/PATH]`, and returns host and path in the form that [`Route`] describes.
 pub fn host_and_path(text: &str) -> Result<(String, String), String> {
-    let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
-    let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
+    let (raw_host, raw_path) = text.split_at(text.find('/').unwrap_or(text.len()));
+    let host = raw_host.strip_suffix('.').unwrap_or(raw_host).to_ascii_lowercase();
     let is_label = |label: &str| {
         (1..=DNS_LABEL_BYTES_MAX).contains(&label.len())
-            && label.trim_matches('-') == label
+            && !(label.starts_with('-') || label.ends_with('-'))
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
     let mut labels = host.strip_prefix("*.").unwrap_or(&host).split('.');
@@ -85,7 +85,7 @@ pub fn host_and_path(text: &str) -> Result<(String, String), String> {
         return Err("a route starts with a host name such as shop.example.com or *.example.com, without scheme \
                     and with its port as in HOST,port=8080; international names need their xn-- form".to_owned());
     }
-    let path = path.strip_suffix('/').unwrap_or(path);
+    let path = raw_path.strip_suffix('/').unwrap_or(raw_path);
     let is_segment = |segment: &str| {
         !matches!(segment, "" | "." | "..")
             && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
@@ -123,8 +123,8 @@ impl Route {
         Self { port: other.port, is_h2c: other.is_h2c, ..self }
     }
 
-    /// Whether public DNS can know its host: it is not a wildcard, IP address, single label or name
-    /// below `localhost`.
+    /// Whether its host can be in public DNS: it is not a wildcard, a single label, a name below
+    /// `localhost`, or an IPv4 address, which is recognized by a number as its last label.
     #[must_use]
     pub fn is_in_dns(&self) -> bool {
         let is_domain = |tld: &str| tld != "localhost" && tld.parse::<u64>().is_err();
@@ -150,11 +150,13 @@ impl Route {
             }
             ("protocol", "http" | "h2c") => self.is_h2c = value == "h2c",
             ("protocol", _) => return Err("protocol must be http or h2c"),
+            // A bare `strip` has an empty value, and means true.
             ("strip", "" | "true" | "false") => self.strips = value != "false",
             ("strip", _) => return Err("strip must be true or false"),
             ("timeout", _) => {
                 let is_valid = |time: &Duration| {
-                    *time <= TIMEOUT_MAX && time.subsec_nanos().is_multiple_of(1_000_000)
+                    let is_whole_millis = time.subsec_nanos().is_multiple_of(1_000_000);
+                    *time <= TIMEOUT_MAX && is_whole_millis
                 };
                 let time = duration::parse(value).ok().filter(is_valid);
                 self.timeout =

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// How late a run may start if the spec does not set it.
+/// The default of [`Schedule::window`].
 pub const WINDOW_DEFAULT: Duration = Duration::from_secs(3600);
 
 /// When the runs of a job start.
@@ -13,9 +13,8 @@ pub const WINDOW_DEFAULT: Duration = Duration::from_secs(3600);
 pub struct Schedule {
     /// A cron expression: minute, hour, day of month, month, day of week.
     pub expression: String,
-    /// Name in the IANA time zone database; empty for UTC.
+    /// Name in the IANA time zone database. The stored format has an empty text for UTC.
     pub timezone: String,
-    /// Policy if the previous run has not ended.
     pub overlap: Overlap,
     /// How late a run may start, for example after an outage of the leader, before it is skipped.
     #[serde(with = "crate::duration")]
@@ -33,6 +32,7 @@ impl Default for Schedule {
     }
 }
 
+/// The behavior when a run is due while the previous one has not ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Overlap {

@@ -7,6 +7,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 /// Maximum size of a profile in bytes. Docker's default profile has 12 KB.
 const PROFILE_BYTES_MAX: usize = 128 << 10;
 
+/// A system call has at most six arguments.
+const ARGUMENT_INDEX_MAX: u8 = 5;
+
 /// A profile that a user provides instead of the default one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -16,7 +19,7 @@ pub struct SeccompProfile {
     /// Error number for the default action `SCMP_ACT_ERRNO`; `EPERM` by default.
     #[serde(default)]
     pub default_errno_ret: Option<u16>,
-    /// Architectures whose system calls are allowed in addition to those of the machine.
+    /// Architectures whose system calls are allowed in addition to the machine's own architecture.
     #[serde(default, deserialize_with = "null_as_default")]
     pub architectures: Vec<String>,
     /// Like `architectures`, but with a separate list for each architecture of a machine.
@@ -27,7 +30,7 @@ pub struct SeccompProfile {
     pub syscalls: Vec<SeccompRule>,
 }
 
-/// A text is not a seccomp profile.
+/// A text is not a seccomp profile, or it is `Unused`, because the container's mode is not custom.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SeccompError {
     #[error("{0} bytes exceed the limit of {PROFILE_BYTES_MAX} bytes")]
@@ -75,7 +78,7 @@ pub struct SeccompRule {
     #[serde(default)]
     pub errno_ret: Option<u16>,
     /// Conditions for the arguments, which must all be true. But if two of them are about the same
-    /// argument, any one condition of the rule is enough.
+    /// argument, any one condition of the rule is enough, as in Docker and runc.
     #[serde(default, deserialize_with = "null_as_default")]
     pub args: Vec<SeccompArgument>,
     /// The rule only applies if these are true.
@@ -158,7 +161,7 @@ pub enum SeccompOperator {
     MaskedEqual,
 }
 
-/// Profiles contain `null` instead of empty lists.
+/// Reads `null` as the default, because profiles that Go has written contain it for empty values.
 fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
@@ -169,8 +172,9 @@ where
 
 fn argument_index<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
     let index = u8::deserialize(deserializer)?;
-    if index > 5 {
-        let message = format!("index {index} of an argument is not between 0 and 5");
+    if index > ARGUMENT_INDEX_MAX {
+        let message =
+            format!("index {index} of an argument is not between 0 and {ARGUMENT_INDEX_MAX}");
         return Err(serde::de::Error::custom(message));
     }
     Ok(index)
@@ -181,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dockers_format_is_accepted() {
+    fn only_dockers_format_is_accepted() {
         let profile = r#"{
             "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": 1,
             "archMap": [{"architecture": "SCMP_ARCH_X86_64", "subArchitectures": null}],

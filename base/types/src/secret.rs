@@ -5,8 +5,14 @@ use serde::{Deserialize, Serialize};
 use crate::secret_bytes::SecretBytes;
 use crate::{ConfigId, ContainerSpec, Labels, Meta, SecretId, TaskId, Timestamp};
 
-/// Directory for secrets whose target is a file name without a path, as in Docker.
+/// Directory for secrets whose target is a relative path, as in Docker.
 pub const SECRETS_DIR: &str = "/run/secrets";
+
+/// Maximum size of a secret in bytes. Swarm requires less than 500 KiB.
+pub const SECRET_BYTES_MAX: usize = 500 * 1024 - 1;
+
+/// Maximum size of a config in bytes. Swarm requires less than 1000 KiB.
+pub const CONFIG_BYTES_MAX: usize = 1000 * 1024 - 1;
 
 /// ID of a secret or config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,6 +64,7 @@ pub struct ContentKey {
 
 impl ContentKey {
     /// Associated data (AEAD) for encryption, so that one secret cannot be passed off as another.
+    /// Stored ciphertexts depend on this text, so it must not change.
     pub fn context(&self) -> Vec<u8> {
         let task = self.task.map_or_else(String::new, |task| task.to_string());
         format!("{} version {} task {task}", self.id, self.version).into_bytes()
@@ -80,7 +87,7 @@ impl<'a> ContentUse<'a> {
         ContentKey { id: self.id, version: self.version, task: None }
     }
 
-    /// The absolute path in the container, and the file; `None` for an environment variable.
+    /// The absolute path in the container, and the file's settings; `None` for a variable.
     pub fn file(&self) -> Option<(String, &'a FileTarget)> {
         let ReferenceTarget::File(file) = self.target else { return None };
         let name = &file.name;
@@ -112,19 +119,13 @@ impl ContainerSpec {
     }
 }
 
-/// Maximum size of a secret in bytes. Swarm requires less than 500 KiB.
-pub const SECRET_BYTES_MAX: usize = 511_999;
-
-/// Maximum size of a config in bytes. Swarm requires less than 1000 KiB.
-pub const CONFIG_BYTES_MAX: usize = 1_023_999;
-
-/// A secret or config: versioned content for tasks.
+/// A secret or config: versioned data for tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content<Id> {
     pub id: Id,
     pub meta: Meta,
     pub spec: ContentSpec,
-    /// Stored versions, oldest first; empty if a driver provides the content.
+    /// Stored versions, oldest first; empty if a driver provides the data.
     pub versions: Vec<ContentVersion>,
 }
 
@@ -135,7 +136,7 @@ pub type Secret = Content<SecretId>;
 pub type Config = Content<ConfigId>;
 
 impl<Id: Copy> Content<Id> {
-    /// Number of the newest version; 1 if a driver provides the content.
+    /// Number of the newest version; 1 if a driver provides the data.
     pub fn newest(&self) -> u64 {
         self.versions.last().map_or(1, |version| version.number)
     }
@@ -145,6 +146,7 @@ impl<Id: Copy> Content<Id> {
         self.versions.iter().find(|version| version.number == number)
     }
 
+    /// Appends a version with the next number.
     pub fn push_version(&mut self, now: Timestamp, data: Vec<u8>) {
         let number = self.versions.last().map_or(0, |version| version.number) + 1;
         self.versions.push(ContentVersion {
@@ -154,7 +156,7 @@ impl<Id: Copy> Content<Id> {
         });
     }
 
-    /// A copy without the data of its versions. An update need not repeat the stored data.
+    /// A copy for lists and updates. When the store applies an update, it fills in the data again.
     pub fn without_data(&self) -> Self {
         let emptied =
             |version: &ContentVersion| ContentVersion { data: SecretBytes::default(), ..*version };
@@ -167,22 +169,22 @@ impl<Id: Copy> Content<Id> {
     }
 }
 
-/// Settings of a secret or config, without its content.
+/// Settings of a secret or config, without its data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContentSpec {
     pub name: String,
     pub labels: Labels,
-    /// Driver that provides the content instead of the store. Configs have none.
+    /// Driver that provides the data instead of the store. Configs have none.
     pub driver: Option<Driver>,
-    /// Whether the content is a template that is expanded for each task.
+    /// Whether the data is a template that is expanded for each task.
     pub templated: bool,
 }
 
 pub type SecretSpec = ContentSpec;
 pub type ConfigSpec = ContentSpec;
 
-/// One version of the content of a secret or config.
+/// One version of the data of a secret or config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContentVersion {
     /// Version number, from 1; never reused.
@@ -227,7 +229,7 @@ pub struct ConfigReference {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReferenceTarget {
     File(FileTarget),
-    /// An environment variable with this name. Only used on explicit request.
+    /// An environment variable with this name, if the user requests it with `env=NAME`.
     Env(String),
 }
 
@@ -235,7 +237,7 @@ pub enum ReferenceTarget {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct FileTarget {
-    /// File name or absolute path.
+    /// Absolute path, or one relative to [`SECRETS_DIR`] for a secret and to `/` for a config.
     pub name: String,
     /// Numeric user ID of the owner.
     #[serde(rename = "UID")]

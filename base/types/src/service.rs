@@ -56,7 +56,7 @@ pub struct Service {
     pub rebalancing: Rebalancing,
     /// Allocated ports and addresses.
     pub endpoint: Endpoint,
-    /// Credentials for the registry of the image, encrypted with the content key of the cluster;
+    /// Credentials for the registry of the image, encrypted with the cluster's key for secrets;
     /// empty to use the credentials that the cluster stores for that registry.
     #[serde(skip)]
     pub registry_auth: SecretBytes,
@@ -66,7 +66,7 @@ pub struct Service {
     /// The change that has led to the spec; `None` if an older daemon has stored the service.
     #[serde(skip)]
     pub deployment: Option<Deployment>,
-    /// The state of that deployment. Older daemons store none, so read it with [`Self::rollout`].
+    /// Its outcome, and which spec works. Older daemons store none, so use [`Self::rollout`].
     #[serde(skip)]
     pub rollout: Option<Rollout>,
 }
@@ -92,7 +92,7 @@ impl Service {
             scaling: None,
             rebalancing: Rebalancing::default(),
         };
-        // With autoscaling, this clamps the requested number of replicas to the limits.
+        // With autoscaling, this clamps the number of replicas. It has no earlier reason yet.
         service.keep_scale(service.spec.mode, None);
         service
     }
@@ -108,6 +108,7 @@ impl Service {
     pub fn trial_step(&self) -> Option<(usize, usize)> {
         let trial = self.open_trial()?;
         let steps = self.spec.update_steps().len();
+        // After the last step has ended, the trial can still be open for a moment.
         Some(((usize::from(trial.passed_steps) + 1).min(steps), steps))
     }
 
@@ -115,8 +116,9 @@ impl Service {
     #[must_use]
     pub fn trial_position(&self) -> Option<String> {
         let (step, steps) = self.trial_step()?;
+        let share = self.trial?.share;
         Some(match self.shadow_share() {
-            0 => format!("step {step}/{steps}: {}%", self.trial?.share),
+            0 => format!("step {step}/{steps}: {share}%"),
             shadow => format!("step {step}/{steps}: shadow-{shadow}%"),
         })
     }
@@ -130,13 +132,14 @@ impl Service {
     /// The percentage of new connections for the candidates; `None` if all tasks are treated alike.
     #[must_use]
     pub fn candidate_share(&self) -> Option<u8> {
-        // After a trial has passed, its stable tasks are stopped. If the candidates already had all
-        // connections, they keep them, so that no client returns to a stable task meanwhile.
+        // After a trial has passed, its share no longer applies, unless it is 100 %: then the
+        // candidates keep all connections, so that no client returns to a stable task that stops.
         let applies_share = |trial: &Trial| trial.state != TrialState::Passed || trial.share == 100;
         self.trial.filter(applies_share).map(|trial| trial.share)
     }
 
-    /// The percentage of requests that the HTTP proxies copy to the candidates in the present step.
+    /// The percentage of requests that the HTTP proxies copy to the candidates ("shadow traffic").
+    /// It is 0 unless the present step has one, and all of its candidates run.
     #[must_use]
     pub fn shadow_share(&self) -> u8 {
         let Some(trial) = self.trial.filter(Trial::has_reached_step) else { return 0 };
@@ -175,14 +178,14 @@ impl Service {
         self.update_status.as_ref().map(|status| status.state)
     }
 
-    /// The change that has led to the spec, as far as it is known.
+    /// The change that has led to the spec, or a placeholder if an older daemon has stored none.
     #[must_use]
     pub fn present_deployment(&self) -> Deployment {
         let recorded = self.deployment.clone();
         recorded.unwrap_or_else(|| Deployment::unrecorded(self.meta.updated_at))
     }
 
-    /// The number of its current run, if it is a job.
+    /// The number of its current run, which Docker calls an iteration, if it is a job.
     #[must_use]
     pub fn job_iteration(&self) -> Option<JobIteration> {
         self.job_status.map(|status| status.job_iteration)
@@ -196,7 +199,7 @@ impl Service {
     }
 
     /// The age of the job's run to which a task belongs: 0 for the latest run, 1 for the one
-    /// before, and so on. It is also 0 for the tasks of runs that are no longer active.
+    /// before, and so on. Tasks of runs that are no longer active, or of no job, also have 0.
     #[must_use]
     pub fn active_run(&self, task: &Task) -> u64 {
         let (Some(status), Some(run)) = (self.job_status, task.job_iteration) else { return 0 };
@@ -259,8 +262,8 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
-    /// Whether the specs differ at most in the number of tasks. Frequent scaling must not push the
-    /// deployments out of a history.
+    /// Whether the specs differ at most in the number of tasks. That counts as no deployment,
+    /// because a history only keeps a few, and frequent scaling would push the others out.
     #[must_use]
     pub fn is_same_deployment(&self, other: &Self) -> bool {
         let scaled = Self { mode: other.mode, ..self.clone() };
@@ -268,8 +271,7 @@ impl ServiceSpec {
     }
 }
 
-/// The JSON in which a client of Docker's API has written a spec, so that answers to these clients
-/// can repeat its notation.
+/// The JSON in which a client of Docker's API has written a spec, so that answers can repeat it.
 ///
 /// All spellings compare as equal, so that none counts as a change: older managers drop this
 /// field, and must still come to the same decisions.
@@ -282,6 +284,7 @@ impl PartialEq for Spelling {
     }
 }
 
+/// The number of tasks. Variants without fields have braces, so that their JSON is Docker's `{}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceMode {
     /// A fixed number of tasks.
@@ -301,6 +304,12 @@ pub enum ServiceMode {
     },
     /// A task on every eligible node that runs once to completion.
     GlobalJob {},
+}
+
+impl Default for ServiceMode {
+    fn default() -> Self {
+        Self::Replicated { replicas: 1 }
+    }
 }
 
 impl ServiceMode {
@@ -344,7 +353,7 @@ pub struct JobStatus {
     pub job_iteration: JobIteration,
     /// Time at which this run was requested; zero before the first run of a schedule.
     pub last_execution: Timestamp,
-    /// The latest scheduled time for which a run was started or skipped.
+    /// The latest scheduled time for which a run was started or skipped; zero if there is none.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub scheduled_at: Timestamp,
     /// Number of runs before this one that may still be active.
@@ -375,17 +384,11 @@ impl JobStatus {
     }
 }
 
-/// Number of a job's run. Every update of the service starts the next one, as in Docker.
+/// Number of a job's run. [`Service::updated_job`] says which updates start the next one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct JobIteration {
     pub index: u64,
-}
-
-impl Default for ServiceMode {
-    fn default() -> Self {
-        Self::Replicated { replicas: 1 }
-    }
 }
 
 #[cfg(test)]

@@ -3,25 +3,27 @@
 /// Maximum Levenshtein distance of a suggestion.
 const DISTANCE_MAX: usize = 2;
 
-/// The most similar of the known names, if there is one.
+/// The most similar of the known names, if any is similar enough.
 pub fn similar<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let name = name.to_lowercase();
-    let distance = |known: &str| strsim::levenshtein(&name, &known.to_lowercase());
     let length = name.chars().count();
-    let distances = known
-        .into_iter()
-        .filter(|known| known.chars().count().abs_diff(length) <= DISTANCE_MAX)
-        .map(|known| (distance(known), known));
-    // Short names are not similar if all of their characters differ, unless they have only one.
-    let close_enough = distances.filter(|(distance, known)| {
-        *distance <= DISTANCE_MAX && *distance < name.len().max(known.len()).max(2)
-    });
-    close_enough.min_by_key(|(distance, _)| *distance).map(|(_, known)| known)
+    let with_distance = |candidate: &'a str| {
+        // The distance is at least the difference in length, which is cheaper to compute.
+        if candidate.chars().count().abs_diff(length) > DISTANCE_MAX {
+            return None;
+        }
+        let distance = strsim::levenshtein(&name, &candidate.to_lowercase());
+        // Short names are not similar if all of their characters differ, unless they have only one.
+        let differs_entirely = distance > 1 && distance >= name.len().max(candidate.len());
+        (distance <= DISTANCE_MAX && !differs_entirely).then_some((distance, candidate))
+    };
+    let closest = known.into_iter().filter_map(with_distance).min_by_key(|(distance, _)| *distance);
+    closest.map(|(_, candidate)| candidate)
 }
 
-/// The end of an error message that proposes the most similar name; empty if there is none.
+/// The end of an error message that suggests the most similar name; empty if there is none.
 pub fn proposal<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
-    similar(name, known).map_or_else(String::new, |known| format!(" (did you mean {known}?)"))
+    similar(name, known).map_or_else(String::new, |closest| format!(" (did you mean {closest}?)"))
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Stacks: the networks, secrets, configs and services of an application, which are deployed
-//! together.
+//! Stacks: the networks, secrets, configs and services that are deployed as one application.
 
 use crate::deployment::Deployment;
 use crate::secret::ContentSpec;
@@ -18,7 +17,7 @@ pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 ///
 /// Names include the stack, such as `shop_db`. Services refer to networks, secrets and configs by
 /// name, whether or not these belong to the stack. A reference to a secret or config therefore has
-/// the placeholder ID `MIN`, and the version 0, which means the newest one.
+/// the ID `SecretId::MIN` or `ConfigId::MIN`, and the version 0, which means the newest one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StackSpec {
     pub name: String,
@@ -32,7 +31,7 @@ pub struct StackSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StackContent {
     pub spec: ContentSpec,
-    /// `None` if a driver provides the content. Clients encrypt a secret's data before sending.
+    /// `None` if a driver provides it. In a request, a secret's data is encrypted for the managers.
     pub data: Option<SecretBytes>,
 }
 
@@ -44,25 +43,25 @@ pub struct Stack {
     pub name: String,
     /// The objects before the last deployment; `None` if there were none.
     pub previous: Option<StackObjects>,
-    /// Networks to remove as soon as no task uses them.
+    /// Networks that no longer belong to the stack, and are removed as soon as no task uses them.
     pub leaving: Vec<NetworkId>,
     /// The last deployment; `None` if the stack is being removed, or an older daemon has stored it.
     pub deployment: Option<Deployment>,
 }
 
-/// The objects of a stack at a certain time.
+/// The objects of a stack before a deployment.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StackObjects {
     pub networks: Vec<Network>,
-    /// Only secrets that were removed since then have their data here; the store has the others.
+    /// Only the secrets that the deployment has removed keep their data; the store has the others'.
     pub secrets: Vec<Secret>,
     /// As for secrets, only removed configs have their data here.
     pub configs: Vec<Config>,
     pub services: Vec<ServiceSpec>,
     /// The registry credentials of those services that had some.
     pub credentials: Vec<ServiceCredentials>,
-    /// IDs of the objects that the following deployment removes. If one of them still exists, that
-    /// deployment was interrupted.
+    /// IDs of the networks, secrets, configs and services that the deployment removes. If one of
+    /// them still exists, the deployment was interrupted.
     pub removed: Vec<String>,
 }
 

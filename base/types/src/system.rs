@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::Timestamp;
 use crate::id::{OsRandom, RandomSource};
 
-/// The clock and the random source that a component uses. Clones share both.
+/// Clones share the clock and the sequence of random bytes.
 #[derive(Clone)]
 pub struct System {
     clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
@@ -22,7 +22,7 @@ impl System {
         Self::new(Timestamp::now, OsRandom)
     }
 
-    /// A clock and a random source, for simulations. The random source also creates keys.
+    /// For simulations. Keys are made from `random` too, so a predictable one is only for tests.
     #[must_use]
     pub fn new(
         clock: impl Fn() -> Timestamp + Send + Sync + 'static,
@@ -41,8 +41,8 @@ impl System {
 
     /// A random number, for example to vary a delay.
     pub fn random_u32(&self) -> u32 {
-        let [a, b, c, d, ..] = self.random().bytes();
-        u32::from_be_bytes([a, b, c, d])
+        let bytes = self.random().bytes();
+        u32::from_be_bytes(*bytes.first_chunk::<4>().expect("16 bytes contain 4"))
     }
 }
 

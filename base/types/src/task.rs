@@ -25,6 +25,9 @@ use crate::{
 /// Delay between restart attempts if the spec does not set one, as in Swarm.
 pub const RESTART_DELAY_DEFAULT: Duration = Duration::from_secs(5);
 
+/// The slot of all tasks of a global service, which differ in their node instead.
+const GLOBAL_SLOT: u64 = 0;
+
 /// A single attempt to run a container. A restart creates a new task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -48,8 +51,7 @@ pub struct Task {
     pub node_id: Option<NodeId>,
     /// The service's task spec when the task was created, shared with the service.
     pub spec: Arc<TaskSpec>,
-    /// Version of the service spec from which it was created. If it is the current one, the task is
-    /// up to date.
+    /// Version of the service spec from which it was created, which shows if it is up to date.
     pub spec_version: Version,
     /// Run of the job that it belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,11 +62,12 @@ pub struct Task {
     pub attachments: Vec<NetworkAttachment>,
     /// Ports that its node publishes for this task only (host mode).
     pub host_ports: Vec<PublishedPort>,
-    /// Routes of the service when the task was created. The task keeps their ports and protocols.
+    /// Routes of the service when the task was created: it keeps being reached on these ports and
+    /// protocols if they change. Docker's JSON has neither this field nor the next.
     #[serde(skip)]
     pub routes: Vec<Route>,
     /// Time within which it must listen on all ports of its routes, or else fails; zero means
-    /// unlimited. `None` unless a deployment has started the task.
+    /// unlimited. With `None`, for a version that has worked before, any one port is enough.
     #[serde(skip)]
     pub listen_timeout: Option<Duration>,
 }
@@ -93,17 +96,17 @@ impl Task {
         }
     }
 
-    /// Whether it stands for a container without a service (`docker run`). `service_id` is then
-    /// `MIN`, and `service_name` is the name of the container.
+    /// Whether it stands for a local container (`docker run`), which has no service. `service_id`
+    /// is then `ServiceId::MIN`, and `service_name` is the name of the container.
     pub fn is_local(&self) -> bool {
         self.service_id == ServiceId::MIN
     }
 
-    /// `service.slot`, or `service.node` for a global service.
+    /// `service.slot`, `service.node` in a global service, or the name of a local container.
     pub fn name(&self) -> String {
         match (self.slot, self.node_id) {
             _ if self.is_local() => self.service_name.clone(),
-            (0, Some(node)) => format!("{}.{node}", self.service_name),
+            (GLOBAL_SLOT, Some(node)) => format!("{}.{node}", self.service_name),
             (slot, _) => format!("{}.{slot}", self.service_name),
         }
     }
@@ -161,7 +164,7 @@ pub struct TaskStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContainerStatus {
-    /// Container name on the node.
+    /// ID of the container on its node, which is the ID of the task.
     #[serde(rename = "ContainerID")]
     pub container_id: String,
     /// Process ID of the init process on the node; 0 if it is not running.
@@ -229,18 +232,19 @@ impl TaskSpec {
         }
         let mut caught_up = self.clone();
         caught_up.force_update = other.force_update;
+        // Pairing by position suffices: with another order, the comparison below fails anyway.
         let secrets = caught_up.container.secrets.iter_mut();
-        for (own, other) in secrets.zip(&other.container.secrets) {
-            own.version = other.version;
+        for (own_secret, other_secret) in secrets.zip(&other.container.secrets) {
+            own_secret.version = other_secret.version;
         }
         caught_up.is_same_work(other)
     }
 
-    /// Its secrets of which `other` has a later version, with that version.
+    /// For each secret that has a later version in `other`: its ID, and that later version.
     pub(crate) fn later_secrets(&self, other: &Self) -> impl Iterator<Item = (SecretId, u64)> {
         self.container.secrets.iter().filter_map(|own| {
             let mut others = other.container.secrets.iter();
-            let same = others.find(|other| other.secret_id == own.secret_id)?;
+            let same = others.find(|secret| secret.secret_id == own.secret_id)?;
             (same.version > own.version).then_some((own.secret_id, same.version))
         })
     }
@@ -263,30 +267,34 @@ impl TaskSpec {
         let tag = self.log_driver.as_ref().and_then(|driver| driver.options.get("tag"));
         let hostname_and_tag = hostname
             .chain(tag.map(|tag| ("LogDriver.Options.tag", tag.as_str())))
-            .filter(|(_, text)| text.contains("{{"))
+            .filter(|(_, text)| has_placeholder(text))
             .map(|(field, text)| (field.to_owned(), text));
         let env = container.env.iter().enumerate().filter_map(|(index, variable)| {
             let (_, value) = variable.split_once('=')?;
-            value.contains("{{").then(|| (format!("ContainerSpec.Env[{index}]"), value))
+            has_placeholder(value).then(|| (format!("ContainerSpec.Env[{index}]"), value))
         });
         let mounts = container.mounts.iter().enumerate().flat_map(|(index, mount)| {
             let texts = [("Source", &*mount.source), ("Target", &*mount.target)]
                 .into_iter()
-                .filter(|(_, text)| text.contains("{{"));
+                .filter(|(_, text)| has_placeholder(text));
             texts.map(move |(name, text)| (format!("ContainerSpec.Mounts[{index}].{name}"), text))
         });
         hostname_and_tag.chain(env).chain(mounts)
     }
 
-    /// Whether a text with placeholders contains a label of the service.
+    /// Whether a placeholder refers to a label of the service.
     pub fn uses_service_labels(&self) -> bool {
         self.templates().any(|(_, text)| text.contains(".Service.Labels"))
     }
 
-    /// Whether the container may need labels of the service: secrets and configs can be templates.
+    /// Also true with any secret or config, because the spec does not show which are templates.
     pub fn may_use_service_labels(&self) -> bool {
         self.container.contents().next().is_some() || self.uses_service_labels()
     }
+}
+
+fn has_placeholder(text: &str) -> bool {
+    text.contains("{{")
 }
 
 /// Rules for replacing a task that has ended.
@@ -297,7 +305,7 @@ pub struct RestartPolicy {
     /// Delay before the replacement starts.
     #[serde(with = "crate::duration")]
     pub delay: Duration,
-    /// Maximum number of restarts within the window; 0 means unlimited.
+    /// Maximum number of restarts within `window`; 0 means unlimited.
     pub max_attempts: u64,
     /// Time window in which restarts are counted; zero counts all of them.
     #[serde(with = "crate::duration")]
@@ -326,7 +334,6 @@ pub enum RestartCondition {
     Any,
 }
 
-/// Placement settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Placement {

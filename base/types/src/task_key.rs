@@ -10,8 +10,8 @@ const CANDIDATES_MAX: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Selected<'a> {
     pub task: &'a Task,
-    /// Whether no task outside of the searched list can match better: the key is the ID of the
-    /// task, or its name while it is the running task of its slot.
+    /// Whether the key is the task's ID, or the name of a local container or of the running task of
+    /// a slot. Otherwise a better match may exist outside of the searched list, on another node.
     pub is_exact: bool,
 }
 
@@ -25,7 +25,8 @@ pub struct Ambiguous {
     pub candidates: Vec<String>,
 }
 
-/// Selects one of `tasks`. Running tasks are preferred: the others only offer logs and files.
+/// Selects one of `tasks`: by ID, by name, by service, or else by ID prefix. Running tasks are
+/// preferred, because commands can only read the logs and files of the others.
 pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>, Ambiguous> {
     let is_named = |task: &Task| task.name().eq_ignore_ascii_case(key);
     let is_of_service = |task: &Task| task.service_name.eq_ignore_ascii_case(key);
@@ -34,36 +35,33 @@ pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>,
         return Ok(Some(Selected { task, is_exact: true }));
     }
     let named_tasks = matching(tasks, is_named);
-    if !named_tasks.is_empty() {
-        let newest_task = named_tasks.iter().max_by_key(|task| task.meta.created_at);
-        let task =
-            only_running(&named_tasks, key, |task| task.id.to_string())?.or(newest_task.copied());
-        return Ok(task.map(|task| Selected {
-            task,
-            is_exact: task.is_local() || (task.is_runnable() && has_container(task)),
-        }));
+    if let Some(&newest) = named_tasks.iter().max_by_key(|task| task.meta.created_at) {
+        let task = only_running(&named_tasks, key, |task| task.id.to_string())?.unwrap_or(newest);
+        let runs_in_its_slot = task.is_runnable() && has_container(task);
+        return Ok(Some(Selected { task, is_exact: task.is_local() || runs_in_its_slot }));
     }
-    let task_of_service = only_running(&matching(tasks, is_of_service), key, Task::name)?;
-    let task = match task_of_service {
-        Some(task) => Some(task),
-        None => match matching(tasks, has_prefix)[..] {
-            [task] => Some(task),
-            ref found => only_running(found, key, Task::name)?,
-        },
-    };
-    Ok(task.map(|task| Selected { task, is_exact: false }))
+    let inexact = |task| Selected { task, is_exact: false };
+    if let Some(task) = only_running(&matching(tasks, is_of_service), key, Task::name)? {
+        return Ok(Some(inexact(task)));
+    }
+    let prefixed_tasks = matching(tasks, has_prefix);
+    // A unique prefix identifies its task like an ID, so that task need not run.
+    if let [task] = prefixed_tasks[..] {
+        return Ok(Some(inexact(task)));
+    }
+    Ok(only_running(&prefixed_tasks, key, Task::name)?.map(inexact))
 }
 
 fn matching<'a>(tasks: &[&'a Task], is_match: impl Fn(&Task) -> bool) -> Vec<&'a Task> {
     tasks.iter().copied().filter(|task| is_match(task)).collect()
 }
 
-/// The only running task; an error if there are several, which `name` describes. If an update runs
-/// an old and a new task at once, only the new one counts.
+/// The only running task; if there are several, an error that lists them with `describe`. If an
+/// update runs an old and a new task at once, only the new one, which is runnable, counts.
 fn only_running<'a>(
     tasks: &[&'a Task],
     key: &str,
-    name: impl Fn(&Task) -> String,
+    describe: impl Fn(&Task) -> String,
 ) -> Result<Option<&'a Task>, Ambiguous> {
     let mut running = matching(tasks, has_container);
     if running.iter().any(|task| task.is_runnable()) {
@@ -73,7 +71,7 @@ fn only_running<'a>(
         [] => Ok(None),
         [task] => Ok(Some(task)),
         _ => {
-            let mut candidates: Vec<String> = running.iter().map(|task| name(task)).collect();
+            let mut candidates: Vec<String> = running.iter().map(|task| describe(task)).collect();
             candidates.sort();
             candidates.truncate(CANDIDATES_MAX);
             Err(Ambiguous { key: key.to_owned(), count: running.len(), candidates })
@@ -92,13 +90,12 @@ mod tests {
     use super::*;
     use crate::{TaskStatus, Timestamp};
 
-    /// `number` is the creation time, and the high bits of the ID, so that ID prefixes differ.
-    fn task(number: u128, name: (&str, u64), state: TaskState, desired_state: TaskState) -> Task {
-        let (service_name, slot) = name;
+    /// `number` is the creation time and high bits of the ID: IDs start with 0, and soon differ.
+    fn task(number: u128, service: &str, slot: u64, state: TaskState, desired: TaskState) -> Task {
         let mut task = Task {
-            service_name: service_name.to_owned(),
+            service_name: service.to_owned(),
             slot,
-            desired_state,
+            desired_state: desired,
             status: TaskStatus { state, ..TaskStatus::default() },
             ..crate::testing::task(number << 100)
         };
@@ -110,47 +107,46 @@ mod tests {
     fn keys_select_running_tasks_first() {
         use TaskState::{Failed, Preparing, Running, Shutdown, Starting};
         let tasks = [
-            task(1, ("web", 1), Running, Running),
-            task(2, ("web", 2), Running, Running),
-            task(3, ("db", 1), Failed, Shutdown),
-            task(4, ("db", 1), Starting, Running),
+            task(1, "web", 1, Running, Running),
+            task(2, "web", 2, Running, Running),
+            task(3, "db", 1, Failed, Shutdown),
+            task(4, "db", 1, Starting, Running),
             // A new task has replaced an old one that still runs.
-            task(5, ("api", 1), Running, Shutdown),
-            task(6, ("api", 1), Running, Running),
-            task(7, ("job", 1), Failed, Shutdown),
-            task(8, ("job", 1), Preparing, Running),
-            task(9, ("job", 2), Failed, Shutdown),
+            task(5, "api", 1, Running, Shutdown),
+            task(6, "api", 1, Running, Running),
+            task(7, "job", 1, Failed, Shutdown),
+            task(8, "job", 1, Preparing, Running),
+            task(9, "job", 2, Failed, Shutdown),
         ];
         let id = |number: usize| tasks[number - 1].id.as_str();
         let prefix = |number: usize| &id(number)[..12];
-        // A selection is the number of the task, and whether the match is exact.
+        let exact = |number: usize| Ok(Some((number, true)));
+        let inexact = |number: usize| Ok(Some((number, false)));
+        let number_and_exactness = |selected: Selected<'_>| {
+            (tasks.iter().position(|task| task == selected.task).unwrap() + 1, selected.is_exact)
+        };
+        let references: Vec<&Task> = tasks.iter().collect();
         for (key, expected) in [
-            (id(1), Ok(Some((1, true)))),
-            ("web.2", Ok(Some((2, true)))),
-            ("WEB.2", Ok(Some((2, true)))),
-            ("db.1", Ok(Some((4, true)))),
-            ("db", Ok(Some((4, false)))),
-            ("api", Ok(Some((6, false)))),
-            ("api.1", Ok(Some((6, true)))),
-            (id(3), Ok(Some((3, true)))),
-            (prefix(3), Ok(Some((3, false)))),
-            ("job.1", Ok(Some((8, false)))),
-            ("job.2", Ok(Some((9, false)))),
+            (id(1), exact(1)),
+            ("web.2", exact(2)),
+            ("WEB.2", exact(2)),
+            ("db.1", exact(4)),
+            ("db", inexact(4)),
+            ("api", inexact(6)),
+            ("api.1", exact(6)),
+            (id(3), exact(3)),
+            (prefix(3), inexact(3)),
+            ("job.1", inexact(8)),
+            ("job.2", inexact(9)),
             ("job", Ok(None)),
             ("web.3", Ok(None)),
             ("", Ok(None)),
             ("web", Err(r#""web" matches 2 tasks: select one of web.1, web.2"#)),
             ("0", Err(r#""0" matches 4 tasks: select one of api.1, db.1, web.1, web.2"#)),
         ] {
-            let references: Vec<&Task> = tasks.iter().collect();
-            let selected = select(&references, key)
-                .map(|found| {
-                    found.map(|Selected { task, is_exact }| {
-                        (tasks.iter().position(|other| other == task).unwrap() + 1, is_exact)
-                    })
-                })
-                .map_err(|error| error.to_string());
-            assert_eq!(selected, expected.map_err(str::to_owned), "{key}");
+            let selected = select(&references, key).map_err(|error| error.to_string());
+            let actual = selected.map(|found| found.map(number_and_exactness));
+            assert_eq!(actual, expected.map_err(str::to_owned), "{key}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// State of a task. It can only increase. The numbers are Swarm's.
+/// The observed or the desired state of a task. It can only increase. The numbers are Swarm's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u16)]
 pub enum TaskState {
@@ -43,11 +43,10 @@ pub enum TaskState {
 pub enum Owner {
     Orchestrator,
     Allocator,
-    /// Assigns tasks to nodes; also ends tasks that were never assigned.
     Scheduler,
     Agent,
     Dispatcher,
-    /// None: the state is only used as a desired state.
+    /// No component, because the state is only used as a desired state.
     None,
 }
 
@@ -70,8 +69,8 @@ impl TaskState {
         Self::Orphaned,
     ];
 
-    /// The component that sets this state. As an exception, the orchestrator also rejects a task
-    /// whose node no longer meets its constraints.
+    /// The component that sets this state. There are two exceptions: the orchestrator rejects a
+    /// task whose node no longer meets its constraints, and the scheduler ends unassigned tasks.
     #[must_use]
     pub fn owner(self) -> Owner {
         match self {

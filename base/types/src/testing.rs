@@ -1,7 +1,10 @@
-//! Default objects for tests, which change the fields that matter to them. `number` sets the ID.
+//! Default objects, in which tests change the fields that matter to them. `number` sets the ID.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::access::Access;
+use crate::cluster::{ClusterLock, RootCaState};
 use crate::network::{EndpointSpec, NetworkAttachmentSpec, NetworkTarget, PublishedPort};
 use crate::node::{NodeDescription, NodeState, NodeStatus};
 use crate::resources::Resources;
@@ -17,17 +20,17 @@ pub fn cluster() -> Cluster {
         id: ClusterId::from_number(1),
         meta: Meta::default(),
         spec: ClusterSpec::default(),
-        root_ca: crate::cluster::RootCaState::default(),
-        lock: crate::cluster::ClusterLock::default(),
-        revoked: [].into(),
+        root_ca: RootCaState::default(),
+        lock: ClusterLock::default(),
+        revoked: BTreeMap::new(),
         gossip_keys: vec![],
         gossip_keys_at: Timestamp::default(),
-        timeout_factor: 0,
+        timeout_factor: 0, // Not set, which means 1.
         lost_volumes: vec![],
         lost_images: vec![],
         volume_moves: vec![],
         acme_account: None,
-        access: crate::access::Access::default(),
+        access: Access::default(),
         content_key: SecretBytes::default(),
         feature_level: FEATURE_LEVEL,
     }
@@ -46,15 +49,15 @@ pub fn task(number: u128) -> Task {
     Task::new(TaskId::from_number(number), &service(1), 1)
 }
 
-/// A service named `s{number}` that publishes these ports, on the networks with these numbers.
+/// A service `s{number}` that publishes these ports. On network `N`, it has the alias `aliasN`.
 #[must_use]
-pub fn service_on(number: u128, networks: &[u128], ports: &[PublishedPort]) -> Service {
-    let networks = networks.iter().map(|id| NetworkAttachmentSpec {
-        target: NetworkTarget::Id(NetworkId::from_number(*id)),
-        aliases: vec![format!("alias{id}")],
+pub fn service_on(number: u128, network_numbers: &[u128], ports: &[PublishedPort]) -> Service {
+    let attachments = network_numbers.iter().map(|network| NetworkAttachmentSpec {
+        target: NetworkTarget::Id(NetworkId::from_number(*network)),
+        aliases: vec![format!("alias{network}")],
         ..NetworkAttachmentSpec::default()
     });
-    let task = TaskSpec { networks: networks.collect(), ..TaskSpec::default() };
+    let task = TaskSpec { networks: attachments.collect(), ..TaskSpec::default() };
     let spec = ServiceSpec {
         name: format!("s{number}"),
         task: Arc::new(task),

@@ -3,26 +3,25 @@
 use std::fmt;
 use std::time::Duration;
 
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
+
 /// Nanoseconds since the Unix epoch, UTC. Zero means that the time is not set.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// Reads the system clock. Only the outermost functions call it; all others receive the time as
-    /// an argument.
+    /// Reads the system clock. Only the outermost functions call it, and pass the time on.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "the one place that reads the wall clock")]
     pub fn now() -> Self {
-        let since = std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .unwrap_or(Duration::ZERO);
-        Self(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
+        let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+        Self(saturating_nanos(since_epoch.unwrap_or(Duration::ZERO)))
     }
 
     /// The time that is this many seconds after the epoch.
     #[must_use]
     pub fn from_secs(secs: u64) -> Self {
-        Self(secs.saturating_mul(1_000_000_000))
+        Self(secs.saturating_mul(NANOS_PER_SECOND))
     }
 
     /// Time elapsed since `earlier`; zero if it is in the future.
@@ -34,7 +33,7 @@ impl Timestamp {
     /// This time plus a duration, saturating at the maximum.
     #[must_use]
     pub fn plus(self, by: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
+        Self(self.0.saturating_add(saturating_nanos(by)))
     }
 
     /// False for the zero timestamp.
@@ -42,6 +41,10 @@ impl Timestamp {
     pub fn is_set(self) -> bool {
         self.0 != 0
     }
+}
+
+fn saturating_nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 impl fmt::Display for Timestamp {
@@ -89,12 +92,9 @@ impl<'de> serde::Deserialize<'de> for Timestamp {
 /// Parses an RFC 3339 timestamp, Unix time in seconds with optional decimals, or a duration before
 /// `now`. In a timestamp, the time defaults to midnight, the seconds to 0, and the zone to UTC.
 pub fn point(text: &str, now: Timestamp) -> Result<Timestamp, String> {
-    if let Ok(at) = text.parse::<Timestamp>() {
-        return Ok(at);
-    }
-    // Tries to add the missing zone, the time and zone, or the seconds and zone.
-    for completed in [format!("{text}Z"), format!("{text}T00:00:00Z"), format!("{text}:00Z")] {
-        if let Ok(at) = completed.parse::<Timestamp>() {
+    // Tries the text as it is, and with the missing zone, time and zone, or seconds and zone.
+    for missing in ["", "Z", "T00:00:00Z", ":00Z"] {
+        if let Ok(at) = format!("{text}{missing}").parse::<Timestamp>() {
             return Ok(at);
         }
     }
@@ -102,10 +102,7 @@ pub fn point(text: &str, now: Timestamp) -> Result<Timestamp, String> {
         return Ok(at);
     }
     match crate::duration::parse(text) {
-        Ok(ago) => {
-            let ago = u64::try_from(ago.as_nanos()).unwrap_or(u64::MAX);
-            Ok(Timestamp(now.0.saturating_sub(ago)))
-        }
+        Ok(ago) => Ok(Timestamp(now.0.saturating_sub(saturating_nanos(ago)))),
         Err(_) => {
             Err("it must be a timestamp like 2026-01-02T13:23:37Z, Unix time in seconds, or a \
              relative time like 42m"
@@ -115,13 +112,15 @@ pub fn point(text: &str, now: Timestamp) -> Result<Timestamp, String> {
 }
 
 fn parse_unix_time(text: &str) -> Option<Timestamp> {
+    const FRACTION_DIGITS: usize = 9;
     let (secs, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let is_digits = |text: &str| text.bytes().all(|c| c.is_ascii_digit());
-    if !is_digits(fraction) || !is_digits(secs) || fraction.len() > 9 {
+    let is_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_digits(fraction) || !is_digits(secs) || fraction.len() > FRACTION_DIGITS {
         return None;
     }
-    let nanos: u64 = format!("{fraction:0<9}").parse().ok()?;
-    Some(Timestamp(secs.parse::<u64>().ok()?.checked_mul(1_000_000_000)?.checked_add(nanos)?))
+    let fraction_nanos: u64 = format!("{fraction:0<FRACTION_DIGITS$}").parse().ok()?;
+    let whole_nanos = secs.parse::<u64>().ok()?.checked_mul(NANOS_PER_SECOND)?;
+    whole_nanos.checked_add(fraction_nanos).map(Timestamp)
 }
 
 #[cfg(test)]
@@ -136,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamps() {
+    fn points_in_time_are_parsed() {
         let now = Timestamp::from_secs(1_000_000);
         for (text, expected) in [
             ("2023-11-14T22:13:20Z", Timestamp::from_secs(1_700_000_000)),

@@ -16,13 +16,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::http::{Match, REQUESTS_MIN, Verdict, error_rate, matches};
+pub use self::http::{Match, REQUESTS_MIN, Verdict, parse_error_margin, parse_matches};
 use crate::route::RequestCounts;
 use crate::{Timestamp, Version, duration};
 
 const STEPS_MAX: usize = 20;
 
-/// A step of a trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
     /// Percentage of new connections for the candidates.
@@ -35,13 +34,13 @@ pub struct Step {
 
 /// Parses steps such as `5%:10m,50%`.
 pub fn steps(text: &str) -> Result<Vec<Step>, String> {
-    if text.split(',').nth(STEPS_MAX).is_some() {
+    if text.split(',').count() > STEPS_MAX {
         return Err(format!("it can have at most {STEPS_MAX} steps"));
     }
-    text.split(',').map(step).collect()
+    text.split(',').map(parse_step).collect()
 }
 
-fn step(text: &str) -> Result<Step, String> {
+fn parse_step(text: &str) -> Result<Step, String> {
     let (share_text, time) = match text.split_once(':') {
         Some((share, time)) => (share, Some(time.trim())),
         None => (text, None),

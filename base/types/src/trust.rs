@@ -9,8 +9,10 @@ use crate::Text;
 use crate::image::{ImageName, Reference};
 use crate::text::Value;
 
-/// A public key whose signature permits the images in its scope. An image that is in the scope of
-/// no key needs no signature.
+/// Two dummy components that keep the parser of image names from adding the namespace `library`.
+const PADDING: &str = "/x/x";
+
+/// A public key whose signature permits the images in its scope. Those in no scope need none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TrustedKey {
@@ -23,11 +25,12 @@ impl TrustedKey {
     /// Whether the image needs a signature because of this key.
     #[must_use]
     pub fn applies_to(&self, image: &str) -> bool {
+        // `value` fails if the stored text of the scope is invalid.
         match (self.scope.value(), image.parse()) {
             (Ok(scope), Ok(ImageName::Reference(name))) => scope.contains(&name),
-            // An image ID belongs to no registry, so only the scope of all images contains it.
+            // An image ID or an invalid name has no registry, so only `Scope::All` contains it.
             (Ok(scope), _) => *scope == Scope::All,
-            // An invalid scope may come from a newer daemon. Unsigned images must not run then.
+            // A scope from a newer daemon can be invalid. Then all images need a signature.
             (Err(_), _) => true,
         }
     }
@@ -36,7 +39,7 @@ impl TrustedKey {
 /// A set of image names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Written as an empty text.
+    /// All images; written as an empty text.
     All,
     Registry(String),
     /// A repository, and all below it.
@@ -81,23 +84,23 @@ impl FromStr for Scope {
         if text.is_empty() {
             return Ok(Self::All);
         }
-        // The text is parsed as the start of an image name. Two dummy components keep the parser
-        // from adding the default namespace `library`.
-        let padded_name = format!("{text}/x/x")
+        // The text is parsed as the start of an image name. For a registry, the path is just `x/x`.
+        let padded_name = format!("{text}{PADDING}")
             .parse::<Reference>()
             .map_err(|_| InvalidScope(text.to_owned()))?;
         let registry = padded_name.domain().to_owned();
-        Ok(match padded_name.path().strip_suffix("/x/x") {
+        Ok(match padded_name.path().strip_suffix(PADDING) {
             Some(path) => Self::Repository { registry, path: path.to_owned() },
             None => Self::Registry(registry),
         })
     }
 }
 
+/// Allows [`Text`] to keep the user's text together with the result of parsing it.
 impl Value for Scope {}
 
 impl fmt::Display for Scope {
-    /// Describes the images, for sentences.
+    /// Describes the images, for sentences. This is not the syntax that `from_str` reads.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::All => f.write_str("all images"),

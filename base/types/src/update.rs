@@ -1,4 +1,4 @@
-//! Update settings of services, and update progress.
+//! Update settings of services, and update progress. As in Docker's JSON, zero can mean "not set".
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
-/// Time to monitor new tasks if the spec does not set one, as in Swarm.
+/// The default of [`UpdateConfig::monitor`], as in Docker.
 pub const MONITOR_DEFAULT: Duration = Duration::from_secs(5);
 
 /// Settings for updates and rollbacks.
@@ -19,10 +19,10 @@ pub struct UpdateConfig {
     #[serde(with = "crate::duration")]
     pub delay: Duration,
     pub failure_action: FailureAction,
-    /// Duration after each task update to monitor for failure.
+    /// How long each new task is watched for failures.
     #[serde(with = "crate::duration")]
     pub monitor: Duration,
-    /// Failure rate to tolerate during an update, from 0 to 1.
+    /// The share of failed tasks that an update tolerates, from 0 to 1.
     pub max_failure_ratio: f32,
     pub order: UpdateOrder,
 }
@@ -40,13 +40,14 @@ impl Default for UpdateConfig {
     }
 }
 
-/// Action when the failure rate exceeds the limit.
+/// Action when the share of failed tasks exceeds [`UpdateConfig::max_failure_ratio`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FailureAction {
     /// Pause the update and keep all tasks.
     #[default]
     Pause,
+    /// Update the remaining slots nevertheless.
     Continue,
     /// Roll back to the previous spec.
     Rollback,
@@ -75,7 +76,6 @@ pub struct UpdateStatus {
     pub message: String,
 }
 
-/// State of an update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpdateState {

@@ -18,10 +18,11 @@ pub const VOLUME_NAME_BYTES_MAX: usize = 255;
 const NETWORK_FILE_SYSTEMS: [&str; 8] =
     ["afs", "ceph", "cifs", "lustre", "nfs", "nfs3", "nfs4", "smb3"];
 
-/// Separates volume name and move ID in the name of an old copy: see [`old_copy_name`].
+/// The name of an old copy, which a move leaves on its source node, has this and the move's ID.
 const OLD_COPY_INFIX: &str = ".moved-";
-/// Length of the ID of a move in the name of an old copy.
 const MOVE_ID_DIGITS: usize = 16;
+/// A prime above the largest byte, for a polynomial hash.
+const HASH_FACTOR: u64 = 257;
 
 /// Whether a volume can have this name.
 #[must_use]
@@ -33,7 +34,8 @@ pub fn is_valid_volume_name(name: &str) -> bool {
         && name.bytes().all(is_allowed)
 }
 
-/// The complete name of the managed plugin that a driver can mean: `rclone:latest` for `rclone`.
+/// The plugin to which a driver name can refer, such as `rclone:latest` for `rclone`; `None` for an
+/// invalid name or one with a digest.
 #[must_use]
 pub fn plugin_name(driver: &str) -> Option<String> {
     let name = driver.parse::<Reference>().ok()?;
@@ -43,14 +45,13 @@ pub fn plugin_name(driver: &str) -> Option<String> {
 
 /// The name under which the source node keeps its copy of a volume after the move with this ID.
 #[must_use]
-pub fn old_copy_name(volume: &str, id: u64) -> String {
+pub fn old_copy_name(volume: &str, move_id: u64) -> String {
     let name_bytes_max = VOLUME_NAME_BYTES_MAX - OLD_COPY_INFIX.len() - MOVE_ID_DIGITS;
     let start = &volume[..volume.floor_char_boundary(name_bytes_max)];
-    // The part that was cut off is hashed into the ID, so that long names with the same start stay
-    // different.
-    let cut_bytes = volume[start.len()..].bytes();
-    let id = cut_bytes.fold(id, |id, byte| id.wrapping_mul(257).wrapping_add(byte.into()));
-    format!("{start}{OLD_COPY_INFIX}{id:016x}")
+    // The part that was cut off is hashed into the ID, so that similar long names stay different.
+    let hash = |sum: u64, byte: u8| sum.wrapping_mul(HASH_FACTOR).wrapping_add(byte.into());
+    let suffix = volume[start.len()..].bytes().fold(move_id, hash);
+    format!("{start}{OLD_COPY_INFIX}{suffix:0MOVE_ID_DIGITS$x}")
 }
 
 /// Whether a name has the form of [`old_copy_name`].
@@ -65,14 +66,13 @@ pub fn is_old_copy_name(name: &str) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VolumeOptions {
-    /// Whether an empty volume stays empty. Otherwise it receives the files that the image has at
-    /// the target.
+    /// Whether an empty volume stays empty, instead of receiving the image's files at the target.
     pub no_copy: bool,
     /// Labels of a new volume.
     pub labels: Labels,
     /// Driver of a new volume.
     pub driver_config: DriverConfig,
-    /// Path in the volume that is mounted instead of the whole volume.
+    /// Path in the volume that is mounted; empty for the whole volume.
     pub subpath: String,
 }
 
@@ -80,7 +80,7 @@ pub struct VolumeOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ImageOptions {
-    /// Path in the image that is mounted instead of the whole image.
+    /// Path in the image that is mounted; empty for the whole image.
     pub subpath: String,
 }
 
@@ -127,10 +127,9 @@ impl DriverConfig {
                 "invalid option {unknown:?} for driver local: valid options are type, o and device"
             ));
         }
-        let missing = ["type", "device"]
-            .into_iter()
-            .find(|key| self.options.get(*key).is_none_or(String::is_empty));
-        match missing {
+        // Without options, the volume is a plain directory.
+        let is_missing = |key: &&str| self.options.get(*key).is_none_or(String::is_empty);
+        match ["type", "device"].into_iter().find(is_missing) {
             Some(missing) if !self.options.is_empty() => Err(format!(
                 "missing option {missing:?} for driver local: a file system needs a type and a device"
             )),
@@ -139,16 +138,16 @@ impl DriverConfig {
     }
 }
 
-/// Whether the source of a mount can expand to this volume name. Placeholders such as
-/// `{{.Task.Slot}}` match any text, but never the name of an old copy that a move has left.
+/// Whether the source of a mount can expand to this volume name. Everything from the first to the
+/// last placeholder, such as `{{.Task.Slot}}`, matches any text, but never gives an old copy.
 #[must_use]
 pub fn can_name(source: &str, name: &str) -> bool {
-    match source.split_once("{{").zip(source.rsplit_once("}}")) {
-        Some(((start, _), (_, end))) => name
-            .strip_prefix(start)
-            .is_some_and(|rest| rest.ends_with(end) && !is_old_copy_name(name)),
-        None => source == name,
-    }
+    let (Some((prefix, _)), Some((_, suffix))) =
+        (source.split_once("{{"), source.rsplit_once("}}"))
+    else {
+        return source == name;
+    };
+    name.strip_prefix(prefix).is_some_and(|rest| rest.ends_with(suffix)) && !is_old_copy_name(name)
 }
 
 #[cfg(test)]

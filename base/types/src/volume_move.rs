@@ -1,4 +1,7 @@
-//! Moves of volumes between nodes. The stored [`VolumeMove`] alone says which copy is valid.
+//! Moves of volumes from a source node (`from`) to a target (`to`). The leader sends both a
+//! [`MoveOrder`], and advances the stored [`VolumeMove`], which alone says which copy is valid, by
+//! their [`MoveReport`]s: `Copying` until the target has `CaughtUp`, `Stopping` until it has
+//! `Verified` its copy, and then `Switched`. A failure before that leads to `Canceled`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -8,16 +11,15 @@ use crate::{NodeId, TaskId, Timestamp};
 /// Volumes that move together, because tasks need them on the same node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeMove {
-    /// A random number, which orders and reports repeat.
+    /// A random number that identifies the move in each [`MoveOrder`] and [`MoveReport`].
     pub id: u64,
     pub volumes: BTreeSet<String>,
     pub from: NodeId,
     pub to: NodeId,
     pub phase: MovePhase,
-    /// Those of the source (`from`) and the target (`to`) that have not confirmed the final phase.
+    /// The nodes that have not yet confirmed the final phase.
     pub pending: BTreeSet<NodeId>,
-    /// The tasks that had the volumes on the source. They stop, and their successors follow the
-    /// volumes.
+    /// The tasks that had the volumes on the source. Their successors follow the volumes.
     pub tasks: BTreeSet<TaskId>,
     /// The reason why the move was canceled; empty otherwise.
     pub error: String,
@@ -39,7 +41,7 @@ pub enum MovePhase {
 }
 
 impl MovePhase {
-    /// Whether the phase is final, so that it is settled which copy is valid.
+    /// Whether the phase is final, which decides which copy is valid.
     #[must_use]
     pub fn is_decided(self) -> bool {
         matches!(self, Self::Switched | Self::Canceled)
@@ -69,7 +71,7 @@ pub struct MoveOrder {
     pub from: NodeId,
     pub to: NodeId,
     pub phase: MovePhase,
-    /// Address of the source.
+    /// Address of the source; `None` if the managers know none.
     pub addr: Option<IpAddr>,
 }
 
@@ -82,6 +84,7 @@ pub struct MoveReport {
     pub copied_bytes: u64,
     /// Size of the volumes at the start.
     pub total_bytes: u64,
+    /// The reason for the step `Failed`; empty otherwise.
     pub error: String,
 }
 

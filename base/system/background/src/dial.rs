@@ -12,18 +12,19 @@ use tokio::net::{TcpStream, lookup_host};
 /// Delay before the next address is tried too. Hosts often have an unreachable IPv6 address.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(300);
 
-/// Resolves a host, and connects to the first of its addresses that accepts.
+/// Resolves a host, and connects to its addresses like [`dial`].
 pub async fn dial_host(host: &str, port: u16) -> io::Result<TcpStream> {
-    connect_to_any(lookup_host((host, port)).await?.collect()).await
+    dial_any(lookup_host((host, port)).await?.collect()).await
 }
 
-/// Connects to the first address that accepts.
+/// Connects to the first of these IP addresses that accepts, and sets `TCP_NODELAY`, so that small
+/// requests are sent at once. If all attempts fail, returns the error of the last one.
 pub async fn dial(ips: &[IpAddr], port: u16) -> io::Result<TcpStream> {
-    connect_to_any(ips.iter().map(|ip| (*ip, port).into()).collect()).await
+    dial_any(ips.iter().map(|ip| (*ip, port).into()).collect()).await
 }
 
 /// Starts the next attempt when one fails, or after `NEXT_ADDRESS_DELAY`. Earlier ones continue.
-async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+async fn dial_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut untried = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut last_error = io::Error::other("the host has no address");

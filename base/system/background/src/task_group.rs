@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 pub struct TaskGroup {
     tasks: TaskTracker,
     /// Requests all tasks to end.
-    stop: CancellationToken,
+    stopping: CancellationToken,
     /// Drops the tasks that did not end in time.
     kill: CancellationToken,
     /// The reason of the first task that failed.
@@ -26,7 +26,7 @@ impl Default for TaskGroup {
     fn default() -> Self {
         Self {
             tasks: TaskTracker::new(),
-            stop: CancellationToken::new(),
+            stopping: CancellationToken::new(),
             kill: CancellationToken::new(),
             failure: watch::Sender::new(None),
         }
@@ -36,7 +36,7 @@ impl Default for TaskGroup {
 impl TaskGroup {
     /// Canceled when the tasks must end.
     pub fn stopping(&self) -> CancellationToken {
-        self.stop.clone()
+        self.stopping.clone()
     }
 
     /// Runs a task until it ends. It must end soon after [`Self::stopping`] is canceled.
@@ -48,21 +48,22 @@ impl TaskGroup {
         self.spawn_boxed(name, Box::pin(task));
     }
 
-    /// Takes a boxed task, because otherwise the compiler would instantiate two hundred generic
-    /// functions of tokio for each type of task.
+    /// Takes a boxed task, so that tokio's many generic functions are not compiled for each task.
     fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, Result<(), String>>) {
         let kill = self.kill.clone();
         let failure = self.failure.clone();
         // The owner restarts the component, so no state that a panic left inconsistent is used.
         let task = AssertUnwindSafe(task).catch_unwind();
         self.tasks.spawn(async move {
-            let reason = match kill.run_until_cancelled_owned(task).await {
-                None | Some(Ok(Ok(()))) => return,
-                Some(Ok(Err(reason))) => format!("{name}: {reason}"),
+            let Some(ended) = kill.run_until_cancelled_owned(task).await else { return };
+            let reason = match ended {
+                Ok(Ok(())) => return,
+                Ok(Err(reason)) => format!("{name}: {reason}"),
                 // The panic's message may contain a secret. The panic hook logs the location.
-                Some(Err(_)) => format!("{name} panicked"),
+                Err(_panic) => format!("{name} panicked"),
             };
             tracing::error!(reason, "background task failed");
+            // Only the reason of the first failure is kept.
             failure.send_if_modified(|first_reason| {
                 let is_first = first_reason.is_none();
                 first_reason.get_or_insert(reason);
@@ -71,18 +72,18 @@ impl TaskGroup {
         });
     }
 
-    /// Runs a task that should never end, and drops it when the group stops. If it ends earlier,
-    /// the group fails.
+    /// Runs a task until the group stops, and then drops it. If it ends earlier, the group fails.
     pub fn spawn_endless(
         &self,
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        let stop = self.stop.clone();
+        let stopping = self.stopping.clone();
         self.spawn(name, async move {
-            // While the group stops, a task can also end because another one has ended.
-            match stop.run_until_cancelled(task).await {
-                Some(()) if !stop.is_cancelled() => Err("ended unexpectedly".to_owned()),
+            // While the group stops, `task` may end because a task that it needs has stopped first.
+            // That is part of the shutdown, and not a failure.
+            match stopping.run_until_cancelled(task).await {
+                Some(()) if !stopping.is_cancelled() => Err("ended unexpectedly".to_owned()),
                 Some(()) | None => Ok(()),
             }
         });
@@ -91,17 +92,13 @@ impl TaskGroup {
     /// Waits until a task has failed, and returns the reason.
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.subscribe();
-        let reason = failure.wait_for(Option::is_some).await;
-        match reason.map(|reason| reason.clone()) {
-            Ok(Some(reason)) => reason,
-            // `self` keeps the channel open.
-            Ok(None) | Err(_) => std::future::pending().await,
-        }
+        let reason = failure.wait_for(Option::is_some).await.expect("`self` holds the sender");
+        reason.clone().expect("the wait ends only with a reason")
     }
 
     /// Requests all tasks to end, and drops those that still run after `timeout`.
     pub async fn stop(&self, timeout: Duration) {
-        self.stop.cancel();
+        self.stopping.cancel();
         self.tasks.close();
         if tokio::time::timeout(timeout, self.tasks.wait()).await.is_err() {
             self.kill.cancel();
@@ -112,7 +109,7 @@ impl TaskGroup {
 
 impl Drop for TaskGroup {
     fn drop(&mut self) {
-        self.stop.cancel();
+        self.stopping.cancel();
         self.kill.cancel();
     }
 }
@@ -124,7 +121,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[tokio::test(start_paused = true)]
-    async fn failures_are_reported() {
+    async fn first_failure_is_reported() {
         let group = TaskGroup::default();
         group.spawn("once", async { Ok(()) });
         group.spawn_endless("forever", std::future::pending());
@@ -135,13 +132,16 @@ mod tests {
         group.spawn("later", async { Err("too late".to_owned()) });
         group.stop(HOUR).await;
         assert_eq!(group.failed().await, "broken panicked", "the first reason");
+    }
 
-        let group = TaskGroup::default();
-        group.spawn("reader", async { Err("no input".to_owned()) });
-        assert_eq!(group.failed().await, "reader: no input");
-        let group = TaskGroup::default();
-        group.spawn_endless("reader", async {});
-        assert_eq!(group.failed().await, "reader: ended unexpectedly");
+    #[tokio::test(start_paused = true)]
+    async fn errors_and_unexpected_ends_are_failures() {
+        let with_error = TaskGroup::default();
+        with_error.spawn("reader", async { Err("no input".to_owned()) });
+        assert_eq!(with_error.failed().await, "reader: no input");
+        let with_end = TaskGroup::default();
+        with_end.spawn_endless("reader", async {});
+        assert_eq!(with_end.failed().await, "reader: ended unexpectedly");
     }
 
     #[tokio::test(start_paused = true)]
@@ -153,9 +153,8 @@ mod tests {
             Ok(())
         });
         group.spawn("stubborn", std::future::pending());
-        let stopping = group.stopping();
         // An endless task that ends while the group stops is not a failure.
-        group.spawn_endless("dependent", async move { stopping.cancelled().await });
+        group.spawn_endless("dependent", group.stopping().cancelled_owned());
         let started = tokio::time::Instant::now();
         group.stop(HOUR).await;
         assert_eq!(started.elapsed(), HOUR, "the stubborn task is dropped at the timeout");

@@ -1,4 +1,4 @@
-//! Runs blocking work on other threads, and passes the results and panics of tasks to their owner.
+//! Runs blocking work on other threads, and passes on or catches the panics of tasks.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -11,15 +11,14 @@ use tokio::task::JoinError;
 /// Work that returns a value of any type.
 type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
 
-/// Runs `work` on a thread that may block.
+/// Runs `work` on a thread that may block. Its panic continues in the task that awaits the result.
 pub fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> BoxFuture<'static, T> {
     Box::pin(run_boxed(Box::new(move || Box::new(work()))))
 }
 
-/// Takes boxed work, because otherwise the compiler would instantiate a hundred generic functions
-/// of tokio for each closure.
+/// Takes boxed work, so that tokio's many generic functions are not compiled for each closure.
 async fn run_boxed<T: 'static>(work: Work) -> T {
     match joined(tokio::task::spawn_blocking(work).await) {
         Some(value) => *value.downcast().expect("the work returns this type"),
@@ -28,8 +27,8 @@ async fn run_boxed<T: 'static>(work: Work) -> T {
     }
 }
 
-/// Starts `work` on its own thread immediately, and returns its result. Use it for work that waits
-/// for other machines, which could otherwise exhaust the limited thread pool of [`blocking`].
+/// Like [`blocking`], but starts `work` on its own thread before the future is polled. Use it for
+/// work that waits for other machines, which could otherwise exhaust the limited thread pool.
 pub fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = T> {
@@ -70,12 +69,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn panics_continue_in_the_owner() {
+    async fn results_and_panics_reach_the_owner() {
         let mut tasks = JoinSet::new();
         tasks.spawn(async { 7 });
-        assert_eq!(tasks.join_next().await.map(joined), Some(Some(7)), "finished");
+        assert_eq!(joined(tasks.join_next().await.unwrap()), Some(7), "finished");
         tasks.spawn(std::future::pending()).abort();
-        assert_eq!(tasks.join_next().await.map(joined), Some(None), "canceled");
+        assert_eq!(joined(tasks.join_next().await.unwrap()), None, "canceled");
         tasks.spawn(async { panic!("on purpose") });
         let owner = async { tasks.join_next().await.map(joined) };
         assert_eq!(caught(owner).await, None);

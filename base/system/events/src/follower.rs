@@ -1,4 +1,4 @@
-//! Followers: the readers of a journal, which is a list of the latest events in memory.
+//! Followers (unrelated to Raft) read a journal, which is a list of the latest events in memory.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use crate::journal::{Recorded, Shared};
 /// Maximum number of events in a batch.
 const BATCH_MAX: usize = 500;
 
-/// The delay between two batches of a reader is `DELAY_PER_READER` times the number of readers, at
-/// most `DELAY_MAX`. A single reader receives events almost at once. A thousand readers receive
-/// larger batches, which are much cheaper to send than single events.
-const DELAY_PER_READER: Duration = Duration::from_millis(1);
+/// A follower that has read all events delays its next batch by this time per follower of the
+/// journal. A single one receives events almost at once. A thousand receive larger batches, which
+/// are much cheaper to send than single events.
+const DELAY_PER_FOLLOWER: Duration = Duration::from_millis(1);
+/// Upper limit of the delay of a batch.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Events in order.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    /// Number of events before this batch that the reader has missed, whether they match its query
-    /// or not.
+    /// Number of events that were missed before this batch, whether they match the query or not.
     pub missed: u64,
     pub events: Vec<Arc<Recorded>>,
 }
@@ -33,60 +33,61 @@ pub struct Batch {
 /// Batches of the events that match a query.
 pub type EventStream = Pin<Box<dyn Stream<Item = Batch> + Send>>;
 
-/// A reader of a journal, with its position.
+/// A position in a journal from which events are read.
 #[derive(Debug)]
 pub struct Follower {
+    /// The state of the journal.
     shared: Arc<Shared>,
-    /// Number of events that this reader has read or skipped since the journal was created.
+    /// Number of events that this follower has read or skipped since the journal was created.
     position: u64,
     /// Number of events since the journal was created.
     event_count: watch::Receiver<u64>,
-    /// Time of the next batch.
-    ready_at: Instant,
+    /// The time at which the next batch is due.
+    due_at: Instant,
 }
 
 impl Follower {
     pub(crate) fn new(shared: Arc<Shared>, position: u64) -> Self {
         shared.followers.fetch_add(1, Ordering::Relaxed);
-        Self { event_count: shared.count.subscribe(), position, ready_at: Instant::now(), shared }
+        Self { event_count: shared.count.subscribe(), position, due_at: Instant::now(), shared }
     }
 
-    /// Returns the next events if there are any, even if their batch is not due yet.
+    /// Returns the next events if there are any. It never waits, so it ignores the delay.
     pub fn take(&mut self) -> Option<Batch> {
-        let recent = self.shared.recent();
+        let recent = self.shared.lock_recent();
         // `recent.dropped` is also the position of the oldest event that is still in memory.
         let missed = recent.dropped.saturating_sub(self.position);
-        let start = self.position.max(recent.dropped) - recent.dropped;
-        let start = usize::try_from(start).unwrap_or(usize::MAX);
-        let events: Vec<_> = recent.events.iter().skip(start).take(BATCH_MAX).cloned().collect();
-        drop(recent);
+        let first_index = self.position.saturating_sub(recent.dropped) as usize;
+        let events: Vec<_> =
+            recent.events.iter().skip(first_index).take(BATCH_MAX).cloned().collect();
+        drop(recent); // Releases the lock, so that writers can continue.
         if events.is_empty() {
             return None;
         }
-        self.position += missed + u64::try_from(events.len()).unwrap_or(u64::MAX);
-        // After a full batch the reader is behind, so its next batch is not delayed.
+        self.position += missed + events.len() as u64;
+        // After a full batch the follower is behind, so its next batch is not delayed.
         if events.len() < BATCH_MAX {
-            let delay = (DELAY_PER_READER * self.shared.followers()).min(DELAY_MAX);
-            self.ready_at = Instant::now() + delay;
+            let delay = (DELAY_PER_FOLLOWER * self.shared.follower_count()).min(DELAY_MAX);
+            self.due_at = Instant::now() + delay;
         }
         Some(Batch { missed, events })
     }
 
-    /// Waits for the next events. Cancel safe.
+    /// Waits for the next events. Those that are already there are not delayed. Cancel safe.
     pub async fn next(&mut self) -> Batch {
         loop {
             if let Some(batch) = self.take() {
                 return batch;
             }
-            self.changed().await;
+            self.wait_until_due().await;
         }
     }
 
     /// Waits until there are further events, and their batch is due. Cancel safe.
-    async fn changed(&mut self) {
-        tokio::time::sleep_until(self.ready_at).await;
+    async fn wait_until_due(&mut self) {
+        tokio::time::sleep_until(self.due_at).await;
         let position = self.position;
-        // This cannot fail, because each reader keeps the sender alive.
+        // This cannot fail, because each follower keeps the sender alive.
         let _ = self.event_count.wait_for(|count| *count > position).await;
     }
 
@@ -97,10 +98,10 @@ impl Follower {
         now: Timestamp,
     ) -> impl Stream<Item = Batch> + Send + 'static {
         let end = query.until.map(|until| Instant::now() + until.since(now));
-        let matching = FilteredFollower { follower: self, query, end, is_past_end: false };
-        futures::stream::unfold(matching, |mut matching| async {
-            let batch = matching.next().await?;
-            Some((batch, matching))
+        let filtered = FilteredFollower { follower: self, query, end, is_past_end: false };
+        futures::stream::unfold(filtered, |mut filtered| async {
+            let batch = filtered.next().await?;
+            Some((batch, filtered))
         })
     }
 }
@@ -111,6 +112,7 @@ impl Drop for Follower {
     }
 }
 
+/// The state of the stream that [`Follower::matching`] returns.
 struct FilteredFollower {
     follower: Follower,
     query: EventQuery,
@@ -130,21 +132,22 @@ impl FilteredFollower {
             } else if self.is_past_end {
                 return None;
             } else {
-                let end = self.end;
-                let end_reached = async {
-                    match end {
-                        Some(end) => tokio::time::sleep_until(end).await,
-                        None => std::future::pending().await,
-                    }
-                };
                 tokio::select! {
                     biased;
-                    () = self.follower.changed() => {}
+                    () = self.follower.wait_until_due() => {}
                     // Events may still wait for their delayed batch, so the loop reads them first.
-                    () = end_reached => self.is_past_end = true,
+                    () = sleep_until_end(self.end) => self.is_past_end = true,
                 }
             }
         }
+    }
+}
+
+/// Sleeps forever if there is no end.
+async fn sleep_until_end(end: Option<Instant>) {
+    match end {
+        Some(end) => tokio::time::sleep_until(end).await,
+        None => std::future::pending().await,
     }
 }
 
@@ -176,7 +179,7 @@ mod tests {
         report(&journal, 0..10);
         assert_eq!(quick.next().await.events.len(), 10);
         report(&journal, 10..20_010);
-        // The journal keeps the newest 5000 of the 20,010 events.
+        // The journal keeps 5000 events (`EVENTS_MAX`), so it has dropped 15,010 of the 20,010.
         let batch = slow.next().await;
         assert_eq!((batch.missed, batch.events.len()), (15_010, BATCH_MAX));
         assert_eq!(batch.events[0].id, "15010");
@@ -192,7 +195,7 @@ mod tests {
         report(&journal, 0..1);
         assert_eq!(ids(&reader.next().await), ["0"], "the first event is not delayed");
         report(&journal, 1..2);
-        assert!(reader.changed().now_or_never().is_none(), "the next batch is delayed");
+        assert!(reader.wait_until_due().now_or_never().is_none(), "the next batch is delayed");
         tokio::time::advance(DELAY_MAX).await;
         report(&journal, 2..4);
         assert_eq!(ids(&reader.next().await), ["1", "2", "3"]);
@@ -208,19 +211,19 @@ mod tests {
             ..EventQuery::default()
         };
         let now = Timestamp::from_secs(9);
-        let past = journal.watch(query.clone(), now).unwrap();
-        let batches: Vec<Batch> = past.collect().await;
+        let past_batches = journal.watch(query.clone(), now).unwrap();
+        let batches: Vec<Batch> = past_batches.collect().await;
         assert_eq!(batches.iter().flat_map(ids).collect::<Vec<_>>(), ["2", "3", "4"]);
 
         // `until` is one second away, so the stream also returns new events before it ends.
         let now = Timestamp::from_secs(3);
-        let mut present = journal.watch(query, now).unwrap();
-        assert_eq!(ids(&present.next().await.unwrap()), ["2", "3", "4"]);
+        let mut live_batches = journal.watch(query, now).unwrap();
+        assert_eq!(ids(&live_batches.next().await.unwrap()), ["2", "3", "4"]);
         report(&journal, 4..5);
-        assert_eq!(ids(&present.next().await.unwrap()), ["4"]);
-        assert!(present.next().await.is_none());
+        assert_eq!(ids(&live_batches.next().await.unwrap()), ["4"]);
+        assert!(live_batches.next().await.is_none());
 
-        let mut only_new = journal.watch(EventQuery::default(), Timestamp(0)).unwrap();
+        let mut only_new = journal.watch(EventQuery::default(), now).unwrap();
         assert!(only_new.next().now_or_never().is_none());
         report(&journal, 7..8);
         assert_eq!(ids(&only_new.next().await.unwrap()), ["7"]);

@@ -1,5 +1,6 @@
-//! The latest events of a machine or a cluster. The index of an event is `ENTRY.NUMBER`: the entry
-//! is that of the Raft log in a cluster, and the start time of the daemon on a machine.
+//! The latest events of a machine or a cluster. Users refer to an event by its [`EventIndex`]: an
+//! entry of the Raft log (on a machine, the start time of the daemon) and a number within it.
+//! Followers use positions instead, which count all events since the journal was created.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -16,10 +17,10 @@ use crate::{EventStream, Follower};
 
 /// Maximum number of events in memory.
 const EVENTS_MAX: usize = 5_000;
-/// Maximum size of the texts of all events. The events take about three times as much memory.
+/// Maximum size of the texts of all events. With their structures, they take three times as much.
 const BYTES_MAX: usize = 2 << 20;
 
-/// An event in a journal, which all readers share.
+/// An event in a journal, which all followers share.
 #[derive(Debug)]
 pub struct Recorded {
     event: Event,
@@ -28,12 +29,10 @@ pub struct Recorded {
 
 impl Recorded {
     pub fn new(event: Event) -> Self {
-        let encoded = OnceLock::new();
-        Self { event, encoded }
+        Self { event, encoded: OnceLock::new() }
     }
 
-    /// The event as a gRPC message. Only the first call runs `encode`, so that a thousand readers
-    /// share the cost of encoding.
+    /// The event as a gRPC message. Only the first call runs `encode`, so followers share its cost.
     pub fn encoded(&self, encode: impl FnOnce(&Event) -> Vec<u8>) -> &[u8] {
         self.encoded.get_or_init(|| encode(&self.event))
     }
@@ -47,7 +46,7 @@ impl Deref for Recorded {
     }
 }
 
-/// Some of the requested events, those after the index `after`, are no longer in memory.
+/// Some of the requested events, those after the index `after`, were dropped from memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("some events after {after} were already deleted: use a time instead, or a later index")]
 pub struct Deleted {
@@ -65,7 +64,7 @@ pub(crate) struct Shared {
     recent: Mutex<Recent>,
     /// Number of all events so far.
     pub(crate) count: watch::Sender<u64>,
-    /// Number of readers.
+    /// Number of followers.
     pub(crate) followers: AtomicU32,
 }
 
@@ -73,10 +72,10 @@ pub(crate) struct Shared {
 pub(crate) struct Recent {
     pub(crate) events: VecDeque<Arc<Recorded>>,
     text_bytes: usize,
-    /// Number of events that are no longer in memory.
+    /// Number of events that were dropped from memory to keep the limits.
     pub(crate) dropped: u64,
-    last_dropped: EventIndex,
-    last: EventIndex,
+    last_dropped_index: EventIndex,
+    last_index: EventIndex,
 }
 
 impl Default for Journal {
@@ -94,11 +93,16 @@ impl Journal {
         Self::after(EventIndex { entry: Duration::from_nanos(now.0).as_secs(), number: 0 })
     }
 
-    /// Creates an empty journal. Events up to the index `last` count as no longer in memory.
+    /// Creates an empty journal. Events up to the index `last` count as dropped.
     #[must_use]
     pub fn after(last: EventIndex) -> Self {
-        let recent =
-            Recent { events: VecDeque::new(), text_bytes: 0, dropped: 0, last_dropped: last, last };
+        let recent = Recent {
+            events: VecDeque::new(),
+            text_bytes: 0,
+            dropped: 0,
+            last_dropped_index: last,
+            last_index: last,
+        };
         Self {
             shared: Arc::new(Shared {
                 recent: Mutex::new(recent),
@@ -108,19 +112,19 @@ impl Journal {
         }
     }
 
-    /// Appends an event, and sets its index.
+    /// Appends a new event, and gives it the next index.
     pub fn report(&self, event: Event) {
-        let mut recent = self.shared.recent();
-        let index = recent.last.next();
+        let mut recent = self.shared.lock_recent();
+        let index = recent.last_index.next();
         recent.push(Event { index, ..event });
         self.shared.notify(recent);
     }
 
     /// Appends events that already have an index. Those up to the last known index are ignored.
     pub fn record(&self, events: impl IntoIterator<Item = Event>) {
-        let mut recent = self.shared.recent();
+        let mut recent = self.shared.lock_recent();
         for event in events {
-            if event.index > recent.last {
+            if event.index > recent.last_index {
                 recent.push(event);
             }
         }
@@ -129,32 +133,32 @@ impl Journal {
 
     /// Index of the last event.
     pub fn last(&self) -> EventIndex {
-        self.shared.recent().last
+        self.shared.lock_recent().last_index
     }
 
     /// Follows new events.
     pub fn follow(&self) -> Follower {
-        let position = self.shared.recent().count();
+        let position = self.shared.lock_recent().count();
         Follower::new(Arc::clone(&self.shared), position)
     }
 
     /// Follows all events in memory and new ones.
     pub fn follow_all(&self) -> Follower {
-        let position = self.shared.recent().dropped;
+        let position = self.shared.lock_recent().dropped;
         Follower::new(Arc::clone(&self.shared), position)
     }
 
     /// Follows all events with an index greater than `after`.
     ///
     /// # Errors
-    /// If some of them are no longer in memory.
+    /// If some of them were dropped.
     pub fn follow_after(&self, after: EventIndex) -> Result<Follower, Deleted> {
-        let recent = self.shared.recent();
-        if after < recent.last_dropped {
+        let recent = self.shared.lock_recent();
+        if after < recent.last_dropped_index {
             return Err(Deleted { after });
         }
-        let earlier = recent.events.partition_point(|event| event.index <= after);
-        let position = recent.dropped + u64::try_from(earlier).unwrap_or(u64::MAX);
+        let earlier_count = recent.events.partition_point(|event| event.index <= after);
+        let position = recent.dropped + earlier_count as u64;
         drop(recent);
         Ok(Follower::new(Arc::clone(&self.shared), position))
     }
@@ -171,10 +175,11 @@ impl Journal {
 }
 
 impl Shared {
-    pub(crate) fn recent(&self) -> MutexGuard<'_, Recent> {
+    pub(crate) fn lock_recent(&self) -> MutexGuard<'_, Recent> {
         self.recent.lock()
     }
 
+    /// Wakes the followers. Takes the guard to release the lock first, because they need it.
     fn notify(&self, recent: MutexGuard<'_, Recent>) {
         let count = recent.count();
         drop(recent);
@@ -186,25 +191,25 @@ impl Shared {
         });
     }
 
-    pub(crate) fn followers(&self) -> u32 {
+    pub(crate) fn follower_count(&self) -> u32 {
         self.followers.load(Ordering::Relaxed)
     }
 }
 
 impl Recent {
     fn count(&self) -> u64 {
-        self.dropped + u64::try_from(self.events.len()).unwrap_or(u64::MAX)
+        self.dropped + self.events.len() as u64
     }
 
     fn push(&mut self, event: Event) {
-        self.last = event.index;
+        self.last_index = event.index;
         self.text_bytes += event.bytes();
         self.events.push_back(Arc::new(Recorded::new(event)));
         while self.events.len() > EVENTS_MAX || self.text_bytes > BYTES_MAX {
             let Some(event) = self.events.pop_front() else { return };
             self.text_bytes -= event.bytes();
             self.dropped += 1;
-            self.last_dropped = event.index;
+            self.last_dropped_index = event.index;
         }
     }
 }
@@ -222,20 +227,21 @@ mod tests {
     #[test]
     fn memory_is_limited_by_number_and_size() {
         let journal = Journal::default();
-        (0..EVENTS_MAX + 10).for_each(|id| journal.report(event(id)));
-        let recent = journal.shared.recent();
-        assert_eq!((recent.events.len(), recent.dropped), (EVENTS_MAX, 10));
+        let extra = 10;
+        (0..EVENTS_MAX + extra).for_each(|id| journal.report(event(id)));
+        let recent = journal.shared.lock_recent();
+        assert_eq!((recent.events.len(), recent.dropped), (EVENTS_MAX, extra as u64));
         drop(recent);
         // With their other texts, only three of these events fit.
         let large = "x".repeat(BYTES_MAX / 4);
-        (0..10).for_each(|id| journal.report(event(id).with("label", &large)));
-        let recent = journal.shared.recent();
-        assert_eq!((recent.events.len(), recent.count()), (3, EVENTS_MAX as u64 + 20));
+        (0..extra).for_each(|id| journal.report(event(id).with("label", &large)));
+        let recent = journal.shared.lock_recent();
+        assert_eq!((recent.events.len(), recent.count()), (3, (EVENTS_MAX + 2 * extra) as u64));
         assert!(recent.text_bytes <= BYTES_MAX);
     }
 
     #[test]
-    fn repeated_events_are_ignored() {
+    fn indexes_skip_repeated_events_and_position_followers() {
         let journal = Journal::after("7.3".parse().unwrap());
         let with_index = |text: &str| Event { index: text.parse().unwrap(), ..event(1) };
         journal.record(["7.2", "7.3", "7.4", "9.0"].map(with_index));

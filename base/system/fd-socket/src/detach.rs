@@ -8,21 +8,22 @@
 //!
 //! The second process is not a child of the daemon, and outlives it.
 
-use rustix::process::{
-    DumpableBehavior, Resource, getrlimit, set_dumpable_behavior, setrlimit, setsid,
-};
 use std::ffi::CString;
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
+
+use rustix::process::{
+    DumpableBehavior, Resource, getrlimit, set_dumpable_behavior, setrlimit, setsid,
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The argument that marks the second process, which serves.
 pub const DETACHED: &str = "--detached";
 
-/// Starts this program again with the same arguments and standard input, and with [`DETACHED`]. The
-/// caller must then exit, so that the new process is orphaned.
+/// Starts this program again with `name` as `argv[0]`, with the same arguments and standard input,
+/// and with [`DETACHED`]. The caller must then exit, so that the new process is orphaned.
 pub fn start_again(name: &str) -> io::Result<()> {
     Command::new("/proc/self/exe")
         .arg0(name)
@@ -34,25 +35,25 @@ pub fn start_again(name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Leaves the daemon's session, and sets up this process as a server called `name`. Returns the
-/// connection to the daemon, which was its standard input.
+/// Leaves the daemon's session, and sets up this process as a server with this name and preference
+/// of the OOM killer. Returns the connection to the daemon, which was its standard input.
 pub fn detach(name: &str, oom_score_adj: i16) -> io::Result<UnixStream> {
     setsid()?;
     let first_after_stderr = 3;
-    let connection = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), first_after_stderr)?;
+    let descriptor = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), first_after_stderr)?;
     // Standard output is /dev/null, and standard input becomes a copy of it. If it were closed
     // instead, a later descriptor would take its number.
     rustix::stdio::dup2_stdin(rustix::stdio::stdout())?;
     rustix::thread::set_name(&CString::new(name)?)?;
     // Lowering the score requires `CAP_SYS_RESOURCE`; without it the inherited score stays.
     let _ = std::fs::write("/proc/self/oom_score_adj", oom_score_adj.to_string());
-    // Keeps secret keys out of core dumps. If this fails, the inherited limit still disables them.
+    // Keeps secret keys out of core dumps. If this fails, the daemon's `RLIMIT_CORE` of 0 does so.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
-    // The usual soft limit of 1,024 is too low for a server.
+    // The usual soft limit of 1,024 is too low under load. A failure is no reason not to serve.
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     let _ = setrlimit(Resource::Nofile, limit);
-    let connection = UnixStream::from(connection);
+    let connection = UnixStream::from(descriptor);
     connection.set_nonblocking(true)?;
     Ok(connection)
 }

@@ -1,7 +1,5 @@
 //! Starts programs whose processes outlive the daemon.
 
-use crate::SealedProgram;
-use sha2::{Digest, Sha256};
 use std::fmt::Write as _;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -10,26 +8,33 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use sha2::{Digest, Sha256};
+
+use crate::SealedProgram;
+
 /// Number of bytes of the SHA-256 of a program that identify its release.
 const RELEASE_BYTES: usize = 8;
 
 /// A program whose processes detach themselves from the daemon with [`crate::detach`].
 #[derive(Debug)]
 pub struct DetachedProgram {
+    /// The name of its processes.
     name: &'static str,
-    copy: SealedProgram,
+    sealed_copy: SealedProgram,
     release: String,
 }
 
 impl DetachedProgram {
-    /// Copies the program into memory that cannot be modified. Blocks for a few milliseconds.
+    /// Copies the program into memory that cannot be modified, because an upgrade may replace the
+    /// file. Blocks for a few milliseconds.
     pub fn load(name: &'static str, path: &Path) -> io::Result<Self> {
-        let copy = SealedProgram::copy(name, path)?;
+        let sealed_copy = SealedProgram::copy(name, path)?;
+        let digest = Sha256::digest(std::fs::read(sealed_copy.path())?);
         let mut release = String::new();
-        for byte in &Sha256::digest(std::fs::read(copy.path())?)[..RELEASE_BYTES] {
+        for byte in &digest[..RELEASE_BYTES] {
             write!(release, "{byte:02x}").expect("writing to a string cannot fail");
         }
-        Ok(Self { name, copy, release })
+        Ok(Self { name, sealed_copy, release })
     }
 
     /// The start of the SHA-256 of the program, in hex. A running process that reports another
@@ -38,12 +43,12 @@ impl DetachedProgram {
         &self.release
     }
 
-    /// Starts a process that listens on `socket`, waits until it has detached from this process,
-    /// and returns the first connection to it. Blocks for a few milliseconds.
-    pub fn start(&self, socket: &Path, flags: &[&str]) -> io::Result<UnixStream> {
+    /// Starts a process that listens on `socket_path`, and waits a few milliseconds until it has
+    /// detached. Returns its first connection: a socket pair whose other end is its standard input.
+    pub fn start(&self, socket_path: &Path, flags: &[&str]) -> io::Result<UnixStream> {
         let (ours, theirs) = UnixStream::pair()?;
-        let mut command = Command::new(self.copy.path());
-        command.arg0(self.name).arg("--socket").arg(socket);
+        let mut command = Command::new(self.sealed_copy.path());
+        command.arg0(self.name).arg("--socket").arg(socket_path);
         command.arg("--release").arg(&self.release);
         command.args(flags);
         // The child starts the real process, passes its standard input on, and exits at once.

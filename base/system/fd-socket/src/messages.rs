@@ -3,11 +3,12 @@
 //! A frame has a length (4 bytes, big-endian), the number of attached descriptors (1 byte) and a
 //! protobuf message. The descriptors travel with the frame's first byte.
 
-use bytes::{Buf, Bytes, BytesMut};
-use prost::Message;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::os::fd::{BorrowedFd, OwnedFd};
+
+use bytes::{Buf, Bytes, BytesMut};
+use prost::Message;
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 
@@ -16,7 +17,7 @@ use crate::DESCRIPTORS_MAX;
 /// Largest message in bytes. Senders split larger content into several messages.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
-/// Maximum size of received frames buffered while this side is sending.
+/// Maximum size of buffered frames. They accumulate mainly while this side is sending.
 const PENDING_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
 
 /// Bytes before the message.
@@ -29,8 +30,9 @@ const READ_BYTES: usize = 32 << 10;
 #[derive(Debug)]
 pub struct Channel {
     stream: UnixStream,
-    /// Received bytes and descriptors that have not been returned as a frame yet.
+    /// Received bytes that have not been returned as a frame yet.
     received: BytesMut,
+    /// The descriptors that have arrived with these bytes.
     descriptors: VecDeque<OwnedFd>,
     is_eof: bool,
 }
@@ -55,8 +57,7 @@ impl Channel {
         Self { stream, received: BytesMut::new(), descriptors: VecDeque::new(), is_eof: false }
     }
 
-    /// Receives the next message; `None` after the other side has closed the connection. Cancel
-    /// safe.
+    /// Receives the next message; `None` after the other side has closed its end. Cancel safe.
     pub async fn receive(&mut self) -> io::Result<Option<Frame>> {
         loop {
             if let Some(frame) = self.take_frame()? {
@@ -74,8 +75,7 @@ impl Channel {
         }
     }
 
-    /// Sends a message. Received data is buffered meanwhile, so that two ends that both send a lot
-    /// do not block each other.
+    /// Sends a message. Received data is buffered meanwhile, so that two senders cannot deadlock.
     ///
     /// # Errors
     /// If the connection fails or the message is larger than [`MESSAGE_BYTES_MAX`]. After an error
@@ -95,7 +95,7 @@ impl Channel {
                 Interest::WRITABLE
             };
             let ready = self.stream.ready(interest).await?;
-            if ready.is_readable() && interest.is_readable() {
+            if ready.is_readable() && can_buffer_more {
                 self.read_available()?;
             }
             if ready.is_writable() {
@@ -117,9 +117,9 @@ impl Channel {
     /// Removes the first complete frame from the received data.
     fn take_frame(&mut self) -> io::Result<Option<Frame>> {
         let Some(header) = self.received.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
-        let [a, b, c, d, count] = *header;
-        let length = u32::from_be_bytes([a, b, c, d]) as usize;
-        let count = usize::from(count);
+        let [length_bytes @ .., count_byte] = *header;
+        let length = u32::from_be_bytes(length_bytes) as usize;
+        let count = usize::from(count_byte);
         if length > MESSAGE_BYTES_MAX || count > DESCRIPTORS_MAX {
             let problem = format!("a frame of {length} bytes with {count} descriptors");
             return Err(io::Error::new(ErrorKind::InvalidData, problem));
@@ -172,8 +172,8 @@ fn encode(message: &impl Message, descriptor_count: usize) -> io::Result<Vec<u8>
         return Err(io::Error::new(ErrorKind::InvalidInput, problem));
     }
     let mut frame = Vec::with_capacity(HEADER_BYTES + length);
-    let length = u32::try_from(length).expect("the length was checked above");
-    frame.extend_from_slice(&length.to_be_bytes());
+    let length_bytes = u32::try_from(length).expect("the length was checked above").to_be_bytes();
+    frame.extend_from_slice(&length_bytes);
     frame.push(u8::try_from(descriptor_count).expect("the count was checked above"));
     message.encode(&mut frame).expect("a vector grows");
     Ok(frame)
@@ -181,9 +181,13 @@ fn encode(message: &impl Message, descriptor_count: usize) -> io::Result<Vec<u8>
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::io::{Read, Write};
     use std::os::fd::AsFd;
+
+    use super::*;
+
+    /// Exceeds the buffer of a socket, so that a message needs several writes.
+    const LARGE_BYTES: usize = 3 << 20;
 
     #[derive(Clone, PartialEq, Message)]
     struct Text {
@@ -191,7 +195,7 @@ mod tests {
         text: String,
     }
 
-    fn text(length: usize) -> Text {
+    fn text_of_length(length: usize) -> Text {
         Text { text: "x".repeat(length) }
     }
 
@@ -204,22 +208,22 @@ mod tests {
     async fn messages_roundtrip_with_descriptors() {
         let (mut ours, mut theirs) = pair();
         let (mut reader, writer) = std::io::pipe().unwrap();
+        let lengths = [0, LARGE_BYTES, 3];
         let send = async {
-            ours.send(&text(0), &[]).await.unwrap();
-            ours.send(&text(3 << 20), &[writer.as_fd()]).await.unwrap();
-            ours.send(&text(3), &[]).await.unwrap();
+            ours.send(&text_of_length(lengths[0]), &[]).await.unwrap();
+            ours.send(&text_of_length(lengths[1]), &[writer.as_fd()]).await.unwrap();
+            ours.send(&text_of_length(lengths[2]), &[]).await.unwrap();
         };
         let receive = async {
             let mut frames = Vec::new();
-            for _ in 0..3 {
+            for _ in lengths {
                 frames.push(theirs.receive().await.unwrap().unwrap());
             }
             frames
         };
         let ((), mut frames) = tokio::join!(send, receive);
-        let lengths = [0, 3 << 20, 3];
         for (frame, length) in frames.iter().zip(lengths) {
-            assert_eq!(frame.decode::<Text>().unwrap(), text(length));
+            assert_eq!(frame.decode::<Text>().unwrap(), text_of_length(length));
         }
         assert_eq!(
             frames.iter().map(|frame| frame.descriptors.len()).collect::<Vec<_>>(),
@@ -239,7 +243,7 @@ mod tests {
     #[tokio::test]
     async fn sending_in_both_directions_does_not_deadlock() {
         let (mut ours, mut theirs) = pair();
-        let message = text(2 << 20);
+        let message = text_of_length(LARGE_BYTES);
         let (our_result, their_result) =
             tokio::join!(ours.send(&message, &[]), theirs.send(&message, &[]));
         our_result.and(their_result).unwrap();
@@ -250,16 +254,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn invalid_frame_closes_the_connection() {
-        // A length above the limit, a descriptor that is announced but not sent, a truncated
-        // header.
-        for bytes in [&[0xff; 5][..], &[0, 0, 0, 0, 1], &[0, 0, 0, 1]] {
+    async fn invalid_frames_are_errors() {
+        for (case, bytes) in [
+            ("length above the limit", &[0xff; 5][..]),
+            ("descriptor announced but not sent", &[0, 0, 0, 0, 1]),
+            ("truncated header", &[0, 0, 0, 1]),
+        ] {
             let (mut ours, theirs) = std::os::unix::net::UnixStream::pair().unwrap();
             theirs.set_nonblocking(true).unwrap();
             ours.write_all(bytes).unwrap();
             drop(ours);
             let mut channel = Channel::new(UnixStream::from_std(theirs).unwrap());
-            assert!(channel.receive().await.is_err(), "{bytes:?}");
+            assert!(channel.receive().await.is_err(), "{case}");
         }
     }
 
@@ -267,6 +273,6 @@ mod tests {
     async fn oversized_messages_are_not_sent() {
         let (mut ours, _theirs) = pair();
         // The tag and the length of the field make the message exceed the limit.
-        assert!(ours.send(&text(MESSAGE_BYTES_MAX), &[]).await.is_err());
+        assert!(ours.send(&text_of_length(MESSAGE_BYTES_MAX), &[]).await.is_err());
     }
 }

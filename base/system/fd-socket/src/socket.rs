@@ -1,12 +1,15 @@
 //! The Unix socket on which a process that outlives the daemon waits for its connections.
 
-use rustix::fs::{CWD, Mode, OFlags, openat};
+use std::fs::Permissions;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-/// Connects to the process that listens on `socket`.
+use rustix::fs::{CWD, Mode, OFlags, openat};
+
+/// Connects to the process that listens on `socket`. The stream is non-blocking.
 pub fn connect(socket: &Path) -> io::Result<UnixStream> {
     let (_open_dir, short) = short_path(socket)?;
     let stream = UnixStream::connect(short)?;
@@ -19,17 +22,18 @@ pub fn is_not_listening(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
 }
 
-/// Listens on `socket` and replaces an earlier listener. Only the owner can connect.
+/// Creates a non-blocking listener that replaces an earlier one. Only the owner can connect.
 pub fn bind(socket: &Path) -> io::Result<UnixListener> {
     let (_open_dir, short) = short_path(socket)?;
-    // Created under another name and renamed, so that clients always find a listener.
+    // A rename ensures that clients always find a listener. A crash can leave the temporary file.
     let temporary_path = short.with_extension("new");
-    match std::fs::remove_file(&temporary_path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
+    if let Err(error) = std::fs::remove_file(&temporary_path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        return Err(error);
     }
     let listener = UnixListener::bind(&temporary_path)?;
-    std::fs::set_permissions(&temporary_path, std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
+    std::fs::set_permissions(&temporary_path, Permissions::from_mode(0o600))?;
     std::fs::rename(&temporary_path, &short)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
@@ -38,12 +42,12 @@ pub fn bind(socket: &Path) -> io::Result<UnixListener> {
 /// A path to the same file through `/proc/self/fd`, which is short enough for a socket address (107
 /// bytes). It is valid while the returned descriptor of the directory is open.
 fn short_path(socket: &Path) -> io::Result<(OwnedFd, PathBuf)> {
-    let (Some(dir), Some(name)) = (socket.parent(), socket.file_name()) else {
+    let (Some(parent), Some(name)) = (socket.parent(), socket.file_name()) else {
         return Err(io::Error::from(io::ErrorKind::InvalidInput));
     };
-    let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+    let dir = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let dir = openat(CWD, dir, flags, Mode::empty())?;
-    let path = Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name);
-    Ok((dir, path))
+    let open_dir = openat(CWD, dir, flags, Mode::empty())?;
+    let path = Path::new("/proc/self/fd").join(open_dir.as_raw_fd().to_string()).join(name);
+    Ok((open_dir, path))
 }

@@ -1,8 +1,8 @@
-//! Files that survive crashes, directories that only their owner can access, and removal of trees.
+//! Files that survive crashes, private directories, locks, format checks, and removal of trees.
 //!
 //! New content is first written to a temporary file in the same directory, so that readers see
 //! either the old or the new content. A crash can leave such a file: `.NAME.PID-NUMBER.tmp`.
-//! Relative paths stay relative, so the directory may be renamed meanwhile.
+//! Paths are never made absolute, so a write succeeds even if the working directory is renamed.
 
 mod error;
 mod format;
@@ -23,10 +23,11 @@ const FILE_MODE: u32 = 0o600;
 /// Only the owner can list and enter.
 const DIR_MODE: u32 = 0o700;
 
-/// Creates a directory and its parents with mode 0700. An existing directory gets this mode as
-/// well, but not its parents.
+/// Creates a directory and its missing parents with mode 0700. If the directory exists, it gets
+/// this mode as well. Existing parents keep theirs.
 pub fn create_private_dir(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)?;
+    // Setting the mode fails on a read-only file system, even if it is already right.
     if std::fs::metadata(dir)?.permissions().mode() & 0o777 == DIR_MODE {
         return Ok(());
     }
@@ -76,8 +77,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Locks a file, which is created if missing, until it is closed. `None` if another process or
-/// another handle has locked it.
+/// Locks a file, which is created if missing, until it is closed. `None` if it is already locked.
 pub fn lock(path: &Path) -> io::Result<Option<File>> {
     let file =
         OpenOptions::new().create(true).truncate(false).write(true).mode(FILE_MODE).open(path)?;
@@ -88,6 +88,7 @@ pub fn lock(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
+/// The directory that contains `path`; `.` for a bare file name.
 fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
@@ -131,16 +132,15 @@ impl Drop for Replacement {
     }
 }
 
-/// Creates a file next to `path` with a unique name, because several threads and processes can
-/// write the same file.
+/// Creates a file next to `path`. Its name is unique, because `path` can have concurrent writers.
 fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
     static WRITES: AtomicU64 = AtomicU64::new(0);
     let name = path.file_name().ok_or(ErrorKind::InvalidInput)?;
     let number = WRITES.fetch_add(1, Ordering::Relaxed);
-    let mut temporary = std::ffi::OsString::from(".");
-    temporary.push(name);
-    temporary.push(format!(".{}-{number}.tmp", std::process::id()));
-    let temporary = path.with_file_name(temporary);
+    let mut temporary_name = std::ffi::OsString::from(".");
+    temporary_name.push(name);
+    temporary_name.push(format!(".{}-{number}.tmp", std::process::id()));
+    let temporary = path.with_file_name(temporary_name);
     // An earlier process with the same ID may have left the file.
     remove(&temporary)?;
     let file = OpenOptions::new().create_new(true).write(true).mode(FILE_MODE).open(&temporary)?;
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn directories_are_private_even_if_they_exist() {
         let dir = tempfile::tempdir().unwrap();
-        let public = dir.path().join("open");
+        let public = dir.path().join("public");
         std::fs::create_dir(&public).unwrap();
         std::fs::set_permissions(&public, Permissions::from_mode(0o755)).unwrap();
         let new = public.join("a/b");
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_replaced_as_a_whole() {
+    fn files_are_replaced_removed_and_created_as_a_whole() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, "old").unwrap();

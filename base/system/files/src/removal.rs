@@ -26,7 +26,8 @@ const OPEN_DIRECTORY: OFlags =
 /// Removes a file or a directory with everything in it. Succeeds if there is nothing at `path`.
 ///
 /// # Errors
-/// Names the first entry that cannot be removed. Everything else is removed.
+/// Contains the file name of the first entry that cannot be removed. The others are still removed,
+/// unless reading a directory cannot start.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
     remove_tree_at(CWD, path)
 }
@@ -39,18 +40,20 @@ pub fn remove_tree_at(dir: BorrowedFd<'_>, path: impl Arg + Copy) -> io::Result<
     let top = match openat(dir, path, OPEN_DIRECTORY, Mode::empty()) {
         Ok(top) => top,
         Err(Errno::NOENT) => return Ok(()),
+        // `path` is a file or a symbolic link.
         Err(Errno::NOTDIR | Errno::LOOP) => return Ok(unlinkat(dir, path, AtFlags::empty())?),
         Err(errno) => return Err(errno.into()),
     };
     let mut moved_count = 0;
     loop {
-        let mut pass = Pass { top: top.as_fd(), moved_count, has_progress: false, failure: None };
+        let mut pass =
+            Pass { top: top.as_fd(), moved_count, has_progress: false, first_failure: None };
         pass.run()?;
         moved_count = pass.moved_count;
         match unlinkat(dir, path, AtFlags::REMOVEDIR) {
             Ok(()) | Err(Errno::NOENT) => return Ok(()),
             Err(Errno::NOTEMPTY | Errno::EXIST) if pass.has_progress => {}
-            Err(errno) => return Err(pass.failure.unwrap_or_else(|| errno.into())),
+            Err(errno) => return Err(pass.first_failure.unwrap_or_else(|| errno.into())),
         }
     }
 }
@@ -70,7 +73,7 @@ impl RemoveOnDrop {
         &self.0
     }
 
-    /// Removes the directory now.
+    /// Removes the directory now and, unlike a drop, returns the result.
     pub fn close(mut self) -> io::Result<()> {
         remove_tree(&std::mem::take(&mut self.0))
     }
@@ -78,9 +81,8 @@ impl RemoveOnDrop {
 
 impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
-        // `close` leaves an empty path.
+        // `close` has taken the path if it is empty. A drop cannot return an error.
         if !self.0.as_os_str().is_empty() {
-            // Callers that need the outcome use `close`.
             let _ = remove_tree(&self.0);
         }
     }
@@ -93,10 +95,10 @@ struct Pass<'a> {
     moved_count: u64,
     /// Whether this pass has removed or moved an entry, so that another pass can get further.
     has_progress: bool,
-    failure: Option<io::Error>,
+    first_failure: Option<io::Error>,
 }
 
-/// An open directory and its name in the directory above.
+/// An open directory and its name in the directory above. The name of the top level is empty.
 struct Level {
     dir: Dir,
     name: CString,
@@ -136,6 +138,7 @@ impl Pass<'_> {
     /// Removes one entry of the last level. If it is a directory and the depth limit allows another
     /// level, returns it opened instead, so that the caller empties it first.
     fn remove_entry(&mut self, levels: &[Level], name: &CStr, kind: FileType) -> Option<OwnedFd> {
+        // Neither `?` returns: `run` has just read from the last level, so that is open.
         let dir = levels.last()?.dir.fd().ok()?;
         if kind != FileType::Directory {
             match unlink(dir, name, AtFlags::empty()) {
@@ -192,7 +195,7 @@ impl Pass<'_> {
                 };
                 let text = format!("{name:?}: {reason}");
                 let kind = io::Error::from(errno).kind();
-                self.failure.get_or_insert(io::Error::new(kind, text));
+                self.first_failure.get_or_insert(io::Error::new(kind, text));
             }
         }
     }

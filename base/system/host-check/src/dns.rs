@@ -1,6 +1,6 @@
 //! Checks that at least one DNS server of the machine responds.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use types::host_check::Finding;
@@ -10,6 +10,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of servers, as in the C library.
 const SERVERS_MAX: usize = 3;
 const DNS_PORT: u16 = 53;
+/// Maximum size of a DNS message over UDP.
+const MESSAGE_BYTES_MAX: usize = 512;
+const ID_BYTES: usize = 2;
 
 /// Query for the name servers of the root zone. Every server answers it.
 const QUERY: [u8; 17] = [
@@ -18,8 +21,9 @@ const QUERY: [u8; 17] = [
 ];
 
 pub(crate) fn check() -> Option<Finding> {
+    // An unreadable file counts as one without servers, as for the resolver.
     let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-    let servers = servers(&text);
+    let servers = parse_servers(&text);
     if servers.iter().any(|server| responds(SocketAddr::new(*server, DNS_PORT))) {
         return None;
     }
@@ -34,34 +38,32 @@ pub(crate) fn check() -> Option<Finding> {
     ))
 }
 
-fn servers(resolv_conf: &str) -> Vec<IpAddr> {
+fn parse_servers(resolv_conf: &str) -> Vec<IpAddr> {
     let server_of =
         |line: &str| line.trim().strip_prefix("nameserver")?.trim().parse::<IpAddr>().ok();
     resolv_conf.lines().filter_map(server_of).take(SERVERS_MAX).collect()
 }
 
+/// Any error, such as a timeout, counts as no response.
 fn responds(server: SocketAddr) -> bool {
-    let unspecified: IpAddr = match server {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    send_query(server).unwrap_or(false)
+}
+
+/// Returns whether the response belongs to the query: it starts with the same ID.
+fn send_query(server: SocketAddr) -> std::io::Result<bool> {
+    let socket = UdpSocket::bind((types::network::unspecified(server.ip()), 0))?;
+    socket.connect(server)?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    socket.send(&QUERY)?;
+    let mut answer = [0; MESSAGE_BYTES_MAX];
+    let length = loop {
+        match socket.recv(&mut answer) {
+            // Any signal interrupts a socket that has a timeout.
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            received => break received?,
+        }
     };
-    let query = || -> std::io::Result<bool> {
-        let socket = UdpSocket::bind((unspecified, 0))?;
-        socket.connect(server)?;
-        socket.set_read_timeout(Some(TIMEOUT))?;
-        socket.send(&QUERY)?;
-        let mut answer = [0; 512];
-        let length = loop {
-            match socket.recv(&mut answer) {
-                // Any signal interrupts a socket that has a timeout.
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                received => break received?,
-            }
-        };
-        // Any response counts if it starts with the two bytes of the query's ID.
-        Ok(length > 2 && answer[..2] == QUERY[..2])
-    };
-    query().unwrap_or(false)
+    Ok(length > ID_BYTES && answer[..ID_BYTES] == QUERY[..ID_BYTES])
 }
 
 #[cfg(test)]
@@ -72,7 +74,7 @@ mod tests {
     fn servers_are_read_from_resolv_conf() {
         let text = "search example\nnameserver 10.0.0.2\n nameserver fd00::2\nnameserver x\n";
         let expected: [IpAddr; 2] = ["10.0.0.2".parse().unwrap(), "fd00::2".parse().unwrap()];
-        assert_eq!(servers(text), expected);
+        assert_eq!(parse_servers(text), expected);
     }
 
     #[test]
@@ -80,7 +82,7 @@ mod tests {
         let server = UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = server.local_addr().unwrap();
         let answering = std::thread::spawn(move || {
-            let mut query = [0; 512];
+            let mut query = [0; MESSAGE_BYTES_MAX];
             let (length, from) = server.recv_from(&mut query).unwrap();
             server.send_to(&query[..length], from).unwrap();
         });

@@ -4,6 +4,8 @@ use std::path::Path;
 
 use types::host_check::Finding;
 
+/// The oldest supported kernel, as major and minor version.
+const VERSION_MIN: (u32, u32) = (5, 10);
 /// Name of the AppArmor profile for containers, which the installer loads.
 const APPARMOR_PROFILE: &str = "swarmd-container";
 
@@ -21,33 +23,18 @@ const MODULES: [(&str, &str, &str); 5] = [
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 pub(crate) fn check() -> Vec<Finding> {
-    let release = rustix::system::uname();
-    let release = release.release().to_string_lossy();
+    let system = rustix::system::uname();
+    let release = system.release().to_string_lossy();
     let mut findings: Vec<Finding> = check_version(&release).into_iter().collect();
     let modules = Modules::read(&release);
     for (module, symbol, consequence) in MODULES {
-        if modules.has(module, symbol) {
-            continue;
+        if !modules.has(module, symbol) {
+            findings.push(missing_module(module, consequence));
         }
-        // A node in a container cannot see the modules that its host would load on demand, so the
-        // module may still be available, and this is only a warning.
-        findings.push(if this_process::is_in_user_namespace() {
-            Finding::warning(
-                "kernel",
-                format!("the module {module} is not loaded: without it, {consequence}"),
-                format!("run `modprobe {module}` on the host of this container"),
-            )
-        } else {
-            Finding::error(
-                "kernel",
-                format!("the module {module} is missing: {consequence}"),
-                format!("run `modprobe {module}`, or install a kernel with this module"),
-            )
-        });
     }
-    let controllers_v2 = read("/sys/fs/cgroup/cgroup.controllers");
-    findings.extend(check_cgroups(&read("/proc/cgroups"), &controllers_v2));
-    if !read("/proc/self/status").contains("\nSeccomp:") {
+    let controllers_v2 = read_or_empty("/sys/fs/cgroup/cgroup.controllers");
+    findings.extend(check_cgroups(&read_or_empty("/proc/cgroups"), &controllers_v2));
+    if !read_or_empty("/proc/self/status").contains("\nSeccomp:") {
         findings.push(Finding::warning(
             "kernel",
             "seccomp is missing: containers can use all system calls",
@@ -55,28 +42,48 @@ pub(crate) fn check() -> Vec<Finding> {
         ));
     }
     findings.extend(check_apparmor(
-        &read("/sys/module/apparmor/parameters/enabled"),
-        &read("/sys/kernel/security/apparmor/profiles"),
+        &read_or_empty("/sys/module/apparmor/parameters/enabled"),
+        &read_or_empty("/sys/kernel/security/apparmor/profiles"),
     ));
     findings
 }
 
+fn missing_module(module: &str, consequence: &str) -> Finding {
+    // A node in a container cannot see the modules that its host would load on demand, so the
+    // module may still be available, and this is only a warning.
+    if this_process::is_in_user_namespace() {
+        Finding::warning(
+            "kernel",
+            format!("the module {module} is not loaded: without it, {consequence}"),
+            format!("run `modprobe {module}` on the host of this container"),
+        )
+    } else {
+        Finding::error(
+            "kernel",
+            format!("the module {module} is missing: {consequence}"),
+            format!("run `modprobe {module}`, or install a kernel with this module"),
+        )
+    }
+}
+
 /// The content of a file. One that cannot be read counts as empty, because it lists no feature.
-fn read(path: &str) -> String {
+fn read_or_empty(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
 /// Whether a kernel release is older than `(major, minor)`. False if it cannot be parsed.
 pub(crate) fn is_older(release: &str, version: (u32, u32)) -> bool {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
+    let mut numbers = release.split(|character: char| !character.is_ascii_digit());
     let mut next_number = || numbers.next()?.parse::<u32>().ok();
-    next_number().zip(next_number()).is_some_and(|found| found < version)
+    let (Some(major), Some(minor)) = (next_number(), next_number()) else { return false };
+    (major, minor) < version
 }
 
 fn check_version(release: &str) -> Option<Finding> {
     let remedy = "install a newer kernel; Debian 12 and Ubuntu 24.04 have one";
-    is_older(release, (5, 10)).then(|| {
-        let problem = format!("Linux {release} is too old: containers need Linux 5.10");
+    let (major, minor) = VERSION_MIN;
+    is_older(release, VERSION_MIN).then(|| {
+        let problem = format!("Linux {release} is too old: containers need Linux {major}.{minor}");
         Finding::error("kernel", problem, remedy)
     })
 }
@@ -85,6 +92,7 @@ fn check_version(release: &str) -> Option<Finding> {
 struct Modules {
     /// Lists of the modules on disk, and of those that are part of the kernel.
     module_lists: String,
+    /// The content of `/proc/filesystems`, which lists modules such as `overlay`.
     file_systems: String,
     /// The content of `/proc/kallsyms`, once it is needed.
     symbols: std::cell::OnceCell<String>,
@@ -92,10 +100,10 @@ struct Modules {
 
 impl Modules {
     fn read(release: &str) -> Self {
-        let list = |name: &str| read(&format!("/lib/modules/{release}/{name}"));
+        let list = |name: &str| read_or_empty(&format!("/lib/modules/{release}/{name}"));
         Self {
             module_lists: list("modules.dep") + &list("modules.builtin"),
-            file_systems: read("/proc/filesystems"),
+            file_systems: read_or_empty("/proc/filesystems"),
             symbols: std::cell::OnceCell::new(),
         }
     }
@@ -107,21 +115,21 @@ impl Modules {
             // The list of symbols is large, so it is read last.
             || self
                 .symbols
-                .get_or_init(|| read("/proc/kallsyms"))
+                .get_or_init(|| read_or_empty("/proc/kallsyms"))
                 .split_whitespace()
                 .any(|name| name == symbol)
     }
 }
 
-/// `v1` is the content of `/proc/cgroups`, and `v2` the controllers of the unified hierarchy.
-fn check_cgroups(v1: &str, v2: &str) -> Vec<Finding> {
+/// Finds the controllers that are enabled neither in cgroup v1 (`/proc/cgroups`) nor in v2.
+fn check_cgroups(proc_cgroups: &str, controllers_v2: &str) -> Vec<Finding> {
     let is_enabled = |name: &str| {
-        let in_v1 = v1.lines().any(|line| {
+        let in_v1 = proc_cgroups.lines().any(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
             // The columns are name, hierarchy, number of cgroups, and enabled.
-            matches!(words[..], [known, _, _, "1"] if known == name)
+            matches!(words[..], [listed, _, _, "1"] if listed == name)
         });
-        in_v1 || v2.split_whitespace().any(|known| known == name)
+        in_v1 || controllers_v2.split_whitespace().any(|listed| listed == name)
     };
     let missing = CONTROLLERS.into_iter().filter(|name| !is_enabled(name));
     let finding = |name| {
@@ -137,6 +145,7 @@ fn check_cgroups(v1: &str, v2: &str) -> Vec<Finding> {
     missing.map(finding).collect()
 }
 
+/// The parameters are the contents of the kernel's files with these names.
 fn check_apparmor(enabled: &str, profiles: &str) -> Option<Finding> {
     let mut names = profiles.lines().filter_map(|line| line.split(' ').next());
     // Without permission to read the profiles, the list is empty and proves nothing.
@@ -171,8 +180,9 @@ mod tests {
 
     #[test]
     fn disabled_controllers_are_reported() {
-        let v1 = "#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpu\t1\t9\t1\nmemory\t0\t9\t0\n";
-        let found = check_cgroups(v1, "pids io");
+        let proc_cgroups =
+            "#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpu\t1\t9\t1\nmemory\t0\t9\t0\n";
+        let found = check_cgroups(proc_cgroups, "pids io");
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].remedy.contains("cgroup_enable=memory"));
         assert!(check_cgroups("", "cpuset cpu io memory pids").is_empty());
@@ -192,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_modules_are_missing() {
+    fn only_present_modules_are_found() {
         let modules = Modules::read(&rustix::system::uname().release().to_string_lossy());
         assert!(!modules.has("no_such_module", "no_such_function"));
         assert!(modules.has("proc", "proc_fill_super"));

@@ -11,31 +11,26 @@ use std::path::Path;
 use types::Timestamp;
 use types::host_check::Finding;
 
+pub use ports::check_ports;
+
 /// A clock before this time was never set: 2026-01-01.
 const CLOCK_MIN_SECS: u64 = 1_767_225_600;
 
 /// Exists while `deploy/install.sh` replaces files.
 const INCOMPLETE_MARKER: &str = "/usr/local/lib/swarmd/incomplete";
 
-/// Checks the machine. `state_dir` is the state directory of the daemon. Blocks for up to some
-/// seconds if no DNS server responds.
+/// Checks the machine and the daemon's `state_dir`. Blocks for seconds if no DNS server responds.
 #[must_use]
 pub fn check(state_dir: &Path, now: Timestamp) -> Vec<Finding> {
     let mut findings = kernel::check();
     findings.extend(user_namespace::check());
     findings.extend(disk::check(state_dir));
     findings.extend(check_clock(now));
-    findings.extend(check_hostname(&rustix::system::uname().nodename().to_string_lossy()));
+    let system = rustix::system::uname();
+    findings.extend(check_hostname(&system.nodename().to_string_lossy()));
     findings.extend(dns::check());
     findings.extend(check_installation(Path::new(INCOMPLETE_MARKER)));
     findings
-}
-
-/// Checks that the ports of a node are free. This is not part of [`check`], because a running
-/// daemon occupies them itself.
-#[must_use]
-pub fn check_ports() -> Vec<Finding> {
-    ports::check()
 }
 
 fn check_clock(now: Timestamp) -> Option<Finding> {
@@ -49,16 +44,6 @@ fn check_clock(now: Timestamp) -> Option<Finding> {
     })
 }
 
-fn check_installation(marker: &Path) -> Option<Finding> {
-    marker.exists().then(|| {
-        Finding::error(
-            "installation",
-            "an installation or upgrade was interrupted: programs can have different versions",
-            "run install.sh again",
-        )
-    })
-}
-
 fn check_hostname(name: &str) -> Option<Finding> {
     let is_default = matches!(name, "" | "(none)" | "localhost" | "localhost.localdomain");
     is_default.then(|| {
@@ -66,6 +51,16 @@ fn check_hostname(name: &str) -> Option<Finding> {
             "hostname",
             format!("the hostname is {name:?}: commands cannot distinguish this node by name"),
             "set a unique name with `hostnamectl hostname NAME` and restart swarmd",
+        )
+    })
+}
+
+fn check_installation(marker: &Path) -> Option<Finding> {
+    marker.exists().then(|| {
+        Finding::error(
+            "installation",
+            "an installation or upgrade was interrupted: programs can have different versions",
+            "run install.sh again",
         )
     })
 }

@@ -14,11 +14,19 @@ enum Protocol {
     Udp,
 }
 
-pub(crate) fn check() -> Vec<Finding> {
-    let tcp = [MANAGER_PORT_DEFAULT, IMAGE_PORT].map(|port| (port, Protocol::Tcp));
-    let udp =
-        [GOSSIP_PORT, DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT].map(|port| (port, Protocol::Udp));
-    let in_use = tcp.into_iter().chain(udp).filter(|(port, protocol)| is_in_use(*port, *protocol));
+const NEEDED_PORTS: [(u16, Protocol); 5] = [
+    (MANAGER_PORT_DEFAULT, Protocol::Tcp),
+    (IMAGE_PORT, Protocol::Tcp),
+    (GOSSIP_PORT, Protocol::Udp),
+    (DATA_PATH_PORT_DEFAULT, Protocol::Udp),
+    (ENCRYPTED_PORT, Protocol::Udp),
+];
+
+/// Checks that the ports of a node are free. This is not part of [`crate::check`], because a
+/// running daemon occupies them itself.
+#[must_use]
+pub fn check_ports() -> Vec<Finding> {
+    let in_use = NEEDED_PORTS.into_iter().filter(|(port, protocol)| is_in_use(*port, *protocol));
     in_use.map(|(port, protocol)| finding(port, protocol)).collect()
 }
 
@@ -27,17 +35,18 @@ fn is_in_use(port: u16, protocol: Protocol) -> bool {
         Protocol::Tcp => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).map(drop),
         Protocol::Udp => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map(drop),
     };
+    // Other errors do not show that a program uses the port.
     bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
 
 fn finding(port: u16, protocol: Protocol) -> Finding {
-    let (name, ss_options) = match protocol {
+    let (protocol_name, ss_options) = match protocol {
         Protocol::Tcp => ("tcp", "-ltnp"),
         Protocol::Udp => ("udp", "-lunp"),
     };
     Finding::error(
         "ports",
-        format!("{port}/{name} is already in use by another program, but a node needs it"),
+        format!("{port}/{protocol_name} is already in use by another program, but a node needs it"),
         format!("find the program with `ss {ss_options} 'sport = :{port}'` and stop it"),
     )
 }
@@ -55,6 +64,6 @@ mod tests {
         assert!(is_in_use(tcp_port, Protocol::Tcp));
         assert!(is_in_use(udp_port, Protocol::Udp));
         drop((tcp, udp));
-        assert!(!is_in_use(udp_port, Protocol::Udp));
+        assert!(!is_in_use(udp_port, Protocol::Udp), "closing a socket frees its port");
     }
 }

@@ -5,8 +5,11 @@ use types::host_check::Finding;
 
 const CHECK_NAME: &str = "user-namespace";
 
+/// The oldest kernel on which containers start in a user namespace, as major and minor version.
+const KERNEL_MIN: (u32, u32) = (5, 12);
+
+/// Finds nothing outside of a user namespace. Inside, it always warns about the limits.
 pub(crate) fn check() -> Vec<Finding> {
-    // The highest ID that the user namespace maps. It is `None` outside of such a namespace.
     let Some(last_id) = this_process::last_id() else { return Vec::new() };
     let mut findings = vec![Finding::warning(
         CHECK_NAME,
@@ -16,16 +19,18 @@ pub(crate) fn check() -> Vec<Finding> {
         ),
         "use a virtual machine for containers that need these",
     )];
-    let kernel = rustix::system::uname();
-    if crate::kernel::is_older(&kernel.release().to_string_lossy(), (5, 12)) {
+    let system = rustix::system::uname();
+    if crate::kernel::is_older(&system.release().to_string_lossy(), KERNEL_MIN) {
         findings.push(Finding::error(
             CHECK_NAME,
             "containers cannot start: in a user namespace, they need Linux 5.12",
             "install a newer kernel on the host",
         ));
     }
+    // For other users, these attempts can fail although the daemon, which runs as root, succeeds.
+    // Each has one usual cause, which the remedy names, so the error itself is not shown.
     let is_root = rustix::process::geteuid().is_root();
-    if is_root && mount_proc().is_err() {
+    if is_root && try_create_procfs().is_err() {
         findings.push(Finding::error(
             CHECK_NAME,
             "containers cannot start: this node may not mount a procfs",
@@ -44,7 +49,7 @@ pub(crate) fn check() -> Vec<Finding> {
 }
 
 /// Creates a procfs as each container does, without attaching it.
-fn mount_proc() -> rustix::io::Result<()> {
+fn try_create_procfs() -> rustix::io::Result<()> {
     let context = fsopen("proc", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_create(&context)?;
     fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty()).map(drop)

@@ -5,14 +5,15 @@
 
 use std::sync::OnceLock;
 
-/// Whether this process has started in another user namespace than that of the host.
+/// Whether this process has started in a user namespace other than the host's. See [`last_id`].
 #[must_use]
 pub fn is_in_user_namespace() -> bool {
     last_id().is_some()
 }
 
-/// The highest group ID that the user namespace maps; `None` in the namespace of the host. The
-/// first call reads `/proc`, so it must precede a change of the root directory.
+/// The highest group ID that the user namespace maps, which callers also use as the limit for user
+/// IDs. `None` in the namespace of the host, or if `/proc` cannot be read. Only the first call of
+/// this function or of [`is_in_user_namespace`] reads it, and must precede a change of the root.
 pub fn last_id() -> Option<u32> {
     static LAST: OnceLock<Option<u32>> = OnceLock::new();
     *LAST.get_or_init(|| last_id_of(&std::fs::read_to_string("/proc/self/gid_map").ok()?))
@@ -24,7 +25,8 @@ fn last_id_of(map: &str) -> Option<u32> {
     let last_of_range = |line: &str| {
         let mut numbers = line.split_ascii_whitespace().map(str::parse::<u32>);
         let first = numbers.next()?.ok()?;
-        let count = numbers.nth(1)?.ok()?;
+        let _first_outside = numbers.next()?;
+        let count = numbers.next()?.ok()?;
         if count == u32::MAX {
             return None;
         }

@@ -15,14 +15,16 @@ use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider, SpanData};
 pub(crate) type Tracer = SdkTracer;
 
 /// Variables with the address of the collector, the most specific first.
-const ENDPOINTS: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
-/// Variables with the protocol of the collector.
-const PROTOCOLS: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL"];
+const ENDPOINT_VARIABLES: [&str; 2] =
+    ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
+const PROTOCOL_VARIABLES: [&str; 2] =
+    ["OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL"];
 
 /// How long a process that ends waits for the collector.
 const FINISH_MAX: Duration = Duration::from_millis(500);
 
-/// The destination of all spans of this process.
+/// The destination of all spans of this process: the tracer creates them, and the provider is kept
+/// to send the remaining ones in [`finish`].
 static DESTINATION: OnceLock<(SdkTracerProvider, Tracer)> = OnceLock::new();
 
 /// An environment variable of OpenTelemetry is invalid.
@@ -61,14 +63,13 @@ pub(crate) fn tracer() -> Option<&'static Tracer> {
 /// # Errors
 /// A variable is invalid. Traces stay off.
 pub fn start(service: &'static str) -> Result<(), Error> {
-    let is_off = variable("OTEL_SDK_DISABLED")
-        .is_some_and(|value| value.eq_ignore_ascii_case("true"))
-        || variable("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
-    let endpoint = match first_set(ENDPOINTS) {
-        Some(endpoint) if !is_off => endpoint,
-        Some(_) | None => return Ok(()),
-    };
-    check(endpoint, first_set(PROTOCOLS))?;
+    let is_disabled =
+        value_of("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    if is_disabled || value_of("OTEL_TRACES_EXPORTER").as_deref() == Some("none") {
+        return Ok(());
+    }
+    let Some(endpoint) = first_set(ENDPOINT_VARIABLES) else { return Ok(()) };
+    check_settings(endpoint, first_set(PROTOCOL_VARIABLES))?;
     let exporter = SpanExporter::builder().with_tonic().build()?;
     let provider = SdkTracerProvider::builder()
         .with_resource(resource(service))
@@ -83,16 +84,15 @@ type Variable = (&'static str, String);
 
 /// Checks that the settings describe OTLP over plaintext gRPC, without contacting the collector.
 /// Port 4318 is the default for HTTP, so it is accepted only if the protocol is explicitly `grpc`.
-pub(crate) fn check(endpoint: Variable, protocol: Option<Variable>) -> Result<(), Error> {
+pub(crate) fn check_settings(endpoint: Variable, protocol: Option<Variable>) -> Result<(), Error> {
+    let is_protocol_set = protocol.is_some();
+    if let Some((name, value)) = protocol.filter(|(_, value)| value != "grpc") {
+        return Err(Error::Protocol { name, value });
+    }
     let (name, value) = endpoint;
     let address = value.strip_prefix("http://").and_then(|rest| rest.split('/').next());
-    let has_http_port = address.is_some_and(|address| address.ends_with(":4318"));
-    match protocol {
-        Some((name, value)) if value != "grpc" => Err(Error::Protocol { name, value }),
-        None if has_http_port => Err(Error::Endpoint { name, value }),
-        _ if address.is_none() => Err(Error::Endpoint { name, value }),
-        _ => Ok(()),
-    }
+    let is_grpc = address.is_some_and(|address| is_protocol_set || !address.ends_with(":4318"));
+    if is_grpc { Ok(()) } else { Err(Error::Endpoint { name, value }) }
 }
 
 /// Records spans from now on. A second call changes nothing.
@@ -105,25 +105,26 @@ pub(crate) fn send_to(provider: SdkTracerProvider) {
 pub async fn finish() {
     if let Some((provider, _)) = DESTINATION.get() {
         let finishing = tokio::task::spawn_blocking(|| provider.shutdown_with_timeout(FINISH_MAX));
-        // The exporter has logged the error.
+        // The process ends in any case, and the exporter has logged an outage of the collector.
         drop(finishing.await);
     }
 }
 
 /// The value of an environment variable. An empty one counts as not set.
-fn variable(name: &str) -> Option<String> {
+fn value_of(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn first_set(names: [&'static str; 2]) -> Option<Variable> {
-    names.into_iter().find_map(|name| variable(name).map(|value| (name, value)))
+    names.into_iter().find_map(|name| value_of(name).map(|value| (name, value)))
 }
 
 /// The OpenTelemetry resource, with defaults for the service and host names that are not set.
 fn resource(service: &'static str) -> Resource {
+    // A resource cannot be changed, so this first one only shows what the environment provides.
     let detected = Resource::builder().build();
-    let has_name = variable("OTEL_SERVICE_NAME").is_some()
-        || variable("OTEL_RESOURCE_ATTRIBUTES")
+    let has_name = value_of("OTEL_SERVICE_NAME").is_some()
+        || value_of("OTEL_RESOURCE_ATTRIBUTES")
             .is_some_and(|value| value.contains("service.name="));
     let mut defaults = vec![];
     if !has_name {

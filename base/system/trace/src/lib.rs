@@ -1,9 +1,9 @@
 //! OpenTelemetry traces: spans from the request of a user to the start of its containers.
 //!
 //! Like log messages, all spans of a process go to one global destination, so that components need
-//! no handle. Nothing is recorded until [`start`] has set it. Spans never contain names, arguments,
-//! environment variables or errors, because these can contain secrets: their attributes are IDs and
-//! numbers.
+//! no handle. Nothing is recorded until [`start`] has set it. Spans never contain names of objects,
+//! arguments, environment variables or errors, because these can contain secrets: their attributes
+//! are IDs and numbers.
 //!
 //! OpenTelemetry's libraries read the `OTEL_*` variables, and provide a bounded queue that never
 //! blocks. Only gRPC is supported, which shares `tonic` and `prost` with our services; HTTP would
@@ -42,13 +42,12 @@ impl Span {
         Self::begin(SpanKind::Client, &Context::new(), |tracer| tracer.span_builder(name()))
     }
 
-    /// The response to a request. It continues the trace of the request's [`HEADER`], or begins
-    /// one.
+    /// The response to a request. It continues the trace of the request's [`HEADER`], if any.
     pub fn response(name: impl FnOnce() -> String, header: Option<&str>) -> Self {
         if !is_enabled() {
             return Self::default();
         }
-        let header = Header(header.unwrap_or_default());
+        let header = Header(header);
         let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &header);
         Self::begin(SpanKind::Server, &parent, |tracer| tracer.span_builder(name()))
     }
@@ -61,24 +60,23 @@ impl Span {
         Self::begin(SpanKind::Internal, &Context::current(), |tracer| tracer.span_builder(name))
     }
 
-    /// A span that began at `started_at`, as a child of a span in another process. Empty if
-    /// `parent` is `None`.
+    /// A span that began at `started_at`, below a span of another process. Empty without `parent`.
     pub fn caused_by(
         parent: Option<TraceContext>,
         name: &'static str,
         started_at: Timestamp,
     ) -> Self {
-        let Some(parent) = parent else { return Self::default() };
+        let Some(TraceContext { trace_id, span_id }) = parent else { return Self::default() };
         let is_remote = true;
-        let parent = SpanContext::new(
-            TraceId::from_bytes(parent.trace_id),
-            SpanId::from_bytes(parent.span_id),
+        let remote_span = SpanContext::new(
+            TraceId::from_bytes(trace_id),
+            SpanId::from_bytes(span_id),
             TraceFlags::SAMPLED,
             is_remote,
             TraceState::default(),
         );
-        let parent = Context::new().with_remote_span_context(parent);
-        Self::begin(SpanKind::Internal, &parent, |tracer| {
+        let parent_context = Context::new().with_remote_span_context(remote_span);
+        Self::begin(SpanKind::Internal, &parent_context, |tracer| {
             let started_at = SystemTime::UNIX_EPOCH + Duration::from_nanos(started_at.0);
             tracer.span_builder(name).with_start_time(started_at)
         })
@@ -87,10 +85,10 @@ impl Span {
     fn begin(
         kind: SpanKind,
         parent: &Context,
-        builder: impl FnOnce(&export::Tracer) -> SpanBuilder,
+        make_builder: impl FnOnce(&export::Tracer) -> SpanBuilder,
     ) -> Self {
         Self(export::tracer().map(|tracer| {
-            let builder = builder(tracer).with_kind(kind);
+            let builder = make_builder(tracer).with_kind(kind);
             parent.with_span(tracer.build_with_context(builder, parent))
         }))
     }
@@ -121,7 +119,7 @@ impl Span {
 
     /// Runs `work` with this span as the current one, and then ends it with the result as status.
     pub async fn run<T, E>(self, work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
-        // Large futures would otherwise be stored several times.
+        // Without the box, a large future would be stored in both this future and that of `within`.
         let result = self.within(Box::pin(work)).await;
         self.end(result.is_ok());
         result
@@ -165,19 +163,19 @@ pub fn header() -> Option<String> {
 
 fn position(context: &Context) -> Option<TraceContext> {
     let span = context.span();
-    let span = span.span_context();
-    (span.is_valid() && span.is_sampled()).then(|| TraceContext {
-        trace_id: span.trace_id().to_bytes(),
-        span_id: span.span_id().to_bytes(),
+    let span_context = span.span_context();
+    (span_context.is_valid() && span_context.is_sampled()).then(|| TraceContext {
+        trace_id: span_context.trace_id().to_bytes(),
+        span_id: span_context.span_id().to_bytes(),
     })
 }
 
 /// The value of [`HEADER`], as the only header that the propagator can extract.
-struct Header<'a>(&'a str);
+struct Header<'a>(Option<&'a str>);
 
 impl Extractor for Header<'_> {
     fn get(&self, key: &str) -> Option<&str> {
-        (key == HEADER).then_some(self.0)
+        self.0.filter(|_| key == HEADER)
     }
 
     fn keys(&self) -> Vec<&str> {

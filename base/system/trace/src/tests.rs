@@ -1,4 +1,4 @@
-//! Traces that cross processes. One process plays all parts here.
+//! Settings of the exporter, and traces that cross processes. One process plays all parts here.
 
 use std::sync::Arc;
 
@@ -31,28 +31,31 @@ fn settings_for_other_protocols_are_reported() {
         ("http://c:4318", Some("http/protobuf"), Some("PROTOCOL is \"http/protobuf\"")),
     ] {
         let protocol = protocol.map(|protocol| ("PROTOCOL", String::from(protocol)));
-        let result = export::check(("ENDPOINT", endpoint.to_owned()), protocol);
-        let error = result.err().map(|error| error.to_string()).unwrap_or_default();
-        assert_eq!(error.is_empty(), problem.is_none(), "{endpoint}: {error}");
-        assert!(error.contains(problem.unwrap_or_default()), "{error}");
+        let result = export::check_settings(("ENDPOINT", endpoint.to_owned()), protocol);
+        match (result, problem) {
+            (Ok(()), None) => {}
+            (Err(error), Some(part)) => assert!(error.to_string().contains(part), "{error}"),
+            (result, _) => panic!("{endpoint}: {result:?}"),
+        }
     }
 }
 
 /// The destination of spans is global, so this is a single test.
 #[tokio::test]
 async fn traces_continue_in_other_processes() {
-    let off = Span::command(|| unreachable!("traces are off"));
-    let result = off.run(async { Ok::<_, ()>((header(), current())) });
-    assert_eq!(result.await, Ok((None, None)));
+    let disabled_span = Span::command(|| unreachable!("traces are off"));
+    let result = disabled_span.run(async { Ok::<_, ()>((header(), current())) }).await;
+    assert_eq!(result, Ok((None, None)));
 
     let recorded = Recorded::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(recorded.clone());
     export::send_to(provider.build());
     // The client sends a header, the server responds, and a third process continues the trace.
     let command = Span::command(|| "command".to_owned());
-    let sent = command.run(async { header().ok_or(()) }).await.unwrap();
-    let response = Span::response(|| "response".to_owned(), Some(&sent));
+    let sent_header = command.run(async { header().ok_or(()) }).await.unwrap();
+    let response = Span::response(|| "response".to_owned(), Some(&sent_header));
     let work = async {
+        // A spawned task inherits the response as the parent of its span, which fails.
         let spawned = inherit(async { Span::child("part").run(async { Err::<(), ()>(()) }).await });
         tokio::task::JoinSet::from_iter([spawned]).join_all().await;
         current().ok_or(())
@@ -63,31 +66,31 @@ async fn traces_continue_in_other_processes() {
 
     let spans = std::mem::take(&mut *recorded.0.lock());
     let find = |name: &str| spans.iter().find(|span| span.name == name).unwrap();
-    for (name, parent) in
+    for (name, parent_name) in
         [("response", "command"), ("part", "response"), ("consequence", "response")]
     {
         let span = find(name);
-        let parent = find(parent);
+        let parent = find(parent_name);
         assert_eq!(span.parent_span_id, parent.span_context.span_id(), "{name}");
-        let traces = [span, parent].map(|span| span.span_context.trace_id());
-        assert_eq!(traces[0], traces[1], "{name}");
+        assert_eq!(span.span_context.trace_id(), parent.span_context.trace_id(), "{name}");
         // Only the work of "part" has failed, so only that span has a status.
         assert_eq!(span.status != Status::Unset, name == "part", "{name}");
     }
 
     // The flags at the end of the header change from 01 (sampled) to 00, so nothing is recorded.
-    let unrecorded = format!("{}00", sent.strip_suffix("01").unwrap());
-    let response = Span::response(|| "unrecorded".to_owned(), Some(&unrecorded));
-    let passed_on = response.run(async { Ok::<_, ()>((header().unwrap(), current())) });
-    let (header, current) = passed_on.await.unwrap();
-    assert!(header.ends_with("-00"), "{header}");
-    assert_eq!(current, None);
+    let unsampled_header = format!("{}00", sent_header.strip_suffix("01").unwrap());
+    let response = Span::response(|| "unrecorded".to_owned(), Some(&unsampled_header));
+    let observe = async { Ok::<_, ()>((header().unwrap(), current())) };
+    let (next_header, current_position) = response.run(observe).await.unwrap();
+    assert!(next_header.ends_with("-00"), "{next_header}");
+    assert_eq!(current_position, None);
     assert!(recorded.0.lock().is_empty());
 
     // An invalid header is ignored, so the response begins a new trace.
-    for invalid in ["", "00", &sent[..20], &sent.to_uppercase(), &sent.repeat(2)] {
+    let truncated = &sent_header[..20];
+    for invalid in ["", "00", truncated, &sent_header.to_uppercase(), &sent_header.repeat(2)] {
         let position = Span::response(String::new, Some(invalid)).position();
-        assert_ne!(position.unwrap().trace_id, trace_id(&sent), "{invalid}");
+        assert_ne!(position.unwrap().trace_id, trace_id(&sent_header), "{invalid}");
     }
 }
 

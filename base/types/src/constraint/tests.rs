@@ -6,7 +6,7 @@ use crate::{Labels, Meta, NodeId, NodeRole, Platform};
 
 fn node() -> Node {
     let labels = |pairs: &[(&str, &str)]| -> Labels {
-        pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
+        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     };
     Node {
         id: NodeId::from_number(35), // The digit `z` in base 36.
@@ -30,7 +30,7 @@ fn node() -> Node {
 }
 
 #[test]
-fn constraints_match_like_swarm() {
+fn constraints_match_like_dockers_swarm_mode() {
     // Each row has a constraint, and whether `node()` fulfills it.
     let table = [
         ("node.id == 000000000000000000000000z", true),
@@ -85,7 +85,7 @@ fn constraints_match_like_swarm() {
     ];
     for (text, expected) in table {
         let constraint = Constraint::from(text);
-        assert!(constraint.value().is_ok(), "{text}");
+        assert!(constraint.value().is_ok(), "{text} has a valid syntax");
         assert_eq!(constraint.matches(&node()), expected, "{text}");
     }
 }
@@ -121,38 +121,33 @@ fn ipv6_nodes_match_addresses_and_networks() {
 
 #[test]
 fn syntax_errors_name_the_invalid_part() {
-    let key_error = |constraint: &str, key: &str| ConstraintError::Key {
-        constraint: constraint.into(),
-        key: key.into(),
+    let assert_error = |text: &str, error: ConstraintError| {
+        assert_eq!(Constraint::from(text).value(), Err(&error));
     };
-    let value_error = |constraint: &str, value: &str| ConstraintError::Value {
-        constraint: constraint.into(),
-        value: value.into(),
-    };
-    let operator_error =
-        |constraint: &str| ConstraintError::Operator { constraint: constraint.into() };
-    let table = [
-        ("", operator_error("")),
-        ("node.role", operator_error("node.role")),
-        ("node.role=manager", operator_error("node.role=manager")),
-        ("node.role>manager", operator_error("node.role>manager")),
-        ("node.role =! manager", operator_error("node.role =! manager")),
-        ("==manager", key_error("==manager", "")),
-        ("a==b", key_error("a==b", "a")),
-        ("1a==b", key_error("1a==b", "1a")),
-        ("-a==b", key_error("-a==b", "-a")),
-        ("no de==b", key_error("no de==b", "no de")),
-        ("nöde==b", key_error("nöde==b", "nöde")),
-        ("aa!=b==c", key_error("aa!=b==c", "aa!=b")),
-        ("node.role==", value_error("node.role==", "")),
-        ("node.role==  ", value_error("node.role==  ", "")),
-        ("node.role!=a,b", value_error("node.role!=a,b", "a,b")),
-        ("node.role==a@b", value_error("node.role==a@b", "a@b")),
-        ("node.role===a", value_error("node.role===a", "=a")),
-        ("node.role==é", value_error("node.role==é", "é")),
-    ];
-    for (text, error) in table {
-        assert_eq!(Constraint::from(text).value(), Err(&error), "{text}");
+    for text in ["", "node.role", "node.role=manager", "node.role>manager", "node.role =! manager"]
+    {
+        assert_error(text, ConstraintError::Operator { constraint: text.into() });
+    }
+    for (text, key) in [
+        ("==manager", ""),
+        ("a==b", "a"), // A key has at least two characters.
+        ("1a==b", "1a"),
+        ("-a==b", "-a"),
+        ("no de==b", "no de"),
+        ("nöde==b", "nöde"),
+        ("aa!=b==c", "aa!=b"), // The parser searches for `==` before `!=`.
+    ] {
+        assert_error(text, ConstraintError::Key { constraint: text.into(), key: key.into() });
+    }
+    for (text, value) in [
+        ("node.role==", ""),
+        ("node.role==  ", ""),
+        ("node.role!=a,b", "a,b"),
+        ("node.role==a@b", "a@b"),
+        ("node.role===a", "=a"),
+        ("node.role==é", "é"),
+    ] {
+        assert_error(text, ConstraintError::Value { constraint: text.into(), value: value.into() });
     }
 }
 

@@ -19,13 +19,12 @@ pub enum Capability {
     Number(u8),
 }
 
-/// A text is not a capability.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a valid capability: use a name such as CAP_NET_ADMIN, or ALL")]
 pub struct CapabilityError(String);
 
 impl Capability {
-    /// Number of capabilities with a name.
+    /// Number of the entries in `NAMES`, which a constant cannot count. A test compares both.
     pub const COUNT: usize = 41;
 
     /// The names of all capabilities.
@@ -43,14 +42,14 @@ impl FromStr for Capability {
             return Ok(Self::All);
         }
         let name = upper.strip_prefix("CAP_").unwrap_or(&upper);
-        let entry = (0..).zip(NAMES.split(' ')).find(|(_, known)| *known == name);
-        let capability = entry.map(|(number, _)| Self::Number(number));
-        capability.ok_or_else(|| CapabilityError(text.to_owned()))
+        let index = NAMES.split(' ').position(|known| known == name);
+        let number = index.and_then(|index| u8::try_from(index).ok());
+        number.map(Self::Number).ok_or_else(|| CapabilityError(text.to_owned()))
     }
 }
 
 impl Value for Capability {
-    /// `CAP_…` or `ALL`, in upper case.
+    /// The normalized text that a spec stores: `CAP_…` or `ALL`, in upper case.
     fn spelling(text: String) -> String {
         let upper = text.to_ascii_uppercase();
         if upper == "ALL" || upper.starts_with("CAP_") { upper } else { format!("CAP_{upper}") }

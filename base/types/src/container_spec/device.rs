@@ -10,22 +10,22 @@ use crate::text::Value;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Device {
-    /// Path of a device or a directory of devices, or the name of a CDI device such as
-    /// `nvidia.com/gpu=0`.
+    /// Path of a device or a directory of devices, or a name of the Container Device Interface
+    /// (CDI) such as `nvidia.com/gpu=0`.
     pub path_on_host: String,
     /// Path in the container; empty means the same path. Always empty for a CDI device.
     pub path_in_container: String,
-    /// Permitted operations: `r`, `w` and `m` (create device nodes). Empty means all of them.
+    /// The access: `r`, `w` and `m` (create device nodes). Empty means all of them.
     pub cgroup_permissions: String,
 }
 
 impl Device {
-    /// Whether it is described by the Container Device Interface (CDI).
+    /// Whether `path_on_host` is a CDI name.
     pub fn is_cdi(&self) -> bool {
         !self.path_on_host.starts_with('/')
     }
 
-    /// The permitted operations, all of them by default.
+    /// The validated `cgroup_permissions`, or `rwm` if they are empty.
     pub fn access(&self) -> Result<&str, DeviceError> {
         match self.cgroup_permissions.as_str() {
             "" => Ok("rwm"),
@@ -42,19 +42,20 @@ pub enum DeviceKind {
     Block,
 }
 
-/// Permission to access devices, such as `c 42:* rmw`.
+/// A rule of the device cgroup: `TYPE MAJOR:MINOR ACCESS`, such as `c 42:* rmw`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceRule {
+    /// The type `a` means both kinds.
     pub kinds: &'static [DeviceKind],
     /// Major number; `None` means all.
     pub major: Option<u32>,
     /// Minor number; `None` means all.
     pub minor: Option<u32>,
-    /// Permitted operations: some of `r`, `w` and `m`.
+    /// Some of `r`, `w` and `m`, as in [`Device::cgroup_permissions`].
     pub access: String,
 }
 
-/// A text is not a rule for devices, or not a combination of operations.
+/// A text is not a valid rule or access.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeviceError {
     #[error("{0:?} is not a valid rule: use a rule such as \"c 42:* rmw\"")]
@@ -71,6 +72,7 @@ impl FromStr for DeviceRule {
     }
 }
 
+/// Allows specs to contain a rule as [`crate::Text`].
 impl Value for DeviceRule {}
 
 fn parse_rule(text: &str) -> Option<DeviceRule> {
@@ -80,11 +82,8 @@ fn parse_rule(text: &str) -> Option<DeviceRule> {
     if !is_access(access) {
         return None;
     }
-    // The outer `None` is a syntax error, the inner one the wildcard.
-    let number = |text: &str| match text {
-        "*" => Some(None),
-        text => text.parse().ok().map(Some),
-    };
+    let number_or_any =
+        |text: &str| if text == "*" { Ok(None) } else { text.parse::<u32>().map(Some) };
     Some(DeviceRule {
         kinds: match kind {
             "a" => &[DeviceKind::Character, DeviceKind::Block],
@@ -92,16 +91,16 @@ fn parse_rule(text: &str) -> Option<DeviceRule> {
             "c" => &[DeviceKind::Character],
             _ => return None,
         },
-        major: number(major)?,
-        minor: number(minor)?,
+        major: number_or_any(major).ok()?,
+        minor: number_or_any(minor).ok()?,
         access: access.to_owned(),
     })
 }
 
 /// Whether a text has one or more of the letters `r`, `w` and `m`, and none of them twice.
 fn is_access(text: &str) -> bool {
-    let occurs_once = |c: char| text.matches(c).count() == 1;
-    !text.is_empty() && text.chars().all(|c| "rwm".contains(c) && occurs_once(c))
+    let occurs_once = |letter: char| text.matches(letter).count() == 1;
+    !text.is_empty() && text.chars().all(|letter| "rwm".contains(letter) && occurs_once(letter))
 }
 
 #[cfg(test)]
@@ -109,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_have_type_numbers_and_access() {
+    fn only_rules_with_type_numbers_and_access_are_valid() {
         use DeviceKind::{Block, Character};
         for (text, kinds, major, minor, access) in [
             ("c 42:* rmw", &[Character][..], Some(42), None, "rmw"),

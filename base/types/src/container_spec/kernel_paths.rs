@@ -1,4 +1,4 @@
-//! Paths of the kernel that only privileged containers can use.
+//! Kernel paths, Docker's `systempaths`, that are hidden or read-only in unprivileged containers.
 
 use serde::{Deserialize, Serialize};
 

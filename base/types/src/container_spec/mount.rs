@@ -6,14 +6,13 @@ use super::path::MountTarget;
 use crate::text::Text;
 use crate::volume::{ImageOptions, VolumeOptions};
 
-/// A file system that is mounted into the container.
+/// A mount in a container. Its JSON fixes the order of the fields, and uses zero for "not set".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Mount {
     #[serde(rename = "Type")]
     pub kind: MountKind,
-    /// Path on the node for a bind mount, or the name of a volume or an image. Empty for a tmpfs
-    /// and for an anonymous volume.
+    /// A path on the node, or the name of a volume or image. Empty for tmpfs and anonymous volumes.
     pub source: String,
     /// Absolute path in the container.
     pub target: Text<MountTarget>,
@@ -28,14 +27,13 @@ pub struct Mount {
     pub image: ImageOptions,
     /// Whether programs in a tmpfs can be executed.
     pub tmpfs_exec: bool,
-    /// Further options of `mount` for a tmpfs, such as `uid=1000`; only outside of services.
+    /// Further options of `mount` for a tmpfs, such as `uid=1000`; only for local containers.
     #[serde(rename = "TmpfsMountOptions", skip_serializing_if = "Vec::is_empty")]
     pub tmpfs_options: Vec<String>,
     #[serde(rename = "BindOptions")]
     pub bind: BindOptions,
 }
 
-/// Options of a bind mount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BindOptions {
@@ -63,8 +61,8 @@ pub enum Relabel {
     Private,
 }
 
-/// Mount propagation of a bind mount. Here it is always recursive, so the names with and without
-/// `r` have the same effect.
+/// Mount propagation of a bind mount. Our runtime always applies it recursively, so the names with
+/// and without `r` have the same effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Propagation {
@@ -94,11 +92,11 @@ pub enum BindRecursive {
     Disabled,
     /// Included, and writable although the bind mount is read-only.
     Writable,
-    /// Included and read-only, like the bind mount, which must be read-only.
+    /// Like `Enabled`, but it is an error if the bind mount is not read-only.
     Readonly,
 }
 
-/// Mount types that services support.
+/// The source of the files of a mount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MountKind {

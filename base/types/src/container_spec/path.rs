@@ -13,7 +13,7 @@ pub struct MountTarget(String);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkingDirectory(String);
 
-/// A path cannot be used.
+/// A path cannot be used. The text in a variant is that path.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
     #[error("a target is required")]
@@ -28,7 +28,7 @@ pub enum PathError {
     #[error("must not contain a NUL character")]
     Nul,
     #[error("{0:?} must not contain \"..\"")]
-    Parent(String),
+    ParentComponent(String),
     #[error("the target cannot be \"/\"")]
     Root,
     /// The runtime writes to files in `/proc`, which must be the container's own.
@@ -61,12 +61,13 @@ impl FromStr for MountTarget {
         }
         check_absolute(path, PathError::Relative)?;
         if path.split('/').any(|part| part == "..") {
-            return Err(PathError::Parent(path.to_owned()));
+            return Err(PathError::ParentComponent(path.to_owned()));
         }
-        match plain_path(path) {
-            path if path.is_empty() => Err(PathError::Root),
-            path if path == "/proc" || path.starts_with("/proc/") => Err(PathError::Proc),
-            path => Ok(Self(path)),
+        let plain = plain_path(path);
+        match plain.split('/').nth(1) {
+            None => Err(PathError::Root),
+            Some("proc") => Err(PathError::Proc),
+            Some(_) => Ok(Self(plain)),
         }
     }
 }
@@ -80,6 +81,7 @@ impl FromStr for WorkingDirectory {
     }
 }
 
+// These allow specs to contain the paths as `Text`, which keeps what the user has written.
 impl Value for MountTarget {}
 impl Value for WorkingDirectory {}
 
@@ -96,11 +98,11 @@ impl From<WorkingDirectory> for String {
 }
 
 /// Removes empty components and `.` from an absolute path, so that equal paths have equal texts.
-/// The result for `/` is the empty text.
+/// Unlike [`clean_path`], it keeps `..`, and its result for `/` is the empty text.
 #[must_use]
 pub fn plain_path(path: &str) -> String {
     let parts = path.split('/').filter(|part| !matches!(*part, "" | "."));
-    parts.fold(String::new(), |path, part| path + "/" + part)
+    parts.fold(String::new(), |joined, part| joined + "/" + part)
 }
 
 /// Makes a path absolute and resolves `..` in its text, as Docker does with the targets of mounts.
@@ -110,7 +112,7 @@ pub fn clean_path(path: &str) -> String {
     for part in path.split('/') {
         match part {
             "" | "." => {}
-            ".." => parts.truncate(parts.len().saturating_sub(1)),
+            ".." => _ = parts.pop(),
             part => parts.push(part),
         }
     }
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_must_be_absolute() {
+    fn targets_have_stricter_rules_than_other_paths() {
         // The last column is whether the path is valid as a working directory and as a bind source.
         for (path, target_or_error, is_valid_path) in [
             ("/a/b", "/a/b", true),
@@ -146,8 +148,8 @@ mod tests {
             let parsed = path.parse::<MountTarget>();
             let shown = parsed.map_or_else(|error| error.to_string(), |path| path.to_string());
             assert_eq!(shown, target_or_error);
-            assert_eq!(path.parse::<WorkingDirectory>().is_ok(), is_valid_path);
-            assert_eq!(check_bind_source(path).is_ok(), is_valid_path);
+            assert_eq!(path.parse::<WorkingDirectory>().is_ok(), is_valid_path, "{path}");
+            assert_eq!(check_bind_source(path).is_ok(), is_valid_path, "{path}");
         }
     }
 }

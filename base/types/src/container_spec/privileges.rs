@@ -1,4 +1,4 @@
-//! Privileges of a container.
+//! Privileges of a container. As in Docker's JSON, a text that is not set is empty.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub struct Privileges {
     pub apparmor: AppArmorOptions,
     #[serde(rename = "SELinuxContext")]
     pub selinux: SelinuxContext,
-    /// Whether the processes can change their cgroups. Only containers without a service can.
+    /// Whether the processes can change their cgroups. Only allowed for local containers.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub writable_cgroups: bool,
 }
@@ -33,8 +33,7 @@ pub struct SeccompOptions {
 }
 
 impl SeccompOptions {
-    /// Parses the profile; `None` unless the mode is `custom`. A profile in another mode is an
-    /// error.
+    /// Parses the profile of the mode `custom`. Other modes give `None`, and must not have one.
     pub fn parse(&self) -> Result<Option<SeccompProfile>, SeccompError> {
         match self.mode {
             SeccompMode::Custom => self.profile.parse().map(Some),
@@ -48,6 +47,7 @@ impl SeccompOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SeccompMode {
+    /// The profile that is built into the runtime.
     #[default]
     Default,
     /// No filter.
@@ -56,6 +56,7 @@ pub enum SeccompMode {
     Custom,
 }
 
+/// The AppArmor profile that confines the processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AppArmorOptions {
@@ -66,7 +67,8 @@ pub struct AppArmorOptions {
 }
 
 impl AppArmorOptions {
-    /// Checks the name of the profile, which the kernel receives as part of a command.
+    /// Checks that the mode allows a profile, and that its name is safe in the command `exec NAME`,
+    /// which the runtime writes to the kernel.
     pub fn check(&self) -> Result<(), String> {
         let name = &self.profile;
         if self.mode == AppArmorMode::Disabled && !name.is_empty() {
@@ -76,8 +78,8 @@ impl AppArmorOptions {
             Ok(())
         } else {
             Err(format!(
-                "{name:?} is not the name of an AppArmor profile: use up to {PROFILE_BYTES_MAX} ASCII \
-                 characters without spaces"
+                "{name:?} is not the name of an AppArmor profile: use up to {PROFILE_BYTES_MAX} \
+                 ASCII characters without spaces"
             ))
         }
     }
@@ -93,12 +95,11 @@ pub enum AppArmorMode {
     Disabled,
 }
 
-/// SELinux label of the processes. Empty parts are those that the policy of the node defines for
-/// containers.
+/// SELinux label of the processes. Empty parts take the default for containers from the policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SelinuxContext {
-    /// Whether the processes are not confined.
+    /// Runs the processes without SELinux confinement.
     pub disable: bool,
     pub user: String,
     pub role: String,

@@ -10,17 +10,16 @@ const NAMES: [&str; 31] = [
     "PIPE", "ALRM", "TERM", "STKFLT", "CHLD", "CONT", "STOP", "TSTP", "TTIN", "TTOU", "URG",
     "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "IO", "PWR", "SYS",
 ];
-/// Aliases of these signals, and the first and last real-time signal available to programs.
+/// Further names with their numbers: three aliases, and the bounds of the real-time signals.
 const OTHER_NAMES: [(&str, u8); 5] =
     [("IOT", 6), ("CLD", 17), ("POLL", 29), ("RTMIN", RTMIN), ("RTMAX", RTMAX)];
-const RTMIN: u8 = 34;
+const RTMIN: u8 = 34; // The C library reserves 32 and 33.
 const RTMAX: u8 = 64;
 
 /// A signal: `SIGTERM`, `term`, `15`, `RTMIN+3` or `RTMAX-1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Signal(u8);
 
-/// A text is not a signal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a valid signal: use a name such as SIGTERM, or a number from 1 to {RTMAX}")]
 pub struct SignalError(String);
@@ -35,7 +34,7 @@ impl Signal {
         self.0.into()
     }
 
-    /// The names of all signals.
+    /// All names, including aliases, but without offsets such as `RTMIN+3`.
     pub fn names() -> impl Iterator<Item = String> {
         names_with_numbers().map(|(name, _)| format!("SIG{name}"))
     }
@@ -51,12 +50,11 @@ impl FromStr for Signal {
     fn from_str(text: &str) -> Result<Self, SignalError> {
         let upper = text.to_ascii_uppercase();
         let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-        let found = parse_digits(text)
-            .filter(|number| (1..=RTMAX).contains(number))
-            .or_else(|| {
-                names_with_numbers().find_map(|(known, number)| (known == name).then_some(number))
-            })
-            .or_else(|| parse_real_time(name));
+        let by_name = names_with_numbers().find(|(known, _)| *known == name);
+        // A number is parsed from `text`, so that `SIG9` is refused.
+        let by_number = parse_digits(text).filter(|number| (1..=RTMAX).contains(number));
+        let found =
+            by_name.map(|(_, number)| number).or(by_number).or_else(|| parse_real_time(name));
         found.map(Self).ok_or_else(|| SignalError(text.to_owned()))
     }
 }
@@ -69,18 +67,19 @@ fn parse_digits(text: &str) -> Option<u8> {
 
 /// Parses `RTMIN+3` or `RTMAX-1`.
 fn parse_real_time(name: &str) -> Option<u8> {
-    let found = match name.strip_prefix("RTMIN+") {
-        Some(offset) => RTMIN.checked_add(parse_digits(offset)?),
-        None => RTMAX.checked_sub(parse_digits(name.strip_prefix("RTMAX-")?)?),
+    let found = match name.split_at_checked("RTMIN+".len())? {
+        ("RTMIN+", offset) => RTMIN.checked_add(parse_digits(offset)?),
+        ("RTMAX-", offset) => RTMAX.checked_sub(parse_digits(offset)?),
+        _ => None,
     };
     found.filter(|number| (RTMIN..=RTMAX).contains(number))
 }
 
 impl Value for Signal {
-    /// `SIG…` in upper case, or the number.
+    /// The normalized text that a spec stores: `SIG…` in upper case, or the number.
     fn spelling(text: String) -> String {
         let upper = text.to_ascii_uppercase();
-        if upper.starts_with("SIG") || upper.starts_with(|c: char| c.is_ascii_digit()) {
+        if upper.starts_with("SIG") || upper.starts_with(|first: char| first.is_ascii_digit()) {
             upper
         } else {
             format!("SIG{upper}")
@@ -94,7 +93,7 @@ mod tests {
     use crate::text::Text;
 
     #[test]
-    fn signals_have_names_and_numbers() {
+    fn only_names_and_numbers_of_signals_are_valid() {
         for (text, number, spelling) in [
             ("SIGTERM", 15, "SIGTERM"),
             ("term", 15, "SIGTERM"),

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use crate::text::Value;
 
 /// The permitted parameters in addition to `net.*` and `fs.mqueue.*`, as in Docker.
-const NAMES: [&str; 10] = [
+const KERNEL_NAMES: [&str; 10] = [
     "kernel.domainname",
     "kernel.hostname",
     "kernel.msgmax",
@@ -21,7 +21,7 @@ const NAMES: [&str; 10] = [
 /// The scope of a kernel parameter such as `net.core.somaxconn`, parsed from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sysctl {
-    /// Every container has its own value.
+    /// It belongs to the IPC or UTS namespace, so it is a value of the container itself.
     Own,
     /// It belongs to the network namespace, which the container may share with the node.
     Network,
@@ -35,8 +35,7 @@ pub struct SysctlError;
 impl Sysctl {
     /// Valid names for tests: the fixed list, and an example for each permitted prefix.
     pub fn names() -> impl Iterator<Item = &'static str> {
-        let examples = ["fs.mqueue.msg_max", "net.core.somaxconn"];
-        NAMES.into_iter().chain(examples)
+        KERNEL_NAMES.into_iter().chain(["fs.mqueue.msg_max", "net.core.somaxconn"])
     }
 }
 
@@ -49,9 +48,11 @@ impl FromStr for Sysctl {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
             !part.is_empty() && part.bytes().all(is_allowed)
         });
-        if is_safe_path && name.starts_with("net.") {
+        if !is_safe_path {
+            Err(SysctlError)
+        } else if name.starts_with("net.") {
             Ok(Self::Network)
-        } else if is_safe_path && (name.starts_with("fs.mqueue.") || NAMES.contains(&name)) {
+        } else if name.starts_with("fs.mqueue.") || KERNEL_NAMES.contains(&name) {
             Ok(Self::Own)
         } else {
             Err(SysctlError)
@@ -59,6 +60,7 @@ impl FromStr for Sysctl {
     }
 }
 
+/// Allows specs to contain the name of a parameter as [`crate::Text`].
 impl Value for Sysctl {}
 
 #[cfg(test)]

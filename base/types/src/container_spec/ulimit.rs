@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::{Text, Value};
 
-/// A resource limit, with the names of `ulimit` (`nofile`, `nproc`…).
+const UNLIMITED: i64 = -1;
+
+/// A resource limit with a name of `ulimit`, such as `nofile`. Its values can be `UNLIMITED`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Ulimit {
     pub name: Text<UlimitName>,
-    /// Soft limit; -1 means unlimited.
     pub soft: i64,
-    /// Hard limit; -1 means unlimited.
     pub hard: i64,
 }
 
@@ -37,16 +37,15 @@ pub enum UlimitName {
     Stack,
 }
 
-/// The values of a limit are invalid.
+/// The values of a limit are invalid. Each variant has the limit as `NAME=SOFT:HARD`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UlimitError {
     #[error("{0} is negative: use -1 for unlimited")]
     Negative(String),
     #[error("{0}: the soft limit must not exceed the hard limit")]
-    Order(String),
+    SoftAboveHard(String),
 }
 
-/// A text is not the name of a limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a valid ulimit: valid values are {names}",
@@ -59,19 +58,20 @@ impl Ulimit {
     pub fn limits(&self) -> Result<(u64, u64), UlimitError> {
         let shown = || format!("{}={}:{}", self.name, self.soft, self.hard);
         let limit = |value: i64| match value {
-            -1 => Ok(u64::MAX),
+            UNLIMITED => Ok(u64::MAX),
             value => u64::try_from(value).map_err(|_| UlimitError::Negative(shown())),
         };
         let soft = limit(self.soft)?;
         let hard = limit(self.hard)?;
         if soft > hard {
-            return Err(UlimitError::Order(shown()));
+            return Err(UlimitError::SoftAboveHard(shown()));
         }
         Ok((soft, hard))
     }
 }
 
 impl UlimitName {
+    /// Each resource with its name in specs.
     pub const ALL: [(&'static str, Self); 15] = [
         ("core", Self::Core),
         ("cpu", Self::Cpu),
@@ -100,6 +100,7 @@ impl FromStr for UlimitName {
     }
 }
 
+/// Allows [`Text`] to keep the user's text together with the result of parsing it.
 impl Value for UlimitName {}
 
 #[cfg(test)]
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_are_checked() {
+    fn values_and_names_are_checked() {
         for (soft, hard, expected) in [
             (1024, 2048, Ok((1024, 2048))),
             (-1, -1, Ok((u64::MAX, u64::MAX))),
@@ -116,8 +117,7 @@ mod tests {
             (6, 5, Err("nofile=6:5: the soft limit must not exceed")),
             (-2, 5, Err("nofile=-2:5 is negative: use -1")),
         ] {
-            let name = "nofile".into();
-            let limits = Ulimit { name, soft, hard }.limits();
+            let limits = Ulimit { name: "nofile".into(), soft, hard }.limits();
             match (limits, expected) {
                 (Ok(limits), Ok(expected)) => assert_eq!(limits, expected),
                 (Err(error), Err(expected)) => assert!(error.to_string().starts_with(expected)),

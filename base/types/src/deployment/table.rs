@@ -1,18 +1,18 @@
 //! The states of a deployment, and the effect of each command and event in them.
 //!
-//! A service has its spec, and the previous spec to which a rollback returns. In a trial (a canary
-//! deployment), tasks with the new spec, the candidates, run beside the stable ones, and their
-//! share of the traffic grows in steps. The [`Effect`] of an [`Event`] depends on the [`Phase`]:
+//! A service has its spec, and the previous spec to which a rollback returns. In a trial (canary or
+//! blue-green), tasks of the new version, the candidates, run beside the stable ones, and get more
+//! traffic in steps. The [`Effect`] of an [`Event`], both defined below, depends on the [`Phase`]:
 //!
 //! ```text
-//! phase     event             effect    result
-//! Idle      Version (web:2)   Begin     the service is Rolling, and web:1 is the previous spec
-//! Rolling   Failure           Fail      with the failure action pause, it is Paused
-//! Paused    Other (scale)     Share     web:1 and web:2 both get the new scale
-//! Paused    Rollback          Reject    it is Returning to web:1
+//! phase     event                 effect   result
+//! Idle      NewVersion (web:2)    Begin    the service is Rolling, and web:1 is the previous spec
+//! Rolling   Failure               Fail     with `--update-failure-action pause`, it is Paused
+//! Paused    OtherChange (scale)   Share    web:1 and web:2 both get the new scale
+//! Paused    Rollback              Reject   it is Returning to web:1
 //! ```
 
-/// The state of the deployment of a service.
+/// The state of the deployment of a service. The variants are the columns of [`TABLE`], in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// No deployment is in progress.
@@ -27,29 +27,29 @@ pub enum Phase {
     TrialPaused,
     /// The new version has all traffic, but the deployment has not ended.
     Switched,
-    /// Tasks are replaced with the version that works, in a rollback or a restart.
+    /// The version that works gets new tasks: in a rollback, or after [`Event::Restart`].
     Returning,
 }
 
-/// A command of a user, or an observation of the leader.
+/// A command of a user, or an observation of the leader. These are the rows of [`TABLE`], in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A write of the spec that replaces tasks, such as a new image.
-    Version,
+    NewVersion,
     /// A write that changes how updates proceed.
-    Settings,
+    NewSettings,
     /// A write of an unchanged spec.
-    Same,
+    SameSpec,
     /// Any other write, such as a scale, a label, a route or a new version of a secret.
-    Other,
-    /// A dependency with the option `restart` was updated.
+    OtherChange,
+    /// A service that this one awaits (`depends_on` with `restart: true`) was updated.
     Restart,
     Rollback,
     /// A user lets a trial proceed to its next step.
     Promotion,
     /// More new tasks or requests have failed than the settings allow.
     Failure,
-    /// All tasks have the spec, and were monitored.
+    /// All tasks have the new spec, and their monitoring has ended without too many failures.
     Success,
 }
 
@@ -57,6 +57,7 @@ pub enum Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Nothing,
+    /// The user's command fails, and nothing changes.
     Refuse,
     /// A deployment begins. The present spec becomes the previous one, as in Docker.
     Begin,
@@ -70,32 +71,32 @@ pub enum Effect {
     Adjust,
     /// The deployment is tried again, beginning with what has failed.
     Retry,
-    /// Spec and previous spec are swapped, as in Docker. A rejected version gets a new trial.
+    /// Both specs swap, as in Docker. A version that has not passed its trial starts it again.
     Exchange,
-    /// The deployment fails, and the version that works returns.
+    /// A rollback: the deployment counts as failed, and the version that works returns.
     Reject,
     /// The step of the trial ends.
     Advance,
     /// The update pauses, continues or rolls back, as the failure action of the service specifies.
     Fail,
+    /// The deployment pauses, whatever the failure action is.
     Pause,
     Succeed,
 }
 
-/// A row for each [`Event`], with a column for each [`Phase`], both in the order of their
-/// definitions.
+/// The effects, indexed by [`Event`] and then by [`Phase`].
 #[rustfmt::skip]
 pub const TABLE: [[Effect; 7]; 9] = {
     use Effect::{
-        Adjust, Advance, Begin, Exchange, Fail, Nothing, Pause, Refuse, Reject, Replace, Retry, Share, Succeed,
-        TakeOver,
+        Adjust, Advance, Begin, Exchange, Fail, Nothing, Pause, Refuse, Reject, Replace, Retry,
+        Share, Succeed, TakeOver,
     };
     [
-        // Idle    Rolling  Paused   Trial    TrialPaused Switched Returning
-        [Begin,    Replace, Replace, Replace, Replace,    TakeOver, Begin],    // Version
-        [Begin,    Adjust,  Retry,   Adjust,  Adjust,     Adjust,   Adjust],   // Settings
-        [Nothing,  Nothing, Retry,   Nothing, Nothing,    Nothing,  Nothing],  // Same
-        [Begin,    Share,   Share,   Share,   Share,      Share,    Share],    // Other
+        // Idle    Rolling  Paused   Trial    TrialPaused Switched  Returning
+        [Begin,    Replace, Replace, Replace, Replace,    TakeOver, Begin],    // NewVersion
+        [Begin,    Adjust,  Retry,   Adjust,  Adjust,     Adjust,   Adjust],   // NewSettings
+        [Nothing,  Nothing, Retry,   Nothing, Nothing,    Nothing,  Nothing],  // SameSpec
+        [Begin,    Share,   Share,   Share,   Share,      Share,    Share],    // OtherChange
         [Share,    Share,   Share,   Share,   Share,      Share,    Share],    // Restart
         [Exchange, Reject,  Reject,  Reject,  Reject,     Reject,   Exchange], // Rollback
         [Refuse,   Refuse,  Refuse,  Advance, Retry,      Advance,  Refuse],   // Promotion
@@ -125,8 +126,7 @@ mod tests {
             .skip(2)
             .take_while(|line| line.starts_with('|'));
         let cells = |row: &str| -> Vec<String> {
-            let cells = row.split_terminator('|').skip(2);
-            cells.map(|cell| cell.replace(' ', "")).collect()
+            row.split_terminator('|').skip(2).map(|cell| cell.replace(' ', "")).collect()
         };
         let name = |effect| match effect {
             Effect::Nothing => String::new(),

@@ -27,11 +27,14 @@ const KEYS: &[&str] = &[
 pub struct EventFilter(Vec<Filter>);
 
 impl EventFilter {
+    /// Validates the filters.
+    ///
     /// # Errors
     /// A key is unknown, or the value of `type` or `scope` matches no event.
     pub fn new(filters: Vec<Filter>) -> Result<Self, InvalidFilter> {
+        let to_strings = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+        let kinds = EventKind::ALL.map(EventKind::name);
         for filter in &filters {
-            let to_strings = |names: &[&str]| names.iter().map(ToString::to_string).collect();
             if !KEYS.contains(&filter.key.as_str()) {
                 return Err(InvalidFilter {
                     given: filter.key.clone(),
@@ -39,10 +42,10 @@ impl EventFilter {
                     known: to_strings(KEYS),
                 });
             }
-            let kinds = EventKind::ALL.map(EventKind::name);
             let values: &[&str] = match filter.key.as_str() {
                 // Docker's type `plugin` is accepted, although no event has it.
-                "type" if filter.value != "plugin" => &kinds,
+                "type" if filter.value == "plugin" => continue,
+                "type" => &kinds,
                 "scope" => &["local", "swarm"],
                 _ => continue,
             };
@@ -57,8 +60,7 @@ impl EventFilter {
         Ok(Self(filters))
     }
 
-    /// Accepts all filters, as Docker does: an unknown key has no effect, and an unknown value
-    /// matches nothing.
+    /// Accepts all filters, as Docker does: unknown keys are ignored, unknown values match nothing.
     #[must_use]
     pub fn lenient(mut filters: Vec<Filter>) -> Self {
         filters.retain(|filter| KEYS.contains(&filter.key.as_str()));
@@ -80,6 +82,7 @@ impl EventFilter {
         if self.0.is_empty() {
             return true;
         }
+        // `any` is also true if there is no filter with its key.
         let filters = Filters::of_valid(&self.0);
         let matches_object = |key, kind: EventKind| {
             filters.any(key, |value| {
@@ -107,20 +110,17 @@ impl EventFilter {
     }
 }
 
-/// Whether an event is about an image, or about a container of this image. Tag and digest can be
-/// omitted.
+/// Whether an event is about an image or one of its containers. Tag and digest can be omitted.
 fn has_image(event: &Event, image: &str) -> bool {
-    let name = match event.kind {
-        EventKind::Image => event.attribute("name"),
-        _ => event.attribute("image"),
-    };
-    let names_image = |name: &str| {
-        let tagged = name.split_once('@').map_or(name, |(tagged, _)| tagged);
+    let reference = event.attribute(if event.kind == EventKind::Image { "name" } else { "image" });
+    let matches_image = |full: &str| {
+        let tagged = full.split_once('@').map_or(full, |(tagged, _)| tagged);
         // A colon before a slash belongs to the port of a registry.
-        let tag = tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-        name == image || tagged == image || tag.is_some_and(|(repository, _)| repository == image)
+        let repository_and_tag = tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+        let repository = repository_and_tag.map_or(tagged, |(repository, _)| repository);
+        [full, tagged, repository].contains(&image)
     };
-    names_image(name) || (event.kind == EventKind::Image && names_image(&event.id))
+    matches_image(reference) || (event.kind == EventKind::Image && matches_image(&event.id))
 }
 
 /// Whether an event is about a node, or about an object on this node.
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_without_a_possible_match_are_rejected() {
+    fn filters_are_validated_and_report_requested_kinds() {
         for (text, expected) in [
             ("color=red", "valid filters are config, container"),
             ("type=stack", "valid values are audit, builder"),

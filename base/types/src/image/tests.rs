@@ -2,9 +2,14 @@
 
 use proptest::prelude::*;
 
-use super::{ImageName, ImageNameError, Reference, ReferenceError};
+use super::{ImageName, ImageNameError, NAME_BYTES_MAX, Reference, ReferenceError, TAG_BYTES_MAX};
 
 const DIGEST_HEX: &str = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
+/// A registry: a host name with an optional port, and the slash after it.
+const DOMAIN_PATTERN: &str = "[a-z0-9]{1,8}(\\.[a-z0-9]{1,5}){0,2}(:[0-9]{1,5})?/";
+/// A repository: a first component with any separators, and up to three further components.
+const PATH_PATTERN: &str =
+    "[a-z0-9]{1,6}((\\.|_|__|-{1,3})[a-z0-9]{1,4}){0,2}(/[a-z0-9]{1,6}(\\.[a-z0-9]{1,3})?){0,3}";
 
 fn parse(text: &str) -> Result<Reference, ReferenceError> {
     text.parse()
@@ -35,7 +40,7 @@ fn names_are_normalized_and_shown_short() {
         (&with_digest, &canonical_with_digest, &with_digest),
     ];
     for (input, canonical, shown) in table {
-        let reference = parse(input).unwrap_or_else(|e| panic!("{input}: {e}"));
+        let reference = parse(input).unwrap_or_else(|error| panic!("{input}: {error}"));
         assert_eq!(reference.canonical(), canonical, "{input}");
         assert_eq!(reference.to_string(), shown, "{input}");
     }
@@ -43,8 +48,8 @@ fn names_are_normalized_and_shown_short() {
 
 #[test]
 fn errors_explain_invalid_names() {
-    let too_long = format!("{}/web", "a".repeat(260));
-    let long_tag = format!("web:{}", "a".repeat(129));
+    let too_long = format!("{}/web", "a".repeat(NAME_BYTES_MAX));
+    let long_tag = format!("web:{}", "a".repeat(TAG_BYTES_MAX + 1));
     let short_digest = format!("web@sha256:{}", &DIGEST_HEX[1..]);
     let id = format!("sha256:{DIGEST_HEX}");
     let upper_digest = format!("web@sha256:{}", DIGEST_HEX.to_uppercase());
@@ -88,13 +93,13 @@ fn errors_explain_invalid_names() {
 }
 
 #[test]
-fn images_have_names_or_ids() {
+fn image_names_are_references_ids_or_errors() {
     let id = format!("sha256:{DIGEST_HEX}");
     for text in [DIGEST_HEX, &id] {
         assert_eq!(text.parse(), Ok(ImageName::Id(id.clone())));
     }
-    let web = parse("web:1").map(ImageName::Reference);
-    assert_eq!("docker.io/web:1".parse().ok(), web.ok());
+    let web = ImageName::Reference(parse("web:1").unwrap());
+    assert_eq!("docker.io/web:1".parse(), Ok(web));
     assert_eq!("".parse::<ImageName>(), Err(ImageNameError::Missing));
     let error = "Web".parse::<ImageName>().unwrap_err().to_string();
     let expected = "\"Web\" is not a valid repository/tag: a repository name must be lower case";
@@ -103,8 +108,8 @@ fn images_have_names_or_ids() {
 
 #[test]
 fn only_a_bare_name_gets_the_default_tag() {
-    let digest = format!("web@sha256:{DIGEST_HEX}");
-    let table = [("web", "web:latest"), ("web:1", "web:1"), (digest.as_str(), digest.as_str())];
+    let pinned = format!("web@sha256:{DIGEST_HEX}");
+    let table = [("web", "web:latest"), ("web:1", "web:1"), (pinned.as_str(), pinned.as_str())];
     for (input, expected) in table {
         let shown = parse(input).map(|name| name.with_default_tag().to_string());
         assert_eq!(shown.as_deref(), Ok(expected));
@@ -114,13 +119,8 @@ fn only_a_bare_name_gets_the_default_tag() {
 proptest! {
     #[test]
     fn displayed_names_parse_to_the_same_reference(
-        domain in prop_oneof![
-            Just(String::new()),
-            "[a-z0-9]{1,8}(\\.[a-z0-9]{1,5}){0,2}(:[0-9]{1,5})?/",
-            "localhost/",
-            "docker\\.io/",
-        ],
-        path in "[a-z0-9]{1,6}((\\.|_|__|-{1,3})[a-z0-9]{1,4}){0,2}(/[a-z0-9]{1,6}(\\.[a-z0-9]{1,3})?){0,3}",
+        domain in prop_oneof![Just(String::new()), DOMAIN_PATTERN, "localhost/", "docker\\.io/"],
+        path in PATH_PATTERN,
         tag in proptest::option::of("[A-Za-z0-9_][A-Za-z0-9_.-]{0,20}"),
         digest in proptest::option::of("[0-9a-f]{64}"),
     ) {
@@ -128,17 +128,18 @@ proptest! {
         let first_component = path.split('/').next().unwrap_or_default();
         let is_read_as_domain =
             domain.is_empty() && path.contains('/') && first_component.contains('.');
-        let domain = if is_read_as_domain { "docker.io/".to_owned() } else { domain };
-        let mut text = format!("{domain}{path}");
-        if let Some(tag) = tag { text.push(':'); text.push_str(&tag); }
-        if let Some(digest) = digest { text.push_str("@sha256:"); text.push_str(&digest); }
+        let prefix = if is_read_as_domain { "docker.io/" } else { domain.as_str() };
+        let tag_part = tag.map(|tag| format!(":{tag}")).unwrap_or_default();
+        let digest_part = digest.map(|hex| format!("@sha256:{hex}")).unwrap_or_default();
+        let text = format!("{prefix}{path}{tag_part}{digest_part}");
         let reference = parse(&text).expect("made by the grammar");
         prop_assert_eq!(parse(&reference.to_string()), Ok(reference.clone()));
         prop_assert_eq!(parse(&reference.canonical()), Ok(reference));
     }
 
+    /// `\PC` is any printable character.
     #[test]
-    fn any_text_is_parsed_or_refused(text in "\\PC{0,40}") {
+    fn no_text_panics_and_accepted_ones_roundtrip(text in "\\PC{0,40}") {
         if let Ok(reference) = parse(&text) {
             prop_assert_eq!(parse(&reference.to_string()), Ok(reference));
         }

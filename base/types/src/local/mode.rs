@@ -22,6 +22,7 @@ pub enum NetworkMode {
     Listed,
     Bridge,
     Host,
+    /// A namespace of its own, with only the loopback interface.
     None,
     Container(String),
     /// A network by name or ID, which is the first of the container's networks.
@@ -48,13 +49,13 @@ pub enum IpcMode {
     Private,
     /// Private, and without `/dev/shm`.
     None,
+    /// A namespace of its own, which other containers can join.
     Shareable,
     Host,
     Container(String),
 }
 
-/// The mode of the UTS, user or cgroup namespace. Unlike the others, these cannot be joined with
-/// `container:KEY`.
+/// Whether the UTS, user or cgroup namespace is that of the node. None of them can be joined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HostMode {
     /// Its own UTS or cgroup namespace. For users, the same mapping as the node's other containers.
@@ -63,13 +64,13 @@ pub enum HostMode {
     Host,
 }
 
-/// A text is not a mode.
+/// A text is not a mode. The field lists the valid modes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it must be {0}")]
 pub struct ModeError(&'static str);
 
 impl NetworkMode {
-    /// The mode for the name or ID of a network, or for `host`, `none` or `container:KEY`.
+    /// The mode for a network's name or ID, `host`, `none` or `container:KEY`. No text is invalid.
     pub fn new(text: &str) -> Self {
         // `canonical_key` turns the ID of `bridge`, `host` or `none` into that name.
         match canonical_key(text) {
@@ -77,9 +78,9 @@ impl NetworkMode {
             "bridge" => Self::Bridge,
             "host" => Self::Host,
             "none" => Self::None,
-            text => match text.strip_prefix(CONTAINER_PREFIX) {
+            other => match other.strip_prefix(CONTAINER_PREFIX) {
                 Some(key) => Self::Container(key.to_owned()),
-                None => Self::Named(text.to_owned()),
+                None => Self::Named(other.to_owned()),
             },
         }
     }
@@ -126,7 +127,7 @@ impl FromStr for PidMode {
         match text {
             "" => Ok(Self::Own),
             "host" => Ok(Self::Host),
-            text => container_key(text)
+            other => container_key(other)
                 .map(Self::Container)
                 .ok_or(ModeError("host or container:CONTAINER")),
         }
@@ -143,7 +144,7 @@ impl FromStr for IpcMode {
             "none" => Ok(Self::None),
             "shareable" => Ok(Self::Shareable),
             "host" => Ok(Self::Host),
-            text => container_key(text)
+            other => container_key(other)
                 .map(Self::Container)
                 .ok_or(ModeError("private, none, shareable, host or container:CONTAINER")),
         }
@@ -208,7 +209,8 @@ impl fmt::Display for HostMode {
 }
 
 /// Stores modes as their texts. A container that another release has stored must still load, so an
-/// unknown text selects the mode after `=>`, which shares no namespace.
+/// unknown text selects the mode after `=>`, which shares no namespace. `NetworkMode` never needs
+/// it, because it takes any other text, including `default`, as the name of a network.
 macro_rules! stored_as_text {
     ($($mode:ty => $unknown:expr),+) => {$(
         impl Serialize for $mode {
@@ -268,6 +270,7 @@ mod tests {
     fn errors_name_the_valid_modes() {
         let error = "container:".parse::<PidMode>().unwrap_err();
         assert_eq!(error.to_string(), "it must be host or container:CONTAINER");
-        assert!("own".parse::<IpcMode>().is_err() && "private".parse::<HostMode>().is_err());
+        assert_eq!("private".parse::<HostMode>().unwrap_err().to_string(), "it must be host");
+        assert!("own".parse::<IpcMode>().unwrap_err().to_string().contains("private, none"));
     }
 }

@@ -1,10 +1,11 @@
-//! Labels and environment variables that are part of the logs of a container.
+//! Details, as Docker calls the container labels and environment variables that are attached to
+//! each log line. The log options `labels`, `labels-regex`, `env` and `env-regex` select them.
 
 use std::collections::BTreeMap;
 
 use regex_lite::Regex;
 
-use super::{LogDriverError, error};
+use super::{LogDriverError, option_error};
 
 /// Selects labels or environment variables by name.
 #[derive(Clone, Debug, Default)]
@@ -14,32 +15,25 @@ pub struct DetailSelector {
 }
 
 impl DetailSelector {
-    /// Reads the option `names_key`, a list separated by commas, and the regular expression in the
-    /// option `pattern_key`.
+    /// Reads the names, separated by commas, and the regular expression from these two options.
     pub(super) fn new(
         options: &BTreeMap<String, String>,
         names_key: &str,
         pattern_key: &str,
     ) -> Result<Self, LogDriverError> {
-        let names = options
-            .get(names_key)
-            .map_or("", String::as_str)
-            .split(',')
-            .map(str::trim)
-            .filter(|name| !name.is_empty());
-        let text = options.get(pattern_key).filter(|text| !text.is_empty());
-        let compile = |text: &String| {
-            let invalid = |reason| format!("{text:?} is not a valid regular expression: {reason}");
-            Regex::new(text).map_err(|reason| error(pattern_key, invalid(reason)))
+        let list = options.get(names_key).map_or("", String::as_str);
+        let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
+        let compile = |source: &String| {
+            Regex::new(source).map_err(|reason| {
+                let problem = format!("{source:?} is not a valid regular expression: {reason}");
+                option_error(pattern_key, problem)
+            })
         };
-        Ok(Self {
-            names: names.map(str::to_owned).collect(),
-            pattern: text.map(compile).transpose()?,
-        })
+        let pattern = options.get(pattern_key).filter(|source| !source.is_empty()).map(compile);
+        Ok(Self { names: names.map(str::to_owned).collect(), pattern: pattern.transpose()? })
     }
 
-    /// Whether a label or variable is selected. The expression can match any part of its name, as
-    /// in Docker.
+    /// Whether a name is selected. As in Docker, the expression can match any part of it.
     pub fn selects(&self, name: &str) -> bool {
         let matches = |pattern: &Regex| pattern.is_match(name);
         self.names.iter().any(|selected| selected == name)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{LogDriverError, LogReceiver, boolean, error};
+use super::{LogDriverError, LogReceiver, option_error, parse_boolean};
 
 pub(super) const OPTIONS: [&str; 3] = ["syslog-address", "syslog-facility", "syslog-format"];
 pub(super) const TLS_OPTIONS: [&str; 4] =
@@ -68,7 +68,6 @@ pub struct SyslogTls {
     pub skip_verify: bool,
 }
 
-/// Format of syslog messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SyslogFormat {
@@ -105,7 +104,7 @@ pub(super) fn receiver(options: &BTreeMap<String, String>) -> Result<LogReceiver
                 let names = FACILITIES.join(", ");
                 format!("{name:?} is not a facility: use a number below 24, or {names}")
             };
-            number.ok_or_else(|| error(facility_key, problem()))?
+            number.ok_or_else(|| option_error(facility_key, problem()))?
         }
     };
     let format = match text(format_key) {
@@ -115,7 +114,7 @@ pub(super) fn receiver(options: &BTreeMap<String, String>) -> Result<LogReceiver
         Some(other) => {
             let problem =
                 format!("{other:?} is not a format: use rfc3164, rfc5424 or rfc5424micro");
-            return Err(error(format_key, problem));
+            return Err(option_error(format_key, problem));
         }
     };
     let address_text = text(address_key).unwrap_or("unix:///dev/log");
@@ -125,22 +124,19 @@ pub(super) fn receiver(options: &BTreeMap<String, String>) -> Result<LogReceiver
              tcp+tls://HOST[:PORT], unix:///PATH or unixgram:///PATH"
         )
     };
-    let server = parse_address(address_text).ok_or_else(|| error(address_key, problem()))?;
+    let server = parse_address(address_text).ok_or_else(|| option_error(address_key, problem()))?;
     let tls_option = TLS_OPTIONS.iter().find(|key| options.contains_key(**key));
-    let server = match (server, tls_option) {
+    let address = match (server, tls_option) {
         (SyslogAddress::Tls(host, port, _), _) => SyslogAddress::Tls(host, port, tls(options)?),
         // Otherwise logs would be sent in plaintext although the user expects TLS.
         (_, Some(key)) => {
             let problem = format!("it requires a {address_key} that starts with {TLS_SCHEME}");
-            return Err(error(key, problem));
+            return Err(option_error(key, problem));
         }
         (server, None) => server,
     };
-    Ok(LogReceiver::Syslog {
-        address: server,
-        facility: u8::try_from(facility).unwrap_or(u8::MAX),
-        format,
-    })
+    let facility = u8::try_from(facility).expect("there are only 24 facilities");
+    Ok(LogReceiver::Syslog { address, facility, format })
 }
 
 fn tls(options: &BTreeMap<String, String>) -> Result<SyslogTls, LogDriverError> {
@@ -148,20 +144,24 @@ fn tls(options: &BTreeMap<String, String>) -> Result<SyslogTls, LogDriverError> 
     let path = |name: &str| match options.get(name) {
         Some(path) if !path.starts_with('/') || path.contains('\0') => {
             let problem = format!("{path:?} is not an absolute path of a file on the node");
-            Err(error(name, problem))
+            Err(option_error(name, problem))
         }
         path => Ok(path.cloned()),
     };
     let client = match (path(cert_option)?, path(key_option)?) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (None, None) => None,
-        (Some(_), None) => return Err(error(cert_option, format!("it requires {key_option}"))),
-        (None, Some(_)) => return Err(error(key_option, format!("it requires {cert_option}"))),
+        (Some(_), None) => {
+            return Err(option_error(cert_option, format!("it requires {key_option}")));
+        }
+        (None, Some(_)) => {
+            return Err(option_error(key_option, format!("it requires {cert_option}")));
+        }
     };
     Ok(SyslogTls {
         ca: path(ca_option)?,
         client,
-        skip_verify: boolean(options, skip_verify_option)?,
+        skip_verify: parse_boolean(options, skip_verify_option)?,
     })
 }
 
@@ -177,10 +177,10 @@ fn parse_address(text: &str) -> Option<SyslogAddress> {
         _ => (rest, PORT_DEFAULT),
     };
     let ipv6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let is_host_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
+    let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     let host = match ipv6 {
         Some(address) => address.parse::<std::net::Ipv6Addr>().ok()?.to_string(),
-        None if !host.is_empty() && host.chars().all(is_host_char) => host.to_owned(),
+        None if !host.is_empty() && host.bytes().all(is_host_byte) => host.to_owned(),
         None => return None,
     };
     match scheme {

@@ -1,4 +1,4 @@
-//! Valid and invalid options of log drivers.
+//! Options of log drivers: their defaults, valid and invalid values, and inheritance from the node.
 
 use super::*;
 
@@ -18,12 +18,13 @@ fn parsed(line: &str) -> LogSettings {
 
 #[test]
 fn files_have_limits() {
-    // Each row expects the maximum size and number of the files, if there are any.
+    let default_limits = Some((2 << 20, 5));
+    // Each row expects the maximum size and number of the files, or `None` for no files.
     for (line, expected) in [
-        ("json-file", Some((2 << 20, 5))),
-        ("local", Some((2 << 20, 5))),
+        ("json-file", default_limits),
+        ("local", default_limits),
         ("json-file max-size=10m max-file=3", Some((10 << 20, 3))),
-        ("journald", Some((2 << 20, 5))),
+        ("journald", default_limits),
         ("syslog cache-max-size=1k cache-max-file=1", Some((1024, 1))),
         ("journald cache-disabled=true", None),
         ("none", None),
@@ -38,8 +39,8 @@ fn files_have_limits() {
 }
 
 #[test]
-fn output_has_details_and_a_buffer() {
-    let settings = parsed("local labels=a,b env=C tag=x mode=non-blocking max-buffer-size=4m");
+fn labels_and_variables_are_selected_by_name_or_pattern() {
+    let settings = parsed("local labels=a,b env=C");
     let selected = |selector: &DetailSelector| {
         let names = ["a", "b", "C", "com.a", "team.x"].into_iter();
         names.filter(|name| selector.selects(name)).collect::<Vec<_>>()
@@ -49,43 +50,48 @@ fn output_has_details_and_a_buffer() {
     let by_pattern = parsed("journald labels=C labels-regex=^(com|team)\\. env-regex=a");
     assert_eq!(selected(&by_pattern.labels), ["C", "com.a", "team.x"]);
     assert_eq!(selected(&by_pattern.env), ["a", "com.a", "team.x"]);
+}
+
+#[test]
+fn tag_and_buffer_are_parsed() {
+    let settings = parsed("local tag=x mode=non-blocking max-buffer-size=4m");
     assert_eq!(settings.tag.as_deref(), Some("x"));
     assert_eq!(settings.buffer_bytes, Some(4 << 20));
-    let default = parsed("journald mode=non-blocking").buffer_bytes;
-    assert_eq!(default, Some(BUFFER_DEFAULT));
+    assert_eq!(parsed("journald mode=non-blocking").buffer_bytes, Some(BUFFER_DEFAULT));
     assert_eq!(parsed("journald mode=blocking").buffer_bytes, None);
 }
 
 #[test]
-fn syslog_servers_have_defaults() {
+fn syslog_options_are_parsed_or_have_defaults() {
     let udp = |host: &str, port| SyslogAddress::Udp(host.to_owned(), port);
     let tcp = |host: &str, port| SyslogAddress::Tcp(host.to_owned(), port);
     let unix = |path: &str| SyslogAddress::Unix(path.to_owned());
-    let tls = |tls| SyslogAddress::Tls("logs.example".to_owned(), 6514, tls);
+    let tls = |options| SyslogAddress::Tls("logs.example".to_owned(), 6514, options);
     // Facilities by number: 0 is `kern`, 3 the default `daemon`, and 23 `local7`.
-    for (options, address, facility, format) in [
-        ("", unix("/dev/log"), 3, SyslogFormat::Rfc3164),
+    for (line, address, facility, format) in [
+        ("syslog", unix("/dev/log"), 3, SyslogFormat::Rfc3164),
         (
-            " syslog-address=udp://logs.example syslog-facility=local7 syslog-format=rfc5424",
+            "syslog syslog-address=udp://logs.example syslog-facility=local7 syslog-format=rfc5424",
             udp("logs.example", 514),
             23,
             SyslogFormat::Rfc5424,
         ),
         (
-            " syslog-address=tcp://[fd00::1]:1514 syslog-facility=0 syslog-format=rfc5424micro",
+            "syslog syslog-address=tcp://[fd00::1]:1514 syslog-facility=0 \
+             syslog-format=rfc5424micro",
             tcp("fd00::1", 1514),
             0,
             SyslogFormat::Rfc5424Micro,
         ),
         (
-            " syslog-address=tcp+tls://logs.example:6514",
+            "syslog syslog-address=tcp+tls://logs.example:6514",
             tls(SyslogTls::default()),
             3,
             SyslogFormat::Rfc3164,
         ),
         (
-            " syslog-address=tcp+tls://logs.example:6514 syslog-tls-ca-cert=/ca syslog-tls-cert=/c \
-             syslog-tls-key=/k syslog-tls-skip-verify=true",
+            "syslog syslog-address=tcp+tls://logs.example:6514 syslog-tls-ca-cert=/ca \
+             syslog-tls-cert=/c syslog-tls-key=/k syslog-tls-skip-verify=true",
             tls(SyslogTls {
                 ca: Some("/ca".to_owned()),
                 client: Some(("/c".to_owned(), "/k".to_owned())),
@@ -94,11 +100,10 @@ fn syslog_servers_have_defaults() {
             3,
             SyslogFormat::Rfc3164,
         ),
-        (" syslog-address=unixgram:///run/log", unix("/run/log"), 3, SyslogFormat::Rfc3164),
+        ("syslog syslog-address=unixgram:///run/log", unix("/run/log"), 3, SyslogFormat::Rfc3164),
     ] {
         let expected = LogReceiver::Syslog { address, facility, format };
-        let receiver = parsed(&format!("syslog{options}")).receiver;
-        assert_eq!(receiver, Some(expected), "{options}");
+        assert_eq!(parsed(line).receiver, Some(expected), "{line}");
     }
 }
 
@@ -147,14 +152,14 @@ fn options_of_the_node_are_defaults_of_the_same_driver() {
     let same_driver = driver("local max-file=9");
     let merged = driver("local max-size=1m max-file=9");
     assert_eq!(LogDriver::of_task(Some(&same_driver), &node), merged);
+    let other_driver = driver("json-file");
+    assert_eq!(LogDriver::of_task(Some(&other_driver), &node), other_driver);
     // A task that selects a server without TLS inherits no TLS options.
-    let node = driver("syslog syslog-address=tcp+tls://a syslog-tls-ca-cert=/ca");
+    let syslog_node = driver("syslog syslog-address=tcp+tls://a syslog-tls-ca-cert=/ca");
     for (task, merged) in [
         ("syslog", "syslog syslog-address=tcp+tls://a syslog-tls-ca-cert=/ca"),
         ("syslog syslog-address=udp://b", "syslog syslog-address=udp://b"),
     ] {
-        assert_eq!(LogDriver::of_task(Some(&driver(task)), &node), driver(merged));
+        assert_eq!(LogDriver::of_task(Some(&driver(task)), &syslog_node), driver(merged));
     }
-    let other_driver = driver("json-file");
-    assert_eq!(LogDriver::of_task(Some(&other_driver), &node), other_driver);
 }

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::NetworkId;
 
-/// Endpoint settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EndpointSpec {
@@ -28,7 +27,7 @@ pub enum EndpointMode {
     Dnsrr,
 }
 
-/// Session affinity of client connections.
+/// Whether the connections of a client stay with one task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Affinity {
@@ -38,10 +37,11 @@ pub enum Affinity {
     SourceIp,
 }
 
-/// A published port of a service.
+/// A published port. Its JSON follows Docker's, in which 0 or an empty text means "not set".
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PublishedPort {
+    /// An optional name that only describes the port to users.
     pub name: String,
     pub protocol: Protocol,
     /// Port in the container.
@@ -59,7 +59,6 @@ pub struct PublishedPort {
     pub prefer_local: bool,
 }
 
-/// Transport protocols of published ports.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -81,7 +80,7 @@ impl std::fmt::Display for Protocol {
     }
 }
 
-/// Publish mode of a port.
+/// The nodes on which a port is open.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -107,7 +106,6 @@ pub struct Endpoint {
     pub virtual_ips: Vec<VirtualIp>,
 }
 
-/// A virtual IP of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct VirtualIp {

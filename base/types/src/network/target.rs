@@ -15,8 +15,8 @@ pub enum NetworkTarget {
     None,
     /// The default bridge of the node.
     Bridge,
-    /// A name or the prefix of an ID. The control API replaces it with another variant. If it is
-    /// stored nevertheless, no network matches it, and tasks that request it do not start.
+    /// A name or the prefix of an ID, which the control API replaces with another variant. As a
+    /// safeguard, no network matches one that was stored, so tasks that request it do not start.
     Unresolved(String),
 }
 
@@ -37,12 +37,15 @@ impl NetworkTarget {
 
 impl From<String> for NetworkTarget {
     fn from(text: String) -> Self {
-        // `canonical_key` turns the ID of one of these three networks into its name.
+        // `canonical_key` turns the ID of a predefined network, such as `host`, into its name.
         match super::predefined::canonical_key(&text) {
             "host" => Self::Host,
             "none" => Self::None,
             "bridge" => Self::Bridge,
-            key => key.parse().map_or_else(|_| Self::Unresolved(text), Self::Id),
+            key => match key.parse() {
+                Ok(id) => Self::Id(id),
+                Err(_) => Self::Unresolved(text),
+            },
         }
     }
 }
@@ -72,7 +75,7 @@ impl std::fmt::Display for NetworkTarget {
 }
 
 impl Default for NetworkTarget {
-    /// No network.
+    /// For an attachment whose JSON has no target. The empty name matches no network.
     fn default() -> Self {
         Self::Unresolved(String::new())
     }

@@ -6,24 +6,24 @@ use crate::feature_level::{ROUTE_LEVEL, supports};
 use crate::{Cluster, Node, NodeRole};
 
 impl Cluster {
+    /// The settings of the proxies; the defaults if the cluster has no route settings.
     #[must_use]
     pub fn proxy_settings(&self) -> ProxySettings {
         self.spec.routes.as_ref().map(|settings| settings.proxy.clone()).unwrap_or_default()
     }
 
-    /// Whether a node runs an HTTP proxy as soon as a route exists: the nodes that meet the
-    /// constraints do, or the managers if there are no constraints.
+    /// Whether a node runs an HTTP proxy as soon as a route exists: it meets the constraints or,
+    /// without any, is a manager, and the feature levels of node and cluster allow routes.
     #[must_use]
     pub fn has_proxy(&self, node: &Node) -> bool {
-        let constraints =
-            self.spec.routes.as_ref().map_or(&[][..], |settings| &settings.constraints);
-        self.feature_level >= ROUTE_LEVEL
-            && supports(node, ROUTE_LEVEL)
-            && (!constraints.is_empty() || node.role == NodeRole::Manager)
-            && all_match(constraints, node)
+        let is_selected = match &self.spec.routes {
+            Some(routes) if !routes.constraints.is_empty() => all_match(&routes.constraints, node),
+            Some(_) | None => node.role == NodeRole::Manager,
+        };
+        is_selected && self.feature_level >= ROUTE_LEVEL && supports(node, ROUTE_LEVEL)
     }
 
-    /// The route settings, if they name an ACME authority.
+    /// All route settings, but only if they name an ACME authority.
     #[must_use]
     pub fn acme(&self) -> Option<&RouteSettings> {
         self.spec.routes.as_ref().filter(|settings| !settings.acme_directory.is_empty())

@@ -9,15 +9,16 @@ use crate::constraint::Constraint;
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteSettings {
     pub proxy: ProxySettings,
-    /// Constraints for the nodes that run a proxy. Without any, the managers do.
+    /// Constraints for the nodes that run a proxy. Without any, each manager runs one.
     pub constraints: Vec<Constraint>,
     /// URL of the ACME authority's directory. While it is empty, no authority is contacted.
     #[serde(rename = "ACMEDirectory")]
     pub acme_directory: String,
-    /// PEM certificates that are trusted for this URL instead of those of the system.
+    /// PEM certificates that are trusted for `acme_directory`; empty means those of the system.
     #[serde(rename = "ACMERoot")]
     pub acme_root: String,
-    /// URL of the accepted terms of service. Only managers set it.
+    /// URL of the accepted terms of service, or empty. Managers set it when they register at the
+    /// authority, and ignore the value of a user.
     #[serde(rename = "ACMETerms")]
     pub acme_terms: String,
 }

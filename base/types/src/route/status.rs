@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Route;
 use crate::{ServiceId, Timestamp};
 
+/// The result of `route ls`. As in its protobuf message, absent values are zero or empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteList {
     /// Ordered by host and path.
@@ -22,7 +23,7 @@ pub struct RouteStatus {
     pub service: String,
     pub running_tasks: u64,
     pub desired_tasks: u64,
-    /// Start of the validity of its certificate. Both times are zero without a certificate.
+    /// The certificate is valid from `not_before` to `not_after`. Both are zero without one.
     pub not_before: Timestamp,
     pub not_after: Timestamp,
     /// Time of the next order of a certificate; zero if it is unknown.
@@ -34,8 +35,8 @@ pub struct RouteStatus {
 }
 
 impl RouteStatus {
-    /// The time from which the renewal counts as overdue: the start of the last sixth of the
-    /// certificate's lifetime.
+    /// The time from which the renewal is late: the start of the last sixth of the certificate's
+    /// lifetime. Zero without a certificate.
     #[must_use]
     pub fn late_at(&self) -> Timestamp {
         self.not_before.plus(self.not_after.since(self.not_before) / 6 * 5)
@@ -80,7 +81,7 @@ impl RequestCounts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestReport {
     pub service: ServiceId,
-    /// Start of the canary step for which the proxy has counted; zero if only for the autoscaler.
+    /// Start of the trial's step that was counted; zero if proxies only count for autoscaling.
     pub counted_since: Timestamp,
     /// Time since the previous report.
     pub elapsed: Duration,

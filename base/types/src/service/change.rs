@@ -1,9 +1,11 @@
 //! The effects of commands on a service, as [`TABLE`](crate::deployment::TABLE) lists them.
 //!
 //! The working version is the last spec whose tasks have run successfully; `fallback` returns it
-//! while another one is being deployed. In a trial, tasks with the new spec (candidates) run beside
-//! the stable ones. Tasks of a spec that is no longer tried are withdrawn, and have to stop.
+//! while another one is being deployed. A new version has *taken over* once it serves all clients,
+//! even if it is still monitored. In a trial, its tasks (candidates) run beside the stable ones. A
+//! trial with a result is *closed*. Tasks that it no longer needs are *withdrawn*, and must stop.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use super::{Service, ServiceMode, ServiceSpec};
@@ -19,8 +21,9 @@ impl Service {
     pub fn with_spec(&self, spec: ServiceSpec) -> Self {
         let mut changed = self.with_spec_at_present_scale(spec);
         match self.phase().effect(self.event_of(&changed.spec)) {
+            // The present version has taken over, so the new one is deployed on top of it.
             Effect::TakeOver if !self.is_working_version(&changed.spec) => {
-                self.taken_over().begin_deployment(changed, Trials::Apply)
+                self.taken_over().begin_deployment(changed, TrialPolicy::Start)
             }
             // The write interrupts a rollback to a version that has worked. That version becomes
             // the target of the next rollback, instead of the previous spec.
@@ -29,16 +32,19 @@ impl Service {
             {
                 let mut base = self.clone();
                 base.rollout = Some(Rollout { working: Working::Spec, ..self.rollout() });
-                base.begin_deployment(changed, Trials::Apply)
+                base.begin_deployment(changed, TrialPolicy::Start)
             }
             Effect::Begin | Effect::Replace | Effect::TakeOver => {
-                self.begin_deployment(changed, Trials::Apply)
+                self.begin_deployment(changed, TrialPolicy::Start)
             }
+            // The write needs no new version, so the present deployment continues.
             Effect::Share | Effect::Adjust => self.continued_with(changed),
+            // A paused deployment is tried again: with a trial if the write has added steps.
             Effect::Retry if self.gains_trial(&changed.spec) => {
-                self.begin_deployment(changed, Trials::Apply)
+                self.begin_deployment(changed, TrialPolicy::Start)
             }
             Effect::Retry => self.continued_with(changed).with_status(None),
+            // Only `Nothing` remains, because no write has one of the other effects.
             _ => {
                 if !self.is_changing() {
                     // The write changes nothing. A client that now waits for its result must not
@@ -50,8 +56,8 @@ impl Service {
         }
     }
 
-    /// The service after the update of a dependency with the option `restart`. A restart is not a
-    /// deployment, so `force_update` increases in both the spec and the previous spec.
+    /// The service after an update of a service in `depends_on` with `restart: true`. A restart is
+    /// not a deployment, so both specs get a `force_update` above that of every existing task.
     #[must_use]
     pub fn restarted(&self) -> Self {
         let mut changed = self.with_spec_at_present_scale(self.spec.clone());
@@ -69,11 +75,11 @@ impl Service {
     /// The service after a rollback to the spec `earlier`, which starts no trial.
     #[must_use]
     pub fn rolled_back(&self, mut earlier: ServiceSpec, now: Timestamp) -> Self {
+        // Scaling applies to both versions of a trial, so a rollback does not undo it.
         if self.trial.is_some() {
             earlier.mode = self.spec.mode;
         }
-        // The earlier spec has the same tasks as the open trial, for example with other steps. The
-        // trial then continues.
+        // If the earlier spec has the tasks of the open trial, and steps too, the trial continues.
         if self.open_trial().is_some()
             && !self.spec.needs_other_tasks(&earlier)
             && !earlier.update_steps().is_empty()
@@ -82,8 +88,9 @@ impl Service {
         }
         let mut changed = self.with_spec_at_present_scale(earlier);
         if changed.spec != self.spec {
-            changed = self.begin_deployment(changed, Trials::Skip);
+            changed = self.begin_deployment(changed, TrialPolicy::Skip);
         }
+        // The rollback gives up a deployment that is still in progress.
         if self.phase().effect(Event::Rollback) == Effect::Reject {
             self.record_rejection(&mut changed);
         }
@@ -95,7 +102,7 @@ impl Service {
         changed.with_status(Some(UpdateStatus {
             state: UpdateState::RollbackStarted,
             started_at: now,
-            completed_at: Timestamp::default(),
+            completed_at: Timestamp::default(), // Zero until the rollback ends.
             message: "manually requested rollback".to_owned(),
         }))
     }
@@ -105,8 +112,10 @@ impl Service {
     #[must_use]
     pub fn promoted(&self, skips_all: bool, now: Timestamp) -> Option<Self> {
         let trial = self.open_trial()?;
+        if skips_all {
+            return Some(self.clone().with_trial(Trial { state: TrialState::Passed, ..trial }));
+        }
         let next = match self.phase().effect(Event::Promotion) {
-            _ if skips_all => Trial { state: TrialState::Passed, ..trial },
             Effect::Advance if trial.has_reached_step() => trial.advanced(),
             Effect::Retry => Trial { state: TrialState::Starting, resumed_at: now, ..trial },
             _ => return None,
@@ -123,7 +132,7 @@ impl Service {
         if rollout.outcome != Outcome::Succeeded {
             rollout.outcome = if self.is_paused() { Outcome::Failed } else { Outcome::Unfinished };
         }
-        // The new tasks only count as working in advance while their update proceeds.
+        // A version that has taken over loses that status when its update pauses or ends.
         rollout.has_taken_over &= self.is_changing() && !self.is_paused();
         self.rollout = Some(rollout);
         self
@@ -148,9 +157,10 @@ impl Service {
     }
 
     /// If the autoscaler owns the number of replicas, replaces the number in the spec with the one
-    /// in `present`, clamped to the limits. `scaling` is the reason for the present number.
-    pub fn keep_scale(&mut self, present: ServiceMode, scaling: Option<&Scaling>) {
-        let Some((autoscale, present_replicas)) = self.spec.autoscale().zip(present.replicas())
+    /// in `present_mode`, clamped to the limits. `scaling` is the reason for the present number.
+    pub fn keep_scale(&mut self, present_mode: ServiceMode, scaling: Option<&Scaling>) {
+        let Some((autoscale, present_replicas)) =
+            self.spec.autoscale().zip(present_mode.replicas())
         else {
             self.scaling = None;
             return;
@@ -158,11 +168,11 @@ impl Service {
         let replicas = autoscale.limit(present_replicas);
         self.spec.mode = ServiceMode::Replicated { replicas };
         let because_of = |reason: &str| Scaling { reason: reason.to_owned(), ..Scaling::default() };
-        self.scaling = Some(match scaling {
-            _ if replicas > present_replicas => because_of("the minimum"),
-            _ if replicas < present_replicas => because_of("the maximum"),
-            Some(scaling) => scaling.clone(),
-            None => because_of("the number at the start of autoscaling"),
+        self.scaling = Some(match (replicas.cmp(&present_replicas), scaling) {
+            (Ordering::Greater, _) => because_of("the minimum"),
+            (Ordering::Less, _) => because_of("the maximum"),
+            (Ordering::Equal, Some(scaling)) => scaling.clone(),
+            (Ordering::Equal, None) => because_of("the number at the start of autoscaling"),
         });
     }
 
@@ -181,7 +191,7 @@ impl Service {
     /// Keeps the present deployment. The previous spec also gets changes such as a new scale.
     fn continued_with(&self, mut changed: Self) -> Self {
         if let Some(previous) = &mut changed.previous_spec {
-            previous.share(&self.spec, &changed.spec);
+            previous.copy_shared_changes(&self.spec, &changed.spec);
         }
         if self.spec.mode.replicas() == Some(0) && !self.is_changing() {
             // The update has ended without tasks, so the next ones must be monitored.
@@ -196,8 +206,9 @@ impl Service {
         }
     }
 
-    /// The service whose candidates have become its stable tasks. The closed trial remains, so that
-    /// the former stable tasks count as withdrawn.
+    /// The service whose candidates, the versions after `withdrawn_version`, have become stable. A
+    /// closed trial remains, so that the former stable tasks count as withdrawn. Its state is
+    /// `RolledBack`, which just means that the spec is that of the stable tasks.
     fn taken_over(&self) -> Self {
         let trial = self.trial.map(|trial| Trial {
             state: TrialState::RolledBack,
@@ -210,42 +221,44 @@ impl Service {
 
     /// Begins the deployment of `changed`, and withdraws the present candidates. The new spec is
     /// compared with `base`, the version that works.
-    fn begin_deployment(&self, mut changed: Self, trials: Trials) -> Self {
+    fn begin_deployment(&self, mut changed: Self, trial_policy: TrialPolicy) -> Self {
         let old_rollout = self.rollout();
         let base = self.fallback().unwrap_or(&self.spec);
         let needs_new_tasks = base.needs_other_tasks(&changed.spec);
-        let starts_trial = trials == Trials::Apply && needs_trial(base, &changed.spec);
-        changed.previous_spec = Some(if needs_new_tasks { base } else { &self.spec }.clone());
-        changed.trial = self.next_trial(match (starts_trial, needs_new_tasks) {
-            (true, _) => TrialState::Starting,
-            (false, true) => TrialState::Replaced,
-            (false, false) => TrialState::RolledBack,
-        });
+        let starts_trial = trial_policy == TrialPolicy::Start && needs_trial(base, &changed.spec);
+        let previous = if needs_new_tasks { base } else { &self.spec };
+        changed.previous_spec = Some(previous.clone());
+        let closed_state =
+            if needs_new_tasks { TrialState::Replaced } else { TrialState::RolledBack };
+        changed.trial =
+            self.next_trial(if starts_trial { TrialState::Starting } else { closed_state });
         changed.update_status = None;
         // Mere scaling adds no deployment to the history.
         if changed.spec.is_same_deployment(&self.spec) {
             return changed;
         }
-        let present = self.present_deployment();
+        let old_deployment = self.present_deployment();
+        // If the same tasks continue to run, the result of their deployment stays valid.
         let keeps_tasks =
             !needs_new_tasks && self.fallback().is_none() && self.job_status.is_none();
         changed.rollout = Some(Rollout {
             outcome: if keeps_tasks { old_rollout.outcome } else { Outcome::Unfinished },
             working: match old_rollout.working {
-                _ if starts_trial => Working::Previous,
-                Working::Neither => Working::Neither,
-                _ if !needs_new_tasks => Working::Spec,
-                Working::Spec | Working::Previous => Working::Previous,
+                Working::Neither if !starts_trial => Working::Neither,
+                Working::Spec | Working::Previous if !starts_trial && !needs_new_tasks => {
+                    Working::Spec
+                }
+                _ => Working::Previous,
             },
             previous_number: match self.fallback() {
                 Some(_) if needs_new_tasks => old_rollout.previous_number,
-                Some(_) | None => present.origin(),
+                Some(_) | None => old_deployment.origin(),
             },
             has_taken_over: false,
             has_touched_data: old_rollout.has_touched_data && needs_new_tasks,
         });
         changed.deployment = Some(Deployment {
-            number: present.number + 1,
+            number: old_deployment.number + 1,
             replaced: old_rollout.outcome,
             ..Deployment::default()
         });
@@ -258,20 +271,20 @@ impl Service {
     /// The trial of the next deployment. If that deployment needs none, a closed trial is still
     /// stored while present candidates have to be stopped.
     fn next_trial(&self, state: TrialState) -> Option<Trial> {
-        let present = self.trial.filter(|trial| trial.state != TrialState::Passed);
-        if state != TrialState::Starting && present.is_none() {
+        let old_trial = self.trial.filter(|trial| trial.state != TrialState::Passed);
+        if state != TrialState::Starting && old_trial.is_none() {
             return None;
         }
         Some(Trial {
             state,
-            first_stable_version: present.unwrap_or_default().first_stable_version,
-            stable_version: present.map_or(self.spec_version, |trial| trial.stable_version),
+            first_stable_version: old_trial.unwrap_or_default().first_stable_version,
+            stable_version: old_trial.map_or(self.spec_version, |trial| trial.stable_version),
             withdrawn_version: self.spec_version,
             ..Trial::default()
         })
     }
 
-    /// Notes in the next deployment that it gives up the present one before its end.
+    /// Marks in the history, through `changed`, that the unfinished deployment was rolled back.
     fn record_rejection(&self, changed: &mut Self) {
         let number = self.present_deployment().number;
         if let Some(next) = &mut changed.deployment
@@ -286,11 +299,12 @@ impl Service {
 
 /// Whether a deployment starts a trial if its spec has steps for one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Trials {
-    Apply,
+enum TrialPolicy {
+    Start,
     Skip,
 }
 
+/// A trial needs steps, tasks in both specs, and a change that clients can notice.
 fn needs_trial(stable: &ServiceSpec, new: &ServiceSpec) -> bool {
     let has_tasks = |spec: &ServiceSpec| spec.mode.replicas().is_some_and(|count| count > 0);
     !new.update_steps().is_empty()
@@ -299,8 +313,7 @@ fn needs_trial(stable: &ServiceSpec, new: &ServiceSpec) -> bool {
         && !stable.is_same_release(new)
 }
 
-/// The trial after a change of the spec from `old` to `new`. Changed steps apply at the present
-/// position.
+/// The trial after the spec has changed to `new`. Changed steps apply at the present position.
 fn with_changed_steps(trial: Trial, old: &ServiceSpec, new: &ServiceSpec) -> Trial {
     let steps = new.update_steps();
     let share = steps.get(usize::from(trial.passed_steps)).map(|step| step.share);

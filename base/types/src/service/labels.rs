@@ -1,5 +1,4 @@
-//! Settings of a service that Docker has no field for. They are stored as labels, which every
-//! client writes and keeps.
+//! Settings of a service that Docker has no field for. They are labels, which every client keeps.
 //!
 //! The control API rejects invalid values. But an older daemon, to which the label meant nothing,
 //! may have stored one. Such a value has no effect: it is read like a missing label.
@@ -12,7 +11,7 @@ use crate::network::PublishMode;
 use crate::route::{self, Route};
 use crate::trial::{self, Match, Step};
 
-/// Start of the labels that belong to a deployment, and are rolled back with it.
+/// Prefix of the keys of the labels that belong to a deployment, and are rolled back with it.
 pub(super) const UPDATE_PREFIX: &str = "swarm.update-";
 pub const UPDATE_LISTEN_TIMEOUT: &str = "swarm.update-listen-timeout";
 pub const UPDATE_STEPS: &str = "swarm.update-steps";
@@ -35,15 +34,14 @@ pub const ALL: [&str; 7] = [
     REBALANCE,
 ];
 
-/// Checks the value of a label. An empty one is the same as none, and other labels can have any
-/// value.
+/// Checks the value of a label. An empty one is valid, as is any value of a label not in [`ALL`].
 pub fn check(key: &str, value: &str) -> Result<(), String> {
     match key {
         _ if value.trim().is_empty() => Ok(()),
         UPDATE_LISTEN_TIMEOUT => parse_duration(value).map(drop),
         UPDATE_STEPS => trial::steps(value).map(drop),
-        UPDATE_MATCH => trial::matches(value).map(drop),
-        UPDATE_MAX_ERROR_RATE => trial::error_rate(value).map(drop),
+        UPDATE_MATCH => trial::parse_matches(value).map(drop),
+        UPDATE_MAX_ERROR_RATE => trial::parse_error_margin(value).map(drop),
         ROUTE => route::list(value).map(drop),
         AUTOSCALE => Autoscale::parse(value).map(drop),
         REBALANCE => parse_boolean(value).map(drop),
@@ -88,25 +86,26 @@ impl ServiceSpec {
         }
     }
 
-    /// The steps of its trials (canary deployments); empty if updates have no trial.
+    /// The steps of the service's trials; empty if its updates have no trial.
     #[must_use]
     pub fn update_steps(&self) -> Vec<Step> {
         self.setting(UPDATE_STEPS, trial::steps).unwrap_or_default()
     }
 
-    /// Time within which the tasks of a new version must listen on the ports of its routes; zero
-    /// means unlimited.
+    /// Time within which the tasks of a new version must listen on the ports of the service's
+    /// routes. As in the label, zero means unlimited.
     #[must_use]
     pub fn listen_timeout(&self) -> Duration {
         self.setting(UPDATE_LISTEN_TIMEOUT, parse_duration).unwrap_or(LISTEN_TIMEOUT_DEFAULT)
     }
 
+    /// The limits and targets with which the autoscaler sets the number of replicas.
     #[must_use]
     pub fn autoscale(&self) -> Option<Autoscale> {
         self.setting(AUTOSCALE, Autoscale::parse)
     }
 
-    /// Whether the rebalancer moves its tasks without a request of a user.
+    /// Whether the rebalancer moves the service's tasks without a request of a user.
     #[must_use]
     pub fn rebalances(&self) -> bool {
         self.setting(REBALANCE, parse_boolean) == Some(true)
@@ -115,15 +114,16 @@ impl ServiceSpec {
     /// The cookies and headers with which a request always reaches the new tasks of a trial.
     #[must_use]
     pub fn update_matches(&self) -> Vec<Match> {
-        self.setting(UPDATE_MATCH, trial::matches).unwrap_or_default()
+        self.setting(UPDATE_MATCH, trial::parse_matches).unwrap_or_default()
     }
 
     /// The percentage points by which the error rate of new tasks may exceed that of stable ones.
     #[must_use]
     pub fn max_error_rate(&self) -> Option<f64> {
-        self.setting(UPDATE_MAX_ERROR_RATE, trial::error_rate)
+        self.setting(UPDATE_MAX_ERROR_RATE, trial::parse_error_margin)
     }
 
+    /// The host names and paths that lead to the service.
     #[must_use]
     pub fn routes(&self) -> Vec<Route> {
         self.setting(ROUTE, route::list).unwrap_or_default()
@@ -145,7 +145,7 @@ impl ServiceSpec {
         !self.routes().is_empty()
     }
 
-    /// Whether its tasks need the ingress network, for published ports or for routes.
+    /// Whether the service's tasks need the ingress network, for published ports or for routes.
     #[must_use]
     pub fn needs_ingress(&self) -> bool {
         self.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)

@@ -1,9 +1,9 @@
 //! The two sides of a service: which of them works, and which changes belong to both.
 //!
-//! During a deployment, one side is the spec, and the other one the previous spec, whose tasks have
-//! worked. A change that replaces tasks, such as a new image, is a new version and only concerns
-//! the spec. A new scale, route or rotated secret is shared, so that a rollback does not undo it.
-//! The target of a route is the port and protocol with which it reaches a task.
+//! As in a trial, any deployment has two sides: the spec, and the previous spec, whose tasks have
+//! worked. A change that replaces tasks is a new version, and only concerns the spec: a new image,
+//! or a route's new *target*, the port and protocol with which it reaches a task. Other changes are
+//! shared: after a scale from 2 to 5, both specs have 5 replicas, so a rollback does not undo it.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ impl Service {
             (None, None) => Working::Neither,
         };
         let outcome = match self.update_state() {
-            _ if self.is_paused() => Outcome::Failed,
+            Some(UpdateState::Paused | UpdateState::RollbackPaused) => Outcome::Failed,
             Some(_) if !self.is_changing() => Outcome::Succeeded,
             Some(_) | None => Outcome::Unfinished,
         };
@@ -45,33 +45,34 @@ impl Service {
         }
     }
 
+    /// The state of its deployment as a column of the table of effects.
     #[must_use]
     pub fn phase(&self) -> Phase {
         let rollout = self.rollout();
-        match (self.trial, rollout.working) {
-            (Some(trial), _) if trial.state == TrialState::Paused => Phase::TrialPaused,
-            (Some(trial), _) if trial.share == 100 => Phase::Switched,
-            (Some(trial), _) if trial.is_open() => Phase::Trial,
+        let is_rollback = self.update_state() == Some(UpdateState::RollbackStarted);
+        match self.trial {
+            Some(trial) if trial.state == TrialState::Paused => Phase::TrialPaused,
+            Some(trial) if trial.share == 100 => Phase::Switched, // Percent of the connections.
+            Some(trial) if trial.is_open() => Phase::Trial,
             _ if self.is_paused() => Phase::Paused,
-            _ if rollout.has_taken_over => match self.update_state() {
-                Some(UpdateState::RollbackStarted) => Phase::Returning,
-                _ => Phase::Switched,
-            },
-            (_, Working::Spec) if self.is_changing() => Phase::Returning,
-            (_, Working::Previous) => Phase::Rolling,
-            _ if self.is_changing() => Phase::Rolling,
+            // The spec already counts as working: it is restored, or it serves all clients.
+            _ if rollout.has_taken_over && is_rollback => Phase::Returning,
+            _ if rollout.has_taken_over => Phase::Switched,
+            _ if rollout.working == Working::Spec && self.is_changing() => Phase::Returning,
+            _ if rollout.working == Working::Previous || self.is_changing() => Phase::Rolling,
             _ => Phase::Idle,
         }
     }
 
-    /// The spec of the version that works, while another one is being deployed.
+    /// The spec of the working version, to which the service can fall back during a deployment.
     #[must_use]
     pub fn fallback(&self) -> Option<&ServiceSpec> {
         let previous = self.previous_spec.as_ref()?;
         (self.rollout().working == Working::Previous).then_some(previous)
     }
 
-    /// The spec of the tasks that have passed their trial, or needed none.
+    /// The spec of the tasks that have passed their trial, or needed none. It is the previous one
+    /// during a trial, and also after yet another spec has replaced the one on trial.
     #[must_use]
     pub fn stable_spec(&self) -> &ServiceSpec {
         match (self.trial, &self.previous_spec) {
@@ -84,8 +85,8 @@ impl Service {
         }
     }
 
-    /// The routes of the service for which a task has another port or protocol, each with the port
-    /// and protocol of the task.
+    /// The routes whose target an update has changed since this task was created, each with the old
+    /// target. For example, a task from before `port=81` still gets its requests on port 80.
     #[must_use]
     pub fn other_routes(&self, task: &Task) -> Vec<Route> {
         if task.spec_version == self.spec_version || !self.spec.labels.contains_key(ROUTE) {
@@ -100,14 +101,14 @@ impl Service {
             .filter(|routes| !has_other_target(routes, &task.routes))
             .unwrap_or_default();
         let routes = self.spec.routes();
-        let in_task = |route: &Route| {
-            task.routes.iter().chain(&working_routes).find(|own| own.has_name_of(route))
+        let as_in_task = |route: &Route| {
+            find_by_name(&task.routes, route).or_else(|| find_by_name(&working_routes, route))
         };
         let with_task_target = |route: &Route| {
             // For an unknown route, the task uses the port of a known route with the same target.
-            let mut siblings = routes.iter().filter(|other| other.has_target_of(route));
-            let own = in_task(route).or_else(|| siblings.find_map(in_task))?;
-            (!own.has_target_of(route)).then(|| route.clone().with_target_of(own))
+            let mut same_target = routes.iter().filter(|other| other.has_target_of(route));
+            let old = as_in_task(route).or_else(|| same_target.find_map(as_in_task))?;
+            (!old.has_target_of(route)).then(|| route.clone().with_target_of(old))
         };
         routes.iter().filter_map(with_task_target).collect()
     }
@@ -121,31 +122,32 @@ impl Service {
     /// Classifies the write of the spec `new`.
     pub(super) fn event_of(&self, new: &ServiceSpec) -> Event {
         let old = &self.spec;
+        // Rotating secrets is no new version, so `old` gets these rotations before the comparison.
         let mut old_with_new_secrets = old.clone();
         old_with_new_secrets.task = with_rotated_secrets(&old.task, &old.task, &new.task);
         // If the deployment itself rotates a secret, a further rotation of it is not shared with
         // the working version, which may be unable to use the new content.
         let rotates_deployed_secret = self.fallback().is_some_and(|working| {
-            let mut deployed = working.task.later_secrets(&old.task);
-            deployed.any(|(id, _)| old.task.later_secrets(&new.task).any(|(other, _)| other == id))
+            let is_rotated_again =
+                |id| old.task.later_secrets(&new.task).any(|(other, _)| other == id);
+            working.task.later_secrets(&old.task).any(|(id, _version)| is_rotated_again(id))
         });
-        // The first route or ingress port replaces the tasks, because they need the ingress
-        // network. During a deployment it is nevertheless not a new version, because both sides
-        // need it.
+        // Adding the first route or ingress port replaces the tasks, which then need the ingress
+        // network. During a deployment it is not a new version, because both sides need it.
         let is_version = match self.fallback() {
             Some(_) => old_with_new_secrets.is_other_version(new),
             None => old_with_new_secrets.needs_other_tasks(new),
         };
         if new == old {
-            Event::Same
+            Event::SameSpec
         } else if rotates_deployed_secret || is_version {
-            Event::Version
+            Event::NewVersion
         } else if new.update_config != old.update_config
             || !update_labels(new).eq(update_labels(old))
         {
-            Event::Settings
+            Event::NewSettings
         } else {
-            Event::Other
+            Event::OtherChange
         }
     }
 }
@@ -157,6 +159,7 @@ impl ServiceSpec {
         self.is_other_version(new) || (new.needs_ingress() && !self.needs_ingress())
     }
 
+    /// Like [`Self::needs_other_tasks`], but a new need for the ingress network does not count.
     fn is_other_version(&self, new: &Self) -> bool {
         self.task != new.task
             || has_other_target(&self.routes(), &new.routes())
@@ -167,14 +170,15 @@ impl ServiceSpec {
     /// other. They may differ in placement and in `force_update`.
     #[must_use]
     pub fn is_same_release(&self, other: &Self) -> bool {
-        let unforced =
-            TaskSpec { force_update: self.task.force_update, ..TaskSpec::clone(&other.task) };
-        unforced.is_same_work(&self.task) && !has_other_target(&self.routes(), &other.routes())
+        let mut other_task = TaskSpec::clone(&other.task);
+        other_task.force_update = self.task.force_update;
+        // `is_same_work` ignores the placement.
+        other_task.is_same_work(&self.task) && !has_other_target(&self.routes(), &other.routes())
     }
 
     /// Applies to this spec the changes from `old` to `new` that both sides share: all except a new
     /// version and the update settings.
-    pub(super) fn share(&mut self, old: &Self, new: &Self) {
+    pub(super) fn copy_shared_changes(&mut self, old: &Self, new: &Self) {
         fn copy_if_changed<T: Clone + PartialEq>(own: &mut T, old: &T, new: &T) {
             if old != new {
                 own.clone_from(new);
@@ -188,18 +192,22 @@ impl ServiceSpec {
         copy_if_changed(&mut endpoint.mode, &old.endpoint.mode, &new.endpoint.mode);
         copy_if_changed(&mut endpoint.affinity, &old.endpoint.affinity, &new.endpoint.affinity);
         share_ports(&mut endpoint.ports, &old.endpoint.ports, &new.endpoint.ports);
+        // A key of both specs is visited twice, and the second time changes nothing.
         for key in old.labels.keys().chain(new.labels.keys()) {
-            match new.labels.get(key) {
-                value if value == old.labels.get(key) || key.starts_with(UPDATE_PREFIX) => {}
-                _ if key == ROUTE => self.share_routes(&old.routes(), &new.routes()),
-                Some(value) => drop(self.labels.insert(key.clone(), value.clone())),
-                None => drop(self.labels.remove(key)),
+            if key.starts_with(UPDATE_PREFIX) || old.labels.get(key) == new.labels.get(key) {
+                continue;
+            }
+            if key == ROUTE {
+                self.share_routes(&old.routes(), &new.routes());
+            } else if let Some(value) = new.labels.get(key) {
+                self.labels.insert(key.clone(), value.clone());
+            } else {
+                self.labels.remove(key);
             }
         }
     }
 
-    /// Applies the differences between `old` and `new` to the routes of this spec. Each side keeps
-    /// its own ports and protocols.
+    /// Applies the changes from `old` to `new` to the routes of this spec, which keep their target.
     fn share_routes(&mut self, old: &[Route], new: &[Route]) {
         let own = self.routes();
         let is_changed = |route: &Route| find_by_name(old, route) != find_by_name(new, route);
@@ -222,13 +230,11 @@ impl ServiceSpec {
 }
 
 fn update_labels(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> {
-    let labels = spec.labels.iter();
-    labels.filter(|(key, _)| key.starts_with(UPDATE_PREFIX))
+    spec.labels.iter().filter(|(key, _)| key.starts_with(UPDATE_PREFIX))
 }
 
 fn host_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PublishedPort> {
-    let ports = spec.endpoint.ports.iter();
-    ports.filter(|port| port.mode == PublishMode::Host)
+    spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host)
 }
 
 fn find_by_name<'r>(routes: &'r [Route], wanted: &Route) -> Option<&'r Route> {
@@ -242,7 +248,7 @@ fn has_other_target(routes: &[Route], others: &[Route]) -> bool {
     routes.iter().any(differs)
 }
 
-/// `own`, in which each secret that has a later version in `new` than in `old` gets that version.
+/// Returns `own` with the rotations of secrets from `old` to `new` applied.
 fn with_rotated_secrets(own: &Arc<TaskSpec>, old: &TaskSpec, new: &TaskSpec) -> Arc<TaskSpec> {
     let mut own = Arc::clone(own);
     for (id, version) in old.later_secrets(new) {

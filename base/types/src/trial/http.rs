@@ -1,5 +1,5 @@
-//! The HTTP settings of trials (canary deployments): the requests that always reach the candidates,
-//! which are the tasks with the new spec, and the limit for their error rate.
+//! The HTTP settings of trials (canary and blue-green): the requests that always reach the
+//! candidates, which are the tasks with the new spec, and the limit for their error rate.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ pub const REQUESTS_MIN: u64 = 100;
 /// Candidates with fewer errors never fail, whatever their error rate.
 const ERRORS_MIN: u64 = 5;
 
-/// A cookie or header with which a request always reaches the candidates.
+/// A condition: a cookie or header with which a request always reaches the candidates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Match {
     /// Whether `name` is a cookie; otherwise it is a header.
@@ -21,9 +21,9 @@ pub struct Match {
     pub value: String,
 }
 
-/// Parses conditions that are separated by white space. A request must meet one of them.
-pub fn matches(text: &str) -> Result<Vec<Match>, String> {
-    if text.split_whitespace().nth(MATCHES_MAX).is_some() {
+/// Parses up to `MATCHES_MAX` matches, separated by white space. A request must meet one of them.
+pub fn parse_matches(text: &str) -> Result<Vec<Match>, String> {
+    if text.split_whitespace().count() > MATCHES_MAX {
         return Err(format!("it can have at most {MATCHES_MAX} conditions"));
     }
     text.split_whitespace().map(str::parse).collect()
@@ -56,7 +56,7 @@ impl fmt::Display for Match {
 }
 
 /// Parses the percentage points by which the candidates' error rate may exceed the stable tasks'.
-pub fn error_rate(text: &str) -> Result<f64, String> {
+pub fn parse_error_margin(text: &str) -> Result<f64, String> {
     let number = text.trim().strip_suffix('%').and_then(|rest| rest.trim_end().parse().ok());
     let rate = number.filter(|rate| (0.0..100.0).contains(rate));
     rate.ok_or_else(|| "it must be a percentage below 100%, such as 2% or 0.5%".to_owned())
@@ -79,12 +79,13 @@ impl RequestCounts {
         (rate(self.candidate_errors, self.candidate), rate(self.stable_errors, self.stable))
     }
 
+    /// `margin` is the percentage points by which the candidates' rate may exceed the stable one.
     #[must_use]
-    pub fn verdict(&self, max_error_rate: f64) -> Verdict {
-        let (candidate, stable) = self.error_rates();
+    pub fn verdict(&self, margin: f64) -> Verdict {
+        let (candidate_rate, stable_rate) = self.error_rates();
         if self.candidate < REQUESTS_MIN {
             Verdict::TooFewRequests
-        } else if self.candidate_errors >= ERRORS_MIN && candidate > stable + max_error_rate {
+        } else if self.candidate_errors >= ERRORS_MIN && candidate_rate > stable_rate + margin {
             Verdict::Bad
         } else {
             Verdict::Good
@@ -98,6 +99,7 @@ mod tests {
 
     #[test]
     fn candidates_fail_with_enough_errors_above_the_stable_rate() {
+        let margin = 2.0;
         for (candidate, candidate_errors, stable, stable_errors, verdict) in [
             (0, 0, 0, 0, Verdict::TooFewRequests),
             (99, 99, 900, 0, Verdict::TooFewRequests),
@@ -109,8 +111,7 @@ mod tests {
             (1000, 121, 1000, 100, Verdict::Bad),
         ] {
             let counts = RequestCounts { stable, stable_errors, candidate, candidate_errors };
-            let max_error_rate = 2.0;
-            assert_eq!(counts.verdict(max_error_rate), verdict, "{counts:?}");
+            assert_eq!(counts.verdict(margin), verdict, "{counts:?}");
         }
     }
 
@@ -119,10 +120,10 @@ mod tests {
         for text in
             ["beta=1", "cookie:beta", "query:a=1", "header:=1", "cookie:a=1;b=2", "header:ä=1"]
         {
-            assert!(matches(text).is_err(), "{text}");
+            assert!(parse_matches(text).is_err(), "{text}");
         }
         for text in ["2", "-1%", "100%", "NaN%", "%"] {
-            assert!(error_rate(text).is_err(), "{text}");
+            assert!(parse_error_margin(text).is_err(), "{text}");
         }
     }
 }

@@ -32,11 +32,10 @@ fn deep_tree_is_removed_with_a_small_stack() {
     let tree = dir.path().join("tree");
     create_dir(&tree).unwrap();
     create_deep_tree(&tree, 50_000);
-    let removal = std::thread::Builder::new().stack_size(64 << 10).spawn({
-        let tree = tree.clone();
-        move || remove_tree(&tree)
-    });
-    removal.unwrap().join().unwrap().unwrap();
+    let small_stack = std::thread::Builder::new().stack_size(64 << 10);
+    let path = tree.clone();
+    let removal = small_stack.spawn(move || remove_tree(&path)).expect("the thread starts");
+    removal.join().expect("the removal does not panic").expect("the removal succeeds");
     assert!(!tree.exists());
 }
 
@@ -53,13 +52,13 @@ fn links_are_removed_and_not_followed() {
     symlink(&outside, dir.path().join("top_link")).unwrap();
     remove_tree(&tree).unwrap();
     remove_tree(&dir.path().join("top_link")).unwrap();
-    remove_tree(&dir.path().join("missing")).unwrap();
+    remove_tree(&dir.path().join("missing")).expect("a missing path is not an error");
     assert!(!tree.exists() && !dir.path().join("top_link").exists());
     assert!(outside.join("kept").exists());
 }
 
 #[test]
-fn dropped_directory_is_removed() {
+fn directory_is_removed_when_dropped_or_closed() {
     let dir = tmpfs_dir();
     let path = dir.path().join("work");
     create_dir_all(path.join("a")).unwrap();
@@ -73,6 +72,7 @@ fn dropped_directory_is_removed() {
 /// A container with `CAP_LINUX_IMMUTABLE` can protect its files from removal.
 #[test]
 fn immutable_files_are_removed() {
+    // Before Linux 6.0, tmpfs has no file flags.
     let dir = tempfile::tempdir().unwrap();
     let tree = dir.path().join("tree");
     create_dir_all(tree.join("a")).unwrap();

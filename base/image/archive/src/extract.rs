@@ -1,5 +1,5 @@
-//! Extracts an archive into a directory that other programs may use at the same time. The
-//! exception is an *exact* [`Tree`]: a new, unused directory that gets all metadata of the archive.
+//! Extracts an archive into a directory, the [`Tree`]. Other programs may use it at the same time,
+//! unless the tree is *exact*: a new, unused directory that gets all metadata of the archive.
 
 use std::fs::File;
 use std::io::{Read, Seek as _, SeekFrom, Write as _};
@@ -15,16 +15,16 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// Bits that let a program run with the rights of its owner.
 const SET_ID_BITS: u32 = 0o6000;
 
-/// Extracts all entries of an archive, which error messages call `what`. Unless the tree is exact,
-/// a file gets its name only when it is complete, so an interrupted copy leaves the previous file.
+/// Extracts all entries of an archive. `label` names it in errors. Unless the tree is exact, a
+/// file gets its name only when it is complete, so an interrupted copy leaves the previous file.
 ///
 /// Unless the tree keeps the owners of the archive, files lose capabilities and set-ID bits, which
 /// would otherwise grant the rights of the extracting user.
-pub fn extract<R: Read>(tar: &mut TarReader<R>, tree: Tree, what: &str) -> Result<(), Error> {
+pub fn extract<R: Read>(tar: &mut TarReader<R>, tree: Tree, label: &str) -> Result<(), Error> {
     let mut extraction = Extraction {
         tar,
         tree,
-        what,
+        label,
         partial_name: format!(".swarm-copy-{}", std::process::id()).into_bytes(),
         buffer: vec![0; BUFFER_BYTES],
     };
@@ -36,7 +36,7 @@ pub fn extract<R: Read>(tar: &mut TarReader<R>, tree: Tree, what: &str) -> Resul
 struct Extraction<'a, R> {
     tar: &'a mut TarReader<R>,
     tree: Tree,
-    what: &'a str,
+    label: &'a str,
     /// The temporary name of a file while it is written.
     partial_name: Vec<u8>,
     buffer: Vec<u8>,
@@ -45,33 +45,39 @@ struct Extraction<'a, R> {
 impl<R: Read> Extraction<'_, R> {
     fn run(&mut self) -> Result<(), Error> {
         while let Some(mut entry) = self.tar.next_entry()? {
-            let keeps_owners = self.tree.keeps_owners();
-            let is_file_or_dir = matches!(entry.kind, Kind::File | Kind::Directory);
-            let is_exact = self.tree.is_exact();
-            // Archives for an exact tree escape attribute names as GNU tar does. Docker's do not.
-            if is_exact {
-                entry.xattrs = std::mem::take(&mut entry.xattrs)
-                    .into_iter()
-                    .map(|(key, value)| (xattrs::unescaped(&key), value))
-                    .collect();
-            }
-            entry.xattrs.retain(|name, _| {
-                let is_copied =
-                    name.starts_with(b"user.") || (is_exact && xattrs::is_portable(name));
-                let is_capability = entry.kind == Kind::File && name == b"security.capability";
-                (is_file_or_dir && is_copied) || (keeps_owners && is_capability)
-            });
-            if !keeps_owners && entry.kind == Kind::File {
-                entry.mode &= !SET_ID_BITS;
-            }
+            self.restrict_metadata(&mut entry);
             self.extract_entry(&entry)?;
         }
+        // Without its end marker, the archive may have been cut between two entries.
         self.tar.require_end_marker()
+    }
+
+    /// Drops the attributes and mode bits that the tree must not get. Files and directories keep
+    /// their user attributes, and in an exact tree also ACLs and others, except security labels.
+    fn restrict_metadata(&self, entry: &mut Entry) {
+        let keeps_owners = self.tree.keeps_owners();
+        let is_file_or_dir = matches!(entry.kind, Kind::File | Kind::Directory);
+        let is_exact = self.tree.is_exact();
+        // Archives for an exact tree escape attribute names as GNU tar does. Docker's do not.
+        if is_exact {
+            entry.xattrs = std::mem::take(&mut entry.xattrs)
+                .into_iter()
+                .map(|(name, value)| (xattrs::unescaped(&name), value))
+                .collect();
+        }
+        entry.xattrs.retain(|name, _| {
+            let is_copied = name.starts_with(b"user.") || (is_exact && xattrs::is_portable(name));
+            let is_capability = entry.kind == Kind::File && name == b"security.capability";
+            (is_file_or_dir && is_copied) || (keeps_owners && is_capability)
+        });
+        if !keeps_owners && entry.kind == Kind::File {
+            entry.mode &= !SET_ID_BITS;
+        }
     }
 
     fn extract_entry(&mut self, entry: &Entry) -> Result<(), Error> {
         let names = components(&entry.path).map_err(|error| Error::BadEntry {
-            what: self.what.to_owned(),
+            what: self.label.to_owned(),
             entry: printable(&entry.path),
             reason: error.reason().to_owned(),
         })?;
@@ -106,7 +112,7 @@ impl<R: Read> Extraction<'_, R> {
 
     /// Writes the content of the current entry. The holes of a sparse file stay holes.
     fn write_content(&mut self, mut file: &File) -> Result<(), Error> {
-        let failed = |error| Error::file("write a file of", Path::new(self.what), error);
+        let failed = |error| Error::file("write a file of", Path::new(self.label), error);
         let mut size = 0;
         while self.tar.left() > 0 {
             let hole = self.tar.skip_hole();

@@ -1,17 +1,17 @@
 //! Copies a directory in passes, each of which transfers only the changes since the previous one.
 //!
 //! The [`Sender`] remembers the state of the copy, so the [`Receiver`] never responds. Files are
-//! compared in blocks of 64 KiB, each by its tag, a keyed hash. The receiver reads every block of a
-//! new or changed file back from its copy, and fails if the tag differs from the sender's.
+//! compared in blocks of 64 KiB by their tags: hashes with a key that only these two know, so that
+//! no program can cause a collision. The receiver reads each block back and verifies its tag.
 //!
 //! Programs may change the files during a pass. After a pass during which no file changes, the copy
-//! equals the directory, and both have the same [`fingerprint`]. In this example, a program changes
-//! the second block of `db` and removes `old` between two passes:
+//! equals the directory, and both have the same [`fingerprint`]. The example lists the frames sent
+//! if a program changes block 1 of `db` and removes `old`. A file's size follows its blocks.
 //!
 //! ```text
 //! pass 1   Begin, Create (root), Create db, block 0 with data, block 1 with data, size,
 //!          Create old, size, End
-//! pass 2   Begin, Create (root), Update db, block 0 without data, block 1 with data, size,
+//! pass 2   Begin, Create (root), Update db, block 0 as tag only, block 1 with data, size,
 //!          Remove old, End
 //! ```
 
@@ -33,13 +33,15 @@ use crate::entry_path::DEPTH_MAX;
 pub use receiver::Receiver;
 pub use sender::Sender;
 
-/// Hashes the name, type, mode, owner, size and time of each file in a directory, except sockets.
+/// Hashes the name, type, mode, owner, size and modification time of each file in a directory,
+/// except sockets. The content of files is not read.
 pub fn fingerprint(directory: &Path) -> io::Result<[u8; 32]> {
     let mut digest = Sha256::new();
     hash_tree(&mut digest, CWD, directory.as_os_str().as_encoded_bytes(), 0)?;
     Ok(digest.finalize().into())
 }
 
+/// Hashes a file and all below it, sorted by name. At depth 0, `name` is the path of the root.
 fn hash_tree(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) -> io::Result<()> {
     let stat = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
     let kind = FileType::from_raw_mode(stat.st_mode);
@@ -50,7 +52,7 @@ fn hash_tree(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) 
     if depth > 0 {
         digest.update(name);
     }
-    // No name contains a NUL, so this byte marks its end.
+    // No name contains a NUL, so this byte marks its end. The depths encode the tree's structure.
     digest.update([0_u8]);
     digest.update((depth as u64).to_le_bytes());
     for number in [stat.st_mode, stat.st_uid, stat.st_gid] {
@@ -64,8 +66,8 @@ fn hash_tree(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) 
     }
     check_depth(depth)?;
     let directory = Node::at(parent, name)?;
-    for name in directory.names()? {
-        hash_tree(digest, directory.as_fd(), &name, depth + 1)?;
+    for child_name in directory.names()? {
+        hash_tree(digest, directory.as_fd(), &child_name, depth + 1)?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, Stat, fstat, fstatfs, openat};
 use rustix::path::Arg;
 
-/// Memory limit for the names of a directory.
+/// Memory limit for the names of a directory, which a container can fill with any number of files.
 pub(crate) const NAMES_BYTES_MAX: usize = 64 << 20;
 /// The file systems that show state of the kernel, by their numbers in `linux/magic.h`.
 const KERNEL_FILE_SYSTEMS: [u64; 10] = [
@@ -23,14 +23,13 @@ const KERNEL_FILE_SYSTEMS: [u64; 10] = [
     0xcafe_4a11, // bpf
 ];
 
-/// The directory `/proc/self/fd`, through which a handle is reopened without its path, which other
-/// programs can change. It stays usable after this process has entered a container.
+/// The directory `/proc/self/fd`. A handle is reopened through it, because other programs can
+/// change the file's path. It stays usable after this process has entered a container.
 #[derive(Debug)]
 pub struct Descriptors(OwnedFd);
 
 impl Descriptors {
-    /// # Errors
-    /// If `/proc` is not mounted.
+    /// Opens the directory. Fails if `/proc` is not mounted.
     pub fn open() -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         Ok(Self(openat(CWD, "/proc/self/fd", flags, Mode::empty())?))
@@ -76,6 +75,7 @@ impl Node {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let name = self.fd.as_raw_fd().to_string();
+        // With `NONBLOCK`, another program's lease on the file cannot stall the call.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         Ok(openat(&descriptors.0, name, flags, Mode::empty())?.into())
     }
@@ -88,44 +88,43 @@ impl Node {
     /// All names in a directory, sorted by their bytes.
     pub fn names(&self) -> io::Result<Vec<Vec<u8>>> {
         let mut dir = Dir::new(self.open_directory()?)?;
-        let names = Self::next_names(&mut dir, NAMES_BYTES_MAX)?;
-        match dir.read() {
-            None => Ok(names),
-            Some(_) => Err(io::Error::new(
-                io::ErrorKind::FileTooLarge,
-                format!("a directory has more than {NAMES_BYTES_MAX} bytes of names"),
-            )),
+        let names = next_names(&mut dir, NAMES_BYTES_MAX)?;
+        // A further entry means that the limit was reached.
+        if dir.read().is_some() {
+            let reason = format!("a directory has more than {NAMES_BYTES_MAX} bytes of names");
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, reason));
         }
+        Ok(names)
     }
 
     /// Whether the file belongs to a file system with state of the kernel, where reading can block
     /// or never end.
     pub fn is_of_kernel(&self) -> io::Result<bool> {
-        Ok(KERNEL_FILE_SYSTEMS.contains(&self.file_system()?))
+        Ok(KERNEL_FILE_SYSTEMS.contains(&self.file_system_magic()?))
     }
 
-    /// The magic number of its file system, as in `linux/magic.h`.
-    pub(crate) fn file_system(&self) -> io::Result<u64> {
+    /// The number of its file system in `linux/magic.h`. A negative one is unknown, and becomes 0.
+    pub(crate) fn file_system_magic(&self) -> io::Result<u64> {
         Ok(u64::try_from(fstatfs(self)?.f_type).unwrap_or_default())
     }
+}
 
-    /// Reads and sorts the next batch of names, which ends when it exceeds `bytes_max` of memory.
-    pub(crate) fn next_names(dir: &mut Dir, bytes_max: usize) -> io::Result<Vec<Vec<u8>>> {
-        let mut names = Vec::new();
-        let mut bytes = 0;
-        while bytes <= bytes_max
-            && let Some(entry) = dir.read()
-        {
-            let entry = entry?;
-            let name = entry.file_name().to_bytes();
-            if !matches!(name, b"." | b"..") {
-                bytes += size_of::<Vec<u8>>() + name.len();
-                names.push(name.to_vec());
-            }
+/// Reads and sorts the next batch of names, which ends when it exceeds `bytes_max` of memory.
+pub(crate) fn next_names(dir: &mut Dir, bytes_max: usize) -> io::Result<Vec<Vec<u8>>> {
+    let mut names = Vec::new();
+    let mut bytes = 0;
+    while bytes <= bytes_max
+        && let Some(entry) = dir.read()
+    {
+        let entry = entry?;
+        let name = entry.file_name().to_bytes();
+        if !matches!(name, b"." | b"..") {
+            bytes += size_of::<Vec<u8>>() + name.len();
+            names.push(name.to_vec());
         }
-        names.sort_unstable();
-        Ok(names)
     }
+    names.sort_unstable();
+    Ok(names)
 }
 
 impl AsFd for Node {

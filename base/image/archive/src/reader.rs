@@ -17,9 +17,9 @@ use oci::printable;
 use crate::Error;
 use entry::Pending;
 pub use entry::{Entry, Kind, ModifiedAt};
-use fields::{checksum_is_right, decimal_time, next_record, signed_number, until_nul};
+use fields::{decimal_time, has_valid_checksum, next_record, parse_numeric_field, until_nul};
 pub(crate) use sparse::PARTS_MAX as SPARSE_PARTS_MAX;
-use sparse::{Part, Sparse};
+use sparse::{NextRange, Sparse};
 
 const BLOCK_BYTES: usize = 512;
 /// Larger reads of content bypass the buffer.
@@ -32,23 +32,27 @@ const EXTENSION_BYTES_MAX: u64 = 1024 * 1024;
 const HOLES_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Maximum size of a path or link target in bytes (the kernel's PATH_MAX, which includes a NUL).
 const PATH_BYTES_MAX: usize = 4095;
+/// The bits of a mode without the file's type.
+pub(crate) const PERMISSION_BITS: u32 = 0o7777;
 
 /// Reads a tar archive. `Read` returns the content of the current entry.
 pub struct TarReader<R> {
     inner: BufReader<R>,
     /// The name of the archive in error messages.
     what: String,
-    /// Unread bytes of the current entry without its holes, and of the padding that follows them.
+    /// Unread bytes of the current entry, without its holes.
     stored_left: u64,
+    /// Bytes between the end of the current entry and the next header.
     padding: u64,
     /// Set if the current entry is a sparse file.
     sparse: Option<Sparse>,
-    /// Total size of all holes in bytes, and its limit.
-    holes: u64,
+    /// Total size of the holes in all entries so far.
+    holes_bytes: u64,
     holes_bytes_max: u64,
     /// Number of attempts to read a header, including the one that finds the end.
-    header_count: u64,
-    ended: bool,
+    header_attempts: u64,
+    has_ended: bool,
+    /// Whether the archive has ended with a block of zeros, and not only with the end of the input.
     has_end_marker: bool,
     /// The user and the group of all entries, instead of their own.
     owner: Option<(u32, u32)>,
@@ -64,10 +68,10 @@ impl<R: Read> TarReader<R> {
             stored_left: 0,
             padding: 0,
             sparse: None,
-            holes: 0,
+            holes_bytes: 0,
             holes_bytes_max: HOLES_BYTES_MAX,
-            header_count: 0,
-            ended: false,
+            header_attempts: 0,
+            has_ended: false,
             has_end_marker: false,
             owner: None,
             reads_acls: false,
@@ -103,14 +107,14 @@ impl<R: Read> TarReader<R> {
             self.skip(self.stored_left)?;
             // Docker's CLI omits the padding of the last file, which Go accepts.
             let mut padding = self.inner.by_ref().take(self.padding);
-            io::copy(&mut padding, &mut io::sink()).map_err(|e| self.read_error(e))?;
+            io::copy(&mut padding, &mut io::sink()).map_err(|error| self.read_error(error))?;
             self.stored_left = 0;
             self.padding = 0;
             self.sparse = None;
             let Some(header) = self.read_header()? else {
                 return if pending.is_empty() { Ok(None) } else { Err(self.truncated()) };
             };
-            let size = self.number(&header.as_old().size, "size")?;
+            let size = self.parse_number(&header.as_old().size, "size")?;
             self.begin_content(size);
             match header.entry_type().as_byte() {
                 // Global headers contain comments (git). Docker ignores them, too.
@@ -122,8 +126,8 @@ impl<R: Read> TarReader<R> {
                 }
                 // GNU's extensions for a long path and a long link target.
                 b'L' => pending.path = Some(until_nul(&self.read_extension(size)?).to_vec()),
-                b'K' => pending.link = Some(until_nul(&self.read_extension(size)?).to_vec()),
-                _entry => {
+                b'K' => pending.link_target = Some(until_nul(&self.read_extension(size)?).to_vec()),
+                _ => {
                     let mut entry = self.read_entry(&header, pending)?;
                     (entry.uid, entry.gid) = self.owner.unwrap_or((entry.uid, entry.gid));
                     return Ok(Some(entry));
@@ -140,9 +144,9 @@ impl<R: Read> TarReader<R> {
     /// Skips a hole of a sparse file at the current position. Returns its size.
     pub fn skip_hole(&mut self) -> u64 {
         let Some(sparse) = &mut self.sparse else { return 0 };
-        match sparse.next_part() {
-            Part::Data(_) => 0,
-            Part::Hole(bytes) => {
+        match sparse.next_range() {
+            NextRange::Data(_) => 0,
+            NextRange::Hole(bytes) => {
                 sparse.advance(bytes);
                 bytes
             }
@@ -156,38 +160,37 @@ impl<R: Read> TarReader<R> {
 
     /// Reads some content of the current entry, up to the next hole.
     pub fn read_part(&mut self, buf: &mut [u8]) -> Result<usize, Error> {
-        self.read(buf).map_err(|e| self.read_error(e))
+        self.read(buf).map_err(|error| self.read_error(error))
     }
 
     /// Reads content of the current entry until `buf` is full or the entry ends.
     pub fn read_contents(&mut self, buf: &mut [u8]) -> Result<usize, Error> {
-        fill(self, buf).map_err(|e| self.read_error(e))
+        fill(self, buf).map_err(|error| self.read_error(error))
     }
 
     fn read_header(&mut self) -> Result<Option<tar::Header>, Error> {
-        if self.ended {
+        if self.has_ended {
             return Ok(None);
         }
         let mut header = tar::Header::new_old();
         let block = header.as_mut_bytes();
-        let filled =
-            fill(&mut self.inner, block).map_err(|source| read_error(&self.what, source))?;
-        let is_first = self.header_count == 0;
-        self.header_count += 1;
+        let filled = fill(&mut self.inner, block).map_err(|error| self.read_error(error))?;
+        let is_first = self.header_attempts == 0;
+        self.header_attempts += 1;
         // Docker accepts layers without an end marker, even empty ones.
         if filled == 0 {
-            self.ended = true;
+            self.has_ended = true;
             return Ok(None);
         }
         if filled < BLOCK_BYTES {
             return Err(self.truncated());
         }
         if block.iter().all(|&byte| byte == 0) {
-            self.ended = true;
+            self.has_ended = true;
             self.has_end_marker = true;
             return Ok(None);
         }
-        if !checksum_is_right(&header) {
+        if !has_valid_checksum(&header) {
             return Err(if is_first {
                 Error::NotTar { what: self.what.clone() }
             } else {
@@ -198,27 +201,28 @@ impl<R: Read> TarReader<R> {
     }
 
     fn read_entry(&mut self, header: &tar::Header, mut pending: Pending) -> Result<Entry, Error> {
-        let sparse_name = pending.records.get(&b"GNU.sparse.name"[..]);
-        let path = match sparse_name.or(pending.path.as_ref()) {
-            Some(path) => path.clone(),
+        // The header of a sparse file can have a placeholder as its path.
+        let path = match pending.record("GNU.sparse.name").or(pending.path.as_deref()) {
+            Some(path) => path.to_vec(),
             None => header.path_bytes().into_owned(),
         };
-        let target = match &pending.link {
+        let target = match &pending.link_target {
             Some(link) => link.clone(),
             None => header.link_name_bytes().unwrap_or_default().into_owned(),
         };
         for text in [&path, &target] {
             if text.len() > PATH_BYTES_MAX {
-                return Err(self.bad_entry(&path, "has a path of more than 4095 bytes"));
+                let reason = format!("has a path of more than {PATH_BYTES_MAX} bytes");
+                return Err(self.bad_entry(&path, &reason));
             }
             if text.contains(&0) {
                 return Err(self.bad_entry(&path, "has a NUL byte in its path"));
             }
         }
-        let kind = self.kind(header, &path, target)?;
+        let kind = self.kind_of(header, &path, target)?;
         if kind == Kind::File {
-            if let Some(text) = pending.records.get(&b"size"[..]) {
-                self.begin_content(self.decimal(text, "size")?);
+            if let Some(text) = pending.record("size") {
+                self.begin_content(self.parse_decimal(text, "size")?);
             }
             self.sparse = self.read_sparse_map(header, &pending)?;
         } else {
@@ -228,21 +232,23 @@ impl<R: Read> TarReader<R> {
         if self.reads_acls {
             pending.convert_acls().map_err(|reason| self.bad_entry(&path, &reason))?;
         }
-        let old = header.as_old();
+        // All formats share the fields of the oldest one.
+        let common = header.as_old();
+        let mode = self.parse_number(&common.mode, "mode")? & u64::from(PERMISSION_BITS);
         Ok(Entry {
             kind,
             path,
-            mode: u32::try_from(self.number(&old.mode, "mode")? & 0o7777).unwrap_or_default(),
-            uid: self.owner_id(&old.uid, pending.records.get(&b"uid"[..]), "uid")?,
-            gid: self.owner_id(&old.gid, pending.records.get(&b"gid"[..]), "gid")?,
-            modified_at: self.modified_at(&old.mtime, pending.records.get(&b"mtime"[..]))?,
-            xattrs: pending.xattrs(),
+            mode: u32::try_from(mode).expect("the mask has 12 bits"),
+            uid: self.owner_id(&common.uid, pending.record("uid"), "uid")?,
+            gid: self.owner_id(&common.gid, pending.record("gid"), "gid")?,
+            modified_at: self.modified_at(&common.mtime, pending.record("mtime"))?,
+            xattrs: pending.into_xattrs(),
         })
     }
 
-    fn kind(&self, header: &tar::Header, path: &[u8], target: Vec<u8>) -> Result<Kind, Error> {
+    fn kind_of(&self, header: &tar::Header, path: &[u8], target: Vec<u8>) -> Result<Kind, Error> {
         let device = |field: Option<[u8; 8]>| match field {
-            Some(field) => u32::try_from(self.number(&field, "device number")?)
+            Some(field) => u32::try_from(self.parse_number(&field, "device number")?)
                 .map_err(|_| self.bad_header("its device number is too large")),
             None => Err(self.bad_header("a device needs a header with device numbers")),
         };
@@ -284,7 +290,7 @@ impl<R: Read> TarReader<R> {
             });
         }
         let mut bytes = Vec::new();
-        self.read_to_end(&mut bytes).map_err(|e| self.read_error(e))?;
+        self.read_to_end(&mut bytes).map_err(|error| self.read_error(error))?;
         Ok(bytes)
     }
 
@@ -295,8 +301,8 @@ impl<R: Read> TarReader<R> {
                 .ok_or_else(|| self.bad_header("an extended record is malformed"))?;
             match key {
                 b"path" => pending.path = Some(value.to_vec()),
-                b"linkpath" => pending.link = Some(value.to_vec()),
-                _other => {
+                b"linkpath" => pending.link_target = Some(value.to_vec()),
+                _ => {
                     pending.records.insert(key.to_vec(), value.to_vec());
                 }
             }
@@ -307,7 +313,7 @@ impl<R: Read> TarReader<R> {
 
     fn skip(&mut self, bytes: u64) -> Result<(), Error> {
         let skipped = io::copy(&mut self.inner.by_ref().take(bytes), &mut io::sink())
-            .map_err(|e| self.read_error(e))?;
+            .map_err(|error| self.read_error(error))?;
         if skipped < bytes {
             return Err(self.truncated());
         }
@@ -315,22 +321,21 @@ impl<R: Read> TarReader<R> {
     }
 
     /// Parses a non-negative number: octal digits, or binary if the top bit is set.
-    fn number(&self, field: &[u8], name: &str) -> Result<u64, Error> {
-        signed_number(field)
+    fn parse_number(&self, field: &[u8], name: &str) -> Result<u64, Error> {
+        parse_numeric_field(field)
             .and_then(|number| u64::try_from(number).ok())
-            .ok_or_else(|| self.bad_header(&format!("its {name} is not a valid number")))
+            .ok_or_else(|| self.bad_number(name))
     }
 
-    fn decimal(&self, text: &[u8], name: &str) -> Result<u64, Error> {
-        fields::decimal(text)
-            .ok_or_else(|| self.bad_header(&format!("its {name} is not a valid number")))
+    fn parse_decimal(&self, text: &[u8], name: &str) -> Result<u64, Error> {
+        fields::decimal(text).ok_or_else(|| self.bad_number(name))
     }
 
     /// Parses a user or group ID. `u32::MAX` is invalid: `chown` reads it as "do not change".
-    fn owner_id(&self, field: &[u8], record: Option<&Vec<u8>>, name: &str) -> Result<u32, Error> {
+    fn owner_id(&self, field: &[u8], record: Option<&[u8]>, name: &str) -> Result<u32, Error> {
         let number = match record {
-            Some(text) => self.decimal(text, name)?,
-            None => self.number(field, name)?,
+            Some(text) => self.parse_decimal(text, name)?,
+            None => self.parse_number(field, name)?,
         };
         u32::try_from(number)
             .ok()
@@ -338,12 +343,16 @@ impl<R: Read> TarReader<R> {
             .ok_or_else(|| self.bad_header(&format!("its {name} {number} is too large")))
     }
 
-    fn modified_at(&self, field: &[u8], record: Option<&Vec<u8>>) -> Result<ModifiedAt, Error> {
+    fn modified_at(&self, field: &[u8], record: Option<&[u8]>) -> Result<ModifiedAt, Error> {
         let at = match record {
             Some(text) => std::str::from_utf8(text).ok().and_then(decimal_time),
-            None => signed_number(field).map(|secs| ModifiedAt { secs, nanos: 0 }),
+            None => parse_numeric_field(field).map(|secs| ModifiedAt { secs, nanos: 0 }),
         };
-        at.ok_or_else(|| self.bad_header("its modification time is not a valid number"))
+        at.ok_or_else(|| self.bad_number("modification time"))
+    }
+
+    fn bad_number(&self, name: &str) -> Error {
+        self.bad_header(&format!("its {name} is not a valid number"))
     }
 
     fn truncated(&self) -> Error {
@@ -363,31 +372,27 @@ impl<R: Read> TarReader<R> {
     }
 
     fn read_error(&self, source: io::Error) -> Error {
-        read_error(&self.what, source)
-    }
-}
-
-fn read_error(what: &str, source: io::Error) -> Error {
-    let what = what.to_owned();
-    match source.kind() {
-        io::ErrorKind::UnexpectedEof => Error::Truncated { what },
-        _ => Error::Read { what, source },
+        let what = self.what.clone();
+        match source.kind() {
+            io::ErrorKind::UnexpectedEof => Error::Truncated { what },
+            _ => Error::Read { what, source },
+        }
     }
 }
 
 impl<R: Read> Read for TarReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let part = match &mut self.sparse {
-            Some(sparse) => sparse.next_part(),
-            None => Part::Data(self.stored_left),
+        let range = match &mut self.sparse {
+            Some(sparse) => sparse.next_range(),
+            None => NextRange::Data(self.stored_left),
         };
-        let (Part::Data(bytes) | Part::Hole(bytes)) = part;
+        let (NextRange::Data(bytes) | NextRange::Hole(bytes)) = range;
         let limit = buf.len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
         let buf = &mut buf[..limit];
         if buf.is_empty() {
             return Ok(0);
         }
-        let count = if let Part::Hole(_) = part {
+        let count = if let NextRange::Hole(_) = range {
             buf.fill(0);
             limit
         } else {
@@ -412,8 +417,8 @@ fn fill(reader: &mut impl Read, buf: &mut [u8]) -> io::Result<usize> {
         match reader.read(&mut buf[filled..]) {
             Ok(0) => break,
             Ok(count) => filled += count,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            Err(e) => return Err(e),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(filled)

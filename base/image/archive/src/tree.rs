@@ -39,9 +39,9 @@ const DIRECTORY_FLAGS: OFlags =
 
 /// The destination of an extraction, and the current directory below it.
 pub struct Tree {
-    /// The path of the root in error messages, which call the archive `what`.
+    /// The path of the root in error messages.
     path: PathBuf,
-    what: String,
+    archive_name: String,
     /// The directory that symbolic links and `..` cannot leave, as in a chroot.
     root: OwnedFd,
     /// Path of the directory that receives the entries, without links, from the root.
@@ -54,10 +54,10 @@ pub struct Tree {
     /// Number of directories in the trash of [`Replaced::Moved`]. Each is named after its number.
     trashed: u64,
     /// The open directories from the root to the current one, with their names.
-    open: Vec<(Vec<u8>, OwnedFd)>,
-    /// The metadata that [`Tree::finish`] sets, by path, and the total size of these paths.
+    open_dirs: Vec<(Vec<u8>, OwnedFd)>,
+    /// The metadata that [`Tree::finish`] sets, by path.
     directories: BTreeMap<Vec<u8>, FinalMetadata>,
-    directories_bytes: usize,
+    directory_paths_bytes: usize,
 }
 
 /// Treatment of an existing directory in the place of a file, and the reverse.
@@ -94,23 +94,24 @@ enum Obstacle {
 }
 
 impl Tree {
-    /// Creates a tree in the empty directory `path`. `trash`, on the same file system, receives
-    /// replaced directories.
-    pub fn new(path: &Path, trash: &Path, what: &str) -> Result<Self, Error> {
+    /// Creates a tree in the empty directory `path`, in which entries keep their owners. `trash`,
+    /// on the same file system, receives replaced directories.
+    pub fn new(path: &Path, trash: &Path, archive_name: &str) -> Result<Self, Error> {
         let open = |path: &Path| {
             rustix::fs::open(path, DIRECTORY_FLAGS, Mode::empty())
-                .map_err(|e| Error::file("open", path, e))
+                .map_err(|error| Error::file("open", path, error))
         };
         let replaced = Replaced::Moved(open(trash)?);
-        let mut tree = Self::at(open(path)?, path, what, Some(Ids::default()), replaced);
-        tree.finish_later(Vec::new(), IMPLIED_DIRECTORY_MODE, None)?;
+        let mut tree = Self::at(open(path)?, path, archive_name, Some(Ids::default()), replaced);
+        let root_path = Vec::new();
+        tree.finish_later(root_path, IMPLIED_DIRECTORY_MODE, None)?;
         Ok(tree)
     }
 
     /// Like [`Tree::new`], for a copy that differs in nothing from its original. The directory
     /// itself receives its metadata too, and entries inherit no access control lists.
-    pub fn exact(path: &Path, trash: &Path, what: &str) -> Result<Self, Error> {
-        let mut tree = Self::new(path, trash, what)?;
+    pub fn exact(path: &Path, trash: &Path, archive_name: &str) -> Result<Self, Error> {
+        let mut tree = Self::new(path, trash, archive_name)?;
         tree.is_exact = true;
         Ok(tree)
     }
@@ -119,26 +120,27 @@ impl Tree {
         self.is_exact
     }
 
-    /// Uses an existing directory, which is called `path` in error messages. The umask must be 0.
+    /// Uses an existing directory, which is called `path` in error messages. The umask must be 0,
+    /// because special files get their modes when they are created.
     pub fn at(
         root: OwnedFd,
         path: &Path,
-        what: &str,
+        archive_name: &str,
         owners: Option<Ids>,
         replaced: Replaced,
     ) -> Self {
         Self {
             path: path.to_owned(),
-            what: what.to_owned(),
+            archive_name: archive_name.to_owned(),
             root,
             start: Arc::default(),
             owners,
             replaced,
             is_exact: false,
             trashed: 0,
-            open: Vec::new(),
+            open_dirs: Vec::new(),
             directories: BTreeMap::new(),
-            directories_bytes: 0,
+            directory_paths_bytes: 0,
         }
     }
 
@@ -147,21 +149,21 @@ impl Tree {
         self.owners.is_some()
     }
 
-    /// Makes the directory `names` below the root receive the entries. False if it does not exist.
-    pub fn start_at(&mut self, names: &[&[u8]]) -> Result<bool, Error> {
-        let exists = self.walk(names, Missing::Stop)?;
-        self.start = self.open.iter().map(|(name, _)| name.clone()).collect();
+    /// Makes the directory with this path from the root receive the entries. False if it is absent.
+    pub fn start_at(&mut self, components: &[&[u8]]) -> Result<bool, Error> {
+        let exists = self.walk(components, Missing::Stop)?;
+        self.start = self.open_dirs.iter().map(|(name, _)| name.clone()).collect();
         Ok(exists)
     }
 
-    /// Changes to the directory `names` and creates missing ones. Symbolic links lead to
-    /// directories below the root, as in a chroot.
-    pub fn enter(&mut self, names: &[&[u8]]) -> Result<(), Error> {
-        self.walk_from_start(names, Missing::Create).map(drop)
+    /// Changes to the directory with this path from the start, and creates missing ones. Symbolic
+    /// links lead to directories below the root, as in a chroot.
+    pub fn enter(&mut self, components: &[&[u8]]) -> Result<(), Error> {
+        self.walk_from_start(components, Missing::Create).map(drop)
     }
 
     /// Whether a name in the directory `parents` is a symbolic link to a directory below the root.
-    /// Changes the current directory.
+    /// A name that is missing or cannot be examined is not. Changes the current directory.
     pub fn is_link_to_directory(&mut self, parents: &[&[u8]], name: &[u8]) -> Result<bool, Error> {
         self.enter(parents)?;
         if !matches!(self.obstacle(name), Ok(Obstacle::Link(_))) {
@@ -172,35 +174,36 @@ impl Tree {
         self.walk_from_start(&names, Missing::Stop)
     }
 
-    /// Whether the current directory is the one that receives the entries.
+    /// Whether the current directory has the depth of the start, which is the root of the archive.
     pub fn is_at_root(&self) -> bool {
-        self.open.len() == self.start.len()
+        self.open_dirs.len() == self.start.len()
     }
 
-    fn walk_from_start(&mut self, names: &[&[u8]], missing: Missing) -> Result<bool, Error> {
+    fn walk_from_start(&mut self, components: &[&[u8]], missing: Missing) -> Result<bool, Error> {
         let start = Arc::clone(&self.start);
-        let names: Vec<&[u8]> =
-            start.iter().map(Vec::as_slice).chain(names.iter().copied()).collect();
-        self.walk(&names, missing)
+        let components: Vec<&[u8]> =
+            start.iter().map(Vec::as_slice).chain(components.iter().copied()).collect();
+        self.walk(&components, missing)
     }
 
-    /// Changes to the directory `names` below the root. Returns false if it is still missing.
-    fn walk(&mut self, names: &[&[u8]], missing: Missing) -> Result<bool, Error> {
-        let common = self.leave(names);
+    /// Changes to the directory with this path from the root. Returns false if it is still missing.
+    fn walk(&mut self, components: &[&[u8]], missing: Missing) -> Result<bool, Error> {
+        let common = self.leave(components);
         // A stack with the next name on top, so that the names of a link's target can be pushed.
         let mut remaining: Vec<Cow<'_, [u8]>> =
-            names[common..].iter().rev().map(|&name| name.into()).collect();
+            components[common..].iter().rev().map(|&name| name.into()).collect();
         let mut steps = 0;
         while let Some(name) = remaining.pop() {
             steps += 1;
-            if steps > STEPS_MAX || self.open.len() == DEPTH_MAX {
-                let reason = "lies more than 256 directories deep or below a loop of links";
-                return Err(self.bad_entry(&self.path_of(&name), reason));
+            if steps > STEPS_MAX || self.open_dirs.len() == DEPTH_MAX {
+                let reason =
+                    format!("lies more than {DEPTH_MAX} directories deep or below a loop of links");
+                return Err(self.bad_entry(&self.path_of(&name), &reason));
             }
             match &*name {
                 b"" | b"." => continue,
                 b".." => {
-                    self.open.pop();
+                    self.open_dirs.pop();
                     continue;
                 }
                 _ => {}
@@ -217,15 +220,15 @@ impl Tree {
                     }
                     Obstacle::Link(target) => {
                         if target.starts_with(b"/") {
-                            self.open.clear();
+                            self.open_dirs.clear();
                         }
-                        let names = target.split(|&byte| byte == b'/').rev();
-                        remaining.extend(names.map(|name| name.to_vec().into()));
+                        let target_names = target.split(|&byte| byte == b'/').rev();
+                        remaining.extend(target_names.map(|name| name.to_vec().into()));
                         continue;
                     }
                     Obstacle::Whiteout if missing == Missing::Create => {
-                        self.clear(&name)?;
-                        self.make_opaque_directory(&name)?
+                        self.remove_entry(&name)?;
+                        self.make_opaque_dir(&name)?
                     }
                     Obstacle::File if missing == Missing::Create => {
                         let reason = "is not a directory and another entry lies below it";
@@ -235,26 +238,26 @@ impl Tree {
                 },
                 Err(error) => return Err(self.failed("open a directory in", error)),
             };
-            self.open.push((name.into_owned(), fd));
+            self.open_dirs.push((name.into_owned(), fd));
         }
         Ok(true)
     }
 
     /// Leaves the directories that are not on the way to `names`. Returns how many stay open.
     fn leave(&mut self, names: &[&[u8]]) -> usize {
-        let open = self.open.iter().zip(names);
-        let common = open.take_while(|((open, _), name)| open == *name).count();
-        self.open.truncate(common);
+        let pairs = self.open_dirs.iter().zip(names);
+        let common = pairs.take_while(|((open_name, _), name)| open_name == *name).count();
+        self.open_dirs.truncate(common);
         common
     }
 
-    /// Changes to a directory of the archive without following links. Returns false if another
-    /// program has removed or replaced it.
+    /// Changes to a directory of the archive without following links. Returns false after any
+    /// error, which usually means that another program has removed or replaced it.
     fn return_to(&mut self, names: &[&[u8]]) -> bool {
         let common = self.leave(names);
         for name in &names[common..] {
             match self.open_directory(name) {
-                Ok(fd) => self.open.push((name.to_vec(), fd)),
+                Ok(fd) => self.open_dirs.push((name.to_vec(), fd)),
                 Err(_) => return false,
             }
         }
@@ -264,7 +267,7 @@ impl Tree {
     /// Determines why a name is not a directory.
     fn obstacle(&self, name: &[u8]) -> Result<Obstacle, Error> {
         let stat = rustix::fs::statat(self.current(), name, NO_FOLLOW)
-            .map_err(|e| self.failed("look into", e))?;
+            .map_err(|error| self.failed("look into", error))?;
         if is_whiteout(&stat) {
             return Ok(Obstacle::Whiteout);
         }
@@ -272,7 +275,7 @@ impl Tree {
             return Ok(Obstacle::File);
         }
         let target = rustix::fs::readlinkat(self.current(), name, Vec::new())
-            .map_err(|e| self.failed("read a symbolic link in", e))?;
+            .map_err(|error| self.failed("read a symbolic link in", error))?;
         Ok(Obstacle::Link(target.into_bytes()))
     }
 
@@ -288,22 +291,22 @@ impl Tree {
                 continue;
             }
             rustix::fs::fchmod(self.current(), Mode::from_raw_mode(metadata.mode))
-                .map_err(|e| self.failed("set the mode of a directory in", e))?;
+                .map_err(|error| self.failed("set the mode of a directory in", error))?;
             if let Some(at) = metadata.modified_at {
                 rustix::fs::futimens(self.current(), &times(at))
-                    .map_err(|e| self.failed("set the time of a directory in", e))?;
+                    .map_err(|error| self.failed("set the time of a directory in", error))?;
             }
         }
         Ok(())
     }
 
     fn current(&self) -> BorrowedFd<'_> {
-        self.open.last().map_or(self.root.as_fd(), |(_, fd)| fd.as_fd())
+        self.open_dirs.last().map_or(self.root.as_fd(), |(_, fd)| fd.as_fd())
     }
 
     fn path_of(&self, name: &[u8]) -> Vec<u8> {
         let mut path = Vec::new();
-        for (parent, _) in &self.open {
+        for (parent, _) in &self.open_dirs {
             path.extend_from_slice(parent);
             path.push(b'/');
         }
@@ -315,20 +318,21 @@ impl Tree {
         rustix::fs::openat(self.current(), name, DIRECTORY_FLAGS, Mode::empty())
     }
 
-    fn new_directory(&self, name: &[u8]) -> Result<OwnedFd, Errno> {
+    fn make_dir(&self, name: &[u8]) -> Result<OwnedFd, Errno> {
         rustix::fs::mkdirat(self.current(), name, Mode::RWXU)?;
         self.open_directory(name)
     }
 
     /// Creates a directory that the archive does not list, or not yet.
     fn make_implied_dir(&mut self, name: &[u8]) -> Result<OwnedFd, Error> {
-        let fd = self.new_directory(name).map_err(|e| self.failed("create a directory in", e))?;
+        let fd =
+            self.make_dir(name).map_err(|error| self.failed("create a directory in", error))?;
         self.finish_later(self.path_of(name), IMPLIED_DIRECTORY_MODE, None)?;
         Ok(fd)
     }
 
     /// Creates a directory in the place of a whiteout. It must hide the lower layers too.
-    fn make_opaque_directory(&mut self, name: &[u8]) -> Result<OwnedFd, Error> {
+    fn make_opaque_dir(&mut self, name: &[u8]) -> Result<OwnedFd, Error> {
         let fd = self.make_implied_dir(name)?;
         self.set_opaque(fd.as_fd())?;
         Ok(fd)
@@ -344,17 +348,18 @@ impl Tree {
         let bytes = path.len();
         let previous = self.directories.insert(path, FinalMetadata { mode, modified_at });
         if previous.is_none() {
-            self.directories_bytes += bytes;
+            self.directory_paths_bytes += bytes;
         }
-        if self.directories_bytes > DIRECTORY_PATHS_BYTES_MAX {
+        if self.directory_paths_bytes > DIRECTORY_PATHS_BYTES_MAX {
             return Err(Error::TooLarge {
-                what: self.what.clone(),
+                what: self.archive_name.clone(),
                 limit: format!("{DIRECTORY_PATHS_BYTES_MAX} bytes of directory paths"),
             });
         }
         Ok(())
     }
 
+    /// Keeps [`Tree::finish`] from setting the metadata of a removed directory and those below it.
     fn forget_directories(&mut self, path: &[u8]) {
         // `0` follows `/` in ASCII, so this range contains all paths below.
         let below = [path, b"/"].concat()..[path, b"0"].concat();
@@ -363,7 +368,7 @@ impl Tree {
         gone.push(path.to_vec());
         for path in gone {
             if self.directories.remove(&path).is_some() {
-                self.directories_bytes -= path.len();
+                self.directory_paths_bytes -= path.len();
             }
         }
     }
@@ -374,7 +379,7 @@ impl Tree {
 
     fn bad_entry(&self, path: &[u8], reason: &str) -> Error {
         Error::BadEntry {
-            what: self.what.clone(),
+            what: self.archive_name.clone(),
             entry: printable(path),
             reason: reason.to_owned(),
         }

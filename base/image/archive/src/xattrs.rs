@@ -1,4 +1,5 @@
-//! Reads extended attributes, and selects those that a complete copy of a file must keep.
+//! Reads extended attributes, selects those that can move between machines, and escapes their names
+//! for pax records. Also names the attribute that marks opaque directories of overlayfs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,6 +10,8 @@ use rustix::io::Errno;
 
 /// Limit of Linux for the value of an extended attribute, and for all names of a file.
 pub(crate) const XATTR_BYTES_MAX: usize = 64 << 10;
+/// Precedes the name of an attribute in the key of a pax record, in Docker, GNU tar and star.
+pub(crate) const RECORD_PREFIX: &[u8] = b"SCHILY.xattr.";
 
 /// The attribute with which a directory hides the content of lower layers (kernel documentation:
 /// overlayfs.rst). In a user namespace, overlayfs is mounted with the option `userxattr`.
@@ -21,18 +24,20 @@ pub fn opaque_attribute() -> &'static str {
     }
 }
 
-/// Whether a complete copy keeps an attribute. Labels of security modules such as SELinux are not
-/// copied, because they depend on the policy of the machine.
+/// Whether moves and archives of volumes keep an attribute. They omit the labels of security
+/// modules such as SELinux, which depend on the machine's policy. Smack has several of them.
 pub(crate) fn is_portable(name: &[u8]) -> bool {
     let kept_prefixes: [&[u8]; 4] = [b"user.", b"trusted.", b"system.posix_acl_", b"security."];
-    let labels: [&[u8]; 4] = [b"selinux", b"apparmor", b"ima", b"evm"];
+    let label_names: [&[u8]; 4] = [b"selinux", b"apparmor", b"ima", b"evm"];
     let is_label = name
         .strip_prefix(b"security.")
-        .is_some_and(|rest| labels.contains(&rest) || rest.starts_with(b"SMACK64"));
+        .is_some_and(|name| label_names.contains(&name) || name.starts_with(b"SMACK64"));
     !is_label && kept_prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
+/// The names of a file's attributes; none if its file system does not support any.
 pub(crate) fn names(file: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
+    // Most lists are short, so this saves allocating the maximum for each file.
     let mut small_buffer = [0; 1024];
     let mut large_buffer = Vec::new();
     let list = match flistxattr(&file, &mut small_buffer) {
@@ -49,20 +54,20 @@ pub(crate) fn names(file: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
     Ok(names.filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
 }
 
+/// The value of an attribute; `None` if the file lacks it or its file system does not support it.
 pub(crate) fn value(file: impl AsFd, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
-    let mut value = vec![0; XATTR_BYTES_MAX];
-    match fgetxattr(file, name, &mut value) {
+    let mut bytes = vec![0; XATTR_BYTES_MAX];
+    match fgetxattr(file, name, &mut bytes) {
         Ok(length) => {
-            value.truncate(length);
-            Ok(Some(value))
+            bytes.truncate(length);
+            Ok(Some(bytes))
         }
         Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(None),
         Err(errno) => Err(errno.into()),
     }
 }
 
-/// The attributes that [`is_portable`] selects, with their values.
-pub(crate) fn of_file(file: impl AsFd) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+pub(crate) fn portable_attributes(file: impl AsFd) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let mut attributes = BTreeMap::new();
     for name in names(&file)? {
         if is_portable(&name)

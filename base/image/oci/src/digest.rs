@@ -12,6 +12,7 @@ use crate::printable;
 /// Prefix of the text format. Images only use SHA-256 in practice.
 const PREFIX: &str = "sha256:";
 
+/// Contains the invalid text, already escaped for messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a digest of the form `sha256:<64 hexadecimal digits>`")]
 pub struct InvalidDigest(String);
@@ -33,11 +34,13 @@ impl Digest {
     }
 
     /// The first 12 hexadecimal digits.
+    #[must_use]
     pub fn short(&self) -> String {
         short_id(&self.hex()).to_owned()
     }
 
     /// The 64 hexadecimal digits without prefix.
+    #[must_use]
     pub fn hex(&self) -> String {
         // Image builds call this for each file, and `format!` is much slower than this loop.
         let mut text = String::with_capacity(2 * self.0.len());
@@ -68,7 +71,7 @@ fn hex_value(digit: u8) -> Option<u8> {
     match digit {
         b'0'..=b'9' => Some(digit - b'0'),
         b'a'..=b'f' => Some(digit - b'a' + 10),
-        _not_a_digit => None,
+        _ => None,
     }
 }
 
@@ -114,6 +117,7 @@ pub struct ImageId(pub Digest);
 
 impl ImageId {
     /// The first 12 hexadecimal digits, as in listings.
+    #[must_use]
     pub fn short(&self) -> String {
         self.0.short()
     }
@@ -143,19 +147,19 @@ impl FromStr for ImageId {
 #[derive(Clone, Default)]
 pub struct Hasher {
     hasher: Sha256,
-    bytes: u64,
+    size: u64,
 }
 
 impl Hasher {
     pub fn update(&mut self, bytes: &[u8]) {
         self.hasher.update(bytes);
-        self.bytes += bytes.len() as u64;
+        self.size += bytes.len() as u64;
     }
 
-    /// Digest and size of the data so far.
+    /// The digest and the size of all data.
     #[must_use]
     pub fn finish(self) -> (Digest, u64) {
-        (Digest(self.hasher.finalize().into()), self.bytes)
+        (Digest(self.hasher.finalize().into()), self.size)
     }
 }
 

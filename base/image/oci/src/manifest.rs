@@ -32,13 +32,9 @@ pub enum Error {
     /// The document has the fields of a manifest and of an index.
     #[error("{what} is both a manifest and an index")]
     Ambiguous { what: String },
+    /// `wanted` is the platform of the node, and `found` lists those of the index.
     #[error("there is no image for {wanted}, only for {found}")]
-    NoMatchingPlatform {
-        /// The platform of the node.
-        wanted: Platform,
-        /// Platforms found, separated by commas.
-        found: String,
-    },
+    NoMatchingPlatform { wanted: Platform, found: String },
 }
 
 /// Refers to content by digest.
@@ -89,8 +85,8 @@ pub struct Index {
     pub schema_version: u32,
     #[serde(default, deserialize_with = "null_as_default")]
     pub media_type: String,
-    /// The images, without those whose digests have another algorithm than SHA-256.
-    #[serde(deserialize_with = "with_known_digests")]
+    /// The images, without those whose digests use an algorithm other than SHA-256.
+    #[serde(deserialize_with = "skip_unknown_digests")]
     pub manifests: Vec<Descriptor>,
 }
 
@@ -121,7 +117,7 @@ pub enum Kind {
     Manifest,
     Index,
     /// The media type is missing. The fields of the document decide.
-    Unknown,
+    Missing,
     /// Any other media type, which is not supported.
     Other,
 }
@@ -132,48 +128,46 @@ impl Kind {
         match media_type {
             OCI_INDEX | DOCKER_LIST => Self::Index,
             OCI_MANIFEST | DOCKER_MANIFEST => Self::Manifest,
-            "" => Self::Unknown,
-            _other => Self::Other,
+            "" => Self::Missing,
+            _ => Self::Other,
         }
     }
 }
 
 impl Document {
-    /// Parses a manifest or index. With an empty `media_type`, the fields decide which.
-    ///
-    /// # Errors
-    /// If the document is invalid, has fields of both kinds, or does not match `media_type`.
-    pub fn parse(bytes: &[u8], media_type: &str, what: &str) -> Result<Self, Error> {
-        if Kind::of(media_type) == Kind::Other {
-            return Err(unsupported(what, media_type));
+    /// Parses the document that errors call `name`. If `media_type` is empty, the fields decide.
+    /// Fails if the document is invalid, has fields of both kinds, or does not match `media_type`.
+    pub fn parse(bytes: &[u8], media_type: &str, name: &str) -> Result<Self, Error> {
+        let kind = Kind::of(media_type);
+        if kind == Kind::Other {
+            return Err(unsupported(name, media_type));
         }
-        let invalid = |source| Error::Json { what: what.to_owned(), source };
-        let fields: Fields = serde_json::from_slice(bytes).map_err(invalid)?;
+        let invalid = |source| Error::Json { what: name.to_owned(), source };
+        let fields: KindFields = serde_json::from_slice(bytes).map_err(invalid)?;
         let is_index = fields.manifests.is_some();
         let is_manifest = fields.config.is_some() || fields.layers.is_some();
         if is_index && is_manifest {
-            return Err(Error::Ambiguous { what: what.to_owned() });
+            return Err(Error::Ambiguous { what: name.to_owned() });
         }
-        let matches_media_type = match Kind::of(media_type) {
+        let matches_media_type = match kind {
             Kind::Index => is_index,
             Kind::Manifest => is_manifest,
-            Kind::Unknown | Kind::Other => is_index || is_manifest,
+            Kind::Missing | Kind::Other => is_index || is_manifest,
         };
         if !matches_media_type {
-            return Err(unsupported(what, media_type));
+            return Err(unsupported(name, media_type));
         }
         if is_index {
-            serde_json::from_slice(bytes).map(Self::Index)
+            serde_json::from_slice(bytes).map(Self::Index).map_err(invalid)
         } else {
-            serde_json::from_slice(bytes).map(Self::Manifest)
+            serde_json::from_slice(bytes).map(Self::Manifest).map_err(invalid)
         }
-        .map_err(invalid)
     }
 }
 
 /// The fields that distinguish the kinds of documents.
 #[derive(Deserialize)]
-struct Fields {
+struct KindFields {
     manifests: Option<serde::de::IgnoredAny>,
     config: Option<serde::de::IgnoredAny>,
     layers: Option<serde::de::IgnoredAny>,
@@ -184,10 +178,10 @@ impl Index {
     pub fn best(&self, platform: &Platform) -> Result<&Descriptor, Error> {
         let mut best: Option<(u32, &Descriptor)> = None;
         for entry in self.images() {
-            if let Some(fit) = platform.fit(&entry.platform())
-                && best.is_none_or(|(best_fit, _)| fit > best_fit)
+            if let Some(score) = platform.fit(&entry.platform())
+                && best.is_none_or(|(best_score, _)| score > best_score)
             {
-                best = Some((fit, entry));
+                best = Some((score, entry));
             }
         }
         best.map(|(_, entry)| entry).ok_or_else(|| Error::NoMatchingPlatform {
@@ -204,27 +198,22 @@ impl Index {
     }
 }
 
-/// The platforms, separated by commas, for an error message.
+/// The platforms for an error message: separated by commas, and escaped, as they are untrusted.
 fn platform_list(platforms: impl Iterator<Item = Platform>) -> String {
     let names: Vec<String> = platforms.map(|platform| platform.to_string()).collect();
     if names.is_empty() { "no platform".to_owned() } else { printable(names.join(", ").as_bytes()) }
 }
 
 impl Manifest {
-    /// Checks that this is an image with layers in tar format.
-    ///
-    /// # Errors
-    /// If the configuration or a layer has another type: artifacts and plugins use manifests too.
-    pub fn check(&self, what: &str) -> Result<(), Error> {
+    /// Checks that this is an image with layers in tar format. Errors call it `name`.
+    /// Artifacts and plugins use manifests too, but with other media types.
+    pub fn check(&self, name: &str) -> Result<(), Error> {
         if !is_config(&self.config.media_type) {
-            let what = format!("the configuration of {what}");
+            let what = format!("the configuration of {name}");
             return Err(unsupported(&what, &self.config.media_type));
         }
-        let unsupported_layer = self.layers.iter().find(|layer| !layer.is_layer());
-        unsupported_layer.map_or(Ok(()), |layer| {
-            let what = format!("the layer {} of {what}", layer.digest);
-            Err(unsupported(&what, &layer.media_type))
-        })
+        let Some(layer) = self.layers.iter().find(|layer| !layer.is_layer()) else { return Ok(()) };
+        Err(unsupported(&format!("the layer {} of {name}", layer.digest), &layer.media_type))
     }
 }
 
@@ -245,18 +234,20 @@ impl Descriptor {
         self.platform.clone().unwrap_or_default().into()
     }
 
-    /// Whether this is an attestation, such as provenance. `docker buildx` adds one per image.
+    /// Whether this is an attestation, such as provenance. `docker buildx` adds one per image, with
+    /// the platform `unknown/unknown`, so that no runtime selects it.
     pub fn is_attestation(&self) -> bool {
         let platform = self.platform();
-        let kind = self.annotations.get("vnd.docker.reference.type");
-        kind.is_some_and(|kind| kind == "attestation-manifest")
+        let reference_type = self.annotations.get("vnd.docker.reference.type");
+        reference_type.is_some_and(|reference_type| reference_type == "attestation-manifest")
             || (platform.os == "unknown" && platform.architecture == "unknown")
     }
 
     /// Whether the media type denotes a tar archive. Readers detect the compression from the data.
     fn is_layer(&self) -> bool {
-        let (kind, compression) = self.media_type.split_once('+').unwrap_or((&self.media_type, ""));
-        match kind {
+        let (base_type, compression) =
+            self.media_type.split_once('+').unwrap_or((&self.media_type, ""));
+        match base_type {
             "application/vnd.oci.image.layer.v1.tar"
             | "application/vnd.oci.image.layer.nondistributable.v1.tar"
             | "application/vnd.docker.image.rootfs.diff.tar" => {
@@ -266,7 +257,7 @@ impl Descriptor {
             | "application/vnd.docker.image.rootfs.diff.tar.zstd"
             | "application/vnd.docker.image.rootfs.foreign.diff.tar"
             | "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip" => compression.is_empty(),
-            _other => false,
+            _ => false,
         }
     }
 }
@@ -292,7 +283,7 @@ fn unsupported(what: &str, media_type: &str) -> Error {
 }
 
 /// Reads `null`, which Go writes for empty lists and maps.
-fn null_as_default<'de, T, D>(deserializer: D) -> Result<T, D::Error>
+pub fn null_as_default<'de, T, D>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de> + Default,
@@ -301,13 +292,13 @@ where
 }
 
 /// Reads the entries of an index. Those without a SHA-256 digest are skipped, and are no error.
-fn with_known_digests<'de, D: Deserializer<'de>>(
+fn skip_unknown_digests<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<Descriptor>, D::Error> {
     let entries: Vec<serde_json::Value> = null_as_default(deserializer)?;
     let has_other_algorithm = |entry: &serde_json::Value| {
-        let algorithm = entry["digest"].as_str().and_then(|text| text.split_once(':'));
-        algorithm.is_some_and(|(algorithm, _)| algorithm != "sha256")
+        let parts = entry["digest"].as_str().and_then(|text| text.split_once(':'));
+        parts.is_some_and(|(algorithm, _hex)| algorithm != "sha256")
     };
     entries
         .into_iter()

@@ -1,4 +1,4 @@
-//! Lists of the manifests that refer to an image, such as signatures and reports.
+//! Lists of the manifests that refer to an image, such as signatures and attestations.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -8,6 +8,7 @@ use crate::manifest::Descriptor;
 /// The answer of OCI's referrers API: an index whose entries have an `artifactType`.
 #[derive(Debug, Deserialize)]
 pub struct Referrers {
+    /// The entries are parsed later, so that an invalid one does not fail the whole list.
     manifests: Vec<Value>,
 }
 
@@ -21,7 +22,7 @@ pub struct Referrer {
 }
 
 impl Referrers {
-    /// The entries, without invalid ones and those with another algorithm than SHA-256.
+    /// The entries that are a valid [`Descriptor`], which requires a SHA-256 digest.
     pub fn entries(self) -> impl Iterator<Item = Referrer> {
         self.manifests.into_iter().filter_map(|entry| {
             let artifact_type = entry["artifactType"].as_str().unwrap_or_default();

@@ -1,13 +1,17 @@
 //! Makes untrusted text from registries, archives and users safe for messages.
 
-/// Escapes untrusted text for messages, and shortens it to 120 characters.
+const EXPLANATION_BYTES_MAX: usize = 1024;
+
+/// Escapes an untrusted name or path for messages. After 120 characters, `…` replaces the rest.
 #[must_use]
 pub fn printable(bytes: &[u8]) -> String {
     const CHARS_MAX: usize = 120;
     // A character has at most 4 bytes in UTF-8, so further bytes are never shown.
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(4 * CHARS_MAX)]);
     let mut shown: String = text.escape_debug().take(CHARS_MAX).collect();
-    if shown.len() < bytes.len() && shown.chars().count() == CHARS_MAX {
+    // A text that just fits has the maximum length too, but is not shorter than its input.
+    let is_cut = shown.chars().count() == CHARS_MAX && shown.len() < bytes.len();
+    if is_cut {
         shown.push('…');
     }
     shown
@@ -17,8 +21,7 @@ pub fn printable(bytes: &[u8]) -> String {
 /// control characters escaped. Quotes and backslashes stay as they are.
 #[must_use]
 pub fn explanation(bytes: &[u8]) -> String {
-    const BYTES_MAX: usize = 1024;
-    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(BYTES_MAX)]);
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(EXPLANATION_BYTES_MAX)]);
     let words: Vec<&str> = text.split_whitespace().collect();
     let mut shown = String::new();
     for character in words.join(" ").chars() {
@@ -27,7 +30,8 @@ pub fn explanation(bytes: &[u8]) -> String {
             '"' | '\'' | '\\' => shown.push(character),
             other => shown.extend(other.escape_debug()),
         }
-        if shown.len() > BYTES_MAX {
+        // Escapes make the text longer, so the limit is checked again.
+        if shown.len() > EXPLANATION_BYTES_MAX {
             shown.truncate(previous_len);
             break;
         }
@@ -37,7 +41,7 @@ pub fn explanation(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::explanation;
+    use super::*;
 
     #[test]
     fn explanations_cannot_control_the_terminal() {
@@ -49,7 +53,7 @@ mod tests {
 
     #[test]
     fn explanations_have_a_limit() {
-        assert_eq!(explanation(&[b'a'; 5000]).len(), 1024);
-        assert!(explanation(&[0x1b; 5000]).len() <= 1024);
+        assert_eq!(explanation(&[b'a'; 5000]).len(), EXPLANATION_BYTES_MAX);
+        assert!(explanation(&[0x1b; 5000]).len() <= EXPLANATION_BYTES_MAX);
     }
 }

@@ -31,7 +31,6 @@ use oci::manifest::Descriptor;
 use tls_client::TrustedCertificates;
 use types::image::Reference;
 
-#[doc(hidden)]
 pub use self::challenge::parse_challenge;
 pub use self::download::Download;
 pub use self::file::{FileError, RemoteFile};
@@ -43,22 +42,22 @@ pub use self::upload::Uploaded;
 use self::access::Access;
 use self::connect::Connector;
 use self::hosts::{Host, HostOptions, Purpose, is_valid_insecure};
-use self::retry::Sources;
+use self::retry::ServerSelection;
 use self::session::Session;
 use self::tls::Tls;
 use self::token::Tokens;
 use self::transport::{Request, Response, Transport};
 use crate::{Credentials, Error};
 
-/// Default of `Client::attempts`.
-const ATTEMPTS_DEFAULT: u32 = 5;
+const ATTEMPTS_MAX_DEFAULT: u32 = 5;
 /// Maximum time to wait if a registry limits the rate of requests. A longer pause fails the
 /// operation, so that users and tasks see the reason instead of an unexplained wait.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// Replaces [`PAUSE_MAX`] while a blob is downloaded.
+/// Replaces a shorter limit, even that of [`Client::with_single_attempt`], while a blob is
+/// downloaded: a failure would discard the part that has arrived.
 const DOWNLOAD_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A warning about settings is only logged again after it has not occurred for this time.
-const WARNING_PAUSE: Duration = Duration::from_hours(1);
+const WARNING_QUIET_TIME: Duration = Duration::from_hours(1);
 
 /// Settings of a [`Client`].
 #[derive(Clone, Debug)]
@@ -105,7 +104,7 @@ impl Default for Options {
 pub struct Client {
     inner: Arc<Inner>,
     /// Maximum number of consecutive attempts at a registry that make no progress.
-    attempts: u32,
+    attempts_max: u32,
     /// Maximum time to wait if a registry limits the rate of requests.
     pause_max: Duration,
     /// Time limit for a connection, unless the settings of the registry have one.
@@ -128,11 +127,11 @@ impl Client {
     /// Creates a client. Reads the CA certificates of the system.
     #[must_use]
     pub fn new(options: Options) -> Self {
-        for text in &options.insecure_registries {
-            if !is_valid_insecure(text) {
+        for entry in &options.insecure_registries {
+            if !is_valid_insecure(entry) {
                 tracing::warn!(
-                    "ignoring the insecure registry `{text}`: expected HOST[:PORT] or a subnet such \
-                     as 10.0.0.0/8"
+                    "ignoring the insecure registry `{entry}`: expected HOST[:PORT] or a subnet \
+                     such as 10.0.0.0/8"
                 );
             }
         }
@@ -144,7 +143,7 @@ impl Client {
         Self {
             connect_timeout: options.timeouts.connect,
             inner: Arc::new(Inner { options, system_certificates, session }),
-            attempts: ATTEMPTS_DEFAULT,
+            attempts_max: ATTEMPTS_MAX_DEFAULT,
             pause_max: PAUSE_MAX,
         }
     }
@@ -157,7 +156,7 @@ impl Client {
     /// The same client without repeated attempts, for callers that have another source.
     #[must_use]
     pub fn with_single_attempt(mut self) -> Self {
-        self.attempts = 1;
+        self.attempts_max = 1;
         self.pause_max = Duration::ZERO;
         self
     }
@@ -192,9 +191,15 @@ impl Client {
     }
 
     /// The mirrors and the registry to try for one operation. Reads their settings from disk.
-    fn sources(&self, access: &Access, purpose: Purpose) -> Result<Sources, Error> {
+    fn select_servers(&self, access: &Access, purpose: Purpose) -> Result<ServerSelection, Error> {
         let options = &self.inner.options;
         let transport = &self.inner.session.transport;
+        let warn_once = |warning: String| {
+            let is_new = transport.recent_warnings.start(&warning, WARNING_QUIET_TIME);
+            if is_new {
+                tracing::warn!("{warning}");
+            }
+        };
         let host_options = HostOptions {
             dirs: &options.host_dirs,
             insecure: &options.insecure_registries,
@@ -202,15 +207,11 @@ impl Client {
             system_certificates: &self.inner.system_certificates,
             connect_timeout: self.connect_timeout,
             pause_max: self.pause_max,
-            on_ignored: &|warning| {
-                let is_new = transport.recent_warnings.start(&warning, WARNING_PAUSE);
-                if is_new {
-                    tracing::warn!("{warning}");
-                }
-            },
+            on_ignored: &warn_once,
         };
         let (mirrors, registry) = host_options.load(&access.registry, purpose)?;
-        Ok(Sources::new(transport.clone(), mirrors, registry, self.attempts, options.retry_delay))
+        let delay = options.retry_delay;
+        Ok(ServerSelection::new(transport.clone(), mirrors, registry, self.attempts_max, delay))
     }
 }
 

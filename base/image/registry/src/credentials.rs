@@ -1,4 +1,4 @@
-//! Credentials of registries.
+//! Credentials of registries: passwords, identity tokens and registry tokens.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use zeroize::Zeroize as _;
 pub enum Credentials {
     /// A user name with a password or access token.
     Password { username: String, password: String },
-    /// A token that the registry issued at login, and exchanges for short-lived tokens.
+    /// A token from a login. The client exchanges it for short-lived tokens.
     IdentityToken {
         /// Empty if the token comes from a credential helper, which stores no name with it.
         username: String,
@@ -68,8 +68,6 @@ impl fmt::Debug for Credentials {
             Self::IdentityToken { .. } => "IdentityToken",
             Self::RegistryToken(_) => "RegistryToken",
         };
-        let mut shown = f.debug_struct(name);
-        shown.field("username", &self.username());
-        shown.finish_non_exhaustive()
+        f.debug_struct(name).field("username", &self.username()).finish_non_exhaustive()
     }
 }

@@ -33,13 +33,9 @@ pub enum ConfigError {
         #[source]
         source: io::Error,
     },
-    /// The file or the variable `DOCKER_AUTH_CONFIG` is not valid.
+    /// `origin`, the file or the variable `DOCKER_AUTH_CONFIG`, is not valid.
     #[error("{origin} is not a valid Docker configuration: {reason}")]
-    Invalid {
-        /// The file or variable.
-        origin: String,
-        reason: String,
-    },
+    Invalid { origin: String, reason: String },
     /// A credential helper failed.
     #[error("credential helper {program}: {reason}")]
     Helper { program: String, reason: String },
@@ -53,16 +49,14 @@ pub struct DockerConfig {
     path: PathBuf,
     settings: Map<String, Value>,
     /// The content of `DOCKER_AUTH_CONFIG`, which takes precedence over helpers and the file.
-    environment: Map<String, Value>,
+    variable_settings: Map<String, Value>,
     /// Directories of credential helpers, separated by colons.
     search_path: OsString,
 }
 
 impl DockerConfig {
     /// Reads `config.json` in `$DOCKER_CONFIG` or `~/.docker`, and `$DOCKER_AUTH_CONFIG`.
-    ///
-    /// # Errors
-    /// The file or the variable is invalid. A missing file is an empty one.
+    /// A missing file counts as an empty one.
     pub fn load() -> Result<Self, ConfigError> {
         let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         let dir = match (variable("DOCKER_CONFIG"), variable("HOME")) {
@@ -72,15 +66,12 @@ impl DockerConfig {
         };
         let mut config = Self::load_from(&dir)?;
         if let Some(text) = variable("DOCKER_AUTH_CONFIG") {
-            config.environment = parse(text.as_encoded_bytes(), "DOCKER_AUTH_CONFIG")?;
+            config.variable_settings = parse(text.as_encoded_bytes(), "DOCKER_AUTH_CONFIG")?;
         }
         Ok(config)
     }
 
-    /// Reads `config.json` in a directory.
-    ///
-    /// # Errors
-    /// The file is invalid. A missing file is an empty one.
+    /// Reads `config.json` in a directory. A missing file counts as an empty one.
     pub fn load_from(dir: &Path) -> Result<Self, ConfigError> {
         let path = dir.join("config.json");
         let settings = match std::fs::read(&path) {
@@ -91,7 +82,7 @@ impl DockerConfig {
         Ok(Self {
             path,
             settings,
-            environment: Map::new(),
+            variable_settings: Map::new(),
             search_path: std::env::var_os("PATH").unwrap_or_default(),
         })
     }
@@ -102,9 +93,8 @@ impl DockerConfig {
             Some((key, entry)) => self.parse_entry(key, entry),
             None => Ok(None),
         };
-        let found = find_in(&self.environment)?;
-        if found.is_some() {
-            return Ok(found);
+        if let Some(credentials) = find_in(&self.variable_settings)? {
+            return Ok(Some(credentials));
         }
         match self.helper(registry)? {
             Some(helper) => helper.get(&storage_key(registry)),
@@ -123,6 +113,7 @@ impl DockerConfig {
             }
             None => to_entry(credentials),
         };
+        // A `null`, which Go writes for an empty map, counts as missing.
         let auths = self.settings.entry("auths").or_insert(Value::Null);
         if auths.is_null() {
             *auths = json!({});
@@ -143,11 +134,10 @@ impl DockerConfig {
             was_present = helper.get(&key)?.is_some();
             helper.erase(&key)?;
         }
-        let auths = self.settings.get_mut("auths").and_then(Value::as_object_mut);
-        if let Some(auths) = auths {
-            let len = auths.len();
+        if let Some(auths) = self.settings.get_mut("auths").and_then(Value::as_object_mut) {
+            let count_before = auths.len();
             auths.retain(|key, _| !is_same_registry(key, registry));
-            if auths.len() < len {
+            if auths.len() < count_before {
                 self.write()?;
                 was_present = true;
             }
@@ -155,17 +145,17 @@ impl DockerConfig {
         Ok(was_present)
     }
 
-    /// The registry's helper in `credHelpers`, or else the default one in `credsStore`.
+    /// The registry's helper in `credHelpers`, or else `credsStore`. An empty name means none.
     fn helper(&self, registry: &str) -> Result<Option<Helper<'_>>, ConfigError> {
         let mut helpers =
             self.settings.get("credHelpers").and_then(Value::as_object).into_iter().flatten();
         let registry_helper = helpers.find(|(key, _)| is_same_registry(key, registry));
-        let name = registry_helper
+        let setting = registry_helper
             .map(|(_, name)| name)
             .or_else(|| self.settings.get("credsStore"))
             .filter(|name| !name.is_null());
-        let Some(name) = name else { return Ok(None) };
-        match name.as_str() {
+        let Some(value) = setting else { return Ok(None) };
+        match value.as_str() {
             Some("") => Ok(None),
             // With a slash, the name could select a program outside of the search path.
             Some(name) if !name.contains('/') => Ok(Some(Helper::new(name, &self.search_path))),
@@ -174,47 +164,35 @@ impl DockerConfig {
     }
 
     fn parse_entry(&self, key: &str, entry: &Value) -> Result<Option<Credentials>, ConfigError> {
-        let text = |name: &str| entry.get(name)?.as_str().filter(|text| !text.is_empty());
-        let (username, password) = match text("auth") {
-            Some(auth) => {
-                // Some programs break the text into lines.
-                let auth: String = auth.split_whitespace().collect();
-                let decoded = BASE64_STANDARD
-                    .decode(auth)
-                    .ok()
-                    .and_then(|bytes| String::from_utf8(bytes).ok());
-                let pair = decoded.as_deref().and_then(|text| text.split_once(':'));
-                let (username, password) =
-                    pair.ok_or_else(|| self.invalid(&format!("invalid `auth` of {key}")))?;
-                // Docker also ignores NUL bytes after the password.
-                (username.to_owned(), password.trim_end_matches('\0').to_owned())
-            }
+        let field = |name: &str| entry.get(name)?.as_str().filter(|text| !text.is_empty());
+        let (username, password) = match field("auth") {
+            Some(auth) => decode_auth(auth)
+                .ok_or_else(|| self.invalid(&format!("invalid `auth` of {key}")))?,
             None => {
-                let field = |name| text(name).unwrap_or_default().to_owned();
-                (field("username"), field("password"))
+                let field_or_empty = |name| field(name).unwrap_or_default().to_owned();
+                (field_or_empty("username"), field_or_empty("password"))
             }
         };
-        Ok(if let Some(token) = text("registrytoken") {
+        Ok(if let Some(token) = field("registrytoken") {
             Some(Credentials::RegistryToken(token.to_owned()))
-        } else if let Some(token) = text("identitytoken") {
-            let token = token.to_owned();
-            Some(Credentials::IdentityToken { username, token })
+        } else if let Some(token) = field("identitytoken") {
+            Some(Credentials::IdentityToken { username, token: token.to_owned() })
         } else {
             Credentials::password(username, password)
         })
     }
 
-    /// Replaces the file. If it is a symbolic link, the target is replaced.
+    /// Replaces the file, or its target if it is a symbolic link. It need not exist yet.
     fn write(&self) -> Result<(), ConfigError> {
         let path = std::fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         let dir = path.parent().unwrap_or(Path::new("."));
-        let write = || {
+        let replace_file = || {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             let mut text = serde_json::to_vec_pretty(&self.settings)?;
             text.push(b'\n');
             files::replace(&path, &text)
         };
-        write().map_err(|source| ConfigError::File { path: path.clone(), source })
+        replace_file().map_err(|source| ConfigError::File { path: path.clone(), source })
     }
 
     fn invalid(&self, reason: &str) -> ConfigError {
@@ -226,6 +204,14 @@ impl std::fmt::Debug for DockerConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("DockerConfig").field("path", &self.path).finish_non_exhaustive()
     }
+}
+
+/// Decodes `USER:PASSWORD` in Base64. Like Docker, ignores line breaks and NULs after the password.
+fn decode_auth(auth: &str) -> Option<(String, String)> {
+    let compact: String = auth.split_whitespace().collect();
+    let decoded = String::from_utf8(BASE64_STANDARD.decode(compact).ok()?).ok()?;
+    let (username, password) = decoded.split_once(':')?;
+    Some((username.to_owned(), password.trim_end_matches('\0').to_owned()))
 }
 
 fn parse(bytes: &[u8], origin: &str) -> Result<Map<String, Value>, ConfigError> {
@@ -241,7 +227,7 @@ fn parse(bytes: &[u8], origin: &str) -> Result<Map<String, Value>, ConfigError> 
     })
 }
 
-/// The key under which Docker stores a registry.
+/// The key under which Docker stores a registry. An empty name means Docker Hub.
 fn storage_key(registry: &str) -> String {
     match registry_of(registry) {
         Some("" | "docker.io") => HUB_KEY.to_owned(),
@@ -262,10 +248,11 @@ fn find_entry<'a>(
 }
 
 fn is_same_registry(key: &str, registry: &str) -> bool {
-    registry_of(key).is_some_and(|key| Some(key) == registry_of(registry))
+    registry_of(key).is_some() && registry_of(key) == registry_of(registry)
 }
 
-/// The registry that a key names. `None` for Podman's keys that only cover a namespace in it.
+/// The registry that a key names. Old keys end with the API path `v1` or `v2`. `None` for Podman's
+/// keys that only cover a namespace in it.
 fn registry_of(key: &str) -> Option<&str> {
     let rest = key.strip_prefix("https://").or(key.strip_prefix("http://")).unwrap_or(key);
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));

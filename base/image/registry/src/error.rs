@@ -7,40 +7,29 @@ use http::StatusCode;
 
 use oci::{Digest, InvalidDigest, manifest};
 
-/// A request to a registry failed. In all variants, `subject` is the image, `login` or `search`. If
-/// the registry has refused the request, `reason` is the explanation in its response.
+/// A request to a registry failed. `subject` is the name of the image, or the word `login` or
+/// `search`. If the registry has refused the request, `reason` is the explanation in its response.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The registry does not have the repository, tag, manifest or blob.
     #[error("{subject} not found in registry {registry}: {reason}")]
     NotFound { subject: String, registry: String, reason: String },
-    /// The registry refuses access. Many registries do the same for a missing repository.
+    /// The registry refuses the `action` (`pull` or `push`). Many do so for a missing repository.
     #[error(
         "{action} access denied for {subject}, repository does not exist or may require \
          'swarmctl login': {reason}"
     )]
-    Denied {
-        /// `pull` or `push`.
-        action: &'static str,
-        subject: String,
-        reason: String,
-    },
+    Denied { action: &'static str, subject: String, reason: String },
     /// The registry refuses the user name, password or token.
     #[error("registry {registry} refused the credentials for {subject}: {reason}")]
     InvalidCredentials { subject: String, registry: String, reason: String },
     /// The registry sent an unexpected status. 429 means that its rate limit is exceeded.
     #[error("registry {registry} responded to the request for {subject} with {status}: {reason}")]
     Status { subject: String, registry: String, status: StatusCode, reason: String },
-    /// No connection, or an interrupted one.
+    /// No connection, or an interrupted one. If `is_temporary`, a retry can succeed unchanged.
     #[error("cannot reach registry {registry} for {subject}: {reason}")]
-    Unreachable {
-        subject: String,
-        registry: String,
-        reason: String,
-        /// Whether another attempt can succeed without a change of settings.
-        is_temporary: bool,
-    },
+    Unreachable { subject: String, registry: String, reason: String, is_temporary: bool },
     /// The response does not follow the protocol.
     #[error("registry {registry} sent an invalid response for {subject}: {reason}")]
     InvalidResponse { subject: String, registry: String, reason: String },
@@ -48,36 +37,15 @@ pub enum Error {
     #[error(
         "registry {registry} sent wrong content for {subject}: expected {expected}, got {actual}"
     )]
-    WrongContent {
-        subject: String,
-        registry: String,
-        /// The digest of the requested content.
-        expected: Digest,
-        /// The digest of the received content.
-        actual: Digest,
-    },
-    /// The content does not have the expected size.
+    WrongContent { subject: String, registry: String, expected: Digest, actual: Digest },
+    /// The content does not have the size that the manifest states.
     #[error(
         "registry {registry} sent {actual} bytes for {digest} of {subject}, expected {expected}"
     )]
-    WrongSize {
-        subject: String,
-        registry: String,
-        digest: Digest,
-        /// The size in the manifest.
-        expected: u64,
-        /// The size in the response.
-        actual: u64,
-    },
-    /// A manifest or configuration is larger than allowed.
+    WrongSize { subject: String, registry: String, digest: Digest, expected: u64, actual: u64 },
+    /// `what`, which is `the manifest` or `the configuration`, is larger than allowed.
     #[error("registry {registry} sent more than {limit} bytes for {what} of {subject}")]
-    TooLarge {
-        /// `the manifest` or `the configuration`.
-        what: &'static str,
-        subject: String,
-        registry: String,
-        limit: u64,
-    },
+    TooLarge { what: &'static str, subject: String, registry: String, limit: u64 },
     /// The manifest cannot be used.
     #[error(transparent)]
     Manifest(#[from] manifest::Error),
@@ -91,13 +59,8 @@ pub enum Error {
     #[error("invalid registry settings in {}: {reason}", path.display())]
     Settings { path: PathBuf, reason: String },
     /// The registry has failed, and so have some of its mirrors.
-    #[error("{registry} ({mirrors})")]
-    WithMirrors {
-        /// The error of the registry.
-        registry: Box<Error>,
-        /// The errors of the mirrors.
-        mirrors: String,
-    },
+    #[error("{registry_error} ({mirror_errors})")]
+    WithMirrors { registry_error: Box<Error>, mirror_errors: String },
     /// The file to upload cannot be used.
     #[error("cannot upload {}", path.display())]
     File {
@@ -124,24 +87,24 @@ impl Error {
         match self.without_mirrors() {
             Self::Unreachable { .. } => true,
             Self::Status { status, .. } => is_temporary_status(*status),
-            _other => false,
+            _ => false,
         }
     }
 
     /// The error of the registry itself, without the errors of mirrors.
     fn without_mirrors(&self) -> &Self {
         match self {
-            Self::WithMirrors { registry, .. } => registry,
+            Self::WithMirrors { registry_error, .. } => registry_error,
             other => other,
         }
     }
 
-    /// Adds the errors of mirrors.
-    pub(crate) fn with_mirrors(self, mirrors: &[String]) -> Self {
-        if mirrors.is_empty() {
+    /// Adds the error texts of mirrors, if there are any.
+    pub(crate) fn with_mirrors(self, texts: &[String]) -> Self {
+        if texts.is_empty() {
             return self;
         }
-        Self::WithMirrors { registry: Box::new(self), mirrors: mirrors.join("; ") }
+        Self::WithMirrors { registry_error: Box::new(self), mirror_errors: texts.join("; ") }
     }
 
     /// The cause, without the image and the registry.
@@ -157,7 +120,7 @@ impl Error {
         }
     }
 
-    /// Whether the same request can succeed later.
+    /// Whether the same request can succeed later. Errors of mirrors are only added after this.
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Self::Unreachable { is_temporary, .. } => *is_temporary,
@@ -167,9 +130,12 @@ impl Error {
 }
 
 fn is_temporary_status(status: StatusCode) -> bool {
-    status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED
-        || status == StatusCode::TOO_MANY_REQUESTS
-        || status == StatusCode::REQUEST_TIMEOUT
+    match status {
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => true,
+        // A missing feature does not appear with a retry.
+        StatusCode::NOT_IMPLEMENTED => false,
+        _ => status.is_server_error(),
+    }
 }
 
 impl From<tls_client::PemFileError> for Error {

@@ -8,6 +8,7 @@ mod credentials;
 mod docker_config;
 mod error;
 
+// Only the fuzz targets use this.
 #[doc(hidden)]
 pub use client::parse_challenge;
 pub use client::{

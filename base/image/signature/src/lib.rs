@@ -14,14 +14,14 @@ pub use private_key::{KeyFile, PrivateKey};
 pub use public_key::PublicKey;
 pub use verify::{Unverified, Verified, verify};
 
-/// Maximum size of a signed message, also with its signature. Real ones have less than 1 KiB.
+/// Maximum size of a signed message, or of a bundle with it. Real ones have less than 1 KiB.
 pub const BYTES_MAX: usize = 16 << 10;
 
 /// A key cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    #[error("expected one key in PEM format, which starts with `-----BEGIN {0}-----`")]
-    NotPem(&'static str),
+    #[error("expected one key in PEM format, which starts with `-----BEGIN {label}-----`")]
+    NotPem { label: &'static str },
     #[error("expected a {expected}, but found {found:?}")]
     WrongKind { expected: &'static str, found: String },
     #[error("the key is damaged, or is not an ECDSA key for the curve P-256")]
@@ -30,12 +30,11 @@ pub enum KeyError {
     WrongPassword,
 }
 
-/// The PEM block of a file that must have exactly one. `expected` is the label for the error.
-fn pem_block(text: &str, expected: &'static str) -> Result<pem::Pem, KeyError> {
-    let mut blocks = pem::parse_many(text).unwrap_or_default();
-    match blocks.pop() {
-        Some(block) if blocks.is_empty() => Ok(block),
-        _ => Err(KeyError::NotPem(expected)),
+/// The PEM block of a file that must have exactly one. `label` is only shown in the error.
+fn pem_block(text: &str, label: &'static str) -> Result<pem::Pem, KeyError> {
+    match pem::parse_many(text).map(<[pem::Pem; 1]>::try_from) {
+        Ok(Ok([block])) => Ok(block),
+        _ => Err(KeyError::NotPem { label }),
     }
 }
 

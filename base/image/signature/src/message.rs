@@ -71,7 +71,7 @@ pub fn to_bundle(signature: &Signature, key: &PublicKey) -> Option<Vec<u8>> {
 }
 
 /// The message with which cosign 3 approves a manifest or index.
-pub(crate) fn approval(digest: Digest) -> String {
+pub(crate) fn approving_statement(digest: Digest) -> String {
     let statement = json!({
         "_type": "https://in-toto.io/Statement/v1",
         "subject": [{"digest": {"sha256": digest.hex()}, "annotations": {}}],
@@ -85,8 +85,8 @@ pub(crate) fn encode_statement(statement: &str) -> String {
     format!("{STATEMENT_PREFIX}{} {statement}", statement.len())
 }
 
-/// The manifest or index that a message approves.
-pub(crate) fn approved_digest(message: &str) -> Option<Digest> {
+/// The manifest or index that a message signs. Statements of other kinds sign none.
+pub(crate) fn signed_digest(message: &str) -> Option<Digest> {
     if let Some(rest) = message.strip_prefix(STATEMENT_PREFIX) {
         let (_len, json) = rest.split_once(' ')?;
         let statement: Value = serde_json::from_str(json).ok()?;

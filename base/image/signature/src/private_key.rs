@@ -31,7 +31,8 @@ impl FromStr for KeyFile {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
-        let block = pem_block(text, "PRIVATE KEY")?;
+        let label_for_errors = "PRIVATE KEY";
+        let block = pem_block(text, label_for_errors)?;
         let format = match block.tag() {
             "PRIVATE KEY" => Format::Pkcs8,
             "ENCRYPTED PRIVATE KEY" => Format::EncryptedPkcs8,
@@ -59,9 +60,10 @@ impl KeyFile {
         match self.format {
             Format::Pkcs8 => PrivateKey::from_pkcs8(&self.content),
             Format::EncryptedPkcs8 => {
-                let info = EncryptedPrivateKeyInfo::try_from(&self.content[..]);
-                let plain = info.map_err(|_| KeyError::Unsupported)?.decrypt(password);
-                PrivateKey::from_pkcs8(plain.map_err(|_| KeyError::WrongPassword)?.as_bytes())
+                let info = EncryptedPrivateKeyInfo::try_from(&self.content[..])
+                    .map_err(|_| KeyError::Unsupported)?;
+                let plain = info.decrypt(password).map_err(|_| KeyError::WrongPassword)?;
+                PrivateKey::from_pkcs8(plain.as_bytes())
             }
             Format::Cosign => PrivateKey::from_pkcs8(&cosign_key::open(&self.content, password)?),
         }
@@ -73,15 +75,15 @@ pub struct PrivateKey(EcdsaKeyPair);
 
 impl PrivateKey {
     fn from_pkcs8(der: &[u8]) -> Result<Self, KeyError> {
-        let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
-        let pair = EcdsaKeyPair::from_pkcs8(algorithm, der, &SystemRandom::new());
-        pair.map(Self).map_err(|_| KeyError::Unsupported)
+        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, der, &SystemRandom::new())
+            .map(Self)
+            .map_err(|_| KeyError::Unsupported)
     }
 
     #[must_use]
     pub fn public_key(&self) -> PublicKey {
-        let point = self.0.public_key().as_ref().to_vec();
-        PublicKey { point }
+        let uncompressed_point = self.0.public_key().as_ref();
+        PublicKey { point: uncompressed_point.to_vec() }
     }
 
     /// Signs the manifest or index with this digest, in the format of cosign 2.
@@ -90,15 +92,15 @@ impl PrivateKey {
         self.sign_message(message::simple_signing(repository, digest))
     }
 
-    /// Signs the manifest or index with this digest, in the format of cosign 3.
+    /// Signs the manifest or index with this digest, as an in-toto statement like cosign 3.
     #[must_use]
     pub fn sign_statement(&self, digest: Digest) -> Signature {
-        self.sign_message(message::approval(digest))
+        self.sign_message(message::approving_statement(digest))
     }
 
     pub(crate) fn sign_message(&self, message: String) -> Signature {
-        let signed = self.0.sign(&SystemRandom::new(), message.as_bytes());
-        let value = BASE64_STANDARD.encode(signed.expect("the kernel provides random numbers"));
-        Signature { message, value }
+        let random = SystemRandom::new();
+        let signed = self.0.sign(&random, message.as_bytes()).expect("the kernel has randomness");
+        Signature { message, value: BASE64_STANDARD.encode(signed) }
     }
 }

@@ -3,7 +3,7 @@
 use oci::Digest;
 use types::trust::Signature;
 
-use crate::{BYTES_MAX, PublicKey, message};
+use crate::{BYTES_MAX as MESSAGE_BYTES_MAX, PublicKey, message};
 
 /// A valid signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Unverified {
     OtherKeys,
 }
 
-/// Finds a signature of one of the keys for one of the digests of an image.
+/// Finds a signature of one of the keys for one of an image's digests: of its manifest or an index.
 ///
 /// As in cosign, the repository named in a signature is ignored, so that an image stays signed when
 /// it is copied to another registry.
@@ -34,9 +34,11 @@ pub fn verify(
     keys: &[PublicKey],
 ) -> Result<Verified, Unverified> {
     let mut reason = Unverified::Unsigned;
-    for signature in signatures.iter().filter(|signature| signature.message.len() <= BYTES_MAX) {
-        let approved = message::approved_digest(&signature.message);
-        let Some(digest) = approved.filter(|digest| digests.contains(digest)) else { continue };
+    // Registries are not trusted, so messages far larger than real ones are not parsed.
+    let is_small = |signature: &&Signature| signature.message.len() <= MESSAGE_BYTES_MAX;
+    for signature in signatures.iter().filter(is_small) {
+        let signed = message::signed_digest(&signature.message);
+        let Some(digest) = signed.filter(|digest| digests.contains(digest)) else { continue };
         if let Some(key) = keys.iter().find(|key| key.has_signed(signature)) {
             return Ok(Verified { signature: signature.clone(), key: key.clone(), digest });
         }

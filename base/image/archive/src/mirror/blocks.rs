@@ -9,7 +9,7 @@ use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use rustix::fs::{SeekFrom, Stat};
 use rustix::io::Errno;
 
-use super::frame::{BLOCK_BYTES, Block, Key, put_block, put_size};
+use super::frame::{BLOCK_BYTES, Block, Key, Tag, put_block, put_size};
 
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -68,7 +68,7 @@ impl Blocks {
             fill(file, offset, data)?;
             let ciphertext = &mut self.ciphertext[..length];
             ciphertext.copy_from_slice(data);
-            let block = Block { offset, tag: tag(&self.key, ciphertext) };
+            let block = Block { offset, tag: compute_tag(&self.key, ciphertext) };
             let is_new = old_blocks.next_if(|old| old.offset == offset) != Some(&block);
             put_block(out, block, data, is_new)?;
             blocks.push(block);
@@ -87,12 +87,12 @@ impl Blocks {
     ) -> io::Result<bool> {
         let data = &mut self.buffer[..length];
         fill(file, block.offset, data)?;
-        Ok(tag(&self.key, data) == block.tag)
+        Ok(compute_tag(&self.key, data) == block.tag)
     }
 }
 
 /// Computes the tag of a block. Overwrites `data` with its ciphertext.
-fn tag(key: &LessSafeKey, data: &mut [u8]) -> [u8; 16] {
+fn compute_tag(key: &LessSafeKey, data: &mut [u8]) -> Tag {
     let nonce = Nonce::assume_unique_for_key([0; 12]);
     let sealed = key.seal_in_place_separate_tag(nonce, Aad::empty(), data);
     let mut tag = [0; 16];

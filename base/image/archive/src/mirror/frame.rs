@@ -1,28 +1,33 @@
-//! The wire format of a *pass*, which sends the changes of a directory to its copy. Numbers have 8
-//! bytes in little-endian order, texts start with their length, and frames with their type.
+//! The wire format of a *pass*, which sends the changes of a directory to its copy: the frame
+//! `Begin`, any number of `Create`, `Update` and `Remove`, and `End`. Numbers have 8 bytes in
+//! little-endian order, byte strings start with their length, and frames with their type.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 
+use crate::reader::PERMISSION_BITS;
 use crate::xattrs::XATTR_BYTES_MAX;
 use crate::{Entry, Kind, ModifiedAt};
 
 /// Size of the parts in which files are compared and sent.
 pub(super) const BLOCK_BYTES: usize = 64 << 10;
 /// Maximum length of a path, or of an extended attribute.
-const TEXT_BYTES_MAX: usize = XATTR_BYTES_MAX;
+const STRING_BYTES_MAX: usize = XATTR_BYTES_MAX;
 /// Maximum size of all extended attributes of a file, as in an archive.
 const ALL_XATTRS_BYTES_MAX: usize = 1 << 20;
 /// Takes the place of an offset after the last block of a file. The size of the file follows.
 const NO_BLOCK: u64 = u64::MAX;
 
+// The types of frames.
 const CREATE: u64 = 1;
 const UPDATE: u64 = 2;
 const REMOVE: u64 = 3;
 const END: u64 = 4;
 const BEGIN: u64 = 5;
 
-/// The secret key for *tags*, the keyed hashes by which blocks are compared.
+/// A keyed hash, by which blocks are compared.
+pub(super) type Tag = [u8; 16];
+/// The secret key for tags.
 pub(super) type Key = [u8; 16];
 
 /// A change of the copy.
@@ -44,7 +49,7 @@ impl Frame {
         match self {
             Self::Create(entry) => put_number(out, CREATE).and_then(|()| put_entry(out, entry)),
             Self::Update(entry) => put_number(out, UPDATE).and_then(|()| put_entry(out, entry)),
-            Self::Remove(path) => put_number(out, REMOVE).and_then(|()| put_text(out, path)),
+            Self::Remove(path) => put_number(out, REMOVE).and_then(|()| put_bytes(out, path)),
             Self::End => put_number(out, END),
             Self::Begin(key) => put_number(out, BEGIN).and_then(|()| out.write_all(key)),
         }
@@ -54,7 +59,7 @@ impl Frame {
         Ok(match get_number(input)? {
             CREATE => Self::Create(get_entry(input)?),
             UPDATE => Self::Update(get_entry(input)?),
-            REMOVE => Self::Remove(get_text(input)?),
+            REMOVE => Self::Remove(get_bytes(input)?),
             END => Self::End,
             BEGIN => Self::Begin(get_array(input)?),
             _ => return Err(invalid("type of change")),
@@ -66,10 +71,10 @@ impl Frame {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Block {
     pub(super) offset: u64,
-    pub(super) tag: [u8; 16],
+    pub(super) tag: Tag,
 }
 
-/// Writes the offset, length and tag of a block, and its data if the receiver lacks it.
+/// Writes the offset, length and tag of a block. If it `is_new` to the receiver, its data follows.
 pub(super) fn put_block(
     out: &mut impl Write,
     block: Block,
@@ -103,15 +108,13 @@ pub(super) enum Part<'a> {
 
 pub(super) fn get_part<'a>(input: &mut impl Read, buffer: &'a mut [u8]) -> io::Result<Part<'a>> {
     let offset = get_number(input)?;
-    // The size of the block, or after `NO_BLOCK` that of the file.
-    let size = get_number(input)?;
     if offset == NO_BLOCK {
-        return Ok(Part::Size(size));
+        return get_number(input).map(Part::Size);
     }
-    let length = usize::try_from(size).unwrap_or(usize::MAX);
+    let length = usize::try_from(get_number(input)?).unwrap_or(usize::MAX);
     let data = buffer.get_mut(..length).ok_or_else(|| invalid("size of a block"))?;
     let tag = get_array(input)?;
-    let is_new = u8::from_le_bytes(get_array(input)?) != 0;
+    let is_new = get_array::<1>(input)? != [0];
     if is_new {
         input.read_exact(data)?;
     }
@@ -119,8 +122,8 @@ pub(super) fn get_part<'a>(input: &mut impl Read, buffer: &'a mut [u8]) -> io::R
 }
 
 fn put_entry(out: &mut impl Write, entry: &Entry) -> io::Result<()> {
-    // The kinds have the numbers of tar's type flags.
-    let (kind, target, major, minor): (u32, &[u8], u32, u32) = match &entry.kind {
+    // The type flags are those of tar. Fields that a kind does not have are empty or 0.
+    let (type_flag, target, major, minor): (u32, &[u8], u32, u32) = match &entry.kind {
         Kind::File => (0, &[], 0, 0),
         Kind::Hardlink { target } => (1, target.as_slice(), 0, 0),
         Kind::Symlink { target } => (2, target.as_slice(), 0, 0),
@@ -130,16 +133,16 @@ fn put_entry(out: &mut impl Write, entry: &Entry) -> io::Result<()> {
         Kind::Fifo => (6, &[], 0, 0),
     };
     let time = entry.modified_at;
-    for number in [kind, major, minor, entry.mode, entry.uid, entry.gid, time.nanos] {
+    for number in [type_flag, major, minor, entry.mode, entry.uid, entry.gid, time.nanos] {
         put_number(out, number.into())?;
     }
     put_number(out, time.secs.cast_unsigned())?;
-    put_text(out, &entry.path)?;
-    put_text(out, target)?;
+    put_bytes(out, &entry.path)?;
+    put_bytes(out, target)?;
     put_number(out, entry.xattrs.len() as u64)?;
     for (name, value) in &entry.xattrs {
-        put_text(out, name)?;
-        put_text(out, value)?;
+        put_bytes(out, name)?;
+        put_bytes(out, value)?;
     }
     Ok(())
 }
@@ -151,11 +154,11 @@ fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
         let valid = u32::try_from(get_number(input)?).ok().filter(|number| *number < u32::MAX);
         *number = valid.ok_or_else(|| invalid("number"))?;
     }
-    let [kind, major, minor, mode, uid, gid, nanos] = numbers;
+    let [type_flag, major, minor, mode, uid, gid, nanos] = numbers;
     let secs = get_number(input)?.cast_signed();
-    let path = get_text(input)?;
-    let target = get_text(input)?;
-    let kind = match kind {
+    let path = get_bytes(input)?;
+    let target = get_bytes(input)?;
+    let kind = match type_flag {
         0 => Kind::File,
         1 => Kind::Hardlink { target },
         2 => Kind::Symlink { target },
@@ -166,12 +169,13 @@ fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
         _ => return Err(invalid("type of file")),
     };
     let mut xattrs = BTreeMap::new();
-    let mut bytes = 0;
+    let mut xattrs_bytes = 0;
     for _ in 0..get_number(input)? {
-        let name = get_text(input)?;
-        let value = get_text(input)?;
-        bytes += size_of::<[Vec<u8>; 2]>() + name.len() + value.len();
-        if bytes > ALL_XATTRS_BYTES_MAX || !crate::xattrs::is_portable(&name) {
+        let name = get_bytes(input)?;
+        let value = get_bytes(input)?;
+        // The two vectors count too, so that the number of empty attributes is limited.
+        xattrs_bytes += 2 * size_of::<Vec<u8>>() + name.len() + value.len();
+        if xattrs_bytes > ALL_XATTRS_BYTES_MAX || !crate::xattrs::is_portable(&name) {
             return Err(invalid("extended attribute"));
         }
         xattrs.insert(name, value);
@@ -179,7 +183,7 @@ fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
     Ok(Entry {
         kind,
         path,
-        mode: mode & 0o7777,
+        mode: mode & PERMISSION_BITS,
         uid,
         gid,
         modified_at: ModifiedAt { secs, nanos },
@@ -201,19 +205,19 @@ fn get_array<const BYTES: usize>(input: &mut impl Read) -> io::Result<[u8; BYTES
     Ok(bytes)
 }
 
-fn put_text(out: &mut impl Write, text: &[u8]) -> io::Result<()> {
-    put_number(out, text.len() as u64)?;
-    out.write_all(text)
+fn put_bytes(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+    put_number(out, bytes.len() as u64)?;
+    out.write_all(bytes)
 }
 
-fn get_text(input: &mut impl Read) -> io::Result<Vec<u8>> {
+fn get_bytes(input: &mut impl Read) -> io::Result<Vec<u8>> {
     let length = usize::try_from(get_number(input)?).unwrap_or(usize::MAX);
-    if length > TEXT_BYTES_MAX {
+    if length > STRING_BYTES_MAX {
         return Err(invalid("length of a text"));
     }
-    let mut text = vec![0; length];
-    input.read_exact(&mut text)?;
-    Ok(text)
+    let mut bytes = vec![0; length];
+    input.read_exact(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn invalid(what: &str) -> io::Error {

@@ -1,5 +1,5 @@
-//! Applies *passes*, each with the changes of a directory since the previous one, to its copy. No
-//! other program may use the copy, and no pass can change files outside of it.
+//! Applies *passes* to the copy of a directory, such as a volume that moves. Each has the changes
+//! since the previous one. No other program may use the copy, and no pass can leave it.
 
 use std::io::{self, ErrorKind, Read};
 use std::panic::resume_unwind;
@@ -21,6 +21,7 @@ impl Receiver {
     /// Uses the empty directory `path`, which error messages call `what`. `trash`, on the same file
     /// system, receives removed directories.
     pub fn new(path: &Path, trash: &Path, what: &str) -> Result<Self, Error> {
+        // Each of the two threads needs its own tree. An exact one keeps all metadata.
         let tree = || Tree::exact(path, trash, what);
         Ok(Self {
             creator: Creator { tree: tree()?, what: what.to_owned(), buffer: vec![0; BLOCK_BYTES] },
@@ -37,7 +38,7 @@ impl Receiver {
             let writing = builder
                 .spawn_scoped(scope, || writer.run(batches))
                 .map_err(|error| Error::file("write", Path::new(&creator.what), error))?;
-            let created = creator.pass(input, queue);
+            let created = creator.apply_pass(input, queue);
             // The writer's error wins, because the creator only sees that the queue is closed.
             writing.join().unwrap_or_else(|panic| resume_unwind(panic)).and(created)
         })
@@ -57,25 +58,25 @@ struct Creator {
 }
 
 impl Creator {
-    fn pass(&mut self, input: &mut impl Read, mut queue: Queue) -> Result<(), Error> {
+    fn apply_pass(&mut self, input: &mut impl Read, mut queue: Queue) -> Result<(), Error> {
         loop {
             match Frame::read(input).map_err(|error| unreadable(&self.what, error))? {
-                Frame::Begin(key) => queue.push(Step::Begin(key))?,
+                Frame::Begin(hash_key) => queue.push(Step::Begin(hash_key))?,
                 Frame::Create(entry) if entry.kind == Kind::File => {
-                    let (_, name) = self.enter(&entry.path)?;
-                    let file = self.tree.file(name)?;
-                    queue.push(Step::Open { file, entry, known_size: Some(0) })?;
+                    let (_parents, name) = self.enter(&entry.path)?;
+                    let new_file = self.tree.file(name)?;
+                    queue.push(Step::Open { file: new_file, entry, known_size: Some(0) })?;
                     self.queue_blocks(input, &mut queue)?;
                 }
                 Frame::Create(entry) => self.create_other(&entry)?,
                 Frame::Update(entry) => {
-                    let (_, name) = self.enter(&entry.path)?;
+                    let (_parents, name) = self.enter(&entry.path)?;
                     let file = self.tree.existing_file(name)?;
                     queue.push(Step::Open { file, entry, known_size: None })?;
                     self.queue_blocks(input, &mut queue)?;
                 }
                 Frame::Remove(path) => {
-                    let (_, name) = self.enter(&path)?;
+                    let (_parents, name) = self.enter(&path)?;
                     self.tree.remove(name)?;
                 }
                 Frame::End => return queue.flush(),
@@ -106,16 +107,15 @@ impl Creator {
         Ok((names, name))
     }
 
-    /// Reads the blocks of a file and its size, and queues them for the writer.
+    /// Queues the blocks of a file and its size for the writer. Unchanged blocks have no data.
     fn queue_blocks(&mut self, input: &mut impl Read, queue: &mut Queue) -> Result<(), Error> {
         loop {
-            match get_part(input, &mut self.buffer)
-                .map_err(|error| unreadable(&self.what, error))?
-            {
+            let part = get_part(input, &mut self.buffer);
+            match part.map_err(|error| unreadable(&self.what, error))? {
                 Part::Block { block, length, data } => {
-                    queue.push(Step::Block { block, length, data: data.map(<[u8]>::to_vec) })?
+                    queue.push(Step::Block { block, length, data: data.map(<[u8]>::to_vec) })?;
                 }
-                Part::Size(size) => return queue.push(Step::Close(size)),
+                Part::Size(final_size) => return queue.push(Step::Close { final_size }),
             }
         }
     }

@@ -1,4 +1,6 @@
-//! Sends a directory in *passes*, each with the files that have changed since the previous one.
+//! Sends a directory in *passes*. A pass consists of the frames `Begin`, then `Create`, `Update` or
+//! `Remove` for each change since the previous pass, and `End`. A file is not read again if its
+//! [`Stamp`] is unchanged and was *settled*: so old that any later change must give it a new one.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -11,16 +13,16 @@ use super::frame::{Block, Frame, Key};
 use super::{check_depth, is_copied};
 use crate::links::Links;
 use crate::packer::{child_path, is_gone, with_path};
+use crate::reader::PERMISSION_BITS;
 use crate::{Descriptors, Entry, Kind, ModifiedAt, Node, xattrs};
 
-/// Ext4, XFS, Btrfs and F2FS, from `linux/magic.h`. They update the time of a file when a program
-/// first writes to its memory mapping after a sync. On other file systems, such as tmpfs, each pass
-/// reads all files.
+/// The numbers of ext4, XFS, Btrfs and F2FS in `linux/magic.h`. They update a file's time at the
+/// first write to its memory mapping after a sync. On others, each pass reads all files.
 const FILE_SYSTEMS_WITH_TIMES: [u64; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
 /// File times are coarse: within this period after a change, another one can leave them the same.
-const RECENT_SECS: i64 = 2;
+const TIME_GRANULARITY_SECS: i64 = 2;
 
-/// Sends the passes for one copy. After an error, the copy is unusable.
+/// Sends the passes that keep one copy of a directory current. After an error, it is unusable.
 pub struct Sender {
     descriptors: Descriptors,
     key: Key,
@@ -37,8 +39,14 @@ struct Sent {
     content: Content,
 }
 
-/// The inode of a file, its size, and the time of its last change in seconds and nanoseconds.
-type Stamp = (u64, i64, i64, u32);
+/// The metadata by which a change of a file is noticed.
+#[derive(PartialEq, Eq)]
+struct Stamp {
+    inode: u64,
+    size: i64,
+    changed_secs: i64,
+    changed_nanos: u32,
+}
 
 enum Content {
     /// The children, sorted by name.
@@ -69,13 +77,13 @@ impl Sender {
         out: &mut impl Write,
     ) -> io::Result<()> {
         let root = Node::at(CWD, directory)?;
-        let has_times = FILE_SYSTEMS_WITH_TIMES.contains(&root.file_system()?);
+        let has_times = FILE_SYSTEMS_WITH_TIMES.contains(&root.file_system_magic()?);
         let opened = root.open_directory()?;
         // Without a sync, a program can change a mapped page again and leave the file's time as is.
-        let settled_before = match now_secs {
-            Some(secs) if has_times && syncfs(&opened).is_ok() => Some(secs - RECENT_SECS),
-            Some(_) | None => None,
-        };
+        // So if the sync fails, no stamp is settled, and the next pass reads the files again.
+        let is_synced = now_secs.is_some() && has_times && syncfs(&opened).is_ok();
+        let settled_before =
+            now_secs.filter(|_| is_synced).map(|secs| secs - TIME_GRANULARITY_SECS);
         Frame::Begin(self.key).write(out)?;
         let mut pass = Pass {
             descriptors: &self.descriptors,
@@ -112,27 +120,28 @@ impl<W: Write> Pass<'_, W> {
     ) -> io::Result<Sent> {
         let stat = node.stat();
         let is_unchanged = previous.as_ref().is_some_and(|sent| sent.stamp == Some(stamp(stat)));
-        let link_target =
+        let hard_link_target =
             if node.is_directory() { None } else { self.links.earlier_path(stat, path) };
-        let content = match (link_target, previous.map(|sent| sent.content)) {
+        let content = match (hard_link_target, previous.map(|sent| sent.content)) {
             (Some(target), _) => self.send_other(path, stat, Kind::Hardlink { target })?,
             (None, Some(Content::File(blocks))) if is_unchanged => Content::File(blocks),
-            (None, previous) if node.is_directory() => {
-                let children = match previous {
+            (None, old_content) if node.is_directory() => {
+                let children = match old_content {
                     Some(Content::Directory(children)) => Some(children),
                     Some(Content::File(_) | Content::Other) | None => None,
                 };
                 if !is_unchanged || children.is_none() {
                     let directory =
                         node.open_directory().map_err(|error| with_path(path, error))?;
-                    let xattrs = xattrs::of_file(directory)?;
-                    Frame::Create(entry(path, stat, Kind::Directory, xattrs)).write(self.out)?;
+                    let xattrs = xattrs::portable_attributes(directory)?;
+                    let entry = new_entry(path, stat, Kind::Directory, xattrs);
+                    Frame::Create(entry).write(self.out)?;
                 }
                 let old_children = children.unwrap_or_default();
                 Content::Directory(self.send_children(path, node, old_children, depth)?)
             }
-            (None, previous) if node.kind() == FileType::RegularFile => Content::File(
-                self.send_file(path, node, previous).map_err(|error| with_path(path, error))?,
+            (None, old_content) if node.kind() == FileType::RegularFile => Content::File(
+                self.send_file(path, node, old_content).map_err(|error| with_path(path, error))?,
             ),
             (None, _) => self.send_other(path, stat, special_kind(node)?)?,
         };
@@ -155,6 +164,7 @@ impl<W: Write> Pass<'_, W> {
         };
         let mut previous = previous.into_vec().into_iter().peekable();
         let mut children = Vec::with_capacity(names.len());
+        // Both lists are sorted by name, so an old child that is passed over has been removed.
         for name in names {
             while let Some(removed) = previous.next_if(|sent| *sent.name < *name.as_slice()) {
                 Frame::Remove(child_path(path, &removed.name)).write(self.out)?;
@@ -164,16 +174,16 @@ impl<W: Write> Pass<'_, W> {
                 children.extend(old_child);
                 continue;
             }
-            let path = child_path(path, &name);
+            let entry_path = child_path(path, &name);
             let node = match Node::at(directory, name.as_slice()) {
                 Err(error) if is_gone(&error) => None,
-                node => Some(node.map_err(|error| with_path(&path, error))?),
+                node => Some(node.map_err(|error| with_path(&entry_path, error))?),
             };
             match node.filter(|node| is_copied(node.kind())) {
                 Some(node) => {
-                    children.push(self.send(&path, &name, &node, old_child, depth + 1)?)
+                    children.push(self.send(&entry_path, &name, &node, old_child, depth + 1)?)
                 }
-                None if old_child.is_some() => Frame::Remove(path).write(self.out)?,
+                None if old_child.is_some() => Frame::Remove(entry_path).write(self.out)?,
                 None => {}
             }
         }
@@ -190,7 +200,7 @@ impl<W: Write> Pass<'_, W> {
         previous: Option<Content>,
     ) -> io::Result<Box<[Block]>> {
         let file = node.open_file(self.descriptors)?;
-        let entry = entry(path, node.stat(), Kind::File, xattrs::of_file(&file)?);
+        let entry = new_entry(path, node.stat(), Kind::File, xattrs::portable_attributes(&file)?);
         let (frame, blocks) = match previous {
             Some(Content::File(blocks)) => (Frame::Update(entry), blocks),
             Some(Content::Directory(_) | Content::Other) | None => {
@@ -202,24 +212,25 @@ impl<W: Write> Pass<'_, W> {
     }
 
     fn send_other(&mut self, path: &[u8], stat: &Stat, kind: Kind) -> io::Result<Content> {
-        Frame::Create(entry(path, stat, kind, BTreeMap::new())).write(self.out)?;
+        Frame::Create(new_entry(path, stat, kind, BTreeMap::new())).write(self.out)?;
         Ok(Content::Other)
     }
 }
 
 fn stamp(stat: &Stat) -> Stamp {
-    let nanos = u32::try_from(stat.st_ctime_nsec).unwrap_or_default();
-    (stat.st_ino, stat.st_size, stat.st_ctime, nanos)
+    let changed_nanos = u32::try_from(stat.st_ctime_nsec).unwrap_or_default();
+    Stamp { inode: stat.st_ino, size: stat.st_size, changed_secs: stat.st_ctime, changed_nanos }
 }
 
-/// Recognizes most unchanged files with one system call.
+/// Recognizes most unchanged files with one system call. Those with several hard links are left to
+/// [`Pass::send`], which must see each link.
 fn is_unchanged_file(directory: &Node, sent: &Sent) -> bool {
     matches!(sent.content, Content::File(_))
         && statat(directory, &*sent.name, AtFlags::SYMLINK_NOFOLLOW)
             .is_ok_and(|stat| stat.st_nlink == 1 && sent.stamp == Some(stamp(&stat)))
 }
 
-/// The kind of a symbolic link, device or named pipe.
+/// The kind of a symbolic link, device or named pipe. [`is_copied`] excludes all other types.
 fn special_kind(node: &Node) -> io::Result<Kind> {
     let device = node.stat().st_rdev;
     let major = major(device);
@@ -234,11 +245,11 @@ fn special_kind(node: &Node) -> io::Result<Kind> {
     })
 }
 
-fn entry(path: &[u8], stat: &Stat, kind: Kind, xattrs: BTreeMap<Vec<u8>, Vec<u8>>) -> Entry {
+fn new_entry(path: &[u8], stat: &Stat, kind: Kind, xattrs: BTreeMap<Vec<u8>, Vec<u8>>) -> Entry {
     Entry {
         kind,
         path: path.to_owned(),
-        mode: stat.st_mode & 0o7777,
+        mode: stat.st_mode & PERMISSION_BITS,
         uid: stat.st_uid,
         gid: stat.st_gid,
         modified_at: ModifiedAt {

@@ -11,23 +11,34 @@ use rustix::fs::{CWD, Mode, XattrFlags, fgetxattr, fsetxattr, mknodat};
 use super::*;
 use crate::{Kind, Replaced, TarReader, Tree, extract};
 
+const ARCHIVE: &str = "the archive";
+/// The size of a file that bypasses the packer's buffer.
+const LARGE_BYTES: usize = 300_000;
+/// The size of a hole with which a file is written as a sparse one.
+const LARGE_HOLE_BYTES: u64 = HOLES_BYTES_MIN + (1 << 20);
+
+fn new_packer<W: Write>(out: W, ids: Ids) -> Packer<W> {
+    Packer::new(out, Descriptors::open().unwrap(), ids)
+}
+
 fn open(path: &Path) -> Node {
     Node::at(CWD, path).unwrap()
 }
 
 /// An archive of `file` and everything below it, in which `file` is called `name`.
 fn pack(name: &[u8], file: &Path) -> Vec<u8> {
-    let mut packer = Packer::new(Vec::new(), Descriptors::open().unwrap(), Ids::default());
+    let mut packer = new_packer(Vec::new(), Ids::default());
     packer.tree(name, &open(file)).unwrap();
     packer.finish().unwrap()
 }
 
-/// Extracts an archive. Without `owners`, all files belong to the user of this process.
+/// Extracts an archive, but replaces no directory with a file or the reverse. Without `owners`, all
+/// files belong to the user of this process.
 fn unpack(archive: &[u8], into: &Path, owners: Option<Ids>) -> Result<(), crate::Error> {
     let root = open(into).open_directory().unwrap();
-    let tree = Tree::at(root, into, "the copy", owners, Replaced::Kept);
-    let mut tar = TarReader::new(archive, "the copy").with_all_holes();
-    extract(&mut tar, tree, "the copy")
+    let tree = Tree::at(root, into, ARCHIVE, owners, Replaced::Kept);
+    let mut tar = TarReader::new(archive, ARCHIVE).with_all_holes();
+    extract(&mut tar, tree, ARCHIVE)
 }
 
 #[test]
@@ -37,19 +48,21 @@ fn extracted_files_are_equal() {
     let to = dir.path().join("to");
     std::fs::create_dir_all(from.join("sub")).unwrap();
     std::fs::create_dir(&to).unwrap();
+    // The name exceeds the 100 bytes of a tar header.
     let long = format!("sub/{}", "long".repeat(60));
     let not_utf8 = Path::new(std::ffi::OsStr::from_bytes(b"sub/\xff\n"));
     std::fs::write(from.join(&long), "text").unwrap();
     std::fs::hard_link(from.join(&long), from.join("same")).unwrap();
-    std::fs::write(from.join(not_utf8), vec![7; 300_000]).unwrap();
+    std::fs::write(from.join(not_utf8), vec![7; LARGE_BYTES]).unwrap();
     symlink("/etc/passwd", from.join("link")).unwrap();
     mknodat(CWD, from.join("fifo"), FileType::Fifo, Mode::RUSR, 0).unwrap();
     let _omitted_socket = std::os::unix::net::UnixListener::bind(from.join("socket")).unwrap();
     let sparse = File::create(from.join("sparse")).unwrap();
-    sparse.write_all_at(b"data", 20 << 20).unwrap();
+    sparse.write_all_at(b"data", LARGE_HOLE_BYTES).unwrap();
     sparse.set_len(1 << 40).unwrap();
     let supports_attributes = fsetxattr(&sparse, "user.a", b"\n\0b", XattrFlags::empty()).is_ok();
-    std::fs::set_permissions(from.join("sub"), std::fs::Permissions::from_mode(0o500)).unwrap();
+    let read_only = std::fs::Permissions::from_mode(0o500);
+    std::fs::set_permissions(from.join("sub"), read_only).unwrap();
 
     let archive = pack(b"new", &from);
     assert!(archive.len() < 1 << 20, "holes are not written");
@@ -67,18 +80,18 @@ fn extracted_files_are_equal() {
         }
     }
     assert_eq!(std::fs::read(new.join("same")).unwrap(), b"text");
-    assert_eq!(std::fs::read(new.join(not_utf8)).unwrap(), vec![7; 300_000]);
+    assert_eq!(std::fs::read(new.join(not_utf8)).unwrap(), vec![7; LARGE_BYTES]);
     assert_eq!(std::fs::read_link(new.join("link")).unwrap(), Path::new("/etc/passwd"));
     assert!(new.join("fifo").metadata().unwrap().file_type().is_fifo());
     assert!(!new.join("socket").exists());
     let copy = File::open(new.join("sparse")).unwrap();
-    assert!(copy.metadata().unwrap().blocks() < 1 << 10, "holes use no space");
-    let mut data = [0; 6];
-    copy.read_exact_at(&mut data, (20 << 20) - 1).unwrap();
-    assert_eq!(&data, b"\0data\0");
+    assert!(copy.metadata().unwrap().blocks() * BLOCK_BYTES < 512 << 10, "holes use no space");
+    let mut buffer = [0; 6];
+    copy.read_exact_at(&mut buffer, LARGE_HOLE_BYTES - 1).unwrap();
+    assert_eq!(&buffer, b"\0data\0");
     if supports_attributes {
-        let length = fgetxattr(&copy, "user.a", &mut data).unwrap();
-        assert_eq!(&data[..length], b"\n\0b");
+        let length = fgetxattr(&copy, "user.a", &mut buffer).unwrap();
+        assert_eq!(&buffer[..length], b"\n\0b");
     }
 }
 
@@ -88,15 +101,14 @@ fn gnu_tar_extracts_sparse_files() {
     let from = dir.path().join("from");
     std::fs::create_dir(&from).unwrap();
     let long = "long".repeat(40);
-    for (name, size) in [("ends with data", (17 << 20) + 4), (long.as_str(), 18 << 20)] {
+    for (name, bytes_after_hole) in [("ends with data", 4), (long.as_str(), 1 << 20)] {
         let file = File::create(from.join(name)).unwrap();
-        file.write_all_at(b"data", 17 << 20).unwrap();
-        file.set_len(size).unwrap();
+        file.write_all_at(b"data", LARGE_HOLE_BYTES).unwrap();
+        file.set_len(LARGE_HOLE_BYTES + bytes_after_hole).unwrap();
     }
     std::fs::write(from.join("plain"), "text").unwrap();
-    let packer = Packer::new(Vec::new(), Descriptors::open().unwrap(), Ids::default());
-    let exact = packer.exact(&open(&from)).unwrap();
-    for archive in [pack(b".", &from), exact] {
+    let exact_archive = new_packer(Vec::new(), Ids::default()).exact(&open(&from)).unwrap();
+    for archive in [pack(b".", &from), exact_archive] {
         assert!(archive.len() < 1 << 20, "holes are not written");
         let to = tempfile::tempdir().unwrap();
         let path = dir.path().join("archive");
@@ -117,6 +129,7 @@ fn copies_replace_only_files_of_the_same_kind() {
     let dir = tempfile::tempdir().unwrap();
     let from = dir.path().join("from");
     let to = dir.path().join("to");
+    // In the source, `f` is a file and `x` a directory. In the destination, it is the reverse.
     std::fs::create_dir_all(from.join("x")).unwrap();
     std::fs::create_dir_all(to.join("f")).unwrap();
     std::fs::write(from.join("f"), "new").unwrap();
@@ -130,7 +143,7 @@ fn copies_replace_only_files_of_the_same_kind() {
     assert_eq!(std::fs::read(to.join("x")).unwrap(), b"new");
     let archive = pack(b"x", &from.join("f"));
     // The archive ends after its header and two bytes of content, so the existing file must stay.
-    let error = unpack(&archive[..514], &to, None).unwrap_err();
+    let error = unpack(&archive[..BLOCK_BYTES as usize + 2], &to, None).unwrap_err();
     assert!(error.to_string().contains("truncated"), "{error}");
     assert_eq!(std::fs::read(to.join("x")).unwrap(), b"new");
     assert_eq!(std::fs::read_dir(&to).unwrap().count(), 2, "no temporary file is left");
@@ -151,7 +164,7 @@ fn links_in_an_archive_do_not_lead_out_of_the_destination() {
         tar.append_link(&mut header, "link", target).unwrap();
         header.set_entry_type(EntryType::Regular);
         tar.append_data(&mut header, "link/file", io::empty()).unwrap();
-        // The link is resolved inside the destination. The result of the extraction is irrelevant.
+        // The link is resolved inside the destination, so the extraction may fail or succeed.
         drop(unpack(&tar.into_inner().unwrap(), &to, None));
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "{target}");
     }
@@ -159,21 +172,21 @@ fn links_in_an_archive_do_not_lead_out_of_the_destination() {
 
 #[test]
 fn owners_are_those_of_the_user_namespace() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("file");
-    std::fs::write(&file, "").unwrap();
     if !rustix::process::geteuid().is_root() {
         println!("skipped: not root");
         return;
     }
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
+    std::fs::write(&file, "").unwrap();
     let ids = Ids { first: 100_000, count: 65_536 };
     // The host's root is outside of the namespace, so it becomes the overflow ID 65534.
     for (on_disk, in_archive) in [(100_000, 0), (100_999, 999), (0, 65_534)] {
         std::os::unix::fs::chown(&file, Some(on_disk), Some(on_disk)).unwrap();
-        let mut packer = Packer::new(Vec::new(), Descriptors::open().unwrap(), ids);
+        let mut packer = new_packer(Vec::new(), ids);
         packer.tree(b"file", &open(&file)).unwrap();
         let archive = packer.finish().unwrap();
-        let mut tar = TarReader::new(&archive[..], "it");
+        let mut tar = TarReader::new(&archive[..], ARCHIVE);
         let entry = tar.next_entry().unwrap().unwrap();
         assert_eq!((entry.uid, entry.gid, entry.kind), (in_archive, in_archive, Kind::File));
         let is_in_namespace = on_disk >= ids.first;
@@ -186,10 +199,10 @@ fn owners_are_those_of_the_user_namespace() {
 
 /// Layers read their small files in parallel batches, which must not change the archive.
 #[test]
-fn layer_has_the_same_bytes_as_a_copy() {
+fn layer_has_the_same_bytes_as_a_plain_archive() {
     let dir = tempfile::tempdir().unwrap();
     let mut expected = Packed::default();
-    // Files grow by 40 bytes, beyond the limit for small ones. Of every 50 entries, one each is a
+    // Files grow by 40 bytes, beyond the 8 KiB of small ones. Of every 50 entries, one each is a
     // directory, a symbolic link, a hard link to `001`, and a file with an attribute.
     for number in 0..300_u16 {
         let path = dir.path().join(format!("{number:03}"));
@@ -213,7 +226,7 @@ fn layer_has_the_same_bytes_as_a_copy() {
         expected.entries += 1;
     }
     let mut layer = Vec::new();
-    let packer = Packer::new(&mut layer, Descriptors::open().unwrap(), Ids::default());
+    let packer = new_packer(&mut layer, Ids::default());
     let is_opaque = false;
     assert_eq!(packer.layer(&open(dir.path()), is_opaque).unwrap(), expected);
     assert!(layer == pack(b".", dir.path()));

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::xattrs::RECORD_PREFIX;
+
+/// The type of an entry, with the fields that only this type has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     File,
@@ -40,38 +43,41 @@ pub struct Entry {
 #[derive(Default)]
 pub(super) struct Pending {
     pub(super) path: Option<Vec<u8>>,
-    pub(super) link: Option<Vec<u8>>,
+    pub(super) link_target: Option<Vec<u8>>,
     /// All other pax records, by key.
     pub(super) records: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Pending {
     pub(super) fn is_empty(&self) -> bool {
-        self.path.is_none() && self.link.is_none() && self.records.is_empty()
+        self.path.is_none() && self.link_target.is_none() && self.records.is_empty()
     }
 
-    /// Adds an attribute for each access control list that the archive only has as a text.
+    pub(super) fn record(&self, key: &str) -> Option<&[u8]> {
+        self.records.get(key.as_bytes()).map(Vec::as_slice)
+    }
+
+    /// Tar writes access control lists as text records, but the kernel needs binary extended
+    /// attributes. This adds those that the archive lacks.
     pub(super) fn convert_acls(&mut self) -> Result<(), String> {
-        for (acl_key, name) in super::acl::RECORDS {
-            let key = [b"SCHILY.xattr.", name].concat();
-            if let Some(text) = self.records.get(acl_key)
-                && !self.records.contains_key(&key)
+        for (text_key, xattr_name) in super::acl::RECORDS {
+            let xattr_key = [RECORD_PREFIX, xattr_name].concat();
+            if let Some(text) = self.records.get(text_key)
+                && !self.records.contains_key(&xattr_key)
+                && let Some(value) = super::acl::to_attribute(text)?
             {
-                let value = super::acl::attribute(text)?;
-                if !value.is_empty() {
-                    self.records.insert(key, value);
-                }
+                self.records.insert(xattr_key, value);
             }
         }
         Ok(())
     }
 
-    /// The extended attributes, which Docker, GNU tar and star write as `SCHILY.xattr.NAME`.
-    pub(super) fn xattrs(self) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    /// The extended attributes among the records, by name.
+    pub(super) fn into_xattrs(self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         self.records
             .into_iter()
             .filter_map(|(key, value)| {
-                let name = key.strip_prefix(b"SCHILY.xattr.")?;
+                let name = key.strip_prefix(RECORD_PREFIX)?;
                 (!name.is_empty()).then(|| (name.to_vec(), value))
             })
             .collect()

@@ -43,7 +43,7 @@ fn pax_entry(records: &[u8]) -> Vec<u8> {
     entry_bytes(&header(PAX, "pax", records.len() as u64), records)
 }
 
-/// A pax record, which starts with its own length.
+/// A pax record. It starts with its own length, which counts its own digits too.
 fn record(key: &str, value: &[u8]) -> Vec<u8> {
     let body = [b" ", key.as_bytes(), b"=", value, b"\n"].concat();
     let mut length = body.len();
@@ -61,13 +61,14 @@ fn numbers_are_octal_blank_or_binary() {
         (b"\0\0\0\0", Some(0)),
         (b"    ", Some(0)),
         (b"0000648\0", None),
+        // The top bit marks base-256. The third of these numbers overflows.
         (&[0x80, 0, 0, 1, 0], Some(256)),
         (&[0xff, 0xff, 0xff, 0xfe], Some(-2)),
         (&[0x80, 0, 0, 0, 0x80, 0, 0, 0, 0, 0, 0, 0], None),
         (&[], None),
     ];
     for (field, expected) in table {
-        assert_eq!(signed_number(field), expected, "{field:?}");
+        assert_eq!(parse_numeric_field(field), expected, "{field:?}");
     }
 }
 
@@ -92,6 +93,7 @@ fn times_have_fractions_and_may_lie_before_1970() {
 
 #[test]
 fn extended_headers_override_and_binary_attributes_survive() {
+    // The value contains NUL, a newline and `=`, which also separate the parts of records.
     let capability = b"\x01\0\0\x02\n\x04=\0";
     let records = [
         record("path", b"dir/long name"),
@@ -128,15 +130,15 @@ fn unreadable_archives_are_explained() {
     let table = [
         (vec![b'x'; 2048], "not a tar archive"),
         // The file ends within its header, or within its content.
-        (file[..300].to_vec(), "truncated"),
-        (file[..514].to_vec(), "truncated"),
+        (file[..BLOCK_BYTES / 2].to_vec(), "truncated"),
+        (file[..BLOCK_BYTES + 2].to_vec(), "truncated"),
         ([file.clone(), flipped].concat(), "checksum"),
         (entry_bytes(&header(GNU_SPARSE, "file", 0), b""), "needs a GNU header"),
         (entry_bytes(&header(b'Z', "file", 0), b""), "unsupported type `Z`"),
-        (entry_bytes(&header(PAX, "pax", 4), b"9 a="), "malformed"),
+        (pax_entry(b"9 a="), "malformed"),
         (entry_bytes(&header(PAX, "pax", u64::from(u32::MAX)), b""), "too large"),
         // No entry follows the extended header.
-        (entry_bytes(&header(PAX, "pax", 6), b"6 a=b\n"), "truncated"),
+        (pax_entry(b"6 a=b\n"), "truncated"),
     ];
     for (row, (bytes, expected)) in table.into_iter().enumerate() {
         let error = entries(&bytes).unwrap_err();
@@ -148,14 +150,15 @@ fn unreadable_archives_are_explained() {
 fn invalid_owner_ids_are_rejected() {
     let records = record("uid", b"4294967295");
     let bytes = [pax_entry(&records), entry_bytes(&header(FILE, "file", 0), b"")].concat();
-    let error = entries(&bytes).expect_err("uid -1");
+    let error = entries(&bytes).expect_err("`chown` reads this ID as 'do not change'");
     assert!(error.to_string().contains("uid 4294967295"), "{error}");
 }
 
 #[test]
 fn an_archive_may_be_empty_or_have_no_end_marker() {
-    for (bytes, has_marker) in [(0, false), (512, true), (1024, true)] {
-        let zeroes = vec![0; bytes];
+    // Writers end an archive with two blocks of zeros, but the first one is enough.
+    for (length, has_marker) in [(0, false), (BLOCK_BYTES, true), (END_MARKER.len(), true)] {
+        let zeroes = vec![0; length];
         let mut reader = TarReader::new(&zeroes[..], "the archive");
         assert!(reader.next_entry().unwrap().is_none());
         assert_eq!(reader.require_end_marker().is_ok(), has_marker);
@@ -164,8 +167,8 @@ fn an_archive_may_be_empty_or_have_no_end_marker() {
     assert_eq!(entries(&file).unwrap().len(), 1);
 }
 
-/// A sparse file of 20 bytes with 3 bytes of data each at the offsets 5 and 12, in three formats of
-/// GNU tar: with its map in the header, in a pax record, and before the data.
+/// A file of 20 bytes with 3 bytes of data at the offsets 5 and 12, in three formats of GNU tar:
+/// with its map in the header, in a pax record, and before the data. An empty part marks the end.
 fn sparse_files() -> Vec<Vec<u8>> {
     let mut gnu_header = tar::Header::new_gnu();
     gnu_header.set_path("file").unwrap();
@@ -174,17 +177,14 @@ fn sparse_files() -> Vec<Vec<u8>> {
     gnu_header.as_old_mut().mode = *b"0000644\0";
     let gnu = gnu_header.as_gnu_mut().expect("a GNU header");
     gnu.realsize = *b"00000000024\0"; // 20 in octal
-    for (part, (offset, bytes)) in gnu.sparse.iter_mut().zip([(5, 3), (12, 3), (20, 0)]) {
+    for (part, (offset, length)) in gnu.sparse.iter_mut().zip([(5, 3), (12, 3), (20, 0)]) {
         part.set_offset(offset);
-        part.set_length(bytes);
+        part.set_length(length);
     }
     gnu_header.set_cksum();
-    let extended = |records: &[(&str, &str)], data: &[u8]| {
-        let records = records
-            .iter()
-            .map(|(key, value)| record(key, value.as_bytes()))
-            .collect::<Vec<_>>()
-            .concat();
+    let pax_file = |pairs: &[(&str, &str)], data: &[u8]| {
+        let records: Vec<u8> =
+            pairs.iter().flat_map(|(key, value)| record(key, value.as_bytes())).collect();
         [
             pax_entry(&records),
             entry_bytes(&header(FILE, "GNUSparseFile.1/file", data.len() as u64), data),
@@ -193,12 +193,13 @@ fn sparse_files() -> Vec<Vec<u8>> {
     };
     let name = ("GNU.sparse.name", "file");
     let in_record =
-        extended(&[name, ("GNU.sparse.size", "20"), ("GNU.sparse.map", "5,3,12,3")], b"abcdef");
+        pax_file(&[name, ("GNU.sparse.size", "20"), ("GNU.sparse.map", "5,3,12,3")], b"abcdef");
+    // The number of parts, and then the offset and length of each.
     let mut data = b"3\n5\n3\n12\n3\n20\n0\n".to_vec();
     data.resize(BLOCK_BYTES, 0);
     data.extend_from_slice(b"abcdef");
     let in_data =
-        extended(&[name, ("GNU.sparse.major", "1"), ("GNU.sparse.realsize", "20")], &data);
+        pax_file(&[name, ("GNU.sparse.major", "1"), ("GNU.sparse.realsize", "20")], &data);
     vec![entry_bytes(&gnu_header, b"abcdef"), in_record, in_data]
 }
 
@@ -210,7 +211,7 @@ fn holes_of_sparse_files_are_zeroes() {
         let mut reader = TarReader::new(&bytes[..], "the archive");
         let entry = reader.next_entry().unwrap().expect("an entry");
         assert_eq!((&entry.path[..], entry.kind), (&b"file"[..], Kind::File));
-        assert_eq!(reader.left(), 20);
+        assert_eq!(reader.left(), 20, "the unread bytes include the holes");
         let mut contents = Vec::new();
         reader.read_to_end(&mut contents).unwrap();
         assert_eq!(contents, b"\0\0\0\0\0abc\0\0\0\0def\0\0\0\0\0", "row {row}");
@@ -228,14 +229,14 @@ fn inconsistent_sparse_files_are_an_error() {
                 .concat();
         [pax_entry(&records), entry_bytes(&header(FILE, "file", 3), b"abc")].concat()
     };
-    let too_many_parts = "0,0,".repeat(70_000) + "0,3";
+    let too_many_parts = "0,0,".repeat(SPARSE_PARTS_MAX) + "0,3";
     for (bytes, expected) in [
-        (file("2", "0,3"), "inconsistent"),
-        (file("9", "0,2"), "inconsistent"),
-        (file("9", "4,2,0,1"), "inconsistent"),
-        (file("9", "18446744073709551615,3"), "inconsistent"),
+        (file("2", "0,3"), "inconsistent"), // The part exceeds the file.
+        (file("9", "0,2"), "inconsistent"), // The data exceeds the parts.
+        (file("9", "4,2,0,1"), "inconsistent"), // The parts are not in order.
+        (file("9", "18446744073709551615,3"), "inconsistent"), // The end overflows.
         (file("9", "x"), "inconsistent"),
-        (file("2000000000", "0,3"), "1073741824 bytes of holes"),
+        (file(&(2 * HOLES_BYTES_MAX).to_string(), "0,3"), "1073741824 bytes of holes"),
         (file("9", &too_many_parts), "65536 parts"),
     ] {
         let error = entries(&bytes).unwrap_err();

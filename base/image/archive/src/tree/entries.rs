@@ -1,10 +1,11 @@
-//! Creates and replaces entries in the current directory of a [`Tree`]. In an image layer, a
-//! *whiteout* hides a file of lower layers, and an *opaque* directory hides their content of it.
+//! Creates and replaces entries in the current directory of a [`Tree`]. [`Replaced`] is the policy
+//! for an existing directory in the place of a file, and the reverse. In an image layer, a
+//! *whiteout* hides a file of lower layers, and an *opaque* directory hides what they have in it.
 
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags, makedev};
+use rustix::fs::{AtFlags, Dev, FileType, Mode, OFlags, XattrFlags, makedev};
 use rustix::io::Errno;
 
 use super::{Missing, NO_FOLLOW, Replaced, Tree, is_whiteout};
@@ -12,9 +13,11 @@ use crate::Error;
 use crate::entry_path::confined;
 use crate::reader::{Entry, Kind};
 
-/// The kind of an entry that was replaced.
+/// The device number 0:0. Named pipes have it, and a character device with it is a whiteout.
+const NO_DEVICE: Dev = 0;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cleared {
+pub(super) enum RemovedKind {
     Whiteout,
     Other,
 }
@@ -48,26 +51,27 @@ impl Tree {
             &Kind::BlockDevice { major, minor } => {
                 self.create_special(name, FileType::BlockDevice, makedev(major, minor), entry)
             }
-            Kind::Fifo => self.create_special(name, FileType::Fifo, 0, entry),
+            Kind::Fifo => self.create_special(name, FileType::Fifo, NO_DEVICE, entry),
         }
     }
 
-    /// Creates a directory or uses an existing one, and sets its metadata.
+    /// Creates a directory or uses an existing one. Its mode and time are set after its children.
     fn create_directory(&mut self, name: &[u8], entry: &Entry) -> Result<(), Error> {
         // Most directories are new, so look for an existing one only if this fails.
-        let fd = match self.new_directory(name) {
+        let fd = match self.make_dir(name) {
             Err(Errno::EXIST) => match self.open_directory(name) {
                 Err(Errno::NOTDIR | Errno::LOOP) if matches!(self.replaced, Replaced::Kept) => {
                     let reason = "cannot overwrite a non-directory with a directory";
                     return Err(self.bad_entry(&self.path_of(name), reason));
                 }
-                Err(Errno::NOTDIR | Errno::LOOP) => match self.clear(name)? {
-                    Cleared::Whiteout => self.make_opaque_directory(name)?,
-                    Cleared::Other => self.make_implied_dir(name)?,
+                Err(Errno::NOTDIR | Errno::LOOP) => match self.remove_entry(name)? {
+                    // The whiteout has hidden the lower layers, so its replacement must do so too.
+                    RemovedKind::Whiteout => self.make_opaque_dir(name)?,
+                    RemovedKind::Other => self.make_implied_dir(name)?,
                 },
-                opened => opened.map_err(|e| self.failed("open a directory in", e))?,
+                opened => opened.map_err(|error| self.failed("open a directory in", error))?,
             },
-            made => made.map_err(|e| self.failed("create a directory in", e))?,
+            made => made.map_err(|error| self.failed("create a directory in", error))?,
         };
         self.finish_later(self.path_of(name), entry.mode, Some(entry.modified_at))?;
         self.set_owner_and_xattrs(fd.as_fd(), entry)
@@ -81,13 +85,9 @@ impl Tree {
 
     /// Creates an empty file. Call [`Tree::finish_file`] after writing it.
     pub fn file(&mut self, name: &[u8]) -> Result<File, Error> {
-        const NEW_FILE: OFlags = OFlags::CREATE
-            .union(OFlags::EXCL)
-            .union(OFlags::RDWR)
-            .union(OFlags::NOFOLLOW)
-            .union(OFlags::CLOEXEC);
-        let mut flags = NEW_FILE;
-        // An exact copy is read back to verify it, and a new access time would write the inode.
+        let mut flags =
+            OFlags::CREATE | OFlags::EXCL | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        // An exact tree is read back to verify it, and a new access time would write the inode.
         flags.set(OFlags::NOATIME, self.is_exact);
         self.create(name, "create a file in", |dir| {
             rustix::fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR)
@@ -97,7 +97,7 @@ impl Tree {
 
     /// Opens a file that [`Tree::file`] has created, to change it.
     pub(crate) fn existing_file(&self, name: &[u8]) -> Result<File, Error> {
-        // Opening a device can have effects.
+        // The type is checked first, because opening a device can have effects.
         let stat = rustix::fs::statat(self.current(), name, NO_FOLLOW)
             .map_err(|error| self.failed("look into", error))?;
         if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
@@ -122,7 +122,7 @@ impl Tree {
         &mut self,
         name: &[u8],
         kind: FileType,
-        device: rustix::fs::Dev,
+        device: Dev,
         entry: &Entry,
     ) -> Result<(), Error> {
         let made = self.create(name, "create a device in", |dir| {
@@ -131,7 +131,7 @@ impl Tree {
         match made {
             Err(error) if error.os_error() == Some(Errno::PERM.raw_os_error()) => {
                 // As in Docker, a daemon in a user namespace omits the devices of images. Only
-                // layers and exact copies have a trash.
+                // layers and exact trees (see `Tree::exact`) move replaced directories away.
                 let is_layer = matches!(self.replaced, Replaced::Moved(_)) && !self.is_exact;
                 if is_layer && this_process::is_in_user_namespace() {
                     return Ok(());
@@ -153,6 +153,7 @@ impl Tree {
         let reason = "is a hard link to something that no earlier entry has created";
         let missing = self.bad_entry(&entry.path, reason);
         let Some((&target_name, target_parents)) = target.split_last() else { return Err(missing) };
+        // This changes to the target's directory if it exists. `enter` below changes back.
         if !self.walk_from_start(target_parents, Missing::Stop)? {
             return Err(missing);
         }
@@ -164,8 +165,8 @@ impl Tree {
         if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
             return Err(self.bad_entry(&entry.path, "is a hard link to a directory"));
         }
-        let target_dir =
-            self.current().try_clone_to_owned().map_err(|e| Error::file("open", &self.path, e))?;
+        let cloned = self.current().try_clone_to_owned();
+        let target_dir = cloned.map_err(|error| Error::file("open", &self.path, error))?;
         self.enter(parents)?;
         let existing = rustix::fs::statat(self.current(), name, NO_FOLLOW);
         // The name already refers to the target. Replacing it could remove the target itself.
@@ -179,9 +180,8 @@ impl Tree {
 
     /// Hides `name` in lower layers, but keeps an entry of this layer.
     pub fn whiteout(&mut self, name: &[u8]) -> Result<(), Error> {
-        let made =
-            rustix::fs::mknodat(self.current(), name, FileType::CharacterDevice, Mode::empty(), 0);
-        match made {
+        let kind = FileType::CharacterDevice;
+        match rustix::fs::mknodat(self.current(), name, kind, Mode::empty(), NO_DEVICE) {
             // This layer already has the name. A directory must become opaque, or overlayfs would
             // merge it with lower ones. Any other entry hides them by itself.
             Err(Errno::EXIST) => match self.open_directory(name) {
@@ -189,7 +189,7 @@ impl Tree {
                 Err(Errno::NOTDIR | Errno::LOOP) => Ok(()),
                 Err(error) => Err(self.failed("open a directory in", error)),
             },
-            made => made.map_err(|e| self.failed("create a whiteout in", e)),
+            made => made.map_err(|error| self.failed("create a whiteout in", error)),
         }
     }
 
@@ -198,52 +198,52 @@ impl Tree {
         self.set_opaque(self.current())
     }
 
-    /// Creates an entry with `make`, replacing one with the same name. `doing` is for the error.
+    /// Creates an entry with `make`, replacing one with the same name. `action` is for the error.
     fn create<T>(
         &mut self,
         name: &[u8],
-        doing: &'static str,
+        action: &'static str,
         make: impl Fn(BorrowedFd<'_>) -> Result<T, Errno>,
     ) -> Result<T, Error> {
         match make(self.current()) {
             Err(Errno::EXIST) => {
-                self.clear(name)?;
-                make(self.current()).map_err(|e| self.failed(doing, e))
+                self.remove_entry(name)?;
+                make(self.current()).map_err(|error| self.failed(action, error))
             }
-            made => made.map_err(|e| self.failed(doing, e)),
+            made => made.map_err(|error| self.failed(action, error)),
         }
     }
 
     /// Removes an entry of the current directory.
     pub fn remove(&mut self, name: &[u8]) -> Result<(), Error> {
-        self.clear(name).map(drop)
+        self.remove_entry(name).map(drop)
     }
 
     /// Removes the entry `name`, and reports whether it was a whiteout.
-    pub(super) fn clear(&mut self, name: &[u8]) -> Result<Cleared, Error> {
+    pub(super) fn remove_entry(&mut self, name: &[u8]) -> Result<RemovedKind, Error> {
         let stat = rustix::fs::statat(self.current(), name, NO_FOLLOW)
-            .map_err(|e| self.failed("look into", e))?;
+            .map_err(|error| self.failed("look into", error))?;
         if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-            self.clear_directory(name)?;
+            self.remove_directory(name)?;
             self.forget_directories(&self.path_of(name));
-            return Ok(Cleared::Other);
+            return Ok(RemovedKind::Other);
         }
         rustix::fs::unlinkat(self.current(), name, AtFlags::empty())
-            .map_err(|e| self.failed("replace a file in", e))?;
-        Ok(if is_whiteout(&stat) { Cleared::Whiteout } else { Cleared::Other })
+            .map_err(|error| self.failed("replace a file in", error))?;
+        Ok(if is_whiteout(&stat) { RemovedKind::Whiteout } else { RemovedKind::Other })
     }
 
-    fn clear_directory(&mut self, name: &[u8]) -> Result<(), Error> {
-        const DOING: &str = "replace a directory in";
+    fn remove_directory(&mut self, name: &[u8]) -> Result<(), Error> {
+        const ACTION: &str = "replace a directory in";
         match &self.replaced {
             Replaced::Moved(trash) => {
                 self.trashed += 1;
                 let trash_name = self.trashed.to_string();
                 rustix::fs::renameat(self.current(), name, trash, trash_name.as_str())
-                    .map_err(|e| self.failed(DOING, e))
+                    .map_err(|error| self.failed(ACTION, error))
             }
             Replaced::Removed => files::remove_tree_at(self.current(), name)
-                .map_err(|e| Error::file(DOING, &self.path, e)),
+                .map_err(|error| Error::file(ACTION, &self.path, error)),
             Replaced::Kept => {
                 let reason = "cannot overwrite a directory with a non-directory";
                 Err(self.bad_entry(&self.path_of(name), reason))
@@ -256,17 +256,18 @@ impl Tree {
         let rename = |dir: BorrowedFd<'_>| rustix::fs::renameat(dir, from, dir, to);
         let renamed = match rename(self.current()) {
             Err(Errno::ISDIR) => {
-                self.clear(to)?;
+                self.remove_entry(to)?;
                 rename(self.current())
             }
             // A mount point, such as a container's `/etc/hosts`, cannot be replaced by a rename.
             Err(Errno::BUSY) => self.overwrite(from, to),
             renamed => renamed,
         };
-        renamed.map_err(|e| self.failed("replace a file in", e))
+        renamed.map_err(|error| self.failed("replace a file in", error))
     }
 
-    /// Copies the content of the file `from` into the mount point `to`, and removes `from`.
+    /// Copies the content of the file `from` into the mount point `to`, and removes `from`. If one
+    /// is not a regular file, the error stays `BUSY`, as for the rename.
     fn overwrite(&self, from: &[u8], to: &[u8]) -> Result<(), Errno> {
         let dir = self.current();
         let open = |name: &[u8], flags: OFlags| -> Result<File, Errno> {
@@ -274,6 +275,7 @@ impl Tree {
             if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
                 return Err(Errno::BUSY);
             }
+            // `NONBLOCK` prevents a hang if another program swaps in a named pipe now.
             let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
             Ok(rustix::fs::openat(dir, name, flags, Mode::empty())?.into())
         };
@@ -286,6 +288,6 @@ impl Tree {
 
     pub(super) fn set_opaque(&self, fd: BorrowedFd<'_>) -> Result<(), Error> {
         rustix::fs::fsetxattr(fd, crate::opaque_attribute(), b"y", XattrFlags::empty())
-            .map_err(|e| self.failed("hide lower layers in", e))
+            .map_err(|error| self.failed("hide lower layers in", error))
     }
 }

@@ -59,13 +59,13 @@ impl Tree {
         rustix::fs::fstat(file)
             .and_then(change_owner)
             .and_then(|()| rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode)))
-            .map_err(|e| self.failed("set the owner of a file in", e))?;
+            .map_err(|error| self.failed("set the owner of a file in", error))?;
         for (name, value) in &entry.xattrs {
             let set = rustix::fs::fsetxattr(file, &name[..], value, XattrFlags::empty());
             self.check_xattr(name, set, entry)?;
         }
         rustix::fs::futimens(file, &times(entry.modified_at))
-            .map_err(|e| self.failed("set the time of a file in", e))
+            .map_err(|error| self.failed("set the time of a file in", error))
     }
 
     pub(super) fn set_owner_and_xattrs(
@@ -76,7 +76,7 @@ impl Tree {
         self.remove_other_xattrs(fd, entry)?;
         let (uid, gid) = self.owner(entry)?;
         rustix::fs::fchown(fd, uid, gid)
-            .map_err(|e| self.failed("set the owner of a directory in", e))?;
+            .map_err(|error| self.failed("set the owner of a directory in", error))?;
         for (name, value) in &entry.xattrs {
             let set = rustix::fs::fsetxattr(fd, &name[..], value, XattrFlags::empty());
             self.check_xattr(name, set, entry)?;
@@ -103,14 +103,14 @@ impl Tree {
         let dir = self.current();
         let (uid, gid) = self.owner(entry)?;
         rustix::fs::chownat(dir, name, uid, gid, NO_FOLLOW)
-            .map_err(|e| self.failed("set the owner of a file in", e))?;
+            .map_err(|error| self.failed("set the owner of a file in", error))?;
         // `chmodat` follows links, so it is only safe in a tree where no other program can replace
         // the entry with one. A symbolic link has no mode of its own.
         let is_link = matches!(entry.kind, Kind::Symlink { .. });
         let is_private_tree = matches!(self.replaced, Replaced::Moved(_));
         if !is_link && is_private_tree {
             rustix::fs::chmodat(dir, name, Mode::from_raw_mode(entry.mode), AtFlags::empty())
-                .map_err(|e| self.failed("set the mode of a file in", e))?;
+                .map_err(|error| self.failed("set the mode of a file in", error))?;
         }
         for (attribute, value) in &entry.xattrs {
             // `lsetxattr` takes no directory descriptor, so the path leads through `/proc`.
@@ -120,7 +120,7 @@ impl Tree {
             self.check_xattr(attribute, set, entry)?;
         }
         rustix::fs::utimensat(dir, name, &times(entry.modified_at), NO_FOLLOW)
-            .map_err(|e| self.failed("set the time of a file in", e))
+            .map_err(|error| self.failed("set the time of a file in", error))
     }
 
     /// The owner on disk; `None` for the user of this process.

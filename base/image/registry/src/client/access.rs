@@ -10,7 +10,7 @@ use super::transport::Response;
 use crate::{Credentials, Error};
 
 /// Maximum size of an explanation in an error response.
-const EXPLANATION_LEN_MAX: u64 = 64 << 10;
+const EXPLANATION_BYTES_MAX: u64 = 64 << 10;
 
 /// The repository, rights and credentials that all requests of one operation share.
 #[derive(Clone)]
@@ -19,7 +19,7 @@ pub(crate) struct Access {
     pub(crate) registry: String,
     /// The repository; empty for a login or a search.
     pub(crate) repository: String,
-    /// The name of the operation in error messages: the image, `login` or `search`.
+    /// The name in error messages: that of the image, or the word `login` or `search`.
     pub(crate) subject: String,
     credentials: Option<Credentials>,
     is_push: bool,
@@ -55,17 +55,10 @@ impl Access {
     }
 
     pub(crate) fn login(registry: &str, credentials: &Credentials) -> Self {
-        Self {
-            registry: registry.to_owned(),
-            repository: String::new(),
-            subject: "login".to_owned(),
-            credentials: Some(credentials.clone()),
-            is_push: false,
-            mount_from: None,
-        }
+        Self { subject: "login".to_owned(), ..Self::search(registry, Some(credentials)) }
     }
 
-    /// The credentials, unless the server is a mirror.
+    /// The credentials, unless the server is a mirror, which another party may operate.
     pub(crate) fn credentials_for(&self, host: &Host) -> Option<&Credentials> {
         if host.is_mirror { None } else { self.credentials.as_ref() }
     }
@@ -76,27 +69,31 @@ impl Access {
         let mut scopes = Vec::new();
         if !self.repository.is_empty() {
             let actions = if self.is_push { "pull,push" } else { "pull" };
-            let repository = host.repository(&self.repository);
+            let repository = host.repository_with_prefix(&self.repository);
             scopes.push(format!("repository:{repository}:{actions}"));
         }
         if let Some(from) = &self.mount_from {
             scopes.push(format!("repository:{from}:pull"));
         }
-        let offered = offered.split(' ');
-        let registry_specific =
-            offered.filter(|scope| !scope.is_empty() && !scope.starts_with("repository:"));
+        let registry_specific = offered
+            .split(' ')
+            .filter(|scope| !scope.is_empty() && !scope.starts_with("repository:"));
         scopes.extend(registry_specific.map(str::to_owned));
         scopes
     }
 
     /// Returns the response if its status is a success, and otherwise the matching error.
-    pub(crate) async fn check(&self, host: &Host, response: Response) -> Result<Response, Error> {
+    pub(crate) async fn require_success(
+        &self,
+        host: &Host,
+        response: Response,
+    ) -> Result<Response, Error> {
         if response.status.is_success() {
             return Ok(response);
         }
         let status = response.status;
         let registry = host.url.origin.to_string();
-        Err(self.refused(&registry, status, explanation_in(response).await))
+        Err(self.status_error(&registry, status, explanation_in(response).await))
     }
 
     /// The error if the registry refuses a password, or a token that the user has supplied.
@@ -109,7 +106,7 @@ impl Access {
     }
 
     /// The error for a response with this failure status.
-    pub(crate) fn refused(&self, registry: &str, status: StatusCode, reason: String) -> Error {
+    pub(crate) fn status_error(&self, registry: &str, status: StatusCode, reason: String) -> Error {
         let subject = self.subject.clone();
         let registry = registry.to_owned();
         match status {
@@ -127,6 +124,7 @@ impl Access {
         }
     }
 
+    /// The error for a status without a meaning of its own.
     pub(crate) fn unexpected(&self, registry: &str, status: StatusCode, reason: String) -> Error {
         Error::Status {
             subject: self.subject.clone(),
@@ -136,8 +134,9 @@ impl Access {
         }
     }
 
+    /// The error for a failed request. One held back by a rate limit counts as status 429.
     pub(crate) fn unreachable(&self, registry: &str, failure: Failure) -> Error {
-        if failure.kind == Kind::Limited {
+        if failure.kind == Kind::RateLimited {
             return self.unexpected(registry, StatusCode::TOO_MANY_REQUESTS, failure.text);
         }
         Error::Unreachable {
@@ -148,6 +147,7 @@ impl Access {
         }
     }
 
+    /// The error for a response that violates the protocol.
     pub(crate) fn invalid(&self, host: &Host, reason: String) -> Error {
         Error::InvalidResponse {
             subject: self.subject.clone(),
@@ -159,39 +159,42 @@ impl Access {
 
 async fn explanation_in(response: Response) -> String {
     let status = response.status;
-    match response.read(EXPLANATION_LEN_MAX).await {
+    match response.read(EXPLANATION_BYTES_MAX).await {
         Ok(Some(content)) => explain(status, &content),
-        _too_long_or_failed => explain(status, b""),
+        _ => explain(status, b""),
     }
 }
 
 /// The reason in the body of an error response, which is JSON or plain text. HTML pages of proxies
 /// and storage servers are ignored; a text for the status replaces them.
 pub(crate) fn explain(status: StatusCode, content: &[u8]) -> String {
-    let value: Value = serde_json::from_slice(content).unwrap_or_default();
-    let error = value.pointer("/errors/0").unwrap_or(&value);
-    let text = |name: &str| error.get(name)?.as_str().filter(|text| !text.is_empty());
-    let code = text("code").or(text("error")).map(|code| code.to_lowercase().replace('_', " "));
-    let message = text("message").or(text("error_description")).or(text("details"));
-    let reason = match (code, message) {
-        (Some(code), Some(message)) if !message.to_lowercase().starts_with(&code) => {
-            format!("{code}: {message}")
-        }
-        (_, Some(message)) => message.to_owned(),
-        (Some(code), None) => code,
-        (None, None) => String::new(),
-    };
-    let is_plain_text = value.is_null() && !content.trim_ascii_start().starts_with(b"<");
+    let json: Value = serde_json::from_slice(content).unwrap_or(Value::Null);
+    let is_plain_text = json.is_null() && !content.trim_ascii_start().starts_with(b"<");
     // `oci::explanation` shortens a text, and escapes its control characters.
-    let reason = match oci::explanation(reason.as_bytes()) {
-        reason if reason.is_empty() && is_plain_text => oci::explanation(content),
-        reason => reason,
+    let reason = match json_reason(&json) {
+        Some(reason) => oci::explanation(reason.as_bytes()),
+        None if is_plain_text => oci::explanation(content),
+        None => String::new(),
     };
     match status {
         _ if !reason.is_empty() => reason,
         StatusCode::TOO_MANY_REQUESTS => "the rate limit is exceeded".to_owned(),
         StatusCode::UNAUTHORIZED => "requested access to the resource is denied".to_owned(),
         status => status.to_string(),
+    }
+}
+
+/// Reads the error formats of the registry API (`errors`), OAuth 2 (`error`) and Docker Hub.
+fn json_reason(json: &Value) -> Option<String> {
+    let error = json.pointer("/errors/0").unwrap_or(json);
+    let field = |name: &str| error.get(name)?.as_str().filter(|text| !text.is_empty());
+    let code = field("code").or(field("error")).map(|code| code.to_lowercase().replace('_', " "));
+    let message = field("message").or(field("error_description")).or(field("details"));
+    match (code, message) {
+        (Some(code), Some(message)) if !message.to_lowercase().starts_with(&code) => {
+            Some(format!("{code}: {message}"))
+        }
+        (code, message) => message.map(str::to_owned).or(code),
     }
 }
 
@@ -218,17 +221,17 @@ mod tests {
     }
 
     #[test]
-    fn missing_repositories_look_like_forbidden_ones() {
+    fn status_401_is_a_denial_and_429_means_unavailable() {
         let image: Reference = "team/web:1".parse().expect("valid");
         let access = Access::pull(&image, None);
-        let error = access.refused("reg.example", StatusCode::UNAUTHORIZED, "no".to_owned());
+        let error = access.status_error("reg.example", StatusCode::UNAUTHORIZED, "no".to_owned());
         assert!(error.is_denied() && !error.is_unavailable());
         assert_eq!(
             error.to_string(),
             "pull access denied for team/web:1, repository does not exist or may require \
              'swarmctl login': no"
         );
-        let limited = access.refused("r", StatusCode::TOO_MANY_REQUESTS, "no".to_owned());
+        let limited = access.status_error("r", StatusCode::TOO_MANY_REQUESTS, "no".to_owned());
         assert!(limited.is_unavailable());
     }
 }

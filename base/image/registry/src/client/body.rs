@@ -22,9 +22,8 @@ use super::transport::Timeouts;
 pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// Size of the parts in which a file is read.
-const READ_LEN: usize = 256 << 10;
+const READ_BYTES: usize = 256 << 10;
 
-/// The content of a request.
 #[derive(Clone)]
 pub(crate) enum Content {
     Empty,
@@ -53,14 +52,16 @@ impl Content {
 
     pub(crate) fn body(&self) -> Body {
         match self {
-            Self::Empty => Empty::new().map_err(|e| match e {}).boxed_unsync(),
-            Self::Bytes(bytes) => Full::new(bytes.clone()).map_err(|e| match e {}).boxed_unsync(),
+            Self::Empty => Empty::new().map_err(|never| match never {}).boxed_unsync(),
+            Self::Bytes(bytes) => {
+                Full::new(bytes.clone()).map_err(|never| match never {}).boxed_unsync()
+            }
             Self::File(file) => StreamBody::new(file.clone().frames()).boxed_unsync(),
         }
     }
 
-    /// Waits for the response to a request with this content. Fails after a timeout, but an upload
-    /// may take any time while it makes progress. After it, the registry gets time to store it.
+    /// Waits for the response to a request with this content. An upload may take any time while it
+    /// makes progress. After the last byte, the registry gets `limits.store` to store the blob.
     pub(crate) async fn await_response<T>(
         &self,
         response: impl Future<Output = T>,
@@ -72,15 +73,9 @@ impl Content {
         loop {
             let is_complete = *sent.borrow_and_update() == file.size;
             let limit = if is_complete { limits.store } else { limits.idle };
-            let progress = async {
-                // `changed` only fails without a sender, but `self` owns the sender.
-                if sent.changed().await.is_err() {
-                    std::future::pending::<()>().await;
-                }
-            };
             tokio::select! {
-                response = &mut response => return Ok(response),
-                progress = timeout(limit, progress) => progress?,
+                answer = &mut response => return Ok(answer),
+                change = timeout(limit, sent.changed()) => change?.expect("`self` has a sender"),
             }
         }
     }
@@ -90,6 +85,7 @@ impl FileContent {
     /// Streams the file from its start. Fails before the last frame if the digest is wrong.
     fn frames(self) -> impl Stream<Item = io::Result<Frame<Bytes>>> + Send + 'static {
         self.sent.send_replace(0);
+        // The state is the file once it is open, the hash of the bytes so far, and their number.
         let start = (None::<tokio::fs::File>, Hasher::default(), 0_u64);
         try_unfold(start, move |(file, mut hasher, offset)| {
             let content = self.clone();
@@ -102,7 +98,7 @@ impl FileContent {
                     None => tokio::fs::File::open(&content.path).await?,
                 };
                 let remaining = usize::try_from(content.size - offset).unwrap_or(usize::MAX);
-                let bytes = read_part(&mut file, remaining.min(READ_LEN)).await?;
+                let bytes = read_part(&mut file, remaining.min(READ_BYTES)).await?;
                 let offset = offset + bytes.len() as u64;
                 hasher.update(&bytes);
                 // Some registries store a blob without comparing its digest.
@@ -119,9 +115,9 @@ impl FileContent {
     }
 }
 
-async fn read_part(file: &mut (impl AsyncRead + Unpin), len: usize) -> io::Result<Bytes> {
-    let mut buffer = BytesMut::with_capacity(len);
-    if file.take(len as u64).read_buf(&mut buffer).await? == 0 {
+async fn read_part(file: &mut (impl AsyncRead + Unpin), bytes_max: usize) -> io::Result<Bytes> {
+    let mut buffer = BytesMut::with_capacity(bytes_max);
+    if file.take(bytes_max as u64).read_buf(&mut buffer).await? == 0 {
         return Err(io::Error::other("the file is shorter than expected"));
     }
     Ok(buffer.freeze())

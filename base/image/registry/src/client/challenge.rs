@@ -29,22 +29,9 @@ impl Challenge {
         let values =
             headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
         let schemes: Vec<_> = values.flat_map(parse).collect();
-        let bearer = schemes.iter().find_map(|(scheme, parameters)| {
-            if !scheme.eq_ignore_ascii_case("bearer") {
-                return None;
-            }
-            let get = |name: &str| {
-                let found = parameters.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
-                found.map(|(_, value)| value.clone()).filter(|value| !value.is_empty())
-            };
-            Some(Self::Bearer(Bearer {
-                realm: get("realm")?,
-                service: get("service"),
-                scope: get("scope").unwrap_or_default(),
-            }))
-        });
-        let is_basic = |(scheme, _): &(String, _)| scheme.eq_ignore_ascii_case("basic");
-        bearer.or_else(|| schemes.iter().any(is_basic).then_some(Self::Basic))
+        let bearer = schemes.iter().find_map(Scheme::to_bearer).map(Self::Bearer);
+        let has_basic = schemes.iter().any(|scheme| scheme.name.eq_ignore_ascii_case("basic"));
+        bearer.or(has_basic.then_some(Self::Basic))
     }
 }
 
@@ -57,10 +44,25 @@ pub fn parse_challenge(header: &str) {
     drop(Challenge::select(&headers));
 }
 
-/// The name of an authentication scheme, and its parameters as names and values.
-type Scheme = (String, Vec<(String, String)>);
+/// An authentication scheme, with the names and values of its parameters.
+struct Scheme {
+    name: String,
+    parameters: Vec<(String, String)>,
+}
 
-/// Splits a header into schemes with their parameters. A word without `=` starts a scheme.
+impl Scheme {
+    fn to_bearer(&self) -> Option<Bearer> {
+        let get = |name: &str| {
+            let (_, value) =
+                self.parameters.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))?;
+            (!value.is_empty()).then(|| value.clone())
+        };
+        let realm = get("realm").filter(|_| self.name.eq_ignore_ascii_case("bearer"))?;
+        Some(Bearer { realm, service: get("service"), scope: get("scope").unwrap_or_default() })
+    }
+}
+
+/// Splits a header into schemes. Each starts at a word without `=`; earlier parameters are ignored.
 fn parse(header: &str) -> Vec<Scheme> {
     let mut schemes: Vec<Scheme> = Vec::new();
     let mut rest = header;
@@ -70,19 +72,16 @@ fn parse(header: &str) -> Vec<Scheme> {
             return schemes;
         }
         let end = rest.find([' ', '\t', ',', '=']).unwrap_or(rest.len());
-        let (word, tail) = rest.split_at(end);
-        match tail.trim_start().strip_prefix('=') {
-            Some(tail) => {
-                let (value, tail) = parse_value(tail.trim_start());
-                if let Some((_, parameters)) = schemes.last_mut() {
-                    parameters.push((word.to_owned(), value));
-                }
-                rest = tail;
+        let (word, after_word) = rest.split_at(end);
+        if let Some(after_equals) = after_word.trim_start().strip_prefix('=') {
+            let (value, after_value) = parse_value(after_equals.trim_start());
+            if let Some(scheme) = schemes.last_mut() {
+                scheme.parameters.push((word.to_owned(), value));
             }
-            None => {
-                schemes.push((word.to_owned(), Vec::new()));
-                rest = tail;
-            }
+            rest = after_value;
+        } else {
+            schemes.push(Scheme { name: word.to_owned(), parameters: Vec::new() });
+            rest = after_word;
         }
     }
 }
@@ -95,8 +94,8 @@ fn parse_value(text: &str) -> (String, &str) {
     };
     let mut value = String::new();
     let mut chars = quoted.char_indices();
-    while let Some((at, char)) = chars.next() {
-        match char {
+    while let Some((at, character)) = chars.next() {
+        match character {
             '"' => return (value, &quoted[at + 1..]),
             '\\' => value.extend(chars.next().map(|(_, escaped)| escaped)),
             other => value.push(other),
@@ -146,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn deviations_are_tolerated() {
+    fn missing_closing_quote_is_tolerated_but_unusable_headers_are_not() {
         let expected = bearer(r#"https://a/"t"#, Some("s"), "");
         assert_eq!(select(&[r#"Bearer service=s,realm="https://a/\"t"#]), expected);
         for unusable in ["", "Negotiate abc==", "Bearer service=x", r#"realm="x""#, "=,="] {

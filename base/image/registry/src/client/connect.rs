@@ -14,7 +14,7 @@ use super::proxy::{Protocol, Proxies, Proxy, network_contains};
 use super::tls::Tls;
 use super::url::{HTTPS_PORT, Origin};
 
-/// The kind of network that an address is in, ordered from farthest to closest. A registry can
+/// The kind of network that an address is in; a greater zone is closer to this host. A registry can
 /// name other servers, in a redirect or for tokens. Callers limit how close those may be, so that a
 /// remote registry cannot reach internal services through this client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,6 +26,12 @@ pub(crate) enum Zone {
 }
 
 impl Zone {
+    /// The closest zone that a server in this zone may redirect to: `Host` only from `Host`.
+    pub(crate) fn redirect_limit(self) -> Self {
+        self.max(Self::Private)
+    }
+
+    /// The tables have networks with their prefix lengths. 100.64/10 is for carrier-grade NAT.
     pub(crate) fn of(ip: IpAddr) -> Self {
         const PRIVATE: [(IpAddr, u32); 5] = [
             (IpAddr::V4(Ipv4Addr::new(10, 0, 0, 0)), 8),
@@ -44,7 +50,7 @@ impl Zone {
         ];
         let ip = ip.to_canonical();
         let is_in = |networks: &[(IpAddr, u32)]| {
-            networks.iter().any(|(network, len)| network_contains(*network, *len, ip))
+            networks.iter().any(|(network, prefix_len)| network_contains(*network, *prefix_len, ip))
         };
         if is_in(&HOST) {
             Self::Host
@@ -72,8 +78,8 @@ pub(crate) enum PlainHttp {
 pub(crate) struct Rules {
     pub(crate) tls: Tls,
     pub(crate) plain_http: PlainHttp,
-    /// The closest zone that the server may be in.
-    pub(crate) closest: Zone,
+    pub(crate) closest_allowed: Zone,
+    /// Time limit for connecting, including TLS.
     pub(crate) timeout: Duration,
     /// Maximum time to wait if the server limits the rate of requests.
     pub(crate) pause_max: Duration,
@@ -81,11 +87,11 @@ pub(crate) struct Rules {
 
 impl Rules {
     /// Rules for another server that a registry names, such as the target of a redirect.
-    pub(crate) fn for_referred(&self, closest: Zone) -> Self {
+    pub(crate) fn for_referred_server(&self, closest_allowed: Zone) -> Self {
         Self {
             tls: self.tls.without_client_certificate(),
             plain_http: PlainHttp::Never,
-            closest,
+            closest_allowed,
             timeout: self.timeout,
             pause_max: self.pause_max,
         }
@@ -98,14 +104,14 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 
 pub(crate) struct Connected {
     pub(crate) stream: Box<dyn Io>,
-    /// The server, without `https` if plain HTTP replaced it.
+    /// The server. Its field `https` is false after a fallback to plain HTTP.
     pub(crate) origin: Origin,
     pub(crate) zone: Zone,
     /// The HTTP proxy at the other end of `stream`, if requests must carry absolute URLs for it.
     pub(crate) forwarder: Option<Proxy>,
 }
 
-enum Route {
+enum Reach {
     Direct(Vec<IpAddr>),
     Proxy(Proxy),
 }
@@ -114,7 +120,7 @@ enum Route {
 pub(crate) struct Connector {
     pub(crate) proxies: Proxies,
     pub(crate) system_tls: Tls,
-    /// Returns the advice for an error on how to allow plain HTTP for a registry.
+    /// Takes the name of a registry, and explains how the user can allow plain HTTP for it.
     insecure_advice: fn(&str) -> String,
     /// HTTPS origins for which plain HTTP has worked. Further connections skip the TLS attempt.
     plain_origins: Mutex<HashSet<Origin>>,
@@ -135,8 +141,8 @@ impl Connector {
         target: &Origin,
         rules: &Rules,
     ) -> Result<Connected, Failure> {
-        let (route, zone) = self.route(target, rules.closest).await?;
-        let is_loopback = matches!(&route, Route::Direct(ips) if ips.iter().all(is_loopback_ip));
+        let (reach, zone) = self.reach(target, rules.closest_allowed).await?;
+        let is_loopback = matches!(&reach, Reach::Direct(ips) if ips.iter().all(is_loopback_ip));
         let may_be_plain = match rules.plain_http {
             PlainHttp::Never => false,
             PlainHttp::OnLoopback => is_loopback,
@@ -146,7 +152,7 @@ impl Connector {
         let is_known_plain = may_be_plain && self.plain_origins.lock().contains(target);
         if target.https && !is_known_plain {
             let is_default_port = target.port == HTTPS_PORT;
-            match self.connect_tls(&route, target, &rules.tls, is_loopback).await {
+            match self.connect_tls(&reach, target, &rules.tls, is_loopback).await {
                 // A server with plain HTTP on port 80 does not listen on port 443, so any failure
                 // there leads to the fallback.
                 Err(failure)
@@ -155,6 +161,7 @@ impl Connector {
                     tls_failure = Some(failure);
                 }
                 Err(mut failure) => {
+                    // The advice only helps for a registry itself, not for servers that it names.
                     if failure.kind == Kind::NotTls && rules.plain_http == PlainHttp::OnLoopback {
                         let advice = (self.insecure_advice)(&target.to_string());
                         failure.text += &format!(": to allow plain HTTP, {advice}");
@@ -167,10 +174,9 @@ impl Connector {
             }
         }
         let origin = if target.https { target.without_tls() } else { target.clone() };
-        let (stream, forwarder) = match self.open(&route, &origin).await {
-            Ok(opened) => opened,
-            Err(failure) => return Err(tls_failure.unwrap_or(failure)),
-        };
+        // If the fallback fails too, the error is that of the requested protocol.
+        let (stream, forwarder) =
+            self.open(&reach, &origin).await.map_err(|failure| tls_failure.unwrap_or(failure))?;
         if target.https {
             self.plain_origins.lock().insert(target.clone());
         }
@@ -182,9 +188,9 @@ impl Connector {
         self.plain_origins.lock().remove(origin);
     }
 
-    /// Resolves the name, unless a proxy does, and drops addresses that are closer than `closest`.
-    /// Also returns the farthest zone among the remaining ones.
-    async fn route(&self, target: &Origin, closest: Zone) -> Result<(Route, Zone), Failure> {
+    /// Resolves the name and drops addresses closer than `closest`. Returns the farthest remaining
+    /// zone, which grants the least. A name that a proxy resolves counts as public.
+    async fn reach(&self, target: &Origin, closest: Zone) -> Result<(Reach, Zone), Failure> {
         let too_close = || Failure {
             text: format!("{target} is an internal address"),
             kind: Kind::InternalAddress,
@@ -192,56 +198,54 @@ impl Connector {
         let proxy = self.proxies.select(target).map_err(Failure::permanent)?;
         if let Some(proxy) = proxy {
             let zone = target.ip().map_or(Zone::Public, Zone::of);
-            return if zone <= closest {
-                Ok((Route::Proxy(proxy), zone))
-            } else {
-                Err(too_close())
-            };
+            let is_allowed = zone <= closest;
+            return is_allowed.then_some((Reach::Proxy(proxy), zone)).ok_or_else(too_close);
         }
         let mut ips = resolve(&target.host).await?;
         ips.retain(|ip| Zone::of(*ip) <= closest);
         let zone = ips.iter().copied().map(Zone::of).min();
-        Ok((Route::Direct(ips), zone.ok_or_else(too_close)?))
+        Ok((Reach::Direct(ips), zone.ok_or_else(too_close)?))
     }
 
     async fn connect_tls(
         &self,
-        route: &Route,
+        reach: &Reach,
         target: &Origin,
         tls: &Tls,
-        is_loopback: bool,
+        skip_verify: bool,
     ) -> Result<Box<dyn Io>, Failure> {
-        let (mut stream, forwarder) = self.open(route, target).await?;
+        let (mut stream, forwarder) = self.open(reach, target).await?;
         if let Some(proxy) = forwarder {
             proxy.tunnel(&mut stream, target).await?;
         }
-        encrypt(stream, &target.host, tls, is_loopback).await
+        start_tls(stream, &target.host, tls, skip_verify).await
     }
 
     /// Connects to the server or its proxy. The proxy is returned if it needs complete URLs or a
     /// `CONNECT` request.
     async fn open(
         &self,
-        route: &Route,
+        reach: &Reach,
         target: &Origin,
     ) -> Result<(Box<dyn Io>, Option<Proxy>), Failure> {
-        let proxy = match route {
-            Route::Direct(ips) => {
+        let proxy = match reach {
+            Reach::Direct(ips) => {
                 return Ok((Box::new(background::dial(ips, target.port).await?), None));
             }
-            Route::Proxy(proxy) => proxy,
+            Reach::Proxy(proxy) => proxy,
         };
         let failed = |failure: Failure| failure.of_proxy(&proxy.origin);
         let ips = resolve(&proxy.origin.host).await.map_err(failed)?;
-        let stream = background::dial(&ips, proxy.origin.port).await;
-        let mut stream: Box<dyn Io> = Box::new(stream.map_err(|e| failed(e.into()))?);
+        let dialed = background::dial(&ips, proxy.origin.port).await;
+        let mut stream: Box<dyn Io> = Box::new(dialed.map_err(|error| failed(error.into()))?);
         match proxy.protocol {
             Protocol::Http => Ok((stream, Some(proxy.clone()))),
             Protocol::Https => {
                 // The certificate of a proxy is verified even on a loopback address.
-                let is_loopback = false;
-                let stream = encrypt(stream, &proxy.origin.host, &self.system_tls, is_loopback);
-                Ok((stream.await.map_err(failed)?, Some(proxy.clone())))
+                let skip_verify = false;
+                let handshake =
+                    start_tls(stream, &proxy.origin.host, &self.system_tls, skip_verify);
+                Ok((handshake.await.map_err(failed)?, Some(proxy.clone())))
             }
             Protocol::Socks5 => {
                 proxy.tunnel(&mut stream, target).await?;
@@ -258,22 +262,22 @@ fn is_loopback_ip(ip: &IpAddr) -> bool {
 async fn resolve(host: &str) -> Result<Vec<IpAddr>, Failure> {
     let found = tokio::net::lookup_host((host, 0))
         .await
-        .map_err(|e| Failure::temporary(format!("cannot resolve {host}: {e}")))?;
+        .map_err(|error| Failure::temporary(format!("cannot resolve {host}: {error}")))?;
     Ok(found.map(|address| address.ip()).collect())
 }
 
-/// Performs the TLS handshake. With `is_loopback`, the certificate of the server is not verified.
-async fn encrypt(
+/// Performs the TLS handshake. With `skip_verify`, any certificate of the server is accepted.
+async fn start_tls(
     stream: Box<dyn Io>,
     host: &str,
     tls: &Tls,
-    is_loopback: bool,
+    skip_verify: bool,
 ) -> Result<Box<dyn Io>, Failure> {
-    let config = tls.config(is_loopback).map_err(|e| Failure::permanent(e.to_string()))?;
+    let config = tls.config(skip_verify).map_err(|error| Failure::permanent(error.to_string()))?;
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| Failure::permanent(format!("`{host}` is not a host name")))?;
-    let stream = TlsConnector::from(config).connect(name, stream).await;
-    Ok(Box::new(stream.map_err(Failure::from_tls)?))
+    let handshake = TlsConnector::from(config).connect(name, stream);
+    Ok(Box::new(handshake.await.map_err(Failure::from_tls)?))
 }
 
 #[cfg(test)]
@@ -308,23 +312,22 @@ mod tests {
     #[tokio::test]
     async fn servers_must_not_refer_to_closer_ones() {
         let tls = Tls::system(&Arc::new(tls_client::TrustedCertificates::default()));
-        let insecure_advice = str::to_owned;
-        let connector = Connector::new(Proxies::default(), tls.clone(), insecure_advice);
+        let unused_advice = str::to_owned;
+        let connector = Connector::new(Proxies::default(), tls.clone(), unused_advice);
         let rules = Rules {
             tls,
             plain_http: PlainHttp::Allowed,
-            closest: Zone::Host,
+            closest_allowed: Zone::Host,
             timeout: Duration::from_secs(1),
             pause_max: Duration::ZERO,
         };
-        // Nothing listens on the port, so "refused" shows that the zone check let the attempt pass.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         drop(listener);
         let connect = async |host: &str, closest| {
             let target = Origin::parse_https(&format!("{host}:{port}")).expect("valid");
-            let result = connector.connect(&target, &rules.for_referred(closest)).await;
-            result.err().map(|failure| failure.text).unwrap_or_default()
+            let result = connector.connect(&target, &rules.for_referred_server(closest)).await;
+            result.err().expect("nothing listens on the port").text
         };
         for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "0.0.0.0"] {
             for closest in [Zone::Public, Zone::Private] {
@@ -332,6 +335,7 @@ mod tests {
                 assert!(error.ends_with("is an internal address"), "{host}: {error}");
             }
         }
+        // "refused" shows that the zone check has let the attempt pass.
         let error = connect("127.0.0.1", Zone::Host).await;
         assert!(error.contains("refused"), "{error}");
     }

@@ -20,10 +20,10 @@ const ACCEPTED_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
      application/vnd.docker.distribution.manifest.v2+json";
 /// Prefix of the media types of Docker's obsolete manifest format, schema 1.
 const SCHEMA_1: &str = "application/vnd.docker.distribution.manifest.v1+";
-/// Maximum size of a manifest, as the specification recommends.
-const MANIFEST_LEN_MAX: u64 = 4 << 20;
+/// A manifest has at most the size that the specification recommends.
+const MANIFEST_LIMIT: Limit = Limit { what: "the manifest", bytes: 4 << 20 };
 /// Maximum size of a blob that is read into memory, such as an image configuration.
-const DOCUMENT_LEN_MAX: u64 = 8 << 20;
+const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
 
 impl Client {
     /// Finds the descriptor (digest, media type, size) of a tag or digest.
@@ -34,13 +34,14 @@ impl Client {
     ) -> Result<Descriptor, Error> {
         let digest = image.digest().map(str::parse).transpose()?;
         let access = Access::pull(image, credentials);
+        // A mirror may be trusted with content, which its digest protects, but not with tags.
         let purpose = if digest.is_some() { Purpose::Pull } else { Purpose::Resolve };
         let tag_or_digest = image.digest().or(image.tag()).unwrap_or("latest");
-        let mut sources = self.sources(&access, purpose)?;
+        let mut servers = self.select_servers(&access, purpose)?;
         loop {
-            match self.resolve_at(sources.host(), &access, tag_or_digest, digest).await {
+            match self.resolve_at(servers.host(), &access, tag_or_digest, digest).await {
                 Ok(descriptor) => return Ok(descriptor),
-                Err(error) => sources.prepare_retry(error).await?,
+                Err(error) => servers.retry_or_fail(error).await?,
             }
         }
     }
@@ -66,7 +67,8 @@ impl Client {
     ) -> Result<Vec<u8>, Error> {
         let object = format!("blobs/{}", descriptor.digest);
         let access = Access::pull(image, credentials);
-        let limit = Limit { what: "the configuration", len: descriptor.size.min(DOCUMENT_LEN_MAX) };
+        let limit =
+            Limit { what: "the configuration", bytes: descriptor.size.min(DOCUMENT_BYTES_MAX) };
         self.content(&access, &object, descriptor.digest, limit).await
     }
 
@@ -78,11 +80,11 @@ impl Client {
         credentials: Option<&Credentials>,
     ) -> Result<bool, Error> {
         let access = Access::pull(image, credentials);
-        let mut sources = self.sources(&access, Purpose::Registry)?;
+        let mut servers = self.select_servers(&access, Purpose::RegistryOnly)?;
         loop {
-            match self.has_blob_at(sources.host(), &access, digest).await {
+            match self.has_blob_at(servers.host(), &access, digest).await {
                 Ok(has_blob) => return Ok(has_blob),
-                Err(error) => sources.prepare_retry(error).await?,
+                Err(error) => servers.retry_or_fail(error).await?,
             }
         }
     }
@@ -93,13 +95,13 @@ impl Client {
         access: &Access,
         digest: Digest,
     ) -> Result<bool, Error> {
-        let url = host.object(&access.repository, &format!("blobs/{digest}"));
+        let url = host.object_url(&access.repository, &format!("blobs/{digest}"));
         let request = Request::new(Method::HEAD, url);
         let response = self.send(host, access, &request).await?;
         if response.status == StatusCode::NOT_FOUND {
             return Ok(false);
         }
-        access.check(host, response).await?;
+        access.require_success(host, response).await?;
         Ok(true)
     }
 
@@ -108,29 +110,31 @@ impl Client {
         host: &Host,
         access: &Access,
         tag_or_digest: &str,
-        digest: Option<Digest>,
+        expected: Option<Digest>,
     ) -> Result<Descriptor, Error> {
-        let url = host.object(&access.repository, &format!("manifests/{tag_or_digest}"));
+        let url = host.object_url(&access.repository, &format!("manifests/{tag_or_digest}"));
         let response = self.send(host, access, &manifest_request(Method::HEAD, &url)).await?;
-        if let Some(descriptor) = descriptor_in_headers(&response, digest) {
+        if let Some(descriptor) = descriptor_in_headers(&response, expected) {
             return Ok(descriptor);
         }
         let status = response.status;
         let is_server_fault = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
-        // GET would fail in the same way, so `check` returns the error for this status at once.
+        // GET would fail in the same way. With these statuses, `require_success` returns the error.
         if status == StatusCode::UNAUTHORIZED || is_server_fault {
-            access.check(host, response).await?;
+            access.require_success(host, response).await?;
         }
         // Some registries refuse HEAD or omit headers, and only GET explains errors.
         let mut request = manifest_request(Method::GET, &url);
-        // A rate limit pauses all requests, but this one has to fetch its explanation.
+        // After status 429, all requests to this host pause, but this one fetches the explanation.
         request.ignores_pause = status == StatusCode::TOO_MANY_REQUESTS;
         let response = self.send(host, access, &request).await?;
-        let response = access.check(host, response).await?;
-        let media_type = media_type(&response);
-        let content = read(host, access, response, MANIFEST_LIMIT).await?;
+        let response = access.require_success(host, response).await?;
+        let media_type = specific_media_type(&response);
+        let content = read_limited(host, access, response, MANIFEST_LIMIT).await?;
         let actual = Digest::of(&content);
-        check_digest(host, access, digest.unwrap_or(actual), actual)?;
+        if let Some(expected) = expected {
+            check_digest(host, access, expected, actual)?;
+        }
         if media_type.starts_with(SCHEMA_1) {
             let reason = "the image has the obsolete format `schema 1`: push it again with a \
                           current version of Docker";
@@ -140,7 +144,7 @@ impl Client {
             let reason = "it is not a manifest, but maybe a web page of a proxy";
             return Err(access.invalid(host, reason.to_owned()));
         }
-        Ok(descriptor(media_type, actual, content.len() as u64))
+        Ok(Descriptor::new(&media_type, actual, content.len() as u64))
     }
 
     /// Gets `object`, which is `manifests/DIGEST` or `blobs/DIGEST`, from the first mirror that has
@@ -149,14 +153,14 @@ impl Client {
         &self,
         access: &Access,
         object: &str,
-        digest: Digest,
+        expected: Digest,
         limit: Limit,
     ) -> Result<Vec<u8>, Error> {
-        let mut sources = self.sources(access, Purpose::Pull)?;
+        let mut servers = self.select_servers(access, Purpose::Pull)?;
         loop {
-            match self.content_at(sources.host(), access, object, digest, limit).await {
+            match self.content_at(servers.host(), access, object, expected, limit).await {
                 Ok(content) => return Ok(content),
-                Err(error) => sources.prepare_retry(error).await?,
+                Err(error) => servers.retry_or_fail(error).await?,
             }
         }
     }
@@ -166,19 +170,19 @@ impl Client {
         host: &Host,
         access: &Access,
         object: &str,
-        digest: Digest,
+        expected: Digest,
         limit: Limit,
     ) -> Result<Vec<u8>, Error> {
-        let url = host.object(&access.repository, object);
+        let url = host.object_url(&access.repository, object);
         let request = if object.starts_with("manifests/") {
             manifest_request(Method::GET, &url)
         } else {
             Request { is_blob: true, ..Request::new(Method::GET, url) }
         };
         let response = self.send(host, access, &request).await?;
-        let response = access.check(host, response).await?;
-        let content = read(host, access, response, limit).await?;
-        check_digest(host, access, digest, Digest::of(&content))?;
+        let response = access.require_success(host, response).await?;
+        let content = read_limited(host, access, response, limit).await?;
+        check_digest(host, access, expected, Digest::of(&content))?;
         Ok(content)
     }
 }
@@ -187,10 +191,8 @@ impl Client {
 #[derive(Clone, Copy)]
 struct Limit {
     what: &'static str,
-    len: u64,
+    bytes: u64,
 }
-
-const MANIFEST_LIMIT: Limit = Limit { what: "the manifest", len: MANIFEST_LEN_MAX };
 
 fn manifest_request(method: Method, url: &Url) -> Request {
     let mut request = Request::new(method, url.clone());
@@ -198,7 +200,7 @@ fn manifest_request(method: Method, url: &Url) -> Request {
     request
 }
 
-async fn read(
+async fn read_limited(
     host: &Host,
     access: &Access,
     response: Response,
@@ -206,12 +208,12 @@ async fn read(
 ) -> Result<Vec<u8>, Error> {
     let server = response.url.origin.to_string();
     let content =
-        response.read(limit.len).await.map_err(|failure| access.unreachable(&server, failure))?;
+        response.read(limit.bytes).await.map_err(|failure| access.unreachable(&server, failure))?;
     content.ok_or_else(|| Error::TooLarge {
         what: limit.what,
         subject: access.subject.clone(),
         registry: host.url.origin.to_string(),
-        limit: limit.len,
+        limit: limit.bytes,
     })
 }
 
@@ -239,23 +241,19 @@ fn descriptor_in_headers(response: &Response, expected: Option<Digest>) -> Optio
         return None;
     }
     let header = response.header("docker-content-digest");
-    let digest = header.map_or(expected, |text| text.parse().ok())?;
+    let digest = if let Some(text) = header { text.parse().ok()? } else { expected? };
+    // No manifest is empty, so the length 0 describes the empty body of the response to HEAD.
     let size = response.content_length().filter(|size| *size > 0)?;
-    let media_type = media_type(response);
-    let is_manifest = !matches!(Kind::of(&media_type), Kind::Other | Kind::Unknown);
+    let media_type = specific_media_type(response);
+    let is_manifest = matches!(Kind::of(&media_type), Kind::Manifest | Kind::Index);
     let is_expected = expected.is_none_or(|expected| expected == digest);
-    (is_manifest && is_expected).then(|| descriptor(media_type, digest, size))
-}
-
-fn descriptor(media_type: String, digest: Digest, size: u64) -> Descriptor {
-    Descriptor { media_type, digest, size, platform: None, annotations: Default::default() }
+    (is_manifest && is_expected).then(|| Descriptor::new(&media_type, digest, size))
 }
 
 /// The media type without parameters. Empty for generic types, which do not identify a format.
-fn media_type(response: &Response) -> String {
-    let value = response.header(CONTENT_TYPE).unwrap_or_default();
-    let value = value.split(';').next().unwrap_or_default().trim();
-    match value {
+fn specific_media_type(response: &Response) -> String {
+    let header = response.header(CONTENT_TYPE).unwrap_or_default();
+    match header.split(';').next().unwrap_or_default().trim() {
         "application/json" | "application/octet-stream" | "text/plain" => String::new(),
         specific => specific.to_owned(),
     }

@@ -12,7 +12,7 @@ use super::Client;
 use super::access::Access;
 use super::failure::Failure;
 use super::hosts::{Host, Purpose};
-use super::retry::{Sources, reject_mirror};
+use super::retry::{ServerSelection, reject_mirror};
 use super::transport::{Request, Response};
 use crate::Error;
 
@@ -26,11 +26,11 @@ pub struct Download {
     /// Position of the next byte to deliver.
     offset: u64,
     /// The mirrors and the registry. Loaded at the first request, so that `new` cannot fail.
-    sources: Option<Sources>,
+    servers: Option<ServerSelection>,
     transfer: Option<Transfer>,
     was_resumed: bool,
     /// IDs of the mirrors that sent a part.
-    mirrors: Vec<String>,
+    used_mirrors: Vec<String>,
 }
 
 /// A response with a part of the blob.
@@ -38,7 +38,7 @@ struct Transfer {
     response: Response,
     /// Number of bytes to drop first, because the response starts before the requested offset.
     skip: u64,
-    /// ID of the mirror that responds. It moves to `Download::mirrors` with the first bytes.
+    /// ID of the mirror that responds. It moves to `Download::used_mirrors` with the first bytes.
     mirror: Option<String>,
 }
 
@@ -50,10 +50,10 @@ impl Download {
             digest: descriptor.digest,
             size: descriptor.size,
             offset: 0,
-            sources: None,
+            servers: None,
             transfer: None,
             was_resumed: false,
-            mirrors: Vec::new(),
+            used_mirrors: Vec::new(),
         }
     }
 
@@ -65,11 +65,9 @@ impl Download {
                 Ok(None) => {}
                 Err(error) => {
                     self.transfer = None;
-                    if let Some(sources) = &mut self.sources {
-                        sources.prepare_retry(error).await?;
-                    } else {
-                        return Err(error);
-                    }
+                    // No server is selected if the settings could not be loaded.
+                    let Some(servers) = &mut self.servers else { return Err(error) };
+                    servers.retry_or_fail(error).await?;
                 }
             }
         }
@@ -77,24 +75,25 @@ impl Download {
         Ok(None)
     }
 
-    /// Reports that the received bytes have a wrong digest. For 10 minutes, mirrors that sent some
-    /// of them are only tried after the registry. Returns whether a second download can succeed: if
-    /// a mirror took part, or if this download continued after an interruption.
+    /// Reports that the received bytes have a wrong digest. For a while, mirrors that sent some of
+    /// them are only tried after the registry. Returns whether a second download can succeed: if a
+    /// mirror took part, or if this download continued after an interruption.
+    #[must_use]
     pub fn reject(self) -> bool {
-        for mirror in &self.mirrors {
+        for mirror in &self.used_mirrors {
             reject_mirror(&self.client.inner.session.transport, mirror);
         }
-        self.was_resumed || !self.mirrors.is_empty()
+        self.was_resumed || !self.used_mirrors.is_empty()
     }
 
     /// Returns the next bytes of the current transfer. Returns `None` if it has only opened a
     /// transfer or skipped bytes; the caller then calls again.
     async fn advance(&mut self) -> Result<Option<Bytes>, Error> {
-        let sources = match &mut self.sources {
-            Some(sources) => sources,
-            not_loaded => not_loaded.insert(self.client.sources(&self.access, Purpose::Pull)?),
+        let servers = match &mut self.servers {
+            Some(servers) => servers,
+            unset => unset.insert(self.client.select_servers(&self.access, Purpose::Pull)?),
         };
-        let host = sources.host();
+        let host = servers.host();
         let Some(transfer) = &mut self.transfer else {
             let request = BlobRequest {
                 access: &self.access,
@@ -113,17 +112,17 @@ impl Download {
             let reason = format!("the transfer ended after {} of {} bytes", self.offset, self.size);
             return Err(interrupted(Failure::temporary(reason)));
         };
-        let skipped = transfer.skip.min(bytes.len() as u64);
-        transfer.skip -= skipped;
-        let remaining = self.size - self.offset;
-        bytes = bytes.slice(usize::try_from(skipped).unwrap_or(bytes.len())..);
-        bytes.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
+        // Drop the bytes before the offset, and those beyond the size of the blob.
+        let skipped = usize::try_from(transfer.skip).unwrap_or(usize::MAX).min(bytes.len());
+        transfer.skip -= skipped as u64;
+        bytes = bytes.slice(skipped..);
+        bytes.truncate(usize::try_from(self.size - self.offset).unwrap_or(usize::MAX));
         if bytes.is_empty() {
             return Ok(None);
         }
-        self.mirrors.extend(transfer.mirror.take());
+        self.used_mirrors.extend(transfer.mirror.take());
         self.offset += bytes.len() as u64;
-        sources.on_progress();
+        servers.on_progress();
         Ok(Some(bytes))
     }
 }
@@ -148,32 +147,32 @@ struct BlobRequest<'a> {
 
 impl BlobRequest<'_> {
     async fn open(&self, client: &Client, host: &Host) -> Result<Transfer, Error> {
-        let url = host.object(&self.access.repository, &format!("blobs/{}", self.digest));
+        let url = host.object_url(&self.access.repository, &format!("blobs/{}", self.digest));
         let mut request = Request { is_blob: true, ..Request::new(Method::GET, url) };
         if self.offset > 0 {
             request.headers.insert(RANGE, range_from(self.offset));
             let response = client.send(host, self.access, &request).await?;
-            let part = Part::of(&response, self.offset);
-            if part != Some(Part::RangeRefused) {
-                return self.transfer(host, response, part).await;
+            let answer = RangeAnswer::in_response(&response, self.offset);
+            if answer != Some(RangeAnswer::Refused) {
+                return self.accept(host, response, answer).await;
             }
             // The registry does not support ranges: request the whole blob, and skip its start.
             response.discard().await;
-            request.headers.clear();
+            request.headers.remove(RANGE);
         }
         let response = client.send(host, self.access, &request).await?;
-        let part = Part::of(&response, 0);
-        self.transfer(host, response, part).await
+        let answer = RangeAnswer::in_response(&response, 0);
+        self.accept(host, response, answer).await
     }
 
-    async fn transfer(
+    async fn accept(
         &self,
         host: &Host,
         response: Response,
-        part: Option<Part>,
+        answer: Option<RangeAnswer>,
     ) -> Result<Transfer, Error> {
-        let response = self.access.check(host, response).await?;
-        let Some(Part::From { start, total }) = part else {
+        let response = self.access.require_success(host, response).await?;
+        let Some(RangeAnswer::Content { start, total }) = answer else {
             let reason = format!("unexpected status {}", response.status);
             return Err(self.access.invalid(host, reason));
         };
@@ -201,40 +200,40 @@ fn range_from(offset: u64) -> HeaderValue {
 
 /// The part of the blob that a response contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum RangeAnswer {
     /// The blob from the byte `start` on. `total` is its complete size, if the response states it.
-    From { start: u64, total: Option<u64> },
-    /// The registry does not support the range. Some respond with 500 then.
-    RangeRefused,
+    Content { start: u64, total: Option<u64> },
+    /// The registry does not support the range, or starts too late. Some respond with 500.
+    Refused,
 }
 
-impl Part {
-    /// The part in the response to a request for the bytes from `offset` on. `None` for a status
+impl RangeAnswer {
+    /// Interprets the response to a request for the bytes from `offset` on. `None` for a status
     /// that is unrelated to ranges, such as 404.
-    fn of(response: &Response, offset: u64) -> Option<Self> {
+    fn in_response(response: &Response, offset: u64) -> Option<Self> {
         let range = response.header(CONTENT_RANGE);
         Self::new(response.status, range, response.content_length(), offset)
     }
 
     fn new(status: StatusCode, range: Option<&str>, len: Option<u64>, offset: u64) -> Option<Self> {
         match status {
-            StatusCode::OK => Some(Self::From { start: 0, total: len }),
+            StatusCode::OK => Some(Self::Content { start: 0, total: len }),
             StatusCode::PARTIAL_CONTENT => {
                 let from = range.and_then(parse_range).filter(|(start, _)| *start <= offset);
-                Some(from.map_or(Self::RangeRefused, |(start, total)| Self::From { start, total }))
+                Some(from.map_or(Self::Refused, |(start, total)| Self::Content { start, total }))
             }
             StatusCode::RANGE_NOT_SATISFIABLE | StatusCode::INTERNAL_SERVER_ERROR => {
-                Some(Self::RangeRefused)
+                Some(Self::Refused)
             }
-            _other => None,
+            _ => None,
         }
     }
 }
 
 /// Start and complete size in `bytes 5-9/10`. The size can be `*`.
 fn parse_range(range: &str) -> Option<(u64, Option<u64>)> {
-    let (range, total) = range.trim().strip_prefix("bytes ")?.split_once('/')?;
-    let (start, _end) = range.split_once('-')?;
+    let (span, total) = range.trim().strip_prefix("bytes ")?.split_once('/')?;
+    let (start, _end) = span.split_once('-')?;
     Some((start.trim().parse().ok()?, total.trim().parse().ok()))
 }
 
@@ -243,24 +242,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn responses_to_ranges_vary() {
+    fn content_is_usable_if_it_starts_at_or_before_the_offset() {
         let requested_offset = 50;
-        let from = |start, total| Some(Part::From { start, total });
+        let from = |start, total| Some(RangeAnswer::Content { start, total });
         for (status, range, len, expected) in [
             (206, Some("bytes 50-99/100"), Some(50), from(50, Some(100))),
             (206, Some("bytes 40-99/*"), Some(60), from(40, None)),
-            (206, Some("bytes 60-99/100"), Some(40), Some(Part::RangeRefused)),
-            (206, None, Some(50), Some(Part::RangeRefused)),
+            (206, Some("bytes 60-99/100"), Some(40), Some(RangeAnswer::Refused)),
+            (206, None, Some(50), Some(RangeAnswer::Refused)),
             (200, None, Some(100), from(0, Some(100))),
             (200, None, None, from(0, None)),
-            (416, Some("bytes */100"), None, Some(Part::RangeRefused)),
-            (500, None, None, Some(Part::RangeRefused)),
+            (416, Some("bytes */100"), None, Some(RangeAnswer::Refused)),
+            (500, None, None, Some(RangeAnswer::Refused)),
             (503, None, None, None),
             (404, None, None, None),
         ] {
             let status = StatusCode::from_u16(status).expect("valid");
-            let part = Part::new(status, range, len, requested_offset);
-            assert_eq!(part, expected, "{status} {range:?}");
+            let answer = RangeAnswer::new(status, range, len, requested_offset);
+            assert_eq!(answer, expected, "{status} {range:?}");
         }
     }
 }

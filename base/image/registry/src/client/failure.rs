@@ -2,6 +2,8 @@
 
 use std::io;
 
+use rustls::CertificateError::UnknownIssuer;
+
 use super::url::Origin;
 
 /// A failed connection or transfer: `text` is shown to the user, `kind` decides the next attempt.
@@ -19,10 +21,10 @@ pub(crate) enum Kind {
     Permanent,
     /// The server does not use TLS.
     NotTls,
-    /// The server has an address that the request must not reach.
+    /// The request may not reach this loopback, link-local or private address.
     InternalAddress,
     /// The server has limited the rate of requests, so the client sends it none for some time.
-    Limited,
+    RateLimited,
 }
 
 impl Failure {
@@ -48,14 +50,13 @@ impl Failure {
 
     /// Explains errors of the TLS handshake.
     pub(crate) fn from_tls(error: io::Error) -> Self {
-        use rustls::{CertificateError, Error};
-        let inner = error.get_ref().and_then(|e| e.downcast_ref::<Error>());
-        match inner {
+        let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        match tls_error {
             None => error.into(),
-            Some(Error::InvalidMessage(_)) => {
+            Some(rustls::Error::InvalidMessage(_)) => {
                 Self { text: "the server does not use TLS".to_owned(), kind: Kind::NotTls }
             }
-            Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => Self::permanent(
+            Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => Self::permanent(
                 "the certificate is signed by an unknown authority: save the certificate of its \
                  CA, or a self-signed one itself, as ca.crt in the registry's directory in \
                  /etc/docker/certs.d",
@@ -75,12 +76,12 @@ impl From<hyper::Error> for Failure {
     fn from(error: hyper::Error) -> Self {
         // The last source has the reason, such as a reset connection.
         let outermost: Option<&dyn std::error::Error> = Some(&error);
-        let chain: Vec<_> = std::iter::successors(outermost, |error| error.source()).collect();
-        let reason = chain.last().map(ToString::to_string).unwrap_or_default();
+        let chain: Vec<_> = std::iter::successors(outermost, |cause| cause.source()).collect();
+        let reason = chain.last().map_or_else(|| error.to_string(), ToString::to_string);
         // A TLS error after the handshake means that the client certificate is refused or missing.
-        let is_tls = chain.iter().any(|error| {
-            let error = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-            error.is_some_and(|error| error.is::<rustls::Error>())
+        let is_tls = chain.iter().any(|cause| {
+            let wrapped = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+            wrapped.is_some_and(|inner| inner.is::<rustls::Error>())
         });
         // `is_user` marks an error of the request body: the file is unreadable, or has changed.
         if is_tls || error.is_user() { Self::permanent(reason) } else { Self::temporary(reason) }

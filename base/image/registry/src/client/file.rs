@@ -21,8 +21,8 @@ pub enum FileError {
     Other(String),
 }
 
-impl FileError {
-    fn of(failure: Failure) -> Self {
+impl From<Failure> for FileError {
+    fn from(failure: Failure) -> Self {
         if failure.kind == Kind::InternalAddress {
             Self::InternalAddress(failure.text)
         } else {
@@ -35,7 +35,6 @@ impl FileError {
 pub struct RemoteFile(Response);
 
 impl RemoteFile {
-    /// The header `Last-Modified`.
     #[must_use]
     pub fn last_modified(&self) -> Option<&str> {
         self.0.header(LAST_MODIFIED)
@@ -51,9 +50,6 @@ impl Client {
     /// Requests a file, and follows redirects. Only the origin of `url` receives `authorization`.
     /// Loopback and link-local addresses, where clouds serve credentials, are refused unless
     /// `allows_local_addresses` is set.
-    ///
-    /// # Errors
-    /// If the request is invalid, or no server provides the file.
     pub async fn file(
         &self,
         url: &str,
@@ -69,31 +65,30 @@ impl Client {
         let transport = &self.inner.session.transport;
         let mut rules = Rules {
             tls: transport.connector.system_tls.clone(),
+            // URLs with `http` work. This only forbids falling back or redirecting from HTTPS.
             plain_http: PlainHttp::Never,
-            closest: if allows_local_addresses { Zone::Host } else { Zone::Private },
+            closest_allowed: if allows_local_addresses { Zone::Host } else { Zone::Private },
             timeout: self.inner.options.timeouts.connect,
             pause_max: self.pause_max,
         };
-        let mut url = first_url.clone();
+        let mut next_url = first_url.clone();
         for _ in 0..=REDIRECTS_MAX {
-            let mut request = Request::new(Method::GET, url);
+            let mut request = Request::new(Method::GET, next_url);
             if request.url.origin == first_url.origin {
                 let header = authorization.clone().map(|value| (AUTHORIZATION, value));
                 request.headers.extend(header);
             }
-            let response =
-                Box::pin(transport.send(&request, &rules)).await.map_err(FileError::of)?;
-            let Some(target) = redirect_target(&Method::GET, &response, PlainHttp::Never) else {
-                if response.status.is_success() {
-                    return Ok(RemoteFile(response));
+            // Boxing the large future keeps the futures of all callers small.
+            let response = Box::pin(transport.send(&request, &rules)).await?;
+            next_url = match redirect_target(&Method::GET, &response, PlainHttp::Never) {
+                Some(target) => target.map_err(FileError::Other)?,
+                None if response.status.is_success() => return Ok(RemoteFile(response)),
+                None => {
+                    let status = response.status.as_u16();
+                    return Err(FileError::Other(format!("invalid response status {status}")));
                 }
-                let status = response.status.as_u16();
-                return Err(FileError::Other(format!("invalid response status {status}")));
             };
-            url = target.map_err(FileError::Other)?;
-            // Zones are ordered `Public < Private < Host`, and `closest` is the highest allowed
-            // one. So only a server on this host may redirect to this host.
-            rules.closest = response.zone.max(Zone::Private);
+            rules.closest_allowed = response.zone.redirect_limit();
             response.discard().await;
         }
         Err(failed("the server redirects too often"))

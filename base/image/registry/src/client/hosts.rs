@@ -1,6 +1,6 @@
-//! The servers of a registry: settings of containerd and Docker in `certs.d`, mirrors, insecure
-//! registries. A *domain* is the name of a registry in image references, such as `docker.io`. Its
-//! `hosts.toml` can name another `server` for it, and further servers in `[host."URL"]` sections.
+//! The servers ([`Host`]s) of a registry, from the settings of containerd and Docker in `certs.d`.
+//! A *domain* is the name of a registry in image references, such as `docker.io`. Its `hosts.toml`
+//! can name another address in the key `server`, and further servers in `[host."URL"]` sections.
 
 mod certificates;
 mod file;
@@ -23,10 +23,10 @@ use crate::Error;
 
 /// The domain of Docker Hub in image references.
 pub(crate) const DOCKER_HUB: &str = "docker.io";
-/// The server of Docker Hub.
 const DOCKER_HUB_SERVER: &str = "registry-1.docker.io";
 /// The directory in `certs.d` that applies to registries without their own `hosts.toml`.
 const DIR_DEFAULT: &str = "_default";
+const FILE_NAME: &str = "hosts.toml";
 
 /// A registry or one of its mirrors, with the settings for requests to it.
 #[derive(Clone)]
@@ -42,15 +42,15 @@ pub(crate) struct Host {
     /// Additional headers, for this server only.
     pub(crate) headers: HeaderMap,
     pub(crate) rules: Rules,
-    /// The domain of the registry, which a mirror receives in the parameter `ns`.
+    /// Only for a mirror: the domain of its registry, which it receives in the parameter `ns`.
     namespace: Option<String>,
 }
 
 impl Host {
     /// The URL of a path below a repository, such as `blobs/DIGEST`.
-    pub(crate) fn object(&self, repository: &str, object: &str) -> Url {
+    pub(crate) fn object_url(&self, repository: &str, path: &str) -> Url {
         let mut url = self.url.clone();
-        url.path = format!("{}/{repository}/{object}", url.path);
+        url.path = format!("{}/{repository}/{path}", url.path);
         match &self.namespace {
             Some(namespace) => url.with_query(&format!("ns={namespace}")),
             None => url,
@@ -65,7 +65,7 @@ impl Host {
     }
 
     /// The repository as this server knows it: a mirror can have it below another path.
-    pub(crate) fn repository(&self, repository: &str) -> String {
+    pub(crate) fn repository_with_prefix(&self, repository: &str) -> String {
         match self.url.path.strip_prefix("/v2/") {
             Some(prefix) => format!("{prefix}/{repository}"),
             None => repository.to_owned(),
@@ -81,7 +81,7 @@ pub(crate) enum Purpose {
     /// Get content with a known digest.
     Pull,
     /// Anything else. Mirrors are not used.
-    Registry,
+    RegistryOnly,
 }
 
 /// The inputs for loading the servers of a registry: mostly the client's options.
@@ -106,8 +106,8 @@ impl HostOptions<'_> {
     /// Reads the settings of a registry. Returns the servers to try first, and the registry itself.
     pub(crate) fn load(&self, domain: &str, purpose: Purpose) -> Result<(Vec<Host>, Host), Error> {
         let (dir, file) = self.hosts_file(domain)?;
-        let path = dir.join("hosts.toml");
-        for name in file.ignored() {
+        let path = dir.join(FILE_NAME);
+        for name in file.ignored_keys() {
             let path = path.display();
             (self.on_ignored)(format!("{path}: `{name}` is not supported and has no effect"));
         }
@@ -127,7 +127,8 @@ impl HostOptions<'_> {
             hosts.push(if url.is_same_server(&server) {
                 registry.clone()
             } else {
-                // A section at the domain's own address is not a mirror, whatever its path is.
+                // A section at the domain's own address is not a mirror, whatever its path and
+                // scheme are. The text of an origin has neither.
                 let is_mirror = url.origin.to_string() != domain_url.origin.to_string();
                 self.host(url, &[settings], &dir, if is_mirror { None } else { Some(domain) })?
             });
@@ -142,7 +143,7 @@ impl HostOptions<'_> {
         hosts.retain(|host| match purpose {
             Purpose::Resolve => host.resolves,
             Purpose::Pull => host.pulls,
-            Purpose::Registry => false,
+            Purpose::RegistryOnly => false,
         });
         // The caller tries the registry after this list anyway, so drop it from the list's end.
         while hosts.last().is_some_and(|host| host.url == registry.url) {
@@ -172,9 +173,8 @@ impl HostOptions<'_> {
             urls.push(server);
         }
         settings.push(&file.settings);
-        let https_url = urls.iter().find(|url| url.origin.https);
-        let url = https_url.or(urls.first()).map_or(server, |url| *url);
-        let mut registry = self.host(url.clone(), &settings, dir, Some(domain))?;
+        let url = urls.iter().find(|url| url.origin.https).unwrap_or(&urls[0]);
+        let mut registry = self.host((*url).clone(), &settings, dir, Some(domain))?;
         if urls.iter().any(|url| !url.origin.https) {
             registry.rules.plain_http = PlainHttp::Allowed;
         }
@@ -186,43 +186,43 @@ impl HostOptions<'_> {
         let specific = self.dirs.iter().flat_map(|dir| domain_dirs(dir, domain));
         let default = self.dirs.iter().map(|dir| dir.join(DIR_DEFAULT));
         for dir in specific.chain(default) {
-            if let Some(file) = HostsFile::read(&dir.join("hosts.toml"))? {
+            if let Some(file) = HostsFile::read(&dir.join(FILE_NAME))? {
                 return Ok((dir, file));
             }
         }
         Ok(Default::default())
     }
 
-    /// The server at `url`. Earlier entries of `settings` take precedence. `domain` is `None` for a
+    /// The server at `url`. Earlier `sections` take precedence. `domain` is `None` for a
     /// mirror; for the registry itself, the certificates in the domain's directories apply too.
     fn host(
         &self,
         url: Url,
-        settings: &[&HostSettings],
+        sections: &[&HostSettings],
         dir: &Path,
         domain: Option<&str>,
     ) -> Result<Host, Error> {
-        let invalid = |reason: String| Error::Settings { path: dir.join("hosts.toml"), reason };
-        let mut names = vec![url.origin.to_string()];
-        names.extend(domain.filter(|domain| *domain != names[0]).map(str::to_owned));
+        let invalid = |reason: String| Error::Settings { path: dir.join(FILE_NAME), reason };
+        let mut dir_names = vec![url.origin.to_string()];
+        dir_names.extend(domain.filter(|domain| *domain != dir_names[0]).map(str::to_owned));
         let mut certificates = Certificates::default();
-        for name in &names {
+        for name in &dir_names {
             for domain_dir in self.dirs.iter().flat_map(|dir| domain_dirs(dir, name)) {
                 certificates.add_dir(&domain_dir)?;
             }
         }
-        for settings in settings {
+        for settings in sections {
             certificates.add_settings(dir, settings)?;
         }
         let mut headers = HeaderMap::new();
         let mut timeout = self.connect_timeout;
-        for settings in settings.iter().rev() {
+        for settings in sections.iter().rev() {
             headers.extend(settings.headers().map_err(invalid)?);
             timeout = settings.dial_timeout().map_err(invalid)?.unwrap_or(timeout);
         }
-        let is_insecure = insecure::is_listed(self.insecure, &url.origin, &names);
-        let skip_verify = is_insecure || settings.iter().any(|settings| settings.skip_verify);
-        let allows = |capability| settings.iter().all(|settings| settings.allows(capability));
+        let is_insecure = insecure::is_listed(self.insecure, &url.origin, &dir_names);
+        let skip_verify = is_insecure || sections.iter().any(|settings| settings.skip_verify);
+        let allows = |capability| sections.iter().all(|settings| settings.allows(capability));
         Ok(Host {
             is_mirror: domain.is_none(),
             resolves: allows("resolve"),
@@ -231,7 +231,8 @@ impl HostOptions<'_> {
             rules: Rules {
                 tls: certificates.into_tls(self.system_certificates, skip_verify)?,
                 plain_http: if is_insecure { PlainHttp::Allowed } else { PlainHttp::OnLoopback },
-                closest: Zone::Host,
+                // A configured server may have any address, even one of this host.
+                closest_allowed: Zone::Host,
                 timeout,
                 pause_max: self.pause_max,
             },

@@ -20,11 +20,11 @@ impl Client {
         credentials: &Credentials,
     ) -> Result<Credentials, Error> {
         let access = Access::login(&domain(registry)?, credentials);
-        let mut sources = self.sources(&access, Purpose::Registry)?;
+        let mut servers = self.select_servers(&access, Purpose::RegistryOnly)?;
         loop {
-            match self.login_at(sources.host(), &access, credentials).await {
-                Ok(credentials) => return Ok(credentials),
-                Err(error) => sources.prepare_retry(error).await?,
+            match self.login_at(servers.host(), &access, credentials).await {
+                Ok(to_store) => return Ok(to_store),
+                Err(error) => servers.retry_or_fail(error).await?,
             }
         }
     }
@@ -36,18 +36,20 @@ impl Client {
         credentials: &Credentials,
     ) -> Result<Credentials, Error> {
         let session = &self.inner.session;
+        // The base of the API is `/v2/`, with a final slash.
         let mut request = Request::new(Method::GET, host.url.clone());
         request.url.path.push('/');
         // The first request has no credentials: its response names the kind that is required.
-        let response = session.follow(host, access, &request, None).await?;
+        let response = session.follow_redirects(host, access, &request, None).await?;
         let Some(received) = ReceivedChallenge::of(&response) else {
             // A registry without authentication accepts any credentials.
-            access.check(host, response).await?;
+            access.require_success(host, response).await?;
             return Ok(credentials.clone());
         };
         response.discard().await;
         let mut to_store = credentials.clone();
         let header = match (registry_token(Some(credentials)), &received.challenge) {
+            // A registry token is sent as it is, unlike an identity token, which is exchanged.
             (Some(token), _) => Some(token.header),
             (None, Challenge::Basic) => basic_auth(Some(credentials)).map(|basic| basic.header),
             (None, Challenge::Bearer(bearer)) => {
@@ -60,7 +62,7 @@ impl Client {
                 };
                 let scopes = access.scopes(host, &bearer.scope);
                 let mut grant =
-                    exchange.token(&session.transport, &scopes, TokenUse::Login).await?;
+                    exchange.fetch_token(&session.transport, &scopes, TokenUse::Login).await?;
                 if let Some(token) = grant.refresh_token.take().filter(|token| !token.is_empty()) {
                     to_store = Credentials::IdentityToken {
                         username: credentials.username().to_owned(),
@@ -70,8 +72,8 @@ impl Client {
                 Some(grant.header(host, access)?)
             }
         };
-        let response = session.follow(host, access, &request, header.as_ref()).await?;
-        access.check(host, response).await?;
+        let response = session.follow_redirects(host, access, &request, header.as_ref()).await?;
+        access.require_success(host, response).await?;
         Ok(to_store)
     }
 }
@@ -79,20 +81,17 @@ impl Client {
 /// The domain of a registry as users write it, with or without scheme and path. An empty text
 /// selects Docker Hub.
 pub(crate) fn domain(registry: &str) -> Result<String, Error> {
-    let invalid = || Error::InvalidRegistry(oci::printable(registry.as_bytes()));
-    let name = registry.split_once("://").map_or(registry, |(_, name)| name);
-    let name = name.split('/').next().unwrap_or_default();
-    if registry.is_empty() {
+    const HUB_ALIASES: [&str; 2] = ["index.docker.io", "registry-1.docker.io"];
+    let without_scheme = registry.split_once("://").map_or(registry, |(_, rest)| rest);
+    let name = without_scheme.split('/').next().unwrap_or_default();
+    if registry.is_empty() || HUB_ALIASES.contains(&name) {
         return Ok(DOCKER_HUB.to_owned());
     }
-    // A registry is only usable if an image reference can name it, so parse it as part of one.
-    let image: Reference = format!("{name}/image").parse().map_err(|_| invalid())?;
-    let is_hub = ["index.docker.io", "registry-1.docker.io"].contains(&name);
-    match image.domain() {
-        _ if is_hub => Ok(DOCKER_HUB.to_owned()),
-        domain if domain == name => Ok(domain.to_owned()),
-        // A name such as `myregistry` was parsed as a user of Docker Hub, not as a domain.
-        _other => Err(invalid()),
+    // A registry is only usable if an image reference can name it. There, a name such as
+    // `myregistry` would be a user of Docker Hub, not a domain.
+    match format!("{name}/image").parse::<Reference>() {
+        Ok(image) if image.domain() == name => Ok(name.to_owned()),
+        Ok(_) | Err(_) => Err(Error::InvalidRegistry(oci::printable(registry.as_bytes()))),
     }
 }
 

@@ -35,12 +35,14 @@ impl Proxies {
         Self { http: read("HTTP_PROXY"), https: read("HTTPS_PROXY"), exceptions: read("NO_PROXY") }
     }
 
-    /// The proxy for connections to `target`.
+    /// The proxy for `target`, or `None` for a direct connection. Fails if the setting is invalid.
     pub(crate) fn select(&self, target: &Origin) -> Result<Option<Proxy>, &'static str> {
         let value = if target.https { &self.https } else { &self.http };
         let is_loopback = target.host == "localhost"
             || target.ip().is_some_and(|ip| ip.to_canonical().is_loopback());
-        if value.is_empty() || is_loopback || is_exempt(&self.exceptions, target) {
+        let mut entries = self.exceptions.split(',').map(str::trim);
+        let is_exempt = entries.any(|entry| !entry.is_empty() && entry_matches(entry, target));
+        if value.is_empty() || is_loopback || is_exempt {
             return Ok(None);
         }
         Proxy::parse(value).map(Some).ok_or(
@@ -56,56 +58,52 @@ impl fmt::Debug for Proxies {
     }
 }
 
-/// Whether `NO_PROXY` contains the target.
-fn is_exempt(exceptions: &str, target: &Origin) -> bool {
-    let entries = exceptions.split(',').map(str::trim);
-    entries.filter(|entry| !entry.is_empty()).any(|entry| {
-        if entry == "*" {
-            return true;
-        }
-        let ip = target.ip().map(|ip| ip.to_canonical());
-        if let Some((network, len)) = entry.split_once('/') {
-            return match (network.parse(), len.parse(), ip) {
-                (Ok(network), Ok(len), Some(ip)) => network_contains(network, len, ip),
-                _no_address => false,
-            };
-        }
-        // An IPv6 address has several colons, and a port only after brackets.
-        let (host, port) = match entry.rsplit_once(':') {
-            Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
-            _no_port => (entry, None),
+/// Whether an entry of `NO_PROXY` covers the target.
+fn entry_matches(entry: &str, target: &Origin) -> bool {
+    if entry == "*" {
+        return true;
+    }
+    let ip = target.ip().map(|ip| ip.to_canonical());
+    if let Some((network, prefix_len)) = entry.split_once('/') {
+        return match (network.parse(), prefix_len.parse(), ip) {
+            (Ok(network), Ok(prefix_len), Some(ip)) => network_contains(network, prefix_len, ip),
+            _ => false,
         };
-        if port.is_some_and(|port| port.parse() != Ok(target.port)) {
-            return false;
-        }
-        let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
-        if ip.is_some() {
-            return host.parse().ok() == ip;
-        }
-        // `.example.com` and `*.example.com` match subdomains; `example.com` also matches itself.
-        let (parent, is_parent_exempt) = match host.trim_start_matches('*').strip_prefix('.') {
-            Some(parent) => (parent, false),
-            None => (host.as_str(), true),
-        };
-        let prefix = target.host.strip_suffix(parent);
-        prefix.is_some_and(|prefix| prefix.ends_with('.') || prefix.is_empty() && is_parent_exempt)
-    })
+    }
+    // An IPv6 address has several colons, and a port only after brackets.
+    let (host, port) = match entry.rsplit_once(':') {
+        Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
+        _ => (entry, None),
+    };
+    if port.is_some_and(|port| port.parse() != Ok(target.port)) {
+        return false;
+    }
+    let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
+    if ip.is_some() {
+        return host.parse().ok() == ip;
+    }
+    // `.example.com` and `*.example.com` match subdomains; `example.com` also matches itself.
+    let wildcard_parent = host.trim_start_matches('*').strip_prefix('.');
+    let parent = wildcard_parent.unwrap_or(&host);
+    let is_subdomain = target.host.strip_suffix(parent).is_some_and(|start| start.ends_with('.'));
+    is_subdomain || (wildcard_parent.is_none() && target.host == host)
 }
 
-/// Whether `network/len` contains `ip`.
-pub(crate) fn network_contains(network: IpAddr, len: u32, ip: IpAddr) -> bool {
+/// Whether `network/prefix_len` contains `ip`.
+pub(crate) fn network_contains(network: IpAddr, prefix_len: u32, ip: IpAddr) -> bool {
     // For `::/0`, the shift by 128 bits overflows; the prefix is then empty.
-    let prefix = |bits: u128, width: u32| bits.checked_shr(width - len).unwrap_or(0);
+    let prefix = |bits: u128, width: u32| bits.checked_shr(width - prefix_len).unwrap_or(0);
+    let is_same_prefix = |first: u128, second: u128, width: u32| {
+        prefix_len <= width && prefix(first, width) == prefix(second, width)
+    };
     match (network, ip) {
-        (IpAddr::V4(network), IpAddr::V4(ip)) if len <= Ipv4Addr::BITS => {
-            let bits = |ip: Ipv4Addr| prefix(ip.to_bits().into(), Ipv4Addr::BITS);
-            bits(network) == bits(ip)
+        (IpAddr::V4(network), IpAddr::V4(ip)) => {
+            is_same_prefix(network.to_bits().into(), ip.to_bits().into(), Ipv4Addr::BITS)
         }
-        (IpAddr::V6(network), IpAddr::V6(ip)) if len <= Ipv6Addr::BITS => {
-            let bits = |ip: Ipv6Addr| prefix(ip.to_bits(), Ipv6Addr::BITS);
-            bits(network) == bits(ip)
+        (IpAddr::V6(network), IpAddr::V6(ip)) => {
+            is_same_prefix(network.to_bits(), ip.to_bits(), Ipv6Addr::BITS)
         }
-        _other_family => false,
+        _ => false,
     }
 }
 
@@ -122,7 +120,7 @@ pub(crate) struct Proxy {
     pub(crate) protocol: Protocol,
     pub(crate) origin: Origin,
     /// User name and password.
-    user: Option<(String, String)>,
+    login: Option<(String, String)>,
 }
 
 impl Proxy {
@@ -132,30 +130,26 @@ impl Proxy {
             "http" => (Protocol::Http, 80),
             "https" => (Protocol::Https, 443),
             "socks5" | "socks5h" => (Protocol::Socks5, 1080),
-            _other => return None,
+            _ => return None,
         };
         let authority = rest.split(['/', '?', '#']).next()?;
-        let (user, authority) = match authority.rsplit_once('@') {
-            Some((user, authority)) => {
-                (Some(user.split_once(':').unwrap_or((user, ""))), authority)
-            }
+        let (login, host_and_port) = match authority.rsplit_once('@') {
+            Some((user, host)) => (Some(user.split_once(':').unwrap_or((user, ""))), host),
             None => (None, authority),
         };
-        let mut origin = Origin::parse(protocol == Protocol::Https, authority)?;
+        let is_https = protocol == Protocol::Https;
+        let mut origin = Origin::parse(is_https, host_and_port)?;
         // Without an explicit port, use the protocol's default: `Origin` does not know SOCKS.
-        if !authority.ends_with(&format!(":{}", origin.port)) {
+        if !host_and_port.ends_with(&format!(":{}", origin.port)) {
             origin.port = default_port;
         }
-        Some(Self {
-            protocol,
-            origin,
-            user: user.map(|(name, password)| (percent_decode(name), percent_decode(password))),
-        })
+        let login = login.map(|(name, password)| (percent_decode(name), percent_decode(password)));
+        Some(Self { protocol, origin, login })
     }
 
     /// The value of `Proxy-Authorization`.
     pub(crate) fn authorization(&self) -> Option<String> {
-        let (name, password) = self.user.as_ref()?;
+        let (name, password) = self.login.as_ref()?;
         let encoded = BASE64_STANDARD.encode(format!("{name}:{password}"));
         Some(format!("Basic {encoded}"))
     }
@@ -176,7 +170,7 @@ impl Proxy {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        const HEAD_LEN_MAX: usize = 16 << 10;
+        const HEAD_BYTES_MAX: usize = 16 << 10;
         let host = target.host_and_port();
         let authorization =
             self.authorization().map(|value| format!("Proxy-Authorization: {value}\r\n"));
@@ -188,18 +182,18 @@ impl Proxy {
         // The bytes after the headers belong to the tunnel, so read one byte at a time.
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
-            if head.len() == HEAD_LEN_MAX {
+            if head.len() == HEAD_BYTES_MAX {
                 return Err(io::Error::other("the proxy sent too long headers"));
             }
             head.push(stream.read_u8().await?);
         }
-        let line = head.split(|&b| b == b'\r').next().unwrap_or_default();
-        let status = line.splitn(2, |&b| b == b' ').nth(1).unwrap_or_default();
+        let status_line = head.split(|&byte| byte == b'\r').next().unwrap_or_default();
+        let status = status_line.splitn(2, |&byte| byte == b' ').nth(1).unwrap_or_default();
         if status.starts_with(b"2") {
             return Ok(());
         }
-        let status = oci::explanation(status);
-        Err(io::Error::other(format!("the proxy responded with {status}")))
+        let printable_status = oci::explanation(status);
+        Err(io::Error::other(format!("the proxy responded with {printable_status}")))
     }
 
     /// The handshake of RFC 1928 and RFC 1929. The proxy resolves names.
@@ -207,15 +201,19 @@ impl Proxy {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
+        const VERSION: u8 = 5;
+        const IPV4: u8 = 1;
+        const HOST_NAME: u8 = 3;
+        const IPV6: u8 = 4;
         let failed = |what: &str| Err(io::Error::other(format!("the SOCKS proxy {what}")));
-        // Version 5, with one method: 2 is user name and password, 0 is no authentication. The
-        // proxy accepts by repeating version and method.
-        let method = if self.user.is_some() { 2 } else { 0 };
-        stream.write_all(&[5, 1, method]).await?;
-        if stream.read_u16().await? != 0x0500 | u16::from(method) {
+        // One method is offered: 2 is user name and password, 0 is no authentication. The proxy
+        // accepts by repeating version and method.
+        let method = if self.login.is_some() { 2 } else { 0 };
+        stream.write_all(&[VERSION, 1, method]).await?;
+        if stream.read_u16().await?.to_be_bytes() != [VERSION, method] {
             return failed("does not accept the authentication method");
         }
-        if let Some((name, password)) = &self.user {
+        if let Some((name, password)) = &self.login {
             // Version 1 of the login, then both texts with their lengths. Status 0 is success.
             let mut request = vec![1];
             for text in [name, password] {
@@ -223,17 +221,19 @@ impl Proxy {
                 request.extend(text.as_bytes());
             }
             stream.write_all(&request).await?;
-            if stream.read_u16().await? & 0xff != 0 {
+            let [_version, status] = stream.read_u16().await?.to_be_bytes();
+            if status != 0 {
                 return failed("refused the user name or password");
             }
         }
-        // Version 5, CONNECT, a reserved byte, then the address type: 1 IPv4, 4 IPv6, 3 host name.
-        let mut request = vec![5, 1, 0];
+        // The command 1 is CONNECT. A reserved byte and the type of the address follow.
+        let mut request = vec![VERSION, 1, 0];
         match target.ip() {
-            Some(IpAddr::V4(ip)) => request.extend([&[1], &ip.octets()[..]].concat()),
-            Some(IpAddr::V6(ip)) => request.extend([&[4], &ip.octets()[..]].concat()),
+            Some(IpAddr::V4(ip)) => request.extend([&[IPV4], &ip.octets()[..]].concat()),
+            Some(IpAddr::V6(ip)) => request.extend([&[IPV6], &ip.octets()[..]].concat()),
             None => {
-                request.extend([3, target.host.len().try_into().map_err(io::Error::other)?]);
+                let length: u8 = target.host.len().try_into().map_err(io::Error::other)?;
+                request.extend([HOST_NAME, length]);
                 request.extend(target.host.as_bytes());
             }
         }
@@ -247,11 +247,11 @@ impl Proxy {
         }
         // The reply ends with an address and a port, which are skipped.
         let address_len = match address_type {
-            1 => 4,
-            4 => 16,
-            _name => usize::from(stream.read_u8().await?),
+            IPV4 => 4,
+            IPV6 => 16,
+            _ => usize::from(stream.read_u8().await?),
         };
-        stream.read_exact(&mut vec![0; address_len + 2]).await?;
+        stream.read_exact(&mut vec![0; address_len + size_of::<u16>()]).await?;
         Ok(())
     }
 }
@@ -261,17 +261,10 @@ fn percent_decode(text: &str) -> String {
     let mut decoded = Vec::new();
     let mut rest = text.as_bytes();
     while let [first, tail @ ..] = rest {
-        let hex = tail.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
-        match hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
-            Some(byte) if *first == b'%' => {
-                decoded.push(byte);
-                rest = &tail[2..];
-            }
-            _literal => {
-                decoded.push(*first);
-                rest = tail;
-            }
-        }
+        let hex = tail.get(..2).filter(|_| *first == b'%');
+        let escaped = hex.and_then(|hex| u8::from_str_radix(str::from_utf8(hex).ok()?, 16).ok());
+        decoded.push(escaped.unwrap_or(*first));
+        rest = if escaped.is_some() { &tail[2..] } else { tail };
     }
     String::from_utf8_lossy(&decoded).into_owned()
 }

@@ -1,9 +1,9 @@
 //! Pauses and further attempts after errors.
 //!
-//! [`Sources`] selects the server for each attempt of an operation. Each mirror is tried once, then
-//! the registry until its attempts are used up or its error is permanent. A mirror that has failed
-//! recently moves behind the first attempt at the registry. With the mirrors A and B, of which A
-//! was unreachable a moment ago:
+//! [`ServerSelection`] chooses the server for each attempt of an operation. Each mirror is tried
+//! once, then the registry until its attempts are used up or its error is permanent. A mirror that
+//! has failed recently moves behind the first attempt at the registry. With the mirrors A and B, of
+//! which A was unreachable a moment ago:
 //!
 //! ```text
 //! B, registry, A, delay, registry, longer delay, registry, ...
@@ -35,13 +35,13 @@ use crate::Error;
 const DELAY_MAX: Duration = Duration::from_secs(30);
 /// Maximum length of a pause: a longer `Retry-After` is shortened.
 const RETRY_AFTER_MAX: Duration = Duration::from_mins(5);
-/// Time during which an unreachable mirror is only used if the registry fails.
+/// For this time, a failed mirror only follows the registry, and causes no further warning.
 const MIRROR_PAUSE: Duration = Duration::from_mins(1);
 /// Replaces [`MIRROR_PAUSE`] for a mirror that has sent wrong content.
 const WRONG_MIRROR_PAUSE: Duration = Duration::from_mins(10);
 
-/// The end and the reason of a pause for each key: a server that receives no requests until then,
-/// or a warning that is not logged again.
+/// The end and the reason of a pause for each key: a server that receives no requests until then, a
+/// failed mirror that is tried last, or a warning that is not logged again.
 pub(crate) struct Pauses<K>(Mutex<HashMap<K, (Instant, String)>>);
 
 impl<K> Default for Pauses<K> {
@@ -83,9 +83,10 @@ impl Pauses<Origin> {
     pub(crate) async fn wait(&self, server: &Origin, limit: Duration) -> Result<(), Failure> {
         while let Some((remaining, reason)) = self.remaining(server) {
             if remaining > limit {
+                let seconds_rounded_up = remaining.as_secs() + 1;
                 return Err(Failure {
-                    text: format!("{reason} (next request in {} s)", remaining.as_secs() + 1),
-                    kind: Kind::Limited,
+                    text: format!("{reason} (next request in {seconds_rounded_up} s)"),
+                    kind: Kind::RateLimited,
                 });
             }
             sleep(remaining).await;
@@ -99,23 +100,24 @@ pub(crate) fn retry_after(status: StatusCode, headers: &HeaderMap) -> Option<Dur
     if !matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
         return None;
     }
-    let text = |name: HeaderName| headers.get(name)?.to_str().ok();
-    let value = text(RETRY_AFTER)?.trim();
+    let header = |name: HeaderName| headers.get(name)?.to_str().ok();
+    let value = header(RETRY_AFTER)?.trim();
     let pause = match value.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
         Err(_) => {
             let parse = |date: &str| OffsetDateTime::parse(date.trim(), &Rfc2822).ok();
-            let difference = parse(value)? - parse(text(DATE)?)?;
-            difference.try_into().unwrap_or_default()
+            let difference = parse(value)? - parse(header(DATE)?)?;
+            // A date in the past means no pause.
+            difference.try_into().unwrap_or(Duration::ZERO)
         }
     };
     Some(pause.min(RETRY_AFTER_MAX))
 }
 
-/// The servers that are asked for an object: each mirror once, then the registry several times.
-pub(crate) struct Sources {
+/// Selects the server for each attempt: each mirror once, then the registry several times.
+pub(crate) struct ServerSelection {
     transport: Arc<Transport>,
-    /// The servers that still get one attempt before the next attempt at the registry.
+    /// The servers to try once before the registry. Those at its own address are not mirrors.
     queued: std::vec::IntoIter<Host>,
     /// The server from `queued` that is in use, or `None` while the registry is.
     current: Option<Host>,
@@ -124,18 +126,19 @@ pub(crate) struct Sources {
     registry: Host,
     /// The error of the registry while the deferred mirrors are tried.
     registry_error: Option<Error>,
+    /// The failures of mirrors, which are appended to the final error.
     mirror_errors: Vec<String>,
-    /// Whether the current mirror has sent something.
-    is_mirror_alive: bool,
+    /// Whether the current server has sent something.
+    has_made_progress: bool,
     /// Failed attempts at the registry since the last progress.
     failed_attempts: u32,
     attempts_max: u32,
     backoff: Backoff,
     /// Total time that the registry made the requests wait.
-    paused: Duration,
+    total_pause: Duration,
 }
 
-impl Sources {
+impl ServerSelection {
     pub(crate) fn new(
         transport: Arc<Transport>,
         mirrors: Vec<Host>,
@@ -158,11 +161,11 @@ impl Sources {
             registry,
             registry_error: None,
             mirror_errors: Vec::new(),
-            is_mirror_alive: false,
+            has_made_progress: false,
             failed_attempts: 0,
             attempts_max,
             backoff: Backoff::new(first_delay, DELAY_MAX),
-            paused: Duration::ZERO,
+            total_pause: Duration::ZERO,
         }
     }
 
@@ -173,23 +176,25 @@ impl Sources {
 
     /// Selects the server for the next attempt, and waits if it is the registry again. Returns the
     /// final error if no attempt is left.
-    pub(crate) async fn prepare_retry(&mut self, error: Error) -> Result<(), Error> {
+    pub(crate) async fn retry_or_fail(&mut self, error: Error) -> Result<(), Error> {
         if let Some(host) = self.current.take() {
             if host.is_mirror {
                 self.on_mirror_failure(&host, &error);
             }
         } else {
+            // The registry has failed, so the deferred mirrors get their attempt.
             self.failed_attempts += 1;
             self.queued = std::mem::take(&mut self.deferred_mirrors).into_iter();
             self.registry_error = Some(error);
         }
-        self.is_mirror_alive = false;
+        self.has_made_progress = false;
         self.current = self.queued.next();
         if self.current.is_some() {
             return Ok(());
         }
         match self.registry_error.take() {
-            Some(error) => self.wait_for_retry(error).await,
+            Some(registry_error) => self.wait_for_retry(registry_error).await,
+            // Only mirrors have been tried so far, so the registry follows without a delay.
             None => Ok(()),
         }
     }
@@ -198,15 +203,17 @@ impl Sources {
     async fn wait_for_retry(&mut self, error: Error) -> Result<(), Error> {
         let origin = &self.registry.url.origin;
         if let Some((pause, pause_reason)) = self.transport.pauses.remaining(origin) {
-            self.paused += pause;
-            // Other operations that hit this pause then report the registry's own explanation.
+            // The next request waits for the pause in `Transport::send`.
+            self.total_pause += pause;
+            // Other operations that hit this pause then report the registry's own explanation. An
+            // error of `Pauses::wait` starts with the old reason, and must not extend it.
             if let Error::Status { reason, .. } = &error
                 && !reason.starts_with(&pause_reason)
             {
                 self.transport.pauses.explain(origin, reason);
             }
         }
-        let is_too_long = self.paused > self.registry.rules.pause_max;
+        let is_too_long = self.total_pause > self.registry.rules.pause_max;
         let is_exhausted = self.failed_attempts >= self.attempts_max || is_too_long;
         if !error.is_temporary() || is_exhausted {
             return Err(error.with_mirrors(&self.mirror_errors));
@@ -221,20 +228,21 @@ impl Sources {
     pub(crate) fn on_progress(&mut self) {
         self.failed_attempts = 0;
         self.backoff.reset();
-        self.paused = Duration::ZERO;
-        self.is_mirror_alive = true;
+        self.total_pause = Duration::ZERO;
+        self.has_made_progress = true;
     }
 
     fn on_mirror_failure(&mut self, mirror: &Host, error: &Error) {
         let pause = match error {
             Error::WrongContent { .. } => WRONG_MIRROR_PAUSE,
-            Error::Unreachable { .. } if !self.is_mirror_alive => MIRROR_PAUSE,
-            _other => Duration::ZERO,
+            // A mirror that has sent data works, and only its transfer was interrupted.
+            Error::Unreachable { .. } if !self.has_made_progress => MIRROR_PAUSE,
+            _ => Duration::ZERO,
         };
         let transport = &self.transport;
         let id = mirror.id();
         transport.failed_mirrors.start(&id, pause);
-        // A mirror need not have every image, so this is not worth reporting.
+        // A mirror need not have every image, so a missing one is not worth reporting.
         if error.is_not_found() {
             return;
         }
@@ -268,8 +276,8 @@ mod tests {
 
     #[test]
     fn pauses_are_seconds_or_dates() {
-        let limited = StatusCode::TOO_MANY_REQUESTS;
-        let seconds = |headers| retry_after(limited, &headers).map(|pause| pause.as_secs());
+        let status = StatusCode::TOO_MANY_REQUESTS;
+        let seconds = |headers| retry_after(status, &headers).map(|pause| pause.as_secs());
         assert_eq!(seconds(headers(&[(RETRY_AFTER, " 7 ")])), Some(7));
         assert_eq!(seconds(headers(&[(RETRY_AFTER, "86400")])), Some(RETRY_AFTER_MAX.as_secs()));
         assert_eq!(seconds(headers(&[(RETRY_AFTER, "-1")])), None);
@@ -280,8 +288,8 @@ mod tests {
         assert_eq!(seconds(headers(&[date.clone(), later.clone()])), Some(30));
         assert_eq!(seconds(headers(&[date, earlier])), Some(0));
         assert_eq!(seconds(headers(&[later])), None);
-        let other = retry_after(StatusCode::OK, &headers(&[(RETRY_AFTER, "7")]));
-        assert_eq!(other, None);
+        let after_success = retry_after(StatusCode::OK, &headers(&[(RETRY_AFTER, "7")]));
+        assert_eq!(after_success, None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,11 +2,13 @@
 
 use std::ops::ControlFlow;
 
-use serde::{Deserialize, Deserializer};
+use oci::manifest::null_as_default;
+use serde::Deserialize;
 
 use super::Client;
 use super::access::Access;
 use super::hosts::{DOCKER_HUB, Host, Purpose};
+use super::tags::PAGE_SIZE_QUERY;
 use super::url::{Url, encode_query};
 use crate::{Credentials, Error};
 
@@ -37,14 +39,6 @@ struct CatalogPage {
     repositories: Vec<String>,
 }
 
-fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Default + Deserialize<'de>,
-{
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
-}
-
 impl Client {
     /// Searches a registry for repositories. Docker Hub and some other registries have a search of
     /// their own. For the rest, the text is looked up in their list of all names, `_catalog`.
@@ -60,12 +54,13 @@ impl Client {
             Err(error) if error.is_not_found() && registry != DOCKER_HUB => {
                 self.search_catalog(&access, text, count_max).await?
             }
-            found => found?,
+            result => result?,
         };
         found.truncate(count_max);
         Ok(found)
     }
 
+    /// Uses the registry's own search. Docker Hub serves it on another host than its images.
     async fn search_v1(
         &self,
         access: &Access,
@@ -73,16 +68,17 @@ impl Client {
         count_max: usize,
     ) -> Result<Vec<FoundRepository>, Error> {
         let query = encode_query(&[("q", text), ("n", &count_max.to_string())]);
-        let mut sources = self.sources(access, Purpose::Registry)?;
+        let mut servers = self.select_servers(access, Purpose::RegistryOnly)?;
         loop {
-            let mut host = sources.host().clone();
-            if access.registry == DOCKER_HUB && host.url.origin.host.ends_with(DOCKER_HUB) {
+            let mut host = servers.host().clone();
+            let is_hub_itself = host.url.origin.host.ends_with(DOCKER_HUB);
+            if access.registry == DOCKER_HUB && is_hub_itself {
                 HUB_SEARCH_HOST.clone_into(&mut host.url.origin.host);
             }
             let url = search_url(&host.url).with_query(&query);
             match self.page::<SearchPage>(&host, access, &url).await {
                 Ok((page, _next_url)) => return Ok(page.results),
-                Err(error) => sources.prepare_retry(error).await?,
+                Err(error) => servers.retry_or_fail(error).await?,
             }
         }
     }
@@ -93,20 +89,21 @@ impl Client {
         text: &str,
         count_max: usize,
     ) -> Result<Vec<FoundRepository>, Error> {
-        let url = |host: &Host| {
-            let mut url = host.url.clone();
-            url.path.push_str("/_catalog");
-            url.with_query("n=100")
-        };
         let mut found = Vec::new();
-        let add = |page: CatalogPage| {
+        let add_page = |page: CatalogPage| {
             let names = page.repositories.into_iter().filter(|name| name.contains(text));
             found.extend(names.map(|name| FoundRepository { name, ..FoundRepository::default() }));
             if found.len() < count_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        self.pages(access, url, add).await?;
+        self.pages(access, catalog_url, add_page).await?;
         Ok(found)
     }
+}
+
+/// The URL of the first page of all repository names.
+fn catalog_url(host: &Host) -> Url {
+    let path = format!("{}/_catalog", host.url.path);
+    Url { path, ..host.url.clone() }.with_query(PAGE_SIZE_QUERY)
 }
 
 /// The URL of the search, which only exists in version 1 of the registry API.

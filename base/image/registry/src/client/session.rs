@@ -29,7 +29,7 @@ use crate::Error;
 /// Maximum number of redirects of one request.
 pub(super) const REDIRECTS_MAX: usize = 10;
 
-/// The state that requests share.
+/// The connections and tokens that all requests of a client share.
 pub(crate) struct Session {
     pub(crate) transport: Arc<Transport>,
     pub(crate) tokens: Tokens,
@@ -43,17 +43,18 @@ enum CheckedBy {
 }
 
 impl Session {
-    /// Sends a request and returns the response, whatever its status is. If the registry refuses
-    /// the token, a new one is fetched once.
+    /// Sends a request to a registry or mirror with the rights of `access`, and returns the
+    /// response, whatever its status is. If the token is refused, a new one is fetched once.
     pub(crate) async fn send(
         &self,
         host: &Host,
         access: &Access,
         request: &Request,
     ) -> Result<Response, Error> {
-        // The user may have supplied a finished token, which needs no token server.
+        // The user may have supplied a registry token, which needs no token server.
         if let Some(token) = registry_token(access.credentials_for(host)) {
-            let response = self.follow(host, access, request, Some(&token.header)).await?;
+            let response =
+                self.follow_redirects(host, access, request, Some(&token.header)).await?;
             return self.check_credentials(host, access, response, CheckedBy::Registry).await;
         }
         let transport = &self.transport;
@@ -64,31 +65,32 @@ impl Session {
             None => None,
         };
         let sent_header = first_authorization.as_ref().map(|first| &first.header);
-        let response = self.follow(host, access, request, sent_header).await?;
+        let response = self.follow_redirects(host, access, request, sent_header).await?;
         if !is_refusal(host, &response) {
             return Ok(response);
         }
-        let received = match ReceivedChallenge::of(&response) {
-            Some(received) => Some(received),
+        let challenge = match ReceivedChallenge::of(&response) {
             None => self.fetch_challenge(host, access).await?,
+            in_response => in_response,
         };
-        let Some(received) = received else { return Ok(response) };
+        let Some(received) = challenge else { return Ok(response) };
         let checked_by = match received.challenge {
             Challenge::Basic => CheckedBy::Registry,
             Challenge::Bearer(_) => CheckedBy::TokenServer,
         };
         tokens.remember(host, access, received.clone());
-        // If the refused token was new, another one from the same server would have no more rights.
-        let is_final = first_authorization.as_ref().is_some_and(|first| first.is_new)
+        // If the refused token was just fetched, another from that server would be no better.
+        let is_retry_useless = first_authorization.as_ref().is_some_and(|first| first.is_new)
             && cached_challenge.is_some_and(|cached| cached.is_equivalent(&received));
-        if is_final {
+        if is_retry_useless {
             return self.check_credentials(host, access, response, checked_by).await;
         }
-        let new_authorization =
-            tokens.authorize(transport, host, access, &received, sent_header).await?;
-        let Some(new_authorization) = new_authorization else { return Ok(response) };
+        // The refused header is not used again, so `Basic` can leave nothing else to try.
+        let renewed = tokens.authorize(transport, host, access, &received, sent_header).await?;
+        let Some(authorization) = renewed else { return Ok(response) };
         response.discard().await;
-        let response = self.follow(host, access, request, Some(&new_authorization.header)).await?;
+        let response =
+            self.follow_redirects(host, access, request, Some(&authorization.header)).await?;
         self.check_credentials(host, access, response, checked_by).await
     }
 
@@ -107,7 +109,7 @@ impl Session {
         Ok(response)
     }
 
-    /// Fetches the challenge from `/v2/`. Some registries omit it in other 401 responses.
+    /// Fetches the challenge from `/v2/`, the host's URL. Some registries omit it elsewhere.
     async fn fetch_challenge(
         &self,
         host: &Host,
@@ -115,7 +117,7 @@ impl Session {
     ) -> Result<Option<ReceivedChallenge>, Error> {
         let mut request = Request::new(Method::GET, host.url.clone());
         request.url.path.push('/');
-        let response = self.follow(host, access, &request, None).await?;
+        let response = self.follow_redirects(host, access, &request, None).await?;
         let received = ReceivedChallenge::of(&response);
         response.discard().await;
         Ok(received)
@@ -123,7 +125,7 @@ impl Session {
 
     /// Sends the request, and follows redirects. Only the registry itself receives the
     /// authorization and the configured headers.
-    pub(crate) async fn follow(
+    pub(crate) async fn follow_redirects(
         &self,
         host: &Host,
         access: &Access,
@@ -137,24 +139,23 @@ impl Session {
         let mut rules = host.rules.clone();
         // Origin and zone of the first redirect's sender, which is the registry itself.
         let mut registry: Option<(Origin, Zone)> = None;
+        // An insecure registry may redirect blobs to plain HTTP, because digests protect them.
+        let plain_http = if request.is_blob { host.rules.plain_http } else { PlainHttp::Never };
         for _ in 0..=REDIRECTS_MAX {
-            let response = self.transport.send(&next, &rules).await;
-            let server = next.url.origin.to_string();
-            let response = response.map_err(|failure| access.unreachable(&server, failure))?;
-            // An insecure registry may redirect blobs to plain HTTP, because digests protect them.
-            let plain_http = if request.is_blob { host.rules.plain_http } else { PlainHttp::Never };
-            let Some(url) = redirect_target(&next.method, &response, plain_http) else {
+            let unreachable = |failure| access.unreachable(&next.url.origin.to_string(), failure);
+            let response = self.transport.send(&next, &rules).await.map_err(unreachable)?;
+            let Some(target) = redirect_target(&next.method, &response, plain_http) else {
                 return Ok(response);
             };
-            let url = url.map_err(|reason| access.invalid(host, reason))?;
+            let url = target.map_err(|reason| access.invalid(host, reason))?;
             let (registry_origin, registry_zone) =
                 registry.get_or_insert_with(|| (response.url.origin.clone(), response.zone));
             if url.origin == *registry_origin {
                 rules = host.rules.clone();
                 next.headers = registry_headers.clone();
             } else {
-                // Only a registry on this host may redirect to this host, the zone above `Private`.
-                rules = host.rules.for_referred((*registry_zone).max(Zone::Private));
+                // A remote registry must not reach services on this machine through a redirect.
+                rules = host.rules.for_referred_server(registry_zone.redirect_limit());
                 next.headers = request.headers.clone();
             }
             next.url = url;
@@ -170,7 +171,7 @@ fn is_refusal(host: &Host, response: &Response) -> bool {
     response.status == StatusCode::UNAUTHORIZED && is_registry(host, &response.url.origin)
 }
 
-/// Whether a server may receive the credentials for the registry.
+/// Whether a server may receive the credentials: the registry, also after a fallback to HTTP.
 pub(crate) fn is_registry(host: &Host, origin: &Origin) -> bool {
     let own = &host.url.origin;
     [own, &own.without_tls()].contains(&origin)
@@ -182,11 +183,13 @@ pub(super) fn redirect_target(
     response: &Response,
     plain_http: PlainHttp,
 ) -> Option<Result<Url, String>> {
-    let is_redirect = match response.status.as_u16() {
-        307 | 308 => true,
+    let is_redirect = match response.status {
+        StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
         // Following these would turn other methods into `GET`, which drops an upload.
-        301..=303 => matches!(*method, Method::GET | Method::HEAD),
-        _other => false,
+        StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND | StatusCode::SEE_OTHER => {
+            matches!(*method, Method::GET | Method::HEAD)
+        }
+        _ => false,
     };
     if !is_redirect {
         return None;
@@ -213,7 +216,7 @@ mod tests {
     use super::{PlainHttp, Url, resolve_location};
 
     #[test]
-    fn references_leave_https_only_with_permission() {
+    fn locations_leave_https_only_with_permission() {
         let url = |text| Url::parse(text).expect("a valid URL");
         let https = url("https://reg.example/v2/a");
         let plain = url("http://reg.example/v2/a");

@@ -1,4 +1,4 @@
-//! Lists of tags, and their pages.
+//! Lists of tags, and the paging that they share with the lists of repositories and referrers.
 
 use std::ops::ControlFlow;
 
@@ -16,8 +16,9 @@ use super::url::Url;
 use crate::{Credentials, Error};
 
 /// Maximum size of a page. Some registries ignore the requested number of tags.
-const PAGE_LEN_MAX: u64 = 8 << 20;
-/// Maximum number of pages, usually of 100 tags.
+const PAGE_BYTES_MAX: u64 = 8 << 20;
+/// Requests 100 entries per page.
+pub(super) const PAGE_SIZE_QUERY: &str = "n=100";
 const PAGES_MAX: usize = 1000;
 
 #[derive(Deserialize)]
@@ -34,50 +35,46 @@ impl Client {
         credentials: Option<&Credentials>,
     ) -> Result<Vec<String>, Error> {
         let access = Access::pull(repository, credentials);
-        let url = |host: &Host| {
-            let url = host.object(&access.repository, "tags/list");
-            url.with_query("n=100")
+        let first_url = |host: &Host| {
+            host.object_url(&access.repository, "tags/list").with_query(PAGE_SIZE_QUERY)
         };
         let mut tags = Vec::new();
         let add = |page: TagsPage| {
-            let page = page.tags.unwrap_or_default().into_iter().flatten();
+            let listed = page.tags.unwrap_or_default().into_iter().flatten();
             // Some registries also list digests.
-            tags.extend(page.filter(|tag| check_tag(tag).is_ok()));
+            tags.extend(listed.filter(|tag| check_tag(tag).is_ok()));
             ControlFlow::Continue(())
         };
-        self.pages(&access, url, add).await?;
+        self.pages(&access, first_url, add).await?;
         Ok(tags)
     }
 
-    /// Gets the pages of a list until it ends or `add` breaks.
+    /// Gets the pages of a list until it ends or `add` breaks. Each page has its own retries.
     pub(super) async fn pages<P: DeserializeOwned>(
         &self,
         access: &Access,
         first_url: impl Fn(&Host) -> Url,
         mut add: impl FnMut(P) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        let mut sources = self.sources(access, Purpose::Registry)?;
-        let mut url = first_url(sources.host());
+        let mut servers = self.select_servers(access, Purpose::RegistryOnly)?;
+        let mut url = first_url(servers.host());
         let mut page_count = 0;
         loop {
-            match self.page(sources.host(), access, &url).await {
-                Ok((page, next)) => {
-                    if add(page).is_break() {
-                        return Ok(());
-                    }
-                    page_count += 1;
-                    match next {
-                        Some(next) if page_count < PAGES_MAX && next != url => url = next,
-                        None => return Ok(()),
-                        Some(_) => {
-                            let reason = "the list has no end".to_owned();
-                            return Err(access.invalid(sources.host(), reason));
-                        }
-                    }
-                    sources.on_progress();
+            let (page, next) = match self.page(servers.host(), access, &url).await {
+                Ok(received) => received,
+                Err(error) => {
+                    servers.retry_or_fail(error).await?;
+                    continue;
                 }
-                Err(error) => sources.prepare_retry(error).await?,
+            };
+            let is_enough = add(page).is_break();
+            let Some(next_url) = next.filter(|_| !is_enough) else { return Ok(()) };
+            page_count += 1;
+            if page_count >= PAGES_MAX || next_url == url {
+                return Err(access.invalid(servers.host(), "the list has no end".to_owned()));
             }
+            url = next_url;
+            servers.on_progress();
         }
     }
 
@@ -89,15 +86,14 @@ impl Client {
         url: &Url,
     ) -> Result<(P, Option<Url>), Error> {
         let response = self.send(host, access, &Request::new(Method::GET, url.clone())).await?;
-        let response = access.check(host, response).await?;
+        let response = access.require_success(host, response).await?;
         let next = next_page(&response.headers, url);
-        let content = response.read(PAGE_LEN_MAX).await;
-        let registry = host.url.origin.to_string();
-        let content = content.map_err(|failure| access.unreachable(&registry, failure))?;
-        // A page above the size limit becomes empty, and so is invalid.
-        let page = serde_json::from_slice(&content.unwrap_or_default());
-        let invalid = |_| access.invalid(host, "it is not the requested list".to_owned());
-        Ok((page.map_err(invalid)?, next))
+        let unreachable = |failure| access.unreachable(&host.url.origin.to_string(), failure);
+        let content = response.read(PAGE_BYTES_MAX).await.map_err(unreachable)?;
+        // A page above the size limit has no content, and so is invalid too.
+        let page = content.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let invalid = || access.invalid(host, "it is not the requested list".to_owned());
+        Ok((page.ok_or_else(invalid)?, next))
     }
 }
 
@@ -122,9 +118,9 @@ mod tests {
 
     #[test]
     fn next_pages_stay_at_the_registry() {
-        let url = Url::parse("https://reg.example/v2/a/tags/list?n=100").expect("valid");
+        let url = Url::parse("https://reg.example/v2/a/tags/list?n=100").unwrap();
         let next = |link: &str| {
-            let headers = [(LINK, link.parse().expect("valid"))].into_iter().collect();
+            let headers = [(LINK, link.parse().unwrap())].into_iter().collect();
             next_page(&headers, &url).map(|next| next.to_string())
         };
         let expected = Some("https://reg.example/v2/a/tags/list?last=x,y&n=100".to_owned());

@@ -20,7 +20,7 @@ use crate::{Credentials, Error};
 const ALICE_BASIC: &str = "YWxpY2U6c2VjcmV0";
 const MANIFEST: &str = r#"{"schemaVersion":2,"config":{},"layers":[]}"#;
 
-fn client() -> Client {
+fn new_client() -> Client {
     client_with(|_| ())
 }
 
@@ -36,22 +36,24 @@ fn client_with(change: impl FnOnce(&mut Options)) -> Client {
     Client::new(options)
 }
 
+/// Creates a directory of settings with a `hosts.toml` for one domain.
+fn hosts_dir(domain: &str, settings: &str) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::create_dir(dir.path().join(domain)).expect("created");
+    std::fs::write(dir.path().join(domain).join("hosts.toml"), settings).expect("written");
+    dir
+}
+
 fn alice() -> Credentials {
     Credentials::Password { username: "alice".to_owned(), password: "secret".to_owned() }
 }
 
-fn image(server: &Server) -> Reference {
+fn image_on(server: &Server) -> Reference {
     format!("{}/team/web:1", server.address).parse().expect("valid")
 }
 
-fn blob(content: &str) -> Descriptor {
-    Descriptor {
-        media_type: OCI_MANIFEST.to_owned(),
-        digest: Digest::of(content.as_bytes()),
-        size: content.len() as u64,
-        platform: None,
-        annotations: Default::default(),
-    }
+fn describe(content: &str) -> Descriptor {
+    Descriptor::new(OCI_MANIFEST, Digest::of(content.as_bytes()), content.len() as u64)
 }
 
 async fn read(mut download: super::Download) -> Result<String, Error> {
@@ -88,12 +90,12 @@ async fn tokens_are_fetched_once() {
         })
     })
     .await;
-    let client = client();
-    let image = image(&server);
-    let alice = alice();
-    let descriptor = client.resolve(&image, Some(&alice)).await.expect("resolved");
-    assert_eq!(descriptor, blob(MANIFEST));
-    let content = client.manifest(&image, &descriptor, Some(&alice)).await;
+    let client = new_client();
+    let image = image_on(&server);
+    let credentials = alice();
+    let descriptor = client.resolve(&image, Some(&credentials)).await.expect("resolved");
+    assert_eq!(descriptor, describe(MANIFEST));
+    let content = client.manifest(&image, &descriptor, Some(&credentials)).await;
     assert_eq!(content.expect("found"), MANIFEST.as_bytes());
     let requests = server.requests();
     let lines: Vec<_> = requests.iter().filter_map(|request| request.lines().next()).collect();
@@ -103,16 +105,17 @@ async fn tokens_are_fetched_once() {
     assert_eq!(lines[0], lines[2]);
     assert_eq!(lines[3], by_digest);
     let password_uses = requests.iter().filter(|request| request.contains(ALICE_BASIC)).count();
-    assert_eq!(password_uses, 1);
+    assert_eq!(password_uses, 1, "only the token request has the password");
 }
 
 #[tokio::test]
-async fn foreign_plain_token_servers_get_nothing() {
+async fn token_servers_with_http_on_another_ip_address_get_nothing() {
     let foreign = Server::start("127.0.0.2", |_, _| response("200 OK", &[], "{}")).await;
-    let realm = format!(r#"WWW-Authenticate: Bearer realm="http://{}/token""#, foreign.address);
+    let header = format!(r#"WWW-Authenticate: Bearer realm="http://{}/token""#, foreign.address);
     let server =
-        Server::start("127.0.0.1", move |_, _| response("401 Unauthorized", &[&realm], "")).await;
-    let error = client().resolve(&image(&server), Some(&alice())).await.expect_err("refused");
+        Server::start("127.0.0.1", move |_, _| response("401 Unauthorized", &[&header], "")).await;
+    let error =
+        new_client().resolve(&image_on(&server), Some(&alice())).await.expect_err("refused");
     assert!(error.to_string().contains("does not use HTTPS"), "{error}");
     assert!(foreign.requests().is_empty());
 }
@@ -120,21 +123,20 @@ async fn foreign_plain_token_servers_get_nothing() {
 #[tokio::test]
 async fn redirect_targets_get_no_secrets() {
     let storage = Server::start("127.0.0.1", |_, _| response("200 OK", &[], "blob")).await;
-    let target = format!("Location: http://{}/signed?a=b", storage.address);
+    let location = format!("Location: http://{}/signed?a=b", storage.address);
     let server = Server::start("127.0.0.1", move |address, request| {
-        require_token(request, address, || response("307 Temporary Redirect", &[&target], ""))
+        require_token(request, address, || response("307 Temporary Redirect", &[&location], ""))
     })
     .await;
-    let dir = tempfile::tempdir().expect("a directory");
-    let settings = dir.path().join(server.address.to_string());
-    std::fs::create_dir(&settings).expect("created");
-    std::fs::write(settings.join("hosts.toml"), "header.x-key = 'hidden'").expect("written");
+    let dir = hosts_dir(&server.address.to_string(), "header.x-key = 'hidden'");
     let client = client_with(|options| options.host_dirs = vec![dir.path().to_owned()]);
-    let download = client.download(&image(&server), &blob("blob"), Some(&alice()));
+    let download = client.download(&image_on(&server), &describe("blob"), Some(&alice()));
     assert_eq!(read(download).await.expect("downloaded"), "blob");
-    assert!(server.received("x-key: hidden") && server.received("authorization: bearer"));
+    assert!(server.received("x-key: hidden"));
+    assert!(server.received("authorization: bearer"));
     assert_eq!(storage.requests().len(), 1);
-    assert!(!storage.received("x-key") && !storage.received("authorization"));
+    assert!(!storage.received("x-key"));
+    assert!(!storage.received("authorization"));
 }
 
 #[tokio::test]
@@ -142,7 +144,7 @@ async fn endless_redirects_end() {
     let server =
         Server::start("127.0.0.1", |_, _| response("302 Found", &["Location: /v2/again"], ""))
             .await;
-    let download = client().download(&image(&server), &blob("blob"), None);
+    let download = new_client().download(&image_on(&server), &describe("blob"), None);
     let error = read(download).await.expect_err("no end");
     assert!(error.to_string().contains("redirects too often"), "{error}");
     assert_eq!(server.requests().len(), 1 + REDIRECTS_MAX);
@@ -158,15 +160,14 @@ async fn mirrors_get_no_credentials() {
         require_token(request, address, || response("200 OK", &[], MANIFEST))
     })
     .await;
-    let dir = tempfile::tempdir().expect("a directory");
-    std::fs::create_dir(dir.path().join("_default")).expect("created");
-    let settings = format!("host.'http://{}' = {{}}", mirror.address);
-    std::fs::write(dir.path().join("_default/hosts.toml"), settings).expect("written");
+    // `_default` applies to all registries.
+    let dir = hosts_dir("_default", &format!("host.'http://{}' = {{}}", mirror.address));
     let client = client_with(|options| options.host_dirs = vec![dir.path().to_owned()]);
-    let content = client.manifest(&image(&server), &blob(MANIFEST), Some(&alice())).await;
+    let content = client.manifest(&image_on(&server), &describe(MANIFEST), Some(&alice())).await;
     assert_eq!(content.expect("found at the registry"), MANIFEST.as_bytes());
     // A mirror receives the name of the registry in the parameter `ns`.
-    assert!(mirror.received("?ns=") && !mirror.received("authorization"));
+    assert!(mirror.received("?ns="));
+    assert!(!mirror.received("authorization"));
     assert!(server.received(ALICE_BASIC));
 }
 
@@ -186,17 +187,19 @@ async fn foreign_upload_locations_get_no_credentials() {
     .await;
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), "blob").expect("written");
-    let image = image(&server);
-    let blob = blob("blob");
-    let alice = alice();
+    let image = image_on(&server);
+    let blob = describe("blob");
+    let credentials = alice();
     let sent = AtomicU64::new(0);
     let progress = |bytes| sent.store(bytes, Ordering::Relaxed);
-    let client = client();
-    let uploaded = client.upload(&image, &blob, file.path(), None, Some(&alice), &progress).await;
+    let client = new_client();
+    let uploaded =
+        client.upload(&image, &blob, file.path(), None, Some(&credentials), &progress).await;
     assert_eq!(uploaded.expect("uploaded"), Uploaded::Sent);
     assert_eq!(sent.into_inner(), blob.size);
     let expected = format!("PUT /upload?state=1&digest={} HTTP/1.1", blob.digest);
-    assert!(storage.received(&expected) && storage.received("\r\n\r\nblob"));
+    assert!(storage.received(&expected));
+    assert!(storage.received("\r\n\r\nblob"));
     assert!(!storage.received("authorization"));
 }
 
@@ -205,29 +208,30 @@ async fn documents_have_limits() {
     let server = Server::start("127.0.0.1", |_, request| {
         if request.contains("/manifests/") {
             // 100 chunks of 64 KiB exceed the 4 MiB for manifests, without a declared length.
-            let part = "10000\r\n".to_owned() + &" ".repeat(0x10000) + "\r\n";
+            let chunk_bytes = 64_usize << 10;
+            let part = format!("{chunk_bytes:x}\r\n{}\r\n", " ".repeat(chunk_bytes));
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_owned() + &part.repeat(100)
         } else {
             response("200 OK", &[], "longer than expected")
         }
     })
     .await;
-    let client = client();
-    let image = image(&server);
-    let error = client.manifest(&image, &blob("x"), None).await;
-    assert!(matches!(error, Err(Error::TooLarge { limit: 4_194_304, .. })), "{error:?}");
+    let client = new_client();
+    let image = image_on(&server);
+    let result = client.manifest(&image, &describe("x"), None).await;
+    assert!(matches!(result, Err(Error::TooLarge { limit: 4_194_304, .. })), "{result:?}");
     // Blobs are limited to the size in their descriptor: 5 bytes, but the server sends 20.
-    let error = client.document(&image, &blob("short"), None).await;
-    assert!(matches!(error, Err(Error::TooLarge { limit: 5, .. })), "{error:?}");
-    let error = read(client.download(&image, &blob("short"), None)).await;
-    assert!(matches!(error, Err(Error::WrongSize { actual: 20, .. })), "{error:?}");
+    let result = client.document(&image, &describe("short"), None).await;
+    assert!(matches!(result, Err(Error::TooLarge { limit: 5, .. })), "{result:?}");
+    let result = read(client.download(&image, &describe("short"), None)).await;
+    assert!(matches!(result, Err(Error::WrongSize { actual: 20, .. })), "{result:?}");
 }
 
 #[tokio::test]
 async fn wrong_content_is_refused() {
     let server = Server::start("127.0.0.1", |_, _| response("200 OK", &[], "{ }")).await;
-    let error = client().manifest(&image(&server), &blob("{}"), None).await;
-    assert!(matches!(error, Err(Error::WrongContent { .. })), "{error:?}");
+    let result = new_client().manifest(&image_on(&server), &describe("{}"), None).await;
+    assert!(matches!(result, Err(Error::WrongContent { .. })), "{result:?}");
 }
 
 #[tokio::test]
@@ -241,7 +245,7 @@ async fn interrupted_downloads_continue() {
         }
     })
     .await;
-    let mut download = client().download(&image(&server), &blob("abcdef"), None);
+    let mut download = new_client().download(&image_on(&server), &describe("abcdef"), None);
     let first = download.chunk().await.expect("a part").expect("not the end");
     assert_eq!(&first[..], b"abc");
     let second = download.chunk().await.expect("a part").expect("not the end");
@@ -252,11 +256,11 @@ async fn interrupted_downloads_continue() {
 #[tokio::test]
 async fn errors_cannot_control_the_terminal() {
     let server = Server::start("127.0.0.1", |_, _| {
-        let content = "{\"errors\":[{\"code\":\"DENIED\",\"message\":\"\\u001b[2Jno\"}]}";
+        let content = r#"{"errors":[{"code":"DENIED","message":"\u001b[2Jno"}]}"#;
         response("403 Forbidden", &[], content)
     })
     .await;
-    let error = client().resolve(&image(&server), None).await.expect_err("denied");
+    let error = new_client().resolve(&image_on(&server), None).await.expect_err("denied");
     assert!(error.is_denied());
     assert!(error.to_string().ends_with(r"denied: \u{1b}[2Jno"), "{error}");
 }
@@ -264,16 +268,13 @@ async fn errors_cannot_control_the_terminal() {
 #[tokio::test]
 async fn plain_registries_use_the_proxy_with_complete_urls() {
     let proxy = Server::start("127.0.0.1", |_, _| response("200 OK", &[], MANIFEST)).await;
-    let dir = tempfile::tempdir().expect("a directory");
-    std::fs::create_dir(dir.path().join("reg.example")).expect("created");
-    let settings = dir.path().join("reg.example/hosts.toml");
-    std::fs::write(settings, "server = 'http://reg.example'").expect("written");
+    let dir = hosts_dir("reg.example", "server = 'http://reg.example'");
     let client = client_with(|options| {
         options.host_dirs = vec![dir.path().to_owned()];
         options.proxies.http = format!("bob:hidden@{}", proxy.address);
     });
     let image = "reg.example/web".parse().expect("valid");
-    let content = client.manifest(&image, &blob(MANIFEST), None).await;
+    let content = client.manifest(&image, &describe(MANIFEST), None).await;
     assert_eq!(content.expect("found"), MANIFEST.as_bytes());
     assert!(proxy.received("GET http://reg.example/v2/web/manifests/sha256:"));
     assert!(proxy.received("\r\nhost: reg.example\r\n"));
@@ -284,9 +285,9 @@ async fn plain_registries_use_the_proxy_with_complete_urls() {
 #[test]
 fn operations_can_move_between_threads() {
     fn assert_send(_: impl Send) {}
-    let client = client();
+    let client = new_client();
     let image = "web".parse().expect("valid");
-    let blob = blob("x");
+    let blob = describe("x");
     assert_send(client.resolve(&image, None));
     assert_send(client.manifest(&image, &blob, None));
     assert_send(async { client.download(&image, &blob, None).chunk().await });
@@ -297,7 +298,7 @@ fn operations_can_move_between_threads() {
 }
 
 #[tokio::test]
-async fn repositories_are_found_in_both_protocols() {
+async fn repositories_are_found_by_the_v1_search_or_in_the_v2_catalog() {
     for has_search in [true, false] {
         let server = Server::start("127.0.0.1", move |_, request| {
             let line = request.lines().next().unwrap_or_default();
@@ -319,7 +320,9 @@ async fn repositories_are_found_in_both_protocols() {
         })
         .await;
         let registry = server.address.to_string();
-        let found = client().search(&registry, "a b", 2, None).await.expect("found");
+        // Two catalog pages reach this limit, so the third one is never requested.
+        let count_max = 2;
+        let found = new_client().search(&registry, "a b", count_max, None).await.expect("found");
         let names: Vec<&str> = found.iter().map(|hit| &*hit.name).collect();
         if has_search {
             assert_eq!(names, ["a b"]);

@@ -20,6 +20,7 @@ use super::access::{Access, explain};
 use super::body::Content;
 use super::challenge::{Bearer, Challenge};
 use super::connect::Zone;
+use super::failure::Failure;
 use super::hosts::Host;
 use super::transport::{Request, Response, Transport};
 use super::url::{Origin, Url, encode_query};
@@ -29,10 +30,12 @@ use crate::{Credentials, Error};
 const CLIENT_ID: &str = "swarm";
 /// Lifetime of tokens without a declared one, as the specification defines.
 const LIFETIME_DEFAULT: Duration = Duration::from_mins(1);
+/// Limits a declared lifetime, so that adding it to the current time cannot overflow.
+const LIFETIME_MAX: Duration = Duration::from_hours(24);
 /// The fraction of its lifetime after which a token is renewed, so that it does not expire in use.
 const RENEWAL_FRACTION: f64 = 0.75;
 /// Maximum size of a token response. Tokens with many rights have several KiB.
-const RESPONSE_LEN_MAX: u64 = 256 << 10;
+const RESPONSE_BYTES_MAX: u64 = 256 << 10;
 /// Maximum size of each cache. A full one drops all challenges, or all tokens that are not in use.
 const ENTRIES_MAX: usize = 1000;
 
@@ -40,7 +43,7 @@ const ENTRIES_MAX: usize = 1000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReceivedChallenge {
     pub(crate) challenge: Challenge,
-    /// The origin of the response: without `https` if the registry uses plain HTTP.
+    /// The origin of the response. Its scheme decides whether the token server may use plain HTTP.
     registry: Origin,
     /// Whether the sender is in a public or private network, or on this host.
     zone: Zone,
@@ -59,10 +62,10 @@ impl ReceivedChallenge {
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         match (&self.challenge, &other.challenge) {
             (Challenge::Basic, Challenge::Basic) => true,
-            (Challenge::Bearer(this), Challenge::Bearer(other)) => {
-                this.realm == other.realm && this.service == other.service
+            (Challenge::Bearer(ours), Challenge::Bearer(theirs)) => {
+                ours.realm == theirs.realm && ours.service == theirs.service
             }
-            _different => false,
+            _ => false,
         }
     }
 }
@@ -79,6 +82,7 @@ pub(crate) struct Authorization {
 struct CacheKey {
     registry: Origin,
     realm: String,
+    service: Option<String>,
     credentials: Option<Digest>,
     scopes: Vec<String>,
 }
@@ -88,15 +92,15 @@ struct Token {
     renew_at: Instant,
 }
 
-/// The known tokens and challenges.
+/// The lock is held while the token is fetched, so that concurrent requests fetch it only once.
+type SharedToken = Arc<tokio::sync::Mutex<Option<Token>>>;
+
 #[derive(Default)]
 pub(crate) struct Tokens {
     /// By registry and first component of the repository: some registries have a token server for
     /// each project.
     challenges: Mutex<HashMap<(Origin, String), ReceivedChallenge>>,
-    /// The inner lock is held while a token is fetched, so that concurrent requests fetch it only
-    /// once.
-    tokens: Mutex<HashMap<CacheKey, Arc<tokio::sync::Mutex<Option<Token>>>>>,
+    tokens: Mutex<HashMap<CacheKey, SharedToken>>,
 }
 
 impl Tokens {
@@ -134,29 +138,30 @@ impl Tokens {
         let scopes = access.scopes(host, &bearer.scope);
         let key = CacheKey {
             registry: host.url.origin.clone(),
-            realm: format!("{} {:?}", bearer.realm, bearer.service),
+            realm: bearer.realm.clone(),
+            service: bearer.service.clone(),
             credentials: credentials.map(fingerprint),
             scopes: scopes.clone(),
         };
         let shared = self.entry(key);
-        let mut token = shared.lock().await;
-        if let Some(token) = &*token
+        let mut cached = shared.lock().await;
+        if let Some(token) = &*cached
             && token.renew_at > Instant::now()
             && Some(&token.header) != refused
         {
             return Ok(Some(Authorization { header: token.header.clone(), is_new: false }));
         }
         let exchange = Exchange { host, access, received, bearer, credentials };
-        let grant = exchange.token(transport, &scopes, TokenUse::Request).await?;
+        let grant = exchange.fetch_token(transport, &scopes, TokenUse::Request).await?;
         let header = grant.header(host, access)?;
-        *token = Some(Token {
+        *cached = Some(Token {
             header: header.clone(),
             renew_at: Instant::now() + grant.lifetime().mul_f64(RENEWAL_FRACTION),
         });
         Ok(Some(Authorization { header, is_new: true }))
     }
 
-    fn entry(&self, key: CacheKey) -> Arc<tokio::sync::Mutex<Option<Token>>> {
+    fn entry(&self, key: CacheKey) -> SharedToken {
         let mut tokens = self.tokens.lock();
         if tokens.len() >= ENTRIES_MAX {
             // An entry with another `Arc` stays, because a request is using or fetching its token.
@@ -171,7 +176,7 @@ fn challenge_key(host: &Host, access: &Access) -> (Origin, String) {
     (host.url.origin.clone(), project.to_owned())
 }
 
-/// Identifies credentials without keeping them.
+/// Identifies credentials without keeping them. Each part is hashed alone to keep them apart.
 fn fingerprint(credentials: &Credentials) -> Digest {
     let (kind, secret) = match credentials {
         Credentials::Password { password, .. } => ("password", password),
@@ -195,6 +200,7 @@ pub(crate) fn registry_token(credentials: Option<&Credentials>) -> Option<Author
     Some(Authorization { header: secret_header(&format!("Bearer {token}"))?, is_new: true })
 }
 
+/// `None` if headers cannot contain the value. Callers then proceed without credentials.
 fn secret_header(value: &str) -> Option<HeaderValue> {
     let mut header: HeaderValue = value.parse().ok()?;
     header.set_sensitive(true);
@@ -220,8 +226,7 @@ pub(crate) struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    /// Fetches a token.
-    pub(crate) async fn token(
+    pub(crate) async fn fetch_token(
         &self,
         transport: &Arc<Transport>,
         scopes: &[String],
@@ -232,27 +237,27 @@ impl Exchange<'_> {
         let invalid = |reason: String| access.invalid(host, reason);
         let realm =
             token_server_url(&self.bearer.realm, &self.received.registry).map_err(invalid)?;
+        // Another host gets no client certificate, and may not be more internal than the registry.
         let rules = if realm.origin.host == host.url.origin.host {
             host.rules.clone()
         } else {
-            host.rules.for_referred(self.received.zone)
+            host.rules.for_referred_server(self.received.zone)
         };
         let request = self.request(realm, scopes, token_use);
-        let response = transport.send(&request, &rules).await;
         let server = format!("{} (token server {})", host.url.origin, request.url.origin);
-        let response = response.map_err(|failure| access.unreachable(&server, failure))?;
+        let unreachable = |failure: Failure| access.unreachable(&server, failure);
+        let response = transport.send(&request, &rules).await.map_err(unreachable)?;
         let status = response.status;
-        let content = response
-            .read(RESPONSE_LEN_MAX)
-            .await
-            .map_err(|failure| access.unreachable(&server, failure))?
-            .unwrap_or_default();
+        // A response above the size limit counts as empty.
+        let content =
+            response.read(RESPONSE_BYTES_MAX).await.map_err(unreachable)?.unwrap_or_default();
         if status.is_success() {
             let grant = serde_json::from_slice(&content);
             return grant.map_err(|_| invalid("the token server sent no token".to_owned()));
         }
         let reason = explain(status, &content);
         Err(match status {
+            // OAuth 2 reports an invalid refresh token with status 400.
             StatusCode::UNAUTHORIZED | StatusCode::BAD_REQUEST if self.credentials.is_some() => {
                 Error::InvalidCredentials {
                     subject: access.subject.clone(),
@@ -262,7 +267,7 @@ impl Exchange<'_> {
             }
             // Some registries use 403 for repositories that the user must not see.
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                access.refused(&server, status, reason)
+                access.status_error(&server, status, reason)
             }
             status => access.unexpected(&server, status, reason),
         })
@@ -290,6 +295,7 @@ impl Exchange<'_> {
             parameters.push(("account", credentials.username()));
         }
         if token_use == TokenUse::Login {
+            // This requests an identity token.
             parameters.push(("offline_token", "true"));
         }
         let mut request = Request::new(Method::GET, realm.with_query(&encode_query(&parameters)));
@@ -340,7 +346,7 @@ impl Grant {
     fn lifetime(&self) -> Duration {
         let seconds = self.expires_in.filter(|seconds| *seconds > 0.0);
         let lifetime = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        lifetime.unwrap_or(LIFETIME_DEFAULT).min(Duration::from_hours(24))
+        lifetime.unwrap_or(LIFETIME_DEFAULT).min(LIFETIME_MAX)
     }
 }
 

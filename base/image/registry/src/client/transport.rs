@@ -32,9 +32,9 @@ const IDLE_MAX: usize = 8;
 /// Idle connections are not used after this time. Many servers close them after a minute.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(50);
 /// Maximum size of the headers of a response. Tokens in cookies and URLs can be long.
-const HEADERS_LEN_MAX: usize = 64 << 10;
+const HEADERS_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of bytes that are read only to use the connection again.
-const DRAIN_LEN_MAX: u64 = 64 << 10;
+const DRAIN_BYTES_MAX: u64 = 64 << 10;
 
 /// Time limits of requests. Transfers have no total limit.
 #[derive(Clone, Copy, Debug)]
@@ -70,8 +70,8 @@ pub(crate) struct Request {
     pub(crate) url: Url,
     pub(crate) headers: HeaderMap,
     pub(crate) content: Content,
-    /// Whether the request is sent even during a pause of the server. This is for a GET that
-    /// fetches the explanation of a rate limit, which the response to HEAD lacks.
+    /// Whether the request is sent even while the server's `Retry-After` is running. This is for a
+    /// GET that fetches the explanation of a rate limit, which the response to HEAD lacks.
     pub(crate) ignores_pause: bool,
     /// Whether this downloads a blob, which gets the longer time limit [`Timeouts::blob`].
     pub(crate) is_blob: bool,
@@ -102,11 +102,11 @@ struct PoolKey {
 
 struct Connection {
     sender: SendRequest<Body>,
-    /// The server, without `https` if plain HTTP replaced it.
+    /// The server. Its field `https` is false after a fallback to plain HTTP.
     origin: Origin,
     zone: Zone,
     /// Whether the peer is an HTTP proxy, which needs absolute URLs in requests.
-    is_forwarded: bool,
+    is_through_proxy: bool,
     proxy_authorization: Option<HeaderValue>,
     idle_since: Instant,
 }
@@ -132,25 +132,25 @@ pub(crate) struct Transport {
     pub(crate) pauses: Pauses<Origin>,
     /// IDs of mirrors that have failed recently, and are only tried after the registry.
     pub(crate) failed_mirrors: Pauses<String>,
-    /// Mirror IDs and warning texts that were logged recently, and are not logged again.
+    /// Recent warnings, which are not logged again. A key is a mirror's ID or a warning's text.
     pub(crate) recent_warnings: Pauses<String>,
     user_agent: HeaderValue,
     timeouts: Timeouts,
-    idle: Mutex<HashMap<PoolKey, Vec<Connection>>>,
+    idle_connections: Mutex<HashMap<PoolKey, Vec<Connection>>>,
     tasks: Mutex<JoinSet<()>>,
 }
 
 impl Transport {
     pub(crate) fn new(connector: Connector, user_agent: &str, timeouts: Timeouts) -> Self {
-        let default = HeaderValue::from_static("swarm");
+        let fallback_agent = HeaderValue::from_static("swarm");
         Self {
             connector,
             pauses: Pauses::default(),
             failed_mirrors: Pauses::default(),
             recent_warnings: Pauses::default(),
-            user_agent: user_agent.parse().unwrap_or(default),
+            user_agent: user_agent.parse().unwrap_or(fallback_agent),
             timeouts,
-            idle: Mutex::default(),
+            idle_connections: Mutex::default(),
             tasks: Mutex::default(),
         }
     }
@@ -170,7 +170,7 @@ impl Transport {
             origin: origin.clone(),
             tls: rules.tls.id,
             plain_http: rules.plain_http,
-            closest_allowed: rules.closest,
+            closest_allowed: rules.closest_allowed,
         };
         if let Some(connection) = self.take_idle(&key).await {
             let response = self.send_on(connection, &key, request).await;
@@ -193,23 +193,24 @@ impl Transport {
     async fn connect(&self, origin: &Origin, rules: &Rules) -> Result<Connection, Failure> {
         let connected = self.connector.connect(origin, rules).await?;
         let mut builder = http1::Builder::new();
-        builder.max_header_size(HEADERS_LEN_MAX);
+        builder.max_header_size(HEADERS_BYTES_MAX);
         let io = TokioIo::new(connected.stream);
         let (sender, connection) = builder.handshake(io).await?;
         let mut tasks = self.tasks.lock();
-        // Free the tasks of closed connections.
+        // Free the tasks of closed connections. Their requests have received any error.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
             // The request that uses the connection receives the error too.
             let _ = connection.await;
         });
-        let forwarder = connected.forwarder.as_ref();
-        let authorization = forwarder.and_then(|proxy| proxy.authorization()?.parse().ok());
+        // The value is in Base64, so it is always a valid header.
+        let proxy = connected.forwarder.as_ref();
+        let authorization = proxy.and_then(|proxy| proxy.authorization()?.parse().ok());
         Ok(Connection {
             sender,
             origin: connected.origin,
             zone: connected.zone,
-            is_forwarded: connected.forwarder.is_some(),
+            is_through_proxy: connected.forwarder.is_some(),
             proxy_authorization: authorization,
             idle_since: Instant::now(),
         })
@@ -223,22 +224,22 @@ impl Transport {
         request: &Request,
     ) -> Result<Response, SendError> {
         let message = self
-            .message(&connection, request)
-            .map_err(|e| SendError::Other(Failure::permanent(e.to_string())))?;
-        let response = connection.sender.send_request(message);
-        let mut limits = self.timeouts;
+            .build_request(&connection, request)
+            .map_err(|error| SendError::Other(Failure::permanent(error.to_string())))?;
+        let pending = connection.sender.send_request(message);
+        let mut timeouts = self.timeouts;
         // Only the first request for a blob gets more time: a cache that has sent a part has the
         // whole blob.
         let is_blob_start = request.is_blob && !request.headers.contains_key(RANGE);
         if is_blob_start {
-            limits.response = limits.blob;
+            timeouts.response = timeouts.blob;
         }
-        let response = request
+        let outcome = request
             .content
-            .await_response(response, &limits)
+            .await_response(pending, &timeouts)
             .await
             .map_err(|_elapsed| SendError::Other(Failure::temporary("no response")))?;
-        let (head, body) = response.map_err(|e| SendError::Closed(e.into()))?.into_parts();
+        let (head, body) = outcome.map_err(|error| SendError::Closed(error.into()))?.into_parts();
         if let Some(pause) = retry_after(head.status, &head.headers) {
             self.pauses.start(&key.origin, pause);
             self.pauses.explain(&key.origin, "the rate limit is exceeded");
@@ -249,21 +250,21 @@ impl Transport {
             url: Url { origin: connection.origin.clone(), path: request.url.path.clone() },
             zone: connection.zone,
             body,
-            first_chunk_timeout: is_blob_start.then_some(limits.blob),
-            idle_timeout: limits.idle,
+            first_chunk_timeout: is_blob_start.then_some(timeouts.blob),
+            idle_timeout: timeouts.idle,
             lease: Some((self.clone(), key.clone(), connection)),
         };
         response.release_if_complete();
         Ok(response)
     }
 
-    fn message(
+    fn build_request(
         &self,
         connection: &Connection,
         request: &Request,
     ) -> Result<http::Request<Body>, http::Error> {
         let origin = &connection.origin;
-        let target = if connection.is_forwarded {
+        let target = if connection.is_through_proxy {
             format!("http://{origin}{}", request.url.path)
         } else {
             request.url.path.clone()
@@ -292,7 +293,7 @@ impl Transport {
         /// A connection is ready as soon as its task has seen the end of the previous response.
         const READY_TIMEOUT: Duration = Duration::from_secs(1);
         loop {
-            let mut connection = self.idle.lock().get_mut(key)?.pop()?;
+            let mut connection = self.idle_connections.lock().get_mut(key)?.pop()?;
             let is_fresh = connection.idle_since.elapsed() < IDLE_TIME_MAX;
             if is_fresh && let Ok(Ok(())) = timeout(READY_TIMEOUT, connection.sender.ready()).await
             {
@@ -303,9 +304,11 @@ impl Transport {
 
     fn return_to_pool(&self, key: PoolKey, mut connection: Connection) {
         connection.idle_since = Instant::now();
-        let mut idle = self.idle.lock();
+        let mut idle = self.idle_connections.lock();
         idle.retain(|_, connections| {
-            connections.retain(|c| c.idle_since.elapsed() < IDLE_TIME_MAX && !c.sender.is_closed());
+            connections.retain(|pooled| {
+                pooled.idle_since.elapsed() < IDLE_TIME_MAX && !pooled.sender.is_closed()
+            });
             !connections.is_empty()
         });
         let connections = idle.entry(key).or_default();
@@ -345,11 +348,9 @@ impl Response {
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
             let limit = self.first_chunk_timeout.take().unwrap_or(self.idle_timeout);
-            let Some(frame) = timeout(limit, self.body.frame())
-                .await
-                .map_err(|_| Failure::temporary("the transfer made no progress"))?
-                .transpose()?
-            else {
+            let stalled = |_elapsed| Failure::temporary("the transfer made no progress");
+            let next = timeout(limit, self.body.frame()).await.map_err(stalled)?;
+            let Some(frame) = next.transpose()? else {
                 self.release();
                 return Ok(None);
             };
@@ -376,9 +377,9 @@ impl Response {
         Ok(Some(content))
     }
 
-    /// Ignores the content. Reads a short one, so that the connection can be used again.
+    /// Ignores the content. Reads a short one to reuse the connection, which otherwise closes.
     pub(crate) async fn discard(self) {
-        let _ = self.read(DRAIN_LEN_MAX).await;
+        let _ = self.read(DRAIN_BYTES_MAX).await;
     }
 
     /// Returns the connection to the pool if the body has ended. The end of a chunked body only

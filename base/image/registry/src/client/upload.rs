@@ -23,7 +23,7 @@ use types::image::Reference;
 use super::Client;
 use super::access::Access;
 use super::body::{Content, FileContent};
-use super::connect::{PlainHttp, Zone};
+use super::connect::PlainHttp;
 use super::failure::Failure;
 use super::hosts::{Host, Purpose};
 use super::session::{is_registry, resolve_location};
@@ -47,10 +47,7 @@ type Progress<'a> = &'a (dyn Fn(u64) + Send + Sync);
 impl Client {
     /// Uploads a blob from a file. Skips it if it is present, and mounts it from another repository
     /// of the same registry if possible. `progress` receives the number of sent bytes, which starts
-    /// again at 0 after an interruption.
-    ///
-    /// # Errors
-    /// The registry refuses access or fails several times, or the file is not the described blob.
+    /// again at 0 after an interruption. Fails if the file is not the described blob.
     pub async fn upload(
         &self,
         image: &Reference,
@@ -61,9 +58,9 @@ impl Client {
         progress: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<Uploaded, Error> {
         let mut access = Access::push(image, credentials);
-        let is_mountable =
-            |from: &&Reference| from.domain() == image.domain() && !from.is_same_repository(image);
-        access.mount_from = mount_from.filter(is_mountable).map(|from| from.path().to_owned());
+        access.mount_from = mount_from
+            .filter(|from| from.domain() == image.domain() && !from.is_same_repository(image))
+            .map(|from| from.path().to_owned());
         let content = FileContent {
             path: file.to_owned(),
             size: descriptor.size,
@@ -71,12 +68,11 @@ impl Client {
             sent: Arc::new(watch::Sender::new(0)),
         };
         check_file_size(&content).await?;
-        let mut sources = self.sources(&access, Purpose::Registry)?;
+        let mut servers = self.select_servers(&access, Purpose::RegistryOnly)?;
         loop {
-            let host = sources.host();
-            match self.upload_to(host, &access, &content, progress).await {
+            match self.upload_to(servers.host(), &access, &content, progress).await {
                 Ok(uploaded) => return Ok(uploaded),
-                Err(error) => sources.prepare_retry(error).await?,
+                Err(error) => servers.retry_or_fail(error).await?,
             }
         }
     }
@@ -92,25 +88,25 @@ impl Client {
     ) -> Result<bool, Error> {
         let mut access = Access::push(image, credentials);
         access.mount_from = Some(from.path().to_owned());
-        let mut sources = self.sources(&access, Purpose::Registry)?;
+        let mut servers = self.select_servers(&access, Purpose::RegistryOnly)?;
         loop {
-            let host = sources.host();
-            let mounted = async {
+            let host = servers.host();
+            let attempt = async {
                 if self.has_blob_at(host, &access, digest).await? {
                     return Ok(true);
                 }
                 let response = self.request_mount(host, &access, digest, from.path()).await?;
-                let response = access.check(host, response).await?;
+                let response = access.require_success(host, response).await?;
                 Ok::<bool, Error>(response.status == StatusCode::CREATED)
             };
-            match mounted.await {
+            match attempt.await {
                 Ok(is_mounted) => return Ok(is_mounted),
-                Err(error) => sources.prepare_retry(error).await?,
+                Err(error) => servers.retry_or_fail(error).await?,
             }
         }
     }
 
-    /// Uploads a small blob, unless it is present.
+    /// Uploads a *document*, a small blob such as a configuration, unless it is present.
     pub async fn upload_document(
         &self,
         image: &Reference,
@@ -119,10 +115,10 @@ impl Client {
     ) -> Result<(), Error> {
         let access = Access::push(image, credentials);
         let digest = Digest::of(bytes);
-        let mut sources = self.sources(&access, Purpose::Registry)?;
+        let mut servers = self.select_servers(&access, Purpose::RegistryOnly)?;
         loop {
-            let host = sources.host();
-            let uploaded = async {
+            let host = servers.host();
+            let attempt = async {
                 if self.has_blob_at(host, &access, digest).await? {
                     return Ok(());
                 }
@@ -130,9 +126,9 @@ impl Client {
                 let content = Content::Bytes(Bytes::copy_from_slice(bytes));
                 self.send_blob(host, &access, &opening, digest, content).await
             };
-            match uploaded.await {
+            match attempt.await {
                 Ok(()) => return Ok(()),
-                Err(error) => sources.prepare_retry(error).await?,
+                Err(error) => servers.retry_or_fail(error).await?,
             }
         }
     }
@@ -146,24 +142,25 @@ impl Client {
         credentials: Option<&Credentials>,
     ) -> Result<(), Error> {
         let access = Access::push(image, credentials);
-        let name = image.digest().or(image.tag()).unwrap_or("latest");
-        let mut sources = self.sources(&access, Purpose::Registry)?;
-        let url = sources.host().object(&access.repository, &format!("manifests/{name}"));
+        let tag_or_digest = image.digest().or(image.tag()).unwrap_or("latest");
+        let mut servers = self.select_servers(&access, Purpose::RegistryOnly)?;
+        let url =
+            servers.host().object_url(&access.repository, &format!("manifests/{tag_or_digest}"));
         let mut request = Request::new(Method::PUT, url);
-        let invalid = |_| access.invalid(sources.host(), "invalid media type".to_owned());
-        let media_type: HeaderValue = media_type.parse().map_err(invalid)?;
-        request.headers.insert(CONTENT_TYPE, media_type);
+        let invalid = |_| access.invalid(servers.host(), "invalid media type".to_owned());
+        let content_type: HeaderValue = media_type.parse().map_err(invalid)?;
+        request.headers.insert(CONTENT_TYPE, content_type);
         request.content = Content::Bytes(Bytes::copy_from_slice(bytes));
         let digest = Digest::of(bytes);
         loop {
-            match self.put_manifest_at(sources.host(), &access, &request, digest).await {
+            match self.put_manifest_at(servers.host(), &access, &request, digest).await {
                 Ok(()) => return Ok(()),
-                Err(error) => sources.prepare_retry(error).await?,
+                Err(error) => servers.retry_or_fail(error).await?,
             }
         }
     }
 
-    /// Sends a manifest, and checks the digest under which the registry has stored it.
+    /// Sends a manifest, and checks the stored digest if the registry reports one with SHA-256.
     async fn put_manifest_at(
         &self,
         host: &Host,
@@ -172,7 +169,7 @@ impl Client {
         digest: Digest,
     ) -> Result<(), Error> {
         let response = self.send(host, access, request).await?;
-        let response = access.check(host, response).await?;
+        let response = access.require_success(host, response).await?;
         let stored = response.header("docker-content-digest").map(str::parse);
         match stored {
             Some(Ok(actual)) if actual != digest => Err(Error::WrongContent {
@@ -195,20 +192,21 @@ impl Client {
         if self.has_blob_at(host, access, content.digest).await? {
             return Ok(Uploaded::Present);
         }
-        let opening = match &access.mount_from {
-            Some(from) => {
-                let response = self.request_mount(host, access, content.digest, from).await?;
-                if response.status == StatusCode::CREATED {
-                    return Ok(Uploaded::Mounted);
-                }
-                // Without the blob or the right to read it, registries start a normal upload.
-                Some(response).filter(|response| response.status == StatusCode::ACCEPTED)
-            }
+        let mount_response = match &access.mount_from {
+            Some(from) => Some(self.request_mount(host, access, content.digest, from).await?),
             None => None,
         };
-        let opening = match opening {
-            Some(opening) => opening,
-            None => self.start_upload(host, access).await?,
+        let opening = match mount_response {
+            Some(response) if response.status == StatusCode::CREATED => {
+                return Ok(Uploaded::Mounted);
+            }
+            // Without the blob or the right to read it, registries start a normal upload.
+            Some(response) if response.status == StatusCode::ACCEPTED => response,
+            // Any other status is ignored. Dropping that response first frees its connection.
+            refused => {
+                drop(refused);
+                self.start_upload(host, access).await?
+            }
         };
         let file = Content::File(content.clone());
         let send = self.send_blob(host, access, &opening, content.digest, file);
@@ -223,7 +221,7 @@ impl Client {
         digest: Digest,
         from: &str,
     ) -> Result<Response, Error> {
-        let uploads = host.object(&access.repository, "blobs/uploads/");
+        let uploads = host.object_url(&access.repository, "blobs/uploads/");
         let digest = digest.to_string();
         let query = encode_query(&[("mount", &digest), ("from", from)]);
         let request = Request::new(Method::POST, uploads.with_query(&query));
@@ -231,10 +229,10 @@ impl Client {
     }
 
     async fn start_upload(&self, host: &Host, access: &Access) -> Result<Response, Error> {
-        let uploads = host.object(&access.repository, "blobs/uploads/");
+        let uploads = host.object_url(&access.repository, "blobs/uploads/");
         let request = Request::new(Method::POST, uploads);
         let response = self.send(host, access, &request).await?;
-        access.check(host, response).await
+        access.require_success(host, response).await
     }
 
     /// Sends a blob in one request, because several registries do not support chunked uploads.
@@ -256,19 +254,17 @@ impl Client {
         let response = if is_at_registry {
             self.send(host, access, &request).await?
         } else {
-            // Another server receives the blob, but no credentials. It may be on this host, the
-            // zone above `Private`, only if the registry is.
-            let rules = host.rules.for_referred(opening.zone.max(Zone::Private));
-            let response = self.inner.session.transport.send(&request, &rules).await;
-            let server = request.url.origin.to_string();
-            response.map_err(|failure| access.unreachable(&server, failure))?
+            // Another server gets no credentials. It may only be on this host if the registry is.
+            let rules = host.rules.for_referred_server(opening.zone.redirect_limit());
+            let sent = self.inner.session.transport.send(&request, &rules).await;
+            sent.map_err(|failure| access.unreachable(&request.url.origin.to_string(), failure))?
         };
-        // The registry no longer knows the upload. The error is temporary, so a new one starts.
+        // The registry has lost the upload or its offset. A temporary error starts a new one.
         if matches!(response.status, StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE) {
             let lost = Failure::temporary("it has lost the upload");
             return Err(access.unreachable(&host.url.origin.to_string(), lost));
         }
-        access.check(host, response).await.map(|_| ())
+        access.require_success(host, response).await.map(drop)
     }
 }
 
@@ -295,8 +291,9 @@ async fn with_progress<T>(
 fn upload_url(opening: &Response, digest: Digest) -> Result<Url, String> {
     let location =
         opening.header(LOCATION).ok_or_else(|| "it did not say where to upload".to_owned())?;
-    let digest = encode_query(&[("digest", &digest.to_string())]);
-    Ok(resolve_location(&opening.url, location, PlainHttp::Never)?.with_query(&digest))
+    let query = encode_query(&[("digest", &digest.to_string())]);
+    // `Never` only forbids a step from HTTPS to HTTP, so plain registries still work.
+    Ok(resolve_location(&opening.url, location, PlainHttp::Never)?.with_query(&query))
 }
 
 async fn check_file_size(content: &FileContent) -> Result<(), Error> {

@@ -1,6 +1,6 @@
 //! URLs of registries, token servers and storage servers.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
 const HTTP_PORT: u16 = 80;
@@ -26,12 +26,12 @@ impl Origin {
             }
             None => authority.split_at(authority.find(':').unwrap_or(authority.len())),
         };
-        let is_host_byte = |b: u8| b.is_ascii_alphanumeric() || b"-._:".contains(&b);
+        let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte);
         if host.is_empty() || !host.bytes().all(is_host_byte) {
             return None;
         }
         let port = match after_host.strip_prefix(':') {
-            Some(port) if port.bytes().all(|b| b.is_ascii_digit()) => port.parse().ok()?,
+            Some(port) if port.bytes().all(|byte| byte.is_ascii_digit()) => port.parse().ok()?,
             Some(_) => return None,
             None if after_host.is_empty() => default_port(https),
             None => return None,
@@ -53,6 +53,10 @@ impl Origin {
     pub(crate) fn without_tls(&self) -> Self {
         let port = if self.port == HTTPS_PORT { HTTP_PORT } else { self.port };
         Self { https: false, port, ..self.clone() }
+    }
+
+    fn scheme(&self) -> &'static str {
+        if self.https { "https" } else { "http" }
     }
 
     /// Host and port as in a `CONNECT` request.
@@ -93,10 +97,10 @@ impl Url {
         let https = match scheme.to_ascii_lowercase().as_str() {
             "https" => true,
             "http" => false,
-            _other => return None,
+            _ => return None,
         };
-        let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-        let path = path.split('#').next().unwrap_or_default();
+        let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        let path = without_fragment(tail);
         let slash = if path.starts_with('/') { "" } else { "/" };
         Some(Self { origin: Origin::parse(https, authority)?, path: format!("{slash}{path}") })
     }
@@ -106,18 +110,17 @@ impl Url {
     pub(crate) fn join(&self, location: &str) -> Option<Self> {
         let location = location.trim();
         if let Some(rest) = location.strip_prefix("//") {
-            let scheme = if self.origin.https { "https" } else { "http" };
-            return Self::parse(&format!("{scheme}://{rest}"));
+            return Self::parse(&format!("{}://{rest}", self.origin.scheme()));
         }
         if location.starts_with('/') {
-            let path = location.split('#').next().unwrap_or_default().to_owned();
-            return Some(self.with_path(path));
+            return Some(self.with_path(without_fragment(location).to_owned()));
         }
         if location.contains("://") {
             let mut url = Self::parse(location)?;
-            let is_own_port = [self.origin.port, HTTP_PORT].contains(&url.origin.port);
+            // Behind a proxy, a registry may not know its public port, and omit it.
+            let is_own_or_no_port = [self.origin.port, HTTP_PORT].contains(&url.origin.port);
             let drops_tls = self.origin.https && !url.origin.https;
-            if drops_tls && self.origin.host == url.origin.host && is_own_port {
+            if drops_tls && self.origin.host == url.origin.host && is_own_or_no_port {
                 url.origin = self.origin.clone();
             }
             return Some(url);
@@ -137,7 +140,7 @@ impl Url {
     }
 
     /// Whether both have the same host, port and path. The scheme can differ, and so can the port
-    /// if each has the default of its scheme.
+    /// if each has the default of its scheme, because the text of an origin omits both.
     pub(crate) fn is_same_server(&self, other: &Self) -> bool {
         self.origin.to_string() == other.origin.to_string() && self.path == other.path
     }
@@ -149,9 +152,12 @@ impl Url {
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.origin.https { "https" } else { "http" };
-        write!(f, "{scheme}://{}{}", self.origin, self.path)
+        write!(f, "{}://{}{}", self.origin.scheme(), self.origin, self.path)
     }
+}
+
+fn without_fragment(text: &str) -> &str {
+    text.split_once('#').map_or(text, |(start, _fragment)| start)
 }
 
 /// Encodes parameters for a query or a form.
@@ -160,16 +166,17 @@ pub(crate) fn encode_query(parameters: &[(&str, &str)]) -> String {
     pairs.collect::<Vec<_>>().join("&")
 }
 
+/// Encodes a value. `:/,` are valid in queries and stay, so that scopes remain readable.
 fn percent_encode(text: &str) -> String {
-    use fmt::Write as _;
-    text.bytes().fold(String::new(), |mut encoded, byte| {
+    let mut encoded = String::new();
+    for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~:/,".contains(&byte) {
             encoded.push(char::from(byte));
         } else {
             write!(encoded, "%{byte:02X}").expect("a String takes any text");
         }
-        encoded
-    })
+    }
+    encoded
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::sync_channel;
 use std::thread;
@@ -17,16 +18,17 @@ use crate::Credentials;
 
 /// Time limit for a helper. It is long, because the user may have to unlock a keychain.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum size of a response.
-const OUTPUT_LEN_MAX: u64 = 1 << 20;
+const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 /// The user name that marks the secret as an identity token.
 const TOKEN_USER: &str = "<token>";
 
+/// A helper program, and the directories to find it in, in the format of `PATH`.
 pub(super) struct Helper<'a> {
     program: String,
     search_path: &'a OsStr,
 }
 
+/// The output of the command `get`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Entry {
@@ -50,14 +52,11 @@ impl<'a> Helper<'a> {
         };
         let entry: Entry = serde_json::from_slice(&output)
             .map_err(|_| self.error("it sent no valid credentials".to_owned()))?;
-        // `None` if the name or the secret is empty.
-        let credentials = Credentials::password(entry.username, entry.secret);
-        Ok(credentials.map(|credentials| match &credentials {
-            Credentials::Password { username, password } if username == TOKEN_USER => {
-                Credentials::IdentityToken { username: String::new(), token: password.clone() }
-            }
-            _password => credentials,
-        }))
+        if entry.username == TOKEN_USER && !entry.secret.is_empty() {
+            let token = entry.secret;
+            return Ok(Some(Credentials::IdentityToken { username: String::new(), token }));
+        }
+        Ok(Credentials::password(entry.username, entry.secret))
     }
 
     pub(super) fn store(&self, key: &str, credentials: &Credentials) -> Result<(), ConfigError> {
@@ -70,7 +69,7 @@ impl<'a> Helper<'a> {
         };
         let entry = json!({"ServerURL": key, "Username": username, "Secret": secret});
         let input = Zeroizing::new(entry.to_string());
-        self.run("store", &input)?.map(|_| ()).map_err(|reason| self.error(reason))
+        self.run("store", &input)?.map(drop).map_err(|reason| self.error(reason))
     }
 
     /// Erases the entry. Like Docker, also erases it under the URL keys that older Dockers wrote.
@@ -78,8 +77,8 @@ impl<'a> Helper<'a> {
         self.run("erase", key)?.map_err(|reason| self.error(reason))?;
         if !key.contains("://") {
             for scheme in ["http", "https"] {
-                // Helpers may report that there was no such key.
-                let _ = self.run("erase", &format!("{scheme}://{key}"))?;
+                // The helper must run, but may report that there was no such key.
+                let _reported = self.run("erase", &format!("{scheme}://{key}"))?;
             }
         }
         Ok(())
@@ -96,7 +95,7 @@ impl<'a> Helper<'a> {
             self.error(match error.kind() {
                 ErrorKind::NotFound => "the program is not installed".to_owned(),
                 ErrorKind::TimedOut => format!("no response within {} s", TIMEOUT.as_secs()),
-                _other => error.to_string(),
+                _ => error.to_string(),
             })
         };
         let program = self.find_program().map_err(failed)?;
@@ -109,21 +108,19 @@ impl<'a> Helper<'a> {
             .map_err(failed)?;
         let result = exchange(&mut child, input);
         if result.is_err() {
+            // The child may have ended already, and the first error is the relevant one.
             let _ = child.kill();
             let _ = child.wait();
         }
         let (status, output) = result.map_err(failed)?;
-        Ok(if status.success() {
-            Ok(output)
-        } else {
-            match oci::explanation(&output) {
-                reason if reason.is_empty() => Err(status.to_string()),
-                reason => Err(reason),
-            }
-        })
+        if status.success() {
+            return Ok(Ok(output));
+        }
+        let printable_output = oci::explanation(&output);
+        Ok(Err(if printable_output.is_empty() { status.to_string() } else { printable_output }))
     }
 
-    fn find_program(&self) -> io::Result<std::path::PathBuf> {
+    fn find_program(&self) -> io::Result<PathBuf> {
         let dirs = std::env::split_paths(self.search_path);
         let mut candidates = dirs.map(|dir| dir.join(&self.program));
         candidates.find(|file| file.is_file()).ok_or(ErrorKind::NotFound.into())
@@ -146,10 +143,11 @@ fn exchange(child: &mut Child, input: &str) -> io::Result<(ExitStatus, Zeroizing
         return Err(error);
     }
     drop(stdin);
+    // A read has no timeout, so a thread performs it. The thread ends when the pipe closes.
     let (sender, receiver) = sync_channel(1);
     thread::spawn(move || {
         let mut output = Zeroizing::new(Vec::new());
-        let result = stdout.take(OUTPUT_LEN_MAX).read_to_end(&mut output);
+        let result = stdout.take(OUTPUT_BYTES_MAX).read_to_end(&mut output);
         // The receiver is gone after a timeout.
         let _ = sender.send(result.map(|_| output));
     });

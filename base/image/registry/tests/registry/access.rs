@@ -8,15 +8,12 @@ use http::{Method, StatusCode};
 use registry::{Credentials, Error};
 use test_registry::{Auth, Endpoint, Registry, Settings};
 
-use crate::{Fixture, IMAGE, alice};
+use crate::{Fixture, REPOSITORY, alice};
 
-/// Settings with tokens. Everyone may pull `test/*`.
-fn bearer() -> Settings {
-    Settings {
-        auth: Auth::Bearer,
-        rights: vec!["anonymous=test/*:pull".parse().unwrap()],
-        ..Settings::default()
-    }
+/// Settings with which everyone may pull `test/*`.
+fn public_pulls(auth: Auth) -> Settings {
+    let rights = vec!["anonymous=test/*:pull".parse().unwrap()];
+    Settings { auth, rights, ..Settings::default() }
 }
 
 fn with_password(password: &str) -> Credentials {
@@ -26,7 +23,7 @@ fn with_password(password: &str) -> Credentials {
 #[tokio::test]
 async fn one_token_is_enough_for_a_pull() {
     for credentials in [None, Some(alice())] {
-        let fixture = Fixture::with(bearer()).await;
+        let fixture = Fixture::with(public_pulls(Auth::Bearer)).await;
         let credentials = credentials.as_ref();
         let layer = fixture.pull(credentials).await.unwrap();
         assert_eq!(layer, fixture.content);
@@ -35,21 +32,20 @@ async fn one_token_is_enough_for_a_pull() {
         assert_eq!(requests.len(), 1);
         assert_eq!(requests[0].has_credentials(), credentials.is_some());
         let scope = requests[0].query("scope");
-        assert_eq!(scope, Some(format!("repository:{IMAGE}:pull")));
+        assert_eq!(scope, Some(format!("repository:{REPOSITORY}:pull")));
     }
 }
 
 #[tokio::test]
 async fn simultaneous_requests_share_a_token() {
-    let fixture = Fixture::with(bearer()).await;
+    let fixture = Fixture::with(public_pulls(Auth::Bearer)).await;
     let resolve = || fixture.client.resolve(&fixture.image, None);
-    let (first, second, third) = tokio::join!(resolve(), resolve(), resolve());
-    assert!(first.is_ok() && second.is_ok() && third.is_ok());
+    tokio::try_join!(resolve(), resolve(), resolve()).unwrap();
     assert_eq!(fixture.requests(Endpoint::Token).len(), 1);
 }
 
 #[tokio::test]
-async fn token_servers_may_omit_fields() {
+async fn token_servers_may_omit_fields_or_fail_briefly() {
     for fault in [
         "no-field=token",
         "no-field=access_token",
@@ -57,18 +53,18 @@ async fn token_servers_may_omit_fields() {
         "status=503 times=2",
         "reset times=2",
     ] {
-        let fixture = Fixture::with(bearer()).await;
+        let fixture = Fixture::with(public_pulls(Auth::Bearer)).await;
         fixture.registry.add_fault(&format!("{fault} on=token"));
-        let layer = fixture.pull(Some(&alice())).await;
-        assert!(layer.is_ok_and(|layer| layer == fixture.content), "{fault}");
+        let layer = fixture.pull(Some(&alice())).await.expect(fault);
+        assert!(layer == fixture.content, "{fault}");
     }
 }
 
 #[tokio::test]
 async fn tokens_are_renewed_during_a_download() {
-    let fixture = Fixture::with(bearer()).await;
+    let fixture = Fixture::with(public_pulls(Auth::Bearer)).await;
     fixture.pull(Some(&alice())).await.unwrap();
-    // The token expires after the first bytes, so the request that resumes the download is refused.
+    // The token expires early in the layer of 1.6 MB, so the request that resumes is refused.
     fixture.registry.add_fault("cut=300000 on=blob times=1");
     let credentials = alice();
     let mut download = fixture.client.download(&fixture.image, &fixture.layer, Some(&credentials));
@@ -85,10 +81,10 @@ async fn tokens_are_renewed_during_a_download() {
 
 #[tokio::test]
 async fn tokens_are_renewed_before_they_expire() {
-    let fixture = Fixture::with(bearer()).await;
+    let fixture = Fixture::with(public_pulls(Auth::Bearer)).await;
     fixture.pull(None).await.unwrap();
+    // The client renews a token after 75% of its lifetime. Only a paused clock can be advanced.
     tokio::time::pause();
-    // The client renews a token after 75% of its lifetime.
     tokio::time::advance(Settings::default().token_lifetime.mul_f64(0.8)).await;
     tokio::time::resume();
     fixture.pull(None).await.unwrap();
@@ -101,11 +97,11 @@ async fn tokens_are_renewed_before_they_expire() {
 #[tokio::test]
 async fn refused_credentials_are_reported() {
     for auth in [Auth::Basic, Auth::Bearer] {
-        let fixture = Fixture::with(Settings { auth, ..bearer() }).await;
+        let fixture = Fixture::with(public_pulls(auth)).await;
         let error = fixture.pull(Some(&with_password("wrong"))).await.unwrap_err();
         assert!(error.is_denied(), "{error:?}");
         assert!(!format!("{error:?}").contains("wrong"), "no password in {error:?}");
-        // Some registries lock accounts after three attempts.
+        // Some registries lock an account at the third failed attempt.
         let requests = fixture.registry.requests();
         let attempts = requests.iter().filter(|request| request.has_credentials());
         assert!(attempts.count() <= 2, "{requests:#?}");
@@ -115,25 +111,25 @@ async fn refused_credentials_are_reported() {
 #[tokio::test]
 async fn missing_rights_are_reported() {
     for auth in [Auth::Basic, Auth::Bearer] {
-        let no_actions = vec!["*=test/*:".parse().unwrap()];
+        let no_actions = vec!["*=test/*:".parse().unwrap()]; // For every user.
         let fixture =
             Fixture::with(Settings { auth, rights: no_actions, ..Settings::default() }).await;
         for credentials in [None, Some(alice())] {
             let error = fixture.pull(credentials.as_ref()).await.unwrap_err();
             assert!(matches!(error, Error::Denied { .. }), "{error:?}");
         }
-        // A denial is final: the client does not keep trying.
+        // A denial is not retried, so each of the two pulls needs at most five requests.
         assert!(fixture.registry.requests().len() <= 10);
     }
 }
 
 #[tokio::test]
 async fn basic_registries_receive_the_password_after_a_challenge() {
-    let fixture = Fixture::with(Settings { auth: Auth::Basic, ..bearer() }).await;
+    let fixture = Fixture::with(public_pulls(Auth::Basic)).await;
     assert_eq!(fixture.pull(Some(&alice())).await.unwrap(), fixture.content);
     assert!(!fixture.registry.requests()[0].has_credentials());
     // If the response to the manifest has no challenge, the client finds it at `/v2/`.
-    let fixture = Fixture::with(Settings { auth: Auth::Basic, ..bearer() }).await;
+    let fixture = Fixture::with(public_pulls(Auth::Basic)).await;
     fixture.registry.add_fault("no-header=www-authenticate on=manifest");
     assert_eq!(fixture.pull(Some(&alice())).await.unwrap(), fixture.content);
 }
@@ -148,15 +144,16 @@ async fn open_registries_receive_no_password() {
 
 #[tokio::test]
 async fn other_hosts_cannot_request_the_password() {
+    // The realms are a server at another IP address, an unsupported URL and an empty one.
     let thief =
         Registry::start(Settings { listen: ([127, 0, 0, 2], 0).into(), ..Settings::default() })
             .await
             .unwrap();
     for realm in [format!("http://{}/token", thief.host()), "ftp://x".to_owned(), String::new()] {
-        let settings = Settings { realm: Some(realm.clone()), ..bearer() };
+        let settings = Settings { realm: Some(realm.clone()), ..public_pulls(Auth::Bearer) };
         let fixture = Fixture::with(settings).await;
         let error = fixture.pull(Some(&alice())).await.unwrap_err();
-        assert!(!error.is_unavailable(), "{realm}: {error:?}");
+        assert!(!error.is_unavailable(), "{realm}: the error must be final: {error:?}");
         assert!(thief.requests().is_empty(), "{realm}");
     }
 }
@@ -178,8 +175,8 @@ async fn the_storage_cannot_request_the_password() {
 }
 
 #[tokio::test]
-async fn a_login_returns_an_identity_token() {
-    let fixture = Fixture::with(bearer()).await;
+async fn a_login_returns_an_identity_token_and_refuses_wrong_credentials() {
+    let fixture = Fixture::with(public_pulls(Auth::Bearer)).await;
     let host = fixture.registry.host();
     let token = fixture.client.login(&host, &alice()).await.unwrap();
     assert!(matches!(&token, Credentials::IdentityToken { username, .. } if username == "alice"));
@@ -201,8 +198,8 @@ async fn a_login_without_tokens_returns_the_password() {
     for auth in [Auth::None, Auth::Basic] {
         let fixture = Fixture::with(Settings { auth, ..Settings::default() }).await;
         let host = fixture.registry.host();
-        let stored = fixture.client.login(&host, &alice()).await.unwrap();
-        assert_eq!(stored, alice());
+        let to_store = fixture.client.login(&host, &alice()).await.unwrap();
+        assert_eq!(to_store, alice());
         let wrong = fixture.client.login(&host, &with_password("wrong")).await;
         assert_eq!(wrong.is_err(), auth == Auth::Basic);
     }

@@ -1,11 +1,13 @@
-//! Tests of mirrors, TLS and proxies.
+//! Tests of mirrors, TLS and proxies. Registries are configured in `DOMAIN/hosts.toml` files below
+//! the `host_dirs` of the client.
 //!
-//! `add_fault` makes a server misbehave (see `test_registry::Fault`): `flip` corrupts a byte,
-//! `cut=N` disconnects after N bytes, `html=N` sends a web page, `on=ENDPOINT` selects requests.
+//! `add_fault` makes a server misbehave: `test_registry::Fault` explains each word. For example,
+//! `flip` corrupts a byte, `cut=N` disconnects after N bytes, and `on=ENDPOINT` selects requests.
 
 use std::net::SocketAddr;
 use std::path::Path;
 
+use oci::manifest::{Descriptor, Manifest};
 use registry::{Client, Options, Proxies};
 use tempfile::TempDir;
 use test_registry::{Auth, Authority, Endpoint, Identity, Registry, Settings, Tls};
@@ -14,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use types::image::Reference;
 
-use crate::{alice, download, image, impatient_options, options, pull};
+use crate::{alice, download, impatient_options, options, pull, test_image};
 
 /// Docker Hub and a mirror, which have the same image.
 struct Hub {
@@ -22,37 +24,43 @@ struct Hub {
     mirror: Registry,
     client: Client,
     image: Reference,
-    _settings: TempDir,
+    _hosts_dir: TempDir,
 }
 
 impl Hub {
     async fn new() -> Self {
-        Self::with(options()).await
+        Self::with_options(options()).await
     }
 
-    async fn with(options: Options) -> Self {
+    async fn with_options(options: Options) -> Self {
         let start = |auth| Registry::start(Settings { auth, ..Settings::default() });
         let upstream = start(Auth::Basic).await.unwrap();
         let mirror = start(Auth::None).await.unwrap();
         for registry in [&upstream, &mirror] {
-            registry.push("library/web", "latest", &image());
+            registry.push("library/web", "latest", &test_image());
         }
-        let settings = TempDir::new().unwrap();
+        let hosts_dir = TempDir::new().unwrap();
         let server = format!("server = \"http://{}\"", upstream.host());
-        write(&settings.path().join("docker.io/hosts.toml"), &server);
+        write(&hosts_dir.path().join("docker.io/hosts.toml"), &server);
         let client = Client::new(Options {
-            host_dirs: vec![settings.path().to_owned()],
+            host_dirs: vec![hosts_dir.path().to_owned()],
             registry_mirrors: vec![format!("http://{}", mirror.host())],
             ..options
         });
         let image = "web".parse().unwrap();
-        Self { upstream, mirror, client, image, _settings: settings }
+        Self { upstream, mirror, client, image, _hosts_dir: hosts_dir }
     }
 }
 
 fn write(path: &Path, content: &str) {
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(path, content).unwrap();
+}
+
+async fn first_layer(client: &Client, image: &Reference) -> Descriptor {
+    let descriptor = client.resolve(image, None).await.unwrap();
+    let bytes = client.manifest(image, &descriptor, None).await.unwrap();
+    serde_json::from_slice::<Manifest>(&bytes).unwrap().layers.remove(0)
 }
 
 #[tokio::test]
@@ -82,8 +90,8 @@ async fn the_registry_replaces_mirrors_with_faults() {
         let hub = Hub::new().await;
         hub.mirror.add_fault(fault);
         let credentials = alice();
-        let found = pull(&hub.client, &hub.image, Some(&credentials)).await;
-        assert!(found.is_ok(), "{fault}: {found:?}");
+        let pulled = pull(&hub.client, &hub.image, Some(&credentials)).await;
+        assert!(pulled.is_ok(), "{fault}: {pulled:?}");
         assert!(!hub.upstream.requests().is_empty(), "{fault}");
         let requests = hub.mirror.requests();
         assert!(!requests.iter().any(|request| request.has_credentials()), "{fault}");
@@ -91,26 +99,23 @@ async fn the_registry_replaces_mirrors_with_faults() {
 }
 
 #[tokio::test]
-async fn silent_mirrors_are_set_aside() {
-    let hub = Hub::with(impatient_options()).await;
+async fn silent_mirrors_are_skipped_afterwards() {
+    let hub = Hub::with_options(impatient_options()).await;
     hub.mirror.add_fault("hang");
     pull(&hub.client, &hub.image, Some(&alice())).await.unwrap();
-    assert_eq!(hub.mirror.requests().len(), 1);
+    assert_eq!(hub.mirror.requests().len(), 1, "only the first request of the pull");
 }
 
 #[tokio::test]
-async fn mirrors_that_sent_wrong_layers_are_set_aside() {
+async fn mirrors_that_sent_wrong_layers_are_skipped_afterwards() {
     let hub = Hub::new().await;
-    let found = hub.client.resolve(&hub.image, None).await.unwrap();
-    let manifest = hub.client.manifest(&hub.image, &found, None).await.unwrap();
-    let manifest: oci::manifest::Manifest = serde_json::from_slice(&manifest).unwrap();
+    let layer = first_layer(&hub.client, &hub.image).await;
     hub.mirror.add_fault("flip on=blob");
     let credentials = alice();
     // `reject` reports a wrong digest, and returns whether a mirror took part. After the first
     // report, the client avoids that mirror.
     for is_from_mirror in [true, false] {
-        let layer = &manifest.layers[0];
-        let mut download = hub.client.download(&hub.image, layer, Some(&credentials));
+        let mut download = hub.client.download(&hub.image, &layer, Some(&credentials));
         while download.chunk().await.unwrap().is_some() {}
         assert_eq!(download.reject(), is_from_mirror);
     }
@@ -120,12 +125,12 @@ async fn mirrors_that_sent_wrong_layers_are_set_aside() {
 async fn errors_of_mirrors_are_shown_until_their_settings_are_corrected() {
     let upstream = Registry::start(Settings::default()).await.unwrap();
     let mirror = Registry::start(Settings::default()).await.unwrap();
-    mirror.push("library/web", "latest", &image());
+    mirror.push("library/web", "latest", &test_image());
     upstream.add_fault("status=503");
-    let settings = TempDir::new().unwrap();
-    let file = settings.path().join("docker.io/hosts.toml");
+    let hosts_dir = TempDir::new().unwrap();
+    let file = hosts_dir.path().join("docker.io/hosts.toml");
     let server = format!("server = \"http://{}\"\n", upstream.host());
-    let client = Client::new(Options { host_dirs: vec![settings.path().to_owned()], ..options() });
+    let client = Client::new(Options { host_dirs: vec![hosts_dir.path().to_owned()], ..options() });
     let image: Reference = "web".parse().unwrap();
     mirror.add_fault("reset");
     write(&file, &format!("{server}[host.\"http://{}\"]", mirror.host()));
@@ -139,7 +144,7 @@ async fn errors_of_mirrors_are_shown_until_their_settings_are_corrected() {
     upstream.clear_requests();
     client.resolve(&image, None).await.unwrap();
     assert_eq!(upstream.requests().len(), 1);
-    // With other settings, it comes first again.
+    // After any change of its settings, here of the timeout, it comes first again.
     write(&file, &format!("{server}[host.\"http://{}\"]\ndial_timeout = \"9s\"", mirror.host()));
     upstream.clear_requests();
     client.resolve(&image, None).await.unwrap();
@@ -147,14 +152,14 @@ async fn errors_of_mirrors_are_shown_until_their_settings_are_corrected() {
 }
 
 #[tokio::test]
-async fn registries_with_a_section_receive_credentials() {
+async fn registry_with_its_own_host_section_is_no_mirror_and_receives_credentials() {
     let registry =
         Registry::start(Settings { auth: Auth::Basic, ..Settings::default() }).await.unwrap();
-    registry.push("library/web", "latest", &image());
-    let settings = TempDir::new().unwrap();
-    let client = Client::new(Options { host_dirs: vec![settings.path().to_owned()], ..options() });
+    registry.push("library/web", "latest", &test_image());
+    let hosts_dir = TempDir::new().unwrap();
+    let client = Client::new(Options { host_dirs: vec![hosts_dir.path().to_owned()], ..options() });
     let host = registry.host();
-    let alice = alice();
+    let credentials = alice();
     let section = format!("[host.\"http://{host}\"]\ncapabilities = [\"pull\", \"resolve\"]\n");
     let image = format!("{host}/library/web").parse().unwrap();
     for server in [
@@ -162,15 +167,15 @@ async fn registries_with_a_section_receive_credentials() {
         format!("server = \"http://{host}\"\n"),
         format!("server = \"https://{host}\"\n"),
     ] {
-        let file = settings.path().join(&host).join("hosts.toml");
+        let file = hosts_dir.path().join(&host).join("hosts.toml");
         write(&file, &(server + &section));
-        pull(&client, &image, Some(&alice)).await.unwrap();
+        pull(&client, &image, Some(&credentials)).await.unwrap();
     }
 }
 
 /// A proxy that leads to one registry, whatever the host is. It lets tests use a name such as
 /// `reg.example`, which does not get the client's relaxed rules for loopback addresses.
-async fn proxy(target: SocketAddr) -> (SocketAddr, JoinSet<()>) {
+async fn start_proxy(target: SocketAddr) -> (SocketAddr, JoinSet<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let mut tasks = JoinSet::new();
@@ -197,8 +202,8 @@ async fn proxy(target: SocketAddr) -> (SocketAddr, JoinSet<()>) {
 
 /// Pulls `reg.example/test/web` through a proxy. The error is the message of the client.
 async fn pull_through_proxy(registry: &Registry, options: Options) -> Result<(), String> {
-    registry.push("test/web", "latest", &image());
-    let (proxy, _tasks) = proxy(registry.addr()).await;
+    registry.push("test/web", "latest", &test_image());
+    let (proxy, _tasks) = start_proxy(registry.addr()).await;
     let client = Client::new(Options {
         proxies: Proxies {
             http: proxy.to_string(),
@@ -221,14 +226,11 @@ async fn insecure_registries_may_store_blobs_behind_plain_http() {
     .unwrap();
     let storage = Registry::start(Settings::default()).await.unwrap();
     for registry in [&registry, &storage] {
-        registry.push("test/web", "latest", &image());
+        registry.push("test/web", "latest", &test_image());
     }
     let image = format!("{}/test/web", registry.host()).parse().unwrap();
     let client = Client::new(options());
-    let found = client.resolve(&image, None).await.unwrap();
-    let manifest = client.manifest(&image, &found, None).await.unwrap();
-    let manifest: oci::manifest::Manifest = serde_json::from_slice(&manifest).unwrap();
-    let layer = &manifest.layers[0];
+    let layer = &first_layer(&client, &image).await;
     registry.add_fault(&format!(
         "redirect=http://{}/v2/test/web/blobs/{} on=blob",
         storage.host(),
@@ -244,11 +246,11 @@ async fn insecure_registries_may_store_blobs_behind_plain_http() {
 async fn certificates_are_verified() {
     let authority = Authority::new();
     let client_ca = Authority::new();
-    let settings = |name: &str| Settings {
+    let settings_for = |name: &str| Settings {
         tls: Some(Tls { identity: authority.issue(&[name]), client_ca: Some(client_ca.pem()) }),
         ..Settings::default()
     };
-    let registry = Registry::start(settings("reg.example")).await.unwrap();
+    let registry = Registry::start(settings_for("reg.example")).await.unwrap();
     let error = pull_through_proxy(&registry, options()).await.unwrap_err();
     assert!(error.contains("unknown authority"), "{error}");
 
@@ -263,7 +265,7 @@ async fn certificates_are_verified() {
     write(&file("client.key"), &identity.key);
     pull_through_proxy(&registry, with_directory()).await.unwrap();
 
-    let wrong_name = Registry::start(settings("other.example")).await.unwrap();
+    let wrong_name = Registry::start(settings_for("other.example")).await.unwrap();
     let error = pull_through_proxy(&wrong_name, with_directory()).await.unwrap_err();
     assert!(error.contains("not valid for name"), "{error}");
     let insecure =
@@ -282,16 +284,16 @@ async fn self_signed_certificates_are_trusted_if_listed() {
     let directory = TempDir::new().unwrap();
     let ca = directory.path().join("reg.example/ca.crt");
     write(&ca, &listed.certificate);
-    let options = || Options { host_dirs: vec![directory.path().to_owned()], ..options() };
+    let trusting = || Options { host_dirs: vec![directory.path().to_owned()], ..options() };
     let registry = start(listed).await;
-    pull_through_proxy(&registry, options()).await.unwrap();
+    pull_through_proxy(&registry, trusting()).await.unwrap();
     let unlisted = start(Identity::self_signed("reg.example")).await;
-    let error = pull_through_proxy(&unlisted, options()).await.unwrap_err();
+    let error = pull_through_proxy(&unlisted, trusting()).await.unwrap_err();
     assert!(error.contains("unknown authority"), "{error}");
 }
 
 #[tokio::test]
-async fn plain_http_needs_permission() {
+async fn plain_http_needs_permission_and_allows_no_redirect_to_this_machine() {
     let registry = Registry::start(Settings::default()).await.unwrap();
     let error = pull_through_proxy(&registry, options()).await.unwrap_err();
     assert!(error.contains("--insecure-registry reg.example"), "{error}");
@@ -303,7 +305,8 @@ async fn plain_http_needs_permission() {
         || Options { insecure_registries: vec!["http://reg.example/".to_owned()], ..options() };
     pull_through_proxy(&registry, insecure()).await.unwrap();
 
-    // A remote registry cannot make the client send requests to this machine.
+    // A remote registry cannot make the client send requests to this machine, where the storage
+    // server of the fault `redirect` is.
     registry.clear_requests();
     registry.add_fault("redirect on=blob");
     let error = pull_through_proxy(&registry, insecure()).await.unwrap_err();

@@ -18,8 +18,8 @@ use registry::{Client, Credentials, Error, Options, Proxies, Timeouts};
 use test_registry::{Compression, Endpoint, Registry, Request, Settings, TestImage};
 use types::image::Reference;
 
-/// Name of the test image in its registry.
-const IMAGE: &str = "test/web";
+/// The repository of the test image.
+const REPOSITORY: &str = "test/web";
 
 /// A registry with one image, and a client.
 struct Fixture {
@@ -44,14 +44,14 @@ impl Fixture {
 
     async fn with(settings: Settings) -> Self {
         let registry = Registry::start(settings).await.unwrap();
-        registry.push(IMAGE, "latest", &image());
-        let (_media_type, manifest) = registry.manifest(IMAGE, "latest").unwrap();
-        let manifest: Manifest = serde_json::from_slice(&manifest).unwrap();
+        registry.push(REPOSITORY, "latest", &test_image());
+        let (_media_type, bytes) = registry.manifest(REPOSITORY, "latest").unwrap();
+        let manifest: Manifest = serde_json::from_slice(&bytes).unwrap();
         let layer = manifest.layers[0].clone();
         Self {
             client: shared_client(),
-            image: reference(&registry, IMAGE),
-            content: registry.blob(IMAGE, &layer.digest).unwrap().into(),
+            image: reference(&registry, REPOSITORY),
+            content: registry.blob(REPOSITORY, &layer.digest).unwrap().into(),
             layer,
             registry,
         }
@@ -74,8 +74,8 @@ impl Fixture {
     }
 }
 
-/// An image whose layer needs several network packets.
-fn image() -> TestImage {
+/// An image whose layer of 1.6 MB needs many network packets.
+fn test_image() -> TestImage {
     // The pattern repeats every 251 bytes. No test interrupts at a multiple of that, so a download
     // that resumes at a wrong offset has wrong content.
     let content = (0..=250).collect::<Vec<u8>>().repeat(6400);
@@ -86,8 +86,8 @@ fn reference(registry: &Registry, name: &str) -> Reference {
     format!("{}/{name}", registry.host()).parse().unwrap()
 }
 
-/// The client of all fixtures of a test: reading the CA certificates of the system takes long in
-/// debug builds.
+/// The default client, one for each test, because each test has its own thread. It is shared, as
+/// reading the CA certificates of the system takes long in debug builds.
 fn shared_client() -> Client {
     thread_local! {
         static CLIENT: Client = Client::new(options());
@@ -130,25 +130,24 @@ async fn download(
     blob: &Descriptor,
     credentials: Option<&Credentials>,
 ) -> Result<Vec<u8>, Error> {
-    let mut download = client.download(image, blob, credentials);
+    let mut transfer = client.download(image, blob, credentials);
     let mut content = Vec::new();
-    while let Some(bytes) = download.chunk().await? {
+    while let Some(bytes) = transfer.chunk().await? {
         content.extend_from_slice(&bytes);
     }
     Ok(content)
 }
 
+/// Fetches manifest, configuration and layer, as a real pull does. Returns the layer.
 async fn pull(
     client: &Client,
     image: &Reference,
     credentials: Option<&Credentials>,
 ) -> Result<Vec<u8>, Error> {
     let descriptor = client.resolve(image, credentials).await?;
-    let manifest = client.manifest(image, &descriptor, credentials).await?;
-    let manifest = Document::parse(&manifest, &descriptor.media_type, "the image").unwrap();
-    let Document::Manifest(manifest) = manifest else {
-        panic!("the test image is not an index");
-    };
+    let bytes = client.manifest(image, &descriptor, credentials).await?;
+    let document = Document::parse(&bytes, &descriptor.media_type, "the image").unwrap();
+    let Document::Manifest(manifest) = document else { panic!("the image must not be an index") };
     client.document(image, &manifest.config, credentials).await?;
     download(client, image, &manifest.layers[0], credentials).await
 }

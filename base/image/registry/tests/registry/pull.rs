@@ -1,8 +1,8 @@
-//! Tests of manifests, configurations and tags.
+//! Tests of manifests, configurations, tags and the existence of blobs.
 //!
-//! `add_fault` makes the registry misbehave (see `test_registry::Fault`): `flip` corrupts a byte,
-//! `cut=N` disconnects after N bytes; `on=ENDPOINT`, `skip=N` and `times=N` select requests. A
-//! `Fixture` is a registry with one image, and a client. The argument `None` means no credentials.
+//! `add_fault` makes the registry misbehave: `test_registry::Fault` explains each word, such as
+//! `flip` (corrupts a byte) or `on=ENDPOINT`. A `Fixture` is a registry with one image, and a
+//! client; an *impatient* one has time limits of 0.3 s. The argument `None` means no credentials.
 
 use http::Method;
 use oci::Digest;
@@ -12,7 +12,7 @@ use test_registry::{Endpoint, Settings, TestImage};
 use types::Platform;
 use types::image::Reference;
 
-use crate::{Fixture, IMAGE, image, impatient_options, pull, reference};
+use crate::{Fixture, REPOSITORY, impatient_options, pull, reference, test_image};
 
 #[tokio::test]
 async fn a_pull_needs_four_requests() {
@@ -53,8 +53,8 @@ async fn deviations_of_real_registries_are_accepted() {
     ] {
         let fixture = Fixture::new().await;
         fixture.registry.add_fault(fault);
-        let layer = fixture.pull(None).await;
-        assert!(layer.is_ok_and(|layer| layer == fixture.content), "{fault}");
+        let layer = fixture.pull(None).await.expect(fault);
+        assert!(layer == fixture.content, "{fault}");
     }
 }
 
@@ -64,17 +64,18 @@ async fn invalid_responses_are_refused() {
     let other = Digest::of(b"other");
     let wrong_digest = format!("header=docker-content-digest:{other} method=HEAD");
     let long_header = format!("header=x-long:{} on=manifest", "x".repeat(100_000));
+    // Each row has a fault, the check of its error, and the maximum number of requests.
     let table: [(&str, Check, usize); 13] = [
-        ("flip method=GET on=manifest", |e| matches!(e, Error::WrongContent { .. }), 2),
-        ("flip on=blob", |e| matches!(e, Error::WrongContent { .. }), 3),
-        ("endless method=GET on=manifest", |e| matches!(e, Error::TooLarge { .. }), 2),
-        ("endless on=blob", |e| matches!(e, Error::TooLarge { .. }), 3),
-        ("html=200", |e| matches!(e, Error::InvalidResponse { .. }), 2),
+        ("flip method=GET on=manifest", |error| matches!(error, Error::WrongContent { .. }), 2),
+        ("flip on=blob", |error| matches!(error, Error::WrongContent { .. }), 3),
+        ("endless method=GET on=manifest", |error| matches!(error, Error::TooLarge { .. }), 2),
+        ("endless on=blob", |error| matches!(error, Error::TooLarge { .. }), 3),
+        ("html=200", |error| matches!(error, Error::InvalidResponse { .. }), 2),
         ("missing on=manifest", Error::is_not_found, 2),
         ("missing on=blob", Error::is_not_found, 3),
         ("status=403", Error::is_denied, 2),
         ("status=401", Error::is_denied, 3),
-        ("status=451", |e| matches!(e, Error::Status { .. }), 2),
+        ("status=451", |error| matches!(error, Error::Status { .. }), 2),
         ("status=503", Error::is_unavailable, 5),
         (&long_header, Error::is_unavailable, 5),
         // The tag and its digest lead to different manifests.
@@ -84,9 +85,10 @@ async fn invalid_responses_are_refused() {
         let fixture = Fixture::new().await;
         fixture.registry.add_fault(fault);
         let error = fixture.pull(None).await.unwrap_err();
-        assert!(is_expected(&error), "{fault:.80}: {error:?}");
+        let start = &fault[..fault.len().min(80)]; // One fault has a very long header.
+        assert!(is_expected(&error), "{start}: {error:?}");
         let requests = fixture.registry.requests().len();
-        assert!(requests <= requests_max, "{fault:.80}: {requests} requests");
+        assert!(requests <= requests_max, "{start}: {requests} requests");
     }
 }
 
@@ -120,7 +122,7 @@ async fn long_rate_limits_are_reported_at_once() {
 }
 
 #[tokio::test]
-async fn caches_may_send_blobs_late() {
+async fn pull_through_caches_may_send_blobs_later_than_other_responses() {
     let fixture = Fixture::new().await;
     fixture.registry.add_fault("delay=0.7 on=blob");
     let mut options = impatient_options();
@@ -132,15 +134,15 @@ async fn caches_may_send_blobs_late() {
 #[tokio::test]
 async fn digests_take_precedence_over_tags() {
     let fixture = Fixture::new().await;
-    let digest = fixture.registry.push(IMAGE, "old", &image());
-    fixture.registry.push(IMAGE, "latest", &TestImage::new());
-    let image: Reference = format!("{}:missing@{digest}", fixture.image).parse().unwrap();
-    let layer = pull(&fixture.client, &image, None).await.unwrap();
+    let digest = fixture.registry.push(REPOSITORY, "old", &test_image());
+    fixture.registry.push(REPOSITORY, "latest", &TestImage::new());
+    let pinned: Reference = format!("{}:missing@{digest}", fixture.image).parse().unwrap();
+    let layer = pull(&fixture.client, &pinned, None).await.unwrap();
     assert_eq!(layer, fixture.content);
     // Without a digest in the headers, the content is still compared with the requested digest.
     fixture.registry.add_fault("flip on=manifest");
     fixture.registry.add_fault("no-header=docker-content-digest");
-    let error = pull(&fixture.client, &image, None).await.unwrap_err();
+    let error = pull(&fixture.client, &pinned, None).await.unwrap_err();
     assert!(matches!(error, Error::WrongContent { .. }), "{error:?}");
 }
 
@@ -148,27 +150,25 @@ async fn digests_take_precedence_over_tags() {
 async fn an_index_leads_to_the_image_of_a_platform() {
     let fixture = Fixture::new().await;
     let no_variant = "";
-    let image = |architecture| TestImage::new().platform("linux", architecture, no_variant);
+    let image_for = |architecture| TestImage::new().platform("linux", architecture, no_variant);
     for (tag, images) in [
-        ("oci", [image("amd64"), image("arm64")]),
-        ("docker", [image("amd64").docker(), image("arm64").docker()]),
+        ("oci", [image_for("amd64"), image_for("arm64")]),
+        ("docker", [image_for("amd64").docker(), image_for("arm64").docker()]),
     ] {
         fixture.registry.push_index("multi", tag, &images);
         let name = reference(&fixture.registry, &format!("multi:{tag}"));
         let descriptor = fixture.client.resolve(&name, None).await.unwrap();
-        let index = fixture.client.manifest(&name, &descriptor, None).await.unwrap();
-        let index = Document::parse(&index, &descriptor.media_type, "the index").unwrap();
-        let Document::Index(index) = index else {
-            panic!("{index:?} is not an index");
-        };
+        let bytes = fixture.client.manifest(&name, &descriptor, None).await.unwrap();
+        let document = Document::parse(&bytes, &descriptor.media_type, "the index").unwrap();
+        let Document::Index(index) = document else { panic!("{document:?} is not an index") };
         let platform = Platform {
             os: "linux".to_owned(),
             architecture: "arm64".to_owned(),
             variant: "v8".to_owned(),
         };
         let entry = index.best(&platform).unwrap();
-        let manifest = fixture.client.manifest(&name, entry, None).await.unwrap();
-        let manifest = Document::parse(&manifest, &entry.media_type, "the image");
+        let manifest_bytes = fixture.client.manifest(&name, entry, None).await.unwrap();
+        let manifest = Document::parse(&manifest_bytes, &entry.media_type, "the image");
         assert!(matches!(manifest, Ok(Document::Manifest(_))), "{tag}");
     }
 }
@@ -183,11 +183,11 @@ async fn obsolete_images_are_explained() {
 }
 
 #[tokio::test]
-async fn all_pages_of_tags_are_listed() {
+async fn all_pages_of_tags_are_listed_unless_the_repository_is_missing() {
     let settings = Settings { page_size: 2, ..Settings::default() };
     let fixture = Fixture::with(settings).await;
     for tag in ["1.0", "1.1", "2"] {
-        fixture.registry.push_manifest(IMAGE, tag, OCI_MANIFEST, "{}");
+        fixture.registry.push_manifest(REPOSITORY, tag, OCI_MANIFEST, "{}");
     }
     // The request for the second page fails once, and is repeated.
     fixture.registry.add_fault("status=503 on=tags skip=1 times=1");

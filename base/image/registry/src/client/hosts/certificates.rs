@@ -1,6 +1,6 @@
 //! CA and client certificates of a registry in files.
 
-use std::io;
+use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,11 +24,7 @@ impl Certificates {
     pub(super) fn add_dir(&mut self, dir: &Path) -> Result<(), Error> {
         let entries = match std::fs::read_dir(dir) {
             Ok(entries) => entries,
-            Err(e)
-                if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
-            {
-                return Ok(());
-            }
+            Err(error) if matches!(error.kind(), NotFound | NotADirectory) => return Ok(()),
             Err(error) => return Err(invalid(dir, error.to_string())),
         };
         let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();

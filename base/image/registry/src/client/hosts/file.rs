@@ -1,7 +1,7 @@
 //! The format of containerd's `hosts.toml`.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ pub(super) struct HostsFile {
     pub(super) hosts: Vec<(String, HostSettings)>,
 }
 
+/// The file as TOML has it. `host` stays a table, which keeps the order of its sections.
 #[derive(Deserialize)]
 struct RawFile {
     server: Option<String>,
@@ -35,6 +36,7 @@ struct RawFile {
 pub(super) struct HostSettings {
     /// The allowed operations, such as `pull` and `resolve`. `None` allows all.
     capabilities: Option<Vec<String>>,
+    /// Files with trusted CA certificates.
     pub(super) ca: OneOrMany<String>,
     /// Client certificates: each is a file with certificate and key, or a pair of files.
     pub(super) client: OneOrMany<OneOrMany<String>>,
@@ -48,7 +50,7 @@ pub(super) struct HostSettings {
     unsupported: toml::Table,
 }
 
-/// A value that can be a list.
+/// One value, or a list of them.
 #[derive(Deserialize)]
 #[serde(untagged)]
 pub(super) enum OneOrMany<T> {
@@ -75,23 +77,21 @@ impl HostsFile {
     /// Reads the file, if it exists.
     pub(super) fn read(path: &Path) -> Result<Option<Self>, Error> {
         let invalid = |reason: String| Error::Settings { path: path.to_owned(), reason };
-        let text = match std::fs::read_to_string(path) {
-            Ok(text) => text,
-            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                return Ok(None);
-            }
+        let content = match std::fs::read_to_string(path) {
+            Ok(content) => content,
+            Err(error) if matches!(error.kind(), NotFound | NotADirectory) => return Ok(None),
             Err(error) => return Err(invalid(error.to_string())),
         };
         // Editors on Windows can add a byte order mark.
-        let text = types::text_file::without_mark(&text);
+        let text = types::text_file::without_mark(&content);
         Self::parse(text).map(Some).map_err(|error| {
-            let line = text[..error.span().map_or(0, |span| span.start)].lines().count();
-            invalid(format!("line {}: {}", line.max(1), error.message()))
+            let offset = error.span().map_or(0, |span| span.start);
+            let line = text[..offset].lines().count().max(1);
+            invalid(format!("line {line}: {}", error.message()))
         })
     }
 
-    /// Names of all settings that have no effect.
-    pub(super) fn ignored(&self) -> BTreeSet<&str> {
+    pub(super) fn ignored_keys(&self) -> BTreeSet<&str> {
         let hosts = self.hosts.iter().map(|(_, settings)| settings);
         let settings = hosts.chain([&self.settings]);
         let names = settings.flat_map(|settings| settings.unsupported.keys());
@@ -115,16 +115,17 @@ impl HostSettings {
         capabilities.is_none_or(|list| list.iter().any(|listed| listed == capability))
     }
 
+    /// The configured headers. They are marked as sensitive, because they can contain credentials.
     pub(super) fn headers(&self) -> Result<HeaderMap, String> {
         let mut headers = HeaderMap::new();
         for (name, values) in &self.header {
             let invalid = || format!("invalid header `{name}`");
-            let values: OneOrMany<String> = values.clone().try_into().map_err(|_| invalid())?;
-            let name: HeaderName = name.parse().map_err(|_| invalid())?;
-            for value in values.as_slice() {
-                let mut value: HeaderValue = value.parse().map_err(|_| invalid())?;
+            let texts: OneOrMany<String> = values.clone().try_into().map_err(|_| invalid())?;
+            let header_name: HeaderName = name.parse().map_err(|_| invalid())?;
+            for text in texts.as_slice() {
+                let mut value: HeaderValue = text.parse().map_err(|_| invalid())?;
                 value.set_sensitive(true);
-                headers.append(name.clone(), value);
+                headers.append(header_name.clone(), value);
             }
         }
         Ok(headers)

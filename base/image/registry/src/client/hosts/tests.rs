@@ -56,7 +56,7 @@ impl Fixture {
         let (mirrors, registry) = self.load(domain, purpose).expect("valid settings");
         assert!(!registry.is_mirror);
         let all = mirrors.iter().chain([&registry]);
-        all.map(|host| host.object("a/b", "tags/list").to_string()).collect()
+        all.map(|host| host.object_url("a/b", "tags/list").to_string()).collect()
     }
 }
 
@@ -76,7 +76,7 @@ fn registries_without_settings_use_https() {
 
 #[test]
 fn mirrors_are_used_in_file_order_for_their_purpose() {
-    let file = r#"
+    let content = r#"
         server = "https://up.example"
         [host."https://z.example"]
         capabilities = ["pull"]
@@ -88,48 +88,50 @@ fn mirrors_are_used_in_file_order_for_their_purpose() {
         [host."b.example:5000/x/".header]
         authorization = "Basic abc"
     "#;
-    let fixture = Fixture::new(&[("docker/reg.example_5000_/hosts.toml", file)]);
+    // containerd writes the directory of `host:port` as `host_port_`.
+    let fixture = Fixture::new(&[("docker/reg.example_5000_/hosts.toml", content)]);
     let domain = "reg.example:5000";
-    let registry = "https://up.example/v2/a/b/tags/list";
-    let [z, a, b] = [
-        "https://z.example/v2/a/b/tags/list?ns=reg.example:5000",
-        "http://a.example/v2/cache/a/b/tags/list?ns=reg.example:5000",
-        "https://b.example:5000/x/v2/a/b/tags/list?ns=reg.example:5000",
-    ];
-    assert_eq!(fixture.urls(domain, Purpose::Pull), [z, a, b, registry]);
-    assert_eq!(fixture.urls(domain, Purpose::Resolve), [a, b, registry]);
-    assert_eq!(fixture.urls(domain, Purpose::Registry), [registry]);
+    let upstream = "https://up.example/v2/a/b/tags/list";
+    let pull_only = "https://z.example/v2/a/b/tags/list?ns=reg.example:5000";
+    let with_path = "http://a.example/v2/cache/a/b/tags/list?ns=reg.example:5000";
+    let with_header = "https://b.example:5000/x/v2/a/b/tags/list?ns=reg.example:5000";
+    assert_eq!(fixture.urls(domain, Purpose::Pull), [pull_only, with_path, with_header, upstream]);
+    assert_eq!(fixture.urls(domain, Purpose::Resolve), [with_path, with_header, upstream]);
+    assert_eq!(fixture.urls(domain, Purpose::RegistryOnly), [upstream]);
     let (mirrors, registry) = fixture.load(domain, Purpose::Pull).expect("valid");
     assert_eq!(mirrors[0].rules.timeout, Duration::from_millis(300));
-    assert_eq!(mirrors[1].repository("a/b"), "cache/a/b");
-    assert_eq!(registry.repository("a/b"), "a/b");
+    assert_eq!(mirrors[1].repository_with_prefix("a/b"), "cache/a/b");
+    assert_eq!(registry.repository_with_prefix("a/b"), "a/b");
     assert_eq!(mirrors[2].headers["authorization"], "Basic abc");
     assert!(registry.headers.is_empty());
 }
 
 #[test]
 fn registries_can_have_their_settings_in_a_section() {
-    const REG: &str = "https://reg.example:5000";
-    const PLAIN: &str = "http://reg.example:5000";
-    const HUB: &str = "https://registry-1.docker.io";
-    let server_line = format!("server = '{REG}'\n");
-    for (domain, server, section_url, expected_url) in [
-        ("reg.example:5000", server_line.as_str(), REG, REG),
-        ("reg.example:5000", "", REG, REG),
-        ("reg.example:5000", "", PLAIN, PLAIN),
-        ("reg.example:5000", server_line.as_str(), PLAIN, REG),
-        ("docker.io", "server = 'https://docker.io'\n", HUB, HUB),
-        ("docker.io", "", "https://docker.io", HUB),
+    const HTTPS_URL: &str = "https://reg.example:5000";
+    const HTTP_URL: &str = "http://reg.example:5000";
+    const HUB_URL: &str = "https://registry-1.docker.io";
+    let server_line = format!("server = '{HTTPS_URL}'\n");
+    for (domain, optional_server_line, section_url, expected_url) in [
+        ("reg.example:5000", server_line.as_str(), HTTPS_URL, HTTPS_URL),
+        ("reg.example:5000", "", HTTPS_URL, HTTPS_URL),
+        ("reg.example:5000", "", HTTP_URL, HTTP_URL),
+        ("reg.example:5000", server_line.as_str(), HTTP_URL, HTTPS_URL),
+        ("docker.io", "server = 'https://docker.io'\n", HUB_URL, HUB_URL),
+        ("docker.io", "", "https://docker.io", HUB_URL),
     ] {
         let unix_text = format!(
-            "{server}header = {{ a = 'top', b = 'top' }}\n[host.'{section_url}']\n\
-             capabilities = ['pull', 'resolve']\ndial_timeout = '2s'\nheader.a = 'section'\n"
+            "{optional_server_line}header = {{ a = 'top', b = 'top' }}
+            [host.'{section_url}']
+            capabilities = ['pull', 'resolve']
+            dial_timeout = '2s'
+            header.a = 'section'\n"
         );
         // The second variant has a byte order mark and Windows line endings.
         for text in [unix_text.clone(), format!("\u{feff}{}", unix_text.replace('\n', "\r\n"))] {
-            let file = format!("containerd/{domain}/hosts.toml");
-            let fixture = Fixture::new(&[(&file, &text)]);
-            for purpose in [Purpose::Pull, Purpose::Registry] {
+            let path = format!("containerd/{domain}/hosts.toml");
+            let fixture = Fixture::new(&[(&path, &text)]);
+            for purpose in [Purpose::Pull, Purpose::RegistryOnly] {
                 let (mirrors, registry) = fixture.load(domain, purpose).expect("valid");
                 assert!(mirrors.is_empty(), "{text}");
                 assert_eq!(registry.url.to_string(), format!("{expected_url}/v2"), "{text}");
@@ -137,9 +139,8 @@ fn registries_can_have_their_settings_in_a_section() {
                 assert_eq!(registry.rules.timeout, Duration::from_secs(2));
                 let headers = ["a", "b"].map(|name| registry.headers[name].to_str().ok());
                 assert_eq!(headers, [Some("section"), Some("top")]);
-                let is_plain = text.contains("http://");
                 let may_be_plain = registry.rules.plain_http == PlainHttp::Allowed;
-                assert_eq!(may_be_plain, is_plain, "{text}");
+                assert_eq!(may_be_plain, section_url == HTTP_URL, "{text}");
             }
         }
     }
@@ -147,20 +148,20 @@ fn registries_can_have_their_settings_in_a_section() {
 
 #[test]
 fn sections_of_registries_keep_their_place() {
-    let file = r#"
+    let content = r#"
         [host."https://reg.example"]
         [host."https://other.example"]
         [host."https://reg.example/cache"]
     "#;
-    let fixture = Fixture::new(&[("docker/reg.example/hosts.toml", file)]);
+    let fixture = Fixture::new(&[("docker/reg.example/hosts.toml", content)]);
     let (hosts, _) = fixture.load("reg.example", Purpose::Pull).expect("valid");
-    let actual = hosts.iter().map(|host| (host.url.to_string(), host.is_mirror));
+    let actual: Vec<_> = hosts.iter().map(|host| (host.url.to_string(), host.is_mirror)).collect();
     let expected = [
         ("https://reg.example/v2", false),
         ("https://other.example/v2", true),
         ("https://reg.example/cache/v2", false),
     ];
-    assert!(actual.eq(expected.map(|(url, is_mirror)| (url.to_owned(), is_mirror))));
+    assert_eq!(actual, expected.map(|(url, is_mirror)| (url.to_owned(), is_mirror)));
 }
 
 #[test]
@@ -186,7 +187,7 @@ fn docker_mirrors_are_for_the_hub() {
 }
 
 #[test]
-fn insecure_registries_have_names_or_networks() {
+fn insecure_registries_are_selected_by_name_or_subnet() {
     let mirror = r#"host."https://m.example" = {}"#;
     let mut fixture = Fixture::new(&[("docker/reg.example:5000/hosts.toml", mirror)]);
     // `*` is an invalid entry, and matches nothing.
@@ -217,7 +218,7 @@ fn insecure_registries_have_names_or_networks() {
 
 #[test]
 fn settings_without_effect_are_reported() {
-    let file = r#"
+    let content = r#"
         server = "https://reg.example"
         plain_http = true
         [host."https://cache.example"]
@@ -226,21 +227,20 @@ fn settings_without_effect_are_reported() {
         [host."https://other.example"]
         dial_addr = "unix:///run/cache.sock"
     "#;
-    let fixture = Fixture::new(&[("containerd/reg.example/hosts.toml", file)]);
+    let fixture = Fixture::new(&[("containerd/reg.example/hosts.toml", content)]);
     let warnings = RefCell::new(vec![]);
     let record_warning = |warning| warnings.borrow_mut().push(warning);
     let loaded = fixture.load_with("reg.example", Purpose::Pull, &record_warning);
     let (mirrors, _registry) = loaded.expect("valid");
     assert_eq!(mirrors.len(), 2);
     let warnings = warnings.into_inner();
-    let [dial_addr, plain_http] =
-        ["dial_addr", "plain_http"].map(|name| format!("hosts.toml: `{name}`"));
     assert_eq!(warnings.len(), 2, "{warnings:?}");
-    assert!(warnings[0].contains(&dial_addr) && warnings[1].contains(&plain_http));
+    assert!(warnings[0].contains("hosts.toml: `dial_addr`"), "{warnings:?}");
+    assert!(warnings[1].contains("hosts.toml: `plain_http`"), "{warnings:?}");
 }
 
 #[test]
-fn dial_timeouts_have_the_format_of_go() {
+fn dial_timeouts_have_the_format_of_go_and_zero_selects_the_default() {
     for (text, seconds) in [("1m30s", Some(90)), ("1h", Some(3600)), ("0s", None)] {
         let file = HostsFile::parse(&format!("dial_timeout = '{text}'")).unwrap();
         let expected = seconds.map(Duration::from_secs);
@@ -250,7 +250,7 @@ fn dial_timeouts_have_the_format_of_go() {
 
 #[test]
 fn invalid_settings_name_file_and_problem() {
-    for (file, text, problem) in [
+    for (file_name, text, problem) in [
         ("hosts.toml", "a = 1\nserver = 2", "line 2: invalid type"),
         ("hosts.toml", "server = 'ftp://x'", "`ftp://x` is not"),
         ("hosts.toml", "dial_timeout = '1x'", "`1x`"),
@@ -260,9 +260,8 @@ fn invalid_settings_name_file_and_problem() {
         ("a.key", "", "missing client certificate a.cert for key a.key"),
         ("ca.crt", "-----BEGIN CERTIFICATE-----\nx", "invalid certificate"),
     ] {
-        let fixture = Fixture::new(&[(&format!("docker/reg.example/{file}"), text)]);
-        let error = fixture.load("reg.example", Purpose::Pull).err();
-        let message = error.map(|error| error.to_string()).unwrap_or_default();
+        let fixture = Fixture::new(&[(&format!("docker/reg.example/{file_name}"), text)]);
+        let message = fixture.load("reg.example", Purpose::Pull).err().expect(text).to_string();
         assert!(message.contains(problem), "{text}: {message}");
         assert!(message.contains("docker/reg.example"), "{message}");
     }

@@ -1,4 +1,4 @@
-//! Tests of the selection of proxies, which follows Go, and of handshakes with scripted proxies.
+//! Tests of selecting proxies by the rules of Go's `httpproxy`, and of scripted handshakes.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -9,11 +9,11 @@ fn origin(url: &str) -> Origin {
     Url::parse(url).expect("a valid URL").origin
 }
 
-fn proxies(exceptions: &str) -> Proxies {
+fn proxies(no_proxy: &str) -> Proxies {
     Proxies {
         http: "plain.example:3128".to_owned(),
-        https: "https://a%40b:c%3Ad@secure.example".to_owned(),
-        exceptions: exceptions.to_owned(),
+        https: "https://alice:secret@secure.example".to_owned(),
+        exceptions: no_proxy.to_owned(),
     }
 }
 
@@ -23,18 +23,18 @@ fn the_scheme_of_the_target_selects_the_proxy() {
         let proxy = proxies("").select(&origin(url)).expect("a valid setting");
         proxy.map(|proxy| (proxy.protocol, proxy.origin.host_and_port()))
     };
-    let expected = (Protocol::Http, "plain.example:3128".to_owned());
-    assert_eq!(select("http://reg.example"), Some(expected));
-    let expected = (Protocol::Https, "secure.example:443".to_owned());
-    assert_eq!(select("https://reg.example"), Some(expected));
+    let plain = (Protocol::Http, "plain.example:3128".to_owned());
+    assert_eq!(select("http://reg.example"), Some(plain));
+    let secure = (Protocol::Https, "secure.example:443".to_owned());
+    assert_eq!(select("https://reg.example"), Some(secure));
     for loopback in ["http://localhost:5000", "https://127.0.0.2", "http://[::1]"] {
         assert_eq!(select(loopback), None, "{loopback}");
     }
 }
 
 #[test]
-fn exceptions_follow_go() {
-    for (exceptions, target, is_exempt) in [
+fn no_proxy_matches_domains_ports_and_networks() {
+    for (no_proxy, target, is_exempt) in [
         ("*", "https://reg.example", true),
         ("a.example, reg.example", "https://reg.example", true),
         ("reg.example", "https://a.reg.example", true),
@@ -53,20 +53,20 @@ fn exceptions_follow_go() {
         ("fd00::/8", "https://[fd00::1]", true),
         ("[fd00::1]:443", "https://[fd00::1]", true),
         ("fd00::1", "https://[fd00::1]", true),
-        ("10.0.0.0/99, ,/", "https://10.1.2.3", false),
+        ("10.0.0.0/99, ,/", "https://10.1.2.3", false), // Malformed entries match nothing.
     ] {
-        let selected = proxies(exceptions).select(&origin(target)).expect("a valid setting");
-        assert_eq!(selected.is_none(), is_exempt, "{exceptions}: {target}");
+        let selected = proxies(no_proxy).select(&origin(target)).expect("a valid setting");
+        assert_eq!(selected.is_none(), is_exempt, "{no_proxy}: {target}");
     }
 }
 
 #[test]
 fn invalid_settings_are_errors_without_the_password() {
-    let mut settings = proxies("");
-    settings.https = "ftp://alice:secret@proxy.example".to_owned();
-    let error = settings.select(&origin("https://reg.example")).err();
+    let mut invalid = proxies("");
+    invalid.https = "ftp://alice:secret@proxy.example".to_owned();
+    let error = invalid.select(&origin("https://reg.example")).err();
     assert!(error.is_some_and(|text| !text.contains("secret")));
-    assert!(!format!("{settings:?}").contains("secret"));
+    assert!(!format!("{invalid:?}").contains("secret"));
 }
 
 /// Runs the handshake with a fake proxy. `script` has each expected request with its response.
@@ -100,14 +100,13 @@ async fn http_proxies_tunnel_with_connect() {
 }
 
 #[tokio::test]
-async fn socks_proxies_resolve_names() {
+async fn socks_handshake_logs_in_sends_the_name_and_reports_refusals() {
     // Version 5, CONNECT, reserved, a host name of 11 bytes, port 443 (RFC 1928).
     let connect = b"\x05\x01\x00\x03\x0breg.example\x01\xbb";
-    // The proxy selects password authentication, accepts `a` with password `b`, and connects.
     let script: [(&[u8], &[u8]); 3] = [
-        (b"\x05\x01\x02", b"\x05\x02"),
-        (b"\x01\x01a\x01b", b"\x01\x00"),
-        (connect, b"\x05\x00\x00\x01\x00\x00\x00\x00\x00\x00"),
+        (b"\x05\x01\x02", b"\x05\x02"), // The proxy accepts the method "password",
+        (b"\x01\x01a\x01b", b"\x01\x00"), // and the user `a` with the password `b`.
+        (connect, b"\x05\x00\x00\x01\x00\x00\x00\x00\x00\x00"), // It connects from 0.0.0.0:0.
     ];
     handshake("socks5://a:b@proxy.example", &script).await.expect("the proxy accepts");
     // The proxy needs no authentication, and replies with code 5: connection refused.

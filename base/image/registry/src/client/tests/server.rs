@@ -41,6 +41,7 @@ impl Server {
                 let respond = respond.clone();
                 connections.spawn(async move {
                     let respond = |request: &str| respond(address, request);
+                    // Clients may close their connections at any time.
                     let _ = serve(stream, &log, respond).await;
                 });
             }
@@ -67,20 +68,13 @@ async fn serve(
 ) -> std::io::Result<()> {
     let mut received = Vec::new();
     loop {
-        let head_len = received.windows(HEAD_END.len()).position(|window| window == HEAD_END);
-        let text = String::from_utf8_lossy(&received).to_lowercase();
         if received.first() == Some(&TLS_HANDSHAKE_RECORD) {
             // This server only knows plain HTTP, so the client has to fall back to it.
             return stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         }
-        let content_len = text
-            .split("content-length: ")
-            .nth(1)
-            .and_then(|rest| rest.split("\r\n").next()?.parse().ok());
-        let len = head_len.map(|len| len + HEAD_END.len() + content_len.unwrap_or(0));
-        if let Some(len) = len.filter(|len| received.len() >= *len) {
-            let request: Vec<u8> = received.drain(..len).collect();
-            let request = String::from_utf8_lossy(&request).into_owned();
+        if let Some(size) = request_size(&received).filter(|size| received.len() >= *size) {
+            let request = String::from_utf8_lossy(&received[..size]).into_owned();
+            received.drain(..size);
             let response = respond(&request);
             log.lock().push(request);
             stream.write_all(response.as_bytes()).await?;
@@ -91,6 +85,15 @@ async fn serve(
             return Ok(());
         }
     }
+}
+
+/// The size of the first request with its content, as soon as its head is complete.
+fn request_size(received: &[u8]) -> Option<usize> {
+    let head_size = received.windows(HEAD_END.len()).position(|window| window == HEAD_END)?;
+    let head = String::from_utf8_lossy(&received[..head_size]).to_lowercase();
+    let declared = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+    let content_size: usize = declared.and_then(|text| text.parse().ok()).unwrap_or(0);
+    Some(head_size + HEAD_END.len() + content_size)
 }
 
 /// Formats an HTTP response, and adds `Content-Length`.

@@ -7,13 +7,13 @@ use ipnet::IpNet;
 use types::Network;
 use types::network::Subnet;
 
-/// The addresses of a subnet that can be allocated to tasks and services.
+/// The addresses of a subnet that can be allocated. No method counts or returns reserved ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressRange {
     is_v4: bool,
-    /// First and last address as numbers. The range is empty if the first is greater than the last.
-    first: u128,
-    last: u128,
+    /// The bounds as numbers. The range is empty if the lowest is greater than the highest.
+    lowest: u128,
+    highest: u128,
     /// Addresses in the range that are never allocated: the gateway, and the auxiliary ones of
     /// `--aux-address`.
     reserved: BTreeSet<u128>,
@@ -35,30 +35,30 @@ impl AddressRange {
         range
     }
 
-    /// The host addresses of `part`, or of the whole subnet.
+    /// The host addresses of `ip_range`, or of the whole subnet.
     #[must_use]
-    pub fn within(subnet: IpNet, part: Option<IpNet>) -> Self {
+    pub fn within(subnet: IpNet, ip_range: Option<IpNet>) -> Self {
         let (low, high) = host_bounds(subnet);
-        let part = part.unwrap_or(subnet);
+        let ip_range = ip_range.unwrap_or(subnet);
         Self {
             is_v4: matches!(subnet, IpNet::V4(_)),
-            first: low.max(to_number(part.network())),
-            last: high.min(to_number(part.broadcast())),
+            lowest: low.max(to_number(ip_range.network())),
+            highest: high.min(to_number(ip_range.broadcast())),
             reserved: BTreeSet::new(),
         }
     }
 
     pub fn contains(&self, address: IpAddr) -> bool {
         address.is_ipv4() == self.is_v4
-            && (self.first..=self.last).contains(&to_number(address))
+            && (self.lowest..=self.highest).contains(&to_number(address))
             && !self.reserved.contains(&to_number(address))
     }
 
     pub fn count(&self) -> u128 {
-        if self.first > self.last {
+        if self.lowest > self.highest {
             return 0;
         }
-        (self.last - self.first).saturating_add(1) - self.reserved.len() as u128
+        (self.highest - self.lowest).saturating_add(1) - self.reserved.len() as u128
     }
 
     pub fn first(&self) -> Option<IpAddr> {
@@ -69,15 +69,17 @@ impl AddressRange {
     pub fn after(&self, previous: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
         let start = previous
             .map(|previous| to_number(previous).saturating_add(1))
-            .filter(|start| (self.first..=self.last).contains(start))
-            .unwrap_or(self.first);
-        (start..=self.last)
-            .chain(self.first..start.min(self.last.saturating_add(1)))
+            .filter(|start| (self.lowest..=self.highest).contains(start))
+            .unwrap_or(self.lowest);
+        // The limit only matters for an empty range, whose `start` is beyond its end.
+        let wrapped = self.lowest..start.min(self.highest.saturating_add(1));
+        (start..=self.highest)
+            .chain(wrapped)
             .filter(|number| !self.reserved.contains(number))
-            .map(|number| self.address(number))
+            .map(|number| self.to_address(number))
     }
 
-    fn address(&self, number: u128) -> IpAddr {
+    fn to_address(&self, number: u128) -> IpAddr {
         if self.is_v4 {
             let bits = u32::try_from(number).expect("numbers of IPv4 ranges have 32 bits");
             Ipv4Addr::from(bits).into()
@@ -118,11 +120,11 @@ mod tests {
         range.after(previous).map(|address| address.to_string()).collect()
     }
 
-    fn range_of(subnet: &str, range: Option<&str>, gateway: &str, aux: &[&str]) -> AddressRange {
-        let subnet: IpNet = subnet.parse().unwrap();
+    fn range_of(cidr: &str, ip_range: Option<&str>, gateway: &str, aux: &[&str]) -> AddressRange {
+        let subnet: IpNet = cidr.parse().unwrap();
         let pool = types::network::AddressPool {
             subnet,
-            range: range.map(|range| range.parse().unwrap()),
+            range: ip_range.map(|text| text.parse().unwrap()),
             gateway: None,
             aux: aux.iter().map(|text| ((*text).to_owned(), text.parse().unwrap())).collect(),
         };
@@ -132,8 +134,8 @@ mod tests {
             spec: types::NetworkSpec { pools: vec![pool], ..Default::default() },
             subnets: vec![],
         };
-        let subnet = Subnet { subnet, gateway: gateway.parse().unwrap(), vni: 4096 };
-        AddressRange::of(&network, &subnet)
+        let gateway = gateway.parse().unwrap();
+        AddressRange::of(&network, &Subnet { subnet, gateway, vni: types::network::VNI_MIN })
     }
 
     #[test]
@@ -168,14 +170,14 @@ mod tests {
         assert_eq!(in_order(&range, None).last().unwrap(), "fd00::7");
         let large = range_of("fd00::/64", None, "fd00::1", &[]);
         assert_eq!(large.count(), (1 << 64) - 2);
-        assert_eq!(large.after(None).next().unwrap().to_string(), "fd00::2");
+        assert_eq!(large.first().unwrap().to_string(), "fd00::2");
     }
 
     #[test]
     fn smallest_subnets_have_expected_sizes() {
-        assert_eq!(range_of("10.0.0.0/32", None, "10.0.0.1", &[]).count(), 1);
-        assert_eq!(range_of("10.0.0.0/31", None, "10.0.0.0", &[]).count(), 1);
-        assert_eq!(range_of("10.0.0.0/30", None, "10.0.0.1", &[]).count(), 1);
+        assert_eq!(range_of("10.0.0.0/32", None, "10.0.0.1", &[]).count(), 1, "gateway outside");
+        assert_eq!(range_of("10.0.0.0/31", None, "10.0.0.0", &[]).count(), 1, "gateway inside");
+        assert_eq!(range_of("10.0.0.0/30", None, "10.0.0.1", &[]).count(), 1, "two host addresses");
         let exhausted = range_of("10.0.0.0/30", None, "10.0.0.1", &["10.0.0.2"]);
         assert_eq!((exhausted.count(), exhausted.first()), (0, None));
     }

@@ -28,7 +28,7 @@ pub enum AddressOwner {
 pub struct Allocations {
     addresses: OrdMap<(NetworkId, IpAddr), AddressOwner>,
     /// The last allocated address of each subnet. The search for a free address continues after it,
-    /// as in Swarm.
+    /// as in Docker's swarm mode.
     last_allocated: OrdMap<(NetworkId, IpNet), IpAddr>,
     /// The published ports with the services that publish them.
     ports: OrdSet<(Protocol, u16, ServiceId, PublishMode)>,
@@ -116,11 +116,11 @@ impl Allocations {
         if subnets.is_empty() || !subnets.iter().all(is_segment_full) {
             return None;
         }
-        let subnets: Vec<String> = subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
+        let texts: Vec<String> = subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
         Some(format!(
             "network {} has no free address in {}: waiting for a release",
             network.spec.name,
-            subnets.join(", ")
+            texts.join(", ")
         ))
     }
 
@@ -162,30 +162,12 @@ impl Allocations {
                     self.last_allocated.remove(&(network.id, subnet.subnet));
                 }
             }
-            Some(
-                Object::Network(_)
-                | Object::Node(_)
-                | Object::Cluster(_)
-                | Object::Secret(_)
-                | Object::Config(_)
-                | Object::Stack(_)
-                | Object::Certificate(_),
-            )
-            | None => {}
+            Some(_) | None => {}
         }
         match new {
             Some(Object::Task(task)) => self.add_task(task),
             Some(Object::Service(service)) => self.add_service(service),
-            Some(
-                Object::Network(_)
-                | Object::Node(_)
-                | Object::Cluster(_)
-                | Object::Secret(_)
-                | Object::Config(_)
-                | Object::Stack(_)
-                | Object::Certificate(_),
-            )
-            | None => {}
+            Some(_) | None => {}
         }
     }
 
@@ -249,7 +231,7 @@ fn networks_of(service: &Service) -> BTreeSet<NetworkId> {
     requested.chain(held).collect()
 }
 
-/// The published ports of a service, with the allocated numbers.
+/// The published ports of a service. Those with 0 in the spec get their allocated number, if any.
 pub(crate) fn ports_of(service: &Service) -> impl Iterator<Item = PublishedPort> {
     let ports = service.spec.endpoint.ports.iter();
     ports.filter_map(|port| {
@@ -274,12 +256,12 @@ pub fn allocated_port(service: &Service, requested: &PublishedPort) -> Option<u1
     (allocated.published_port != 0).then_some(allocated.published_port)
 }
 
-/// Returns the first pair of overlapping address ranges, with the range of `a` first. Ranges of
-/// `macvlan` and `ipvlan` networks may overlap, because these networks use separate devices.
-pub(crate) fn networks_overlap(a: &Network, b: &Network) -> Option<(IpNet, IpNet)> {
-    let ranges_of_b = exclusive_ranges(b);
-    exclusive_ranges(a).iter().find_map(|mine| {
-        let theirs = ranges_of_b
+/// The first pair of overlapping address ranges, with that of `network` first. Ranges of `macvlan`
+/// and `ipvlan` networks may overlap, because these networks use separate devices.
+pub(crate) fn networks_overlap(network: &Network, other: &Network) -> Option<(IpNet, IpNet)> {
+    let other_ranges = exclusive_ranges(other);
+    exclusive_ranges(network).iter().find_map(|mine| {
+        let theirs = other_ranges
             .iter()
             .find(|theirs| mine.contains(&theirs.network()) || theirs.contains(&mine.network()))?;
         Some((*mine, *theirs))

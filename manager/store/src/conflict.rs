@@ -9,21 +9,27 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use types::feature_level::NODE_CONFIG_LEVEL;
 use types::network::{
-    ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT, NetworkDriver, NetworkTarget, Protocol, PublishMode,
-    PublishedPort,
+    ENCRYPTED_PORT, Endpoint, GOSSIP_PORT, IMAGE_PORT, NetworkDriver, NetworkTarget, Protocol,
+    PublishMode, PublishedPort,
 };
 use types::node::ManagerStatus;
 use types::{Cluster, Network, NetworkId, Service, ServiceId, ServiceSpec};
 
 use crate::allocations::{networks_overlap, ports_of};
-use crate::{Kind, RefusalReason, State};
+use crate::{AddressOwner, Kind, RefusalReason, State};
 
 /// Maximum number of names in a message.
 const NAMES_MAX: usize = 5;
 
-/// Result of a check: the reason for the rejection, and a message or the name of the object.
+/// Result of a check. The text of the error is a complete message for [`RefusalReason::Conflict`],
+/// and usually the kind and name of the object for other reasons.
 pub(crate) type Checked<T = ()> = Result<T, (RefusalReason, String)>;
+
+pub(crate) fn conflict<T>(message: String) -> Checked<T> {
+    Err((RefusalReason::Conflict, message))
+}
 
 /// Networks that exist on every node and are not stored, as in Docker.
 pub const PREDEFINED: [NetworkDriver; 3] =
@@ -34,14 +40,14 @@ impl State {
     /// ports and routes must not belong to another service.
     pub fn check_service(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
         self.check_networks_and_ports(id, spec)?;
-        self.check_routes(id, spec)
+        self.check_routes_if_supported(id, spec)
     }
 
     pub(crate) fn check_networks_and_ports(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
         for attachment in &spec.task.networks {
             let target = &attachment.target;
             let exists = match target {
-                NetworkTarget::Id(id) => self.network(*id).is_some(),
+                NetworkTarget::Id(network) => self.network(*network).is_some(),
                 NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge => true,
                 NetworkTarget::Unresolved(_) => false,
             };
@@ -53,7 +59,7 @@ impl State {
         if spec.endpoint.ports.iter().any(is_ingress_port) && self.ingress().is_none() {
             let text = "no ingress network exists: create one with `network create --ingress -d \
                         overlay NAME`, or publish with mode=host";
-            return Err((RefusalReason::Conflict, text.to_owned()));
+            return conflict(text.to_owned());
         }
         for port in &spec.endpoint.ports {
             self.check_port(id, port)?;
@@ -72,30 +78,23 @@ impl State {
             return Ok(());
         }
         if let Some(purpose) = self.reserved_purpose(port) {
-            return Err((
-                RefusalReason::Conflict,
-                format!(
-                    "port {}/{} is reserved for {purpose}: publish another port",
-                    port.published_port, port.protocol
-                ),
+            return conflict(format!(
+                "port {}/{} is reserved for {purpose}: publish another port",
+                port.published_port, port.protocol
             ));
         }
         let mut holders = self.allocations().port_holders(port.protocol, port.published_port);
         // Several services may publish a port in host mode: their tasks get different nodes.
-        let taken = holders.find(|(holder, mode)| {
-            *holder != id && !(port.mode == PublishMode::Host && *mode == PublishMode::Host)
-        });
+        let can_share = |mode| port.mode == PublishMode::Host && mode == PublishMode::Host;
+        let taken = holders.find(|(holder, mode)| *holder != id && !can_share(*mode));
         let Some((holder, _)) = taken else { return Ok(()) };
         let owner = self
             .service(holder)
             .map_or_else(|| holder.to_string(), |service| service.spec.name.clone());
-        Err((
-            RefusalReason::Conflict,
-            format!(
-                "port {}/{} is already in use by service {owner}: publish another port, or remove \
-                 it there first",
-                port.published_port, port.protocol
-            ),
+        conflict(format!(
+            "port {}/{} is already in use by service {owner}: publish another port, or remove it \
+             there first",
+            port.published_port, port.protocol
         ))
     }
 
@@ -127,7 +126,6 @@ impl State {
     /// Checks whether a network can be stored. There can only be one ingress network, and address
     /// ranges must not overlap.
     pub fn check_network(&self, network: &Network) -> Checked {
-        let conflict = |text| Err((RefusalReason::Conflict, text));
         if let Some(other) = self.ingress()
             && network.spec.ingress
             && other.id != network.id
@@ -137,29 +135,7 @@ impl State {
                 other.spec.name
             ));
         }
-        // Below the feature level `NODE_CONFIG_LEVEL`, the network of `--config-from` must exist in
-        // the swarm. From that level on, an unknown name refers to a configuration on each node.
-        let level = self.cluster().map_or(0, |cluster| cluster.feature_level);
-        if let Some(source) = &network.spec.config_from
-            && (level < types::feature_level::NODE_CONFIG_LEVEL
-                || self.network_by_name(source).is_some())
-        {
-            let found = self.network_by_name(source);
-            let Some(found) = found.filter(|found| found.spec.config_only) else {
-                return Err((
-                    RefusalReason::NotFound,
-                    format!("network {source} (created with --config-only)"),
-                ));
-            };
-            let driver = found.spec.driver;
-            if driver != network.spec.driver {
-                return conflict(format!(
-                    "network {source} is a configuration of the driver {driver}, not {}: use -d \
-                     {driver}, or use another configuration",
-                    network.spec.driver
-                ));
-            }
-        }
+        self.check_config_source(network)?;
         for other in self.networks().filter(|other| other.id != network.id) {
             if let Some((mine, theirs)) = networks_overlap(network, other) {
                 return conflict(format!(
@@ -172,9 +148,34 @@ impl State {
         Ok(())
     }
 
+    /// Checks the network of `--config-from`. Below [`NODE_CONFIG_LEVEL`], it must exist in the
+    /// swarm. From that level on, an unknown name refers to a configuration on each node.
+    fn check_config_source(&self, network: &Network) -> Checked {
+        let Some(source) = &network.spec.config_from else { return Ok(()) };
+        let may_be_on_nodes =
+            self.cluster().is_some_and(|cluster| cluster.feature_level >= NODE_CONFIG_LEVEL);
+        let driver = match self.network_by_name(source) {
+            Some(found) if found.spec.config_only => found.spec.driver,
+            None if may_be_on_nodes => return Ok(()),
+            Some(_) | None => {
+                let object = format!("network {source} (created with --config-only)");
+                return Err((RefusalReason::NotFound, object));
+            }
+        };
+        if driver != network.spec.driver {
+            return conflict(format!(
+                "network {source} is a configuration of the driver {driver}, not {}: use -d \
+                 {driver}, or use another configuration",
+                network.spec.driver
+            ));
+        }
+        Ok(())
+    }
+
     /// Checks whether a network can be removed. No service or task may use it.
     pub fn check_network_removal(&self, id: NetworkId) -> Checked {
         let Some(network) = self.network(id) else { return Ok(()) };
+        let name = &network.spec.name;
         let mut services: Vec<_> = self.services_on_network(id).collect();
         if network.spec.ingress {
             let is_in_mesh = |port: PublishedPort| port.mode == PublishMode::Ingress;
@@ -184,7 +185,7 @@ impl State {
         let (containers, tasks): (Vec<_>, Vec<_>) = self
             .allocations()
             .tasks_on(id)
-            .filter_map(|id| self.task(id))
+            .filter_map(|task_id| self.task(task_id))
             .partition(|task| task.is_local());
         let hint = if services.is_empty() {
             "disconnect it, or wait until it has stopped"
@@ -201,45 +202,31 @@ impl State {
             ("container", containers.iter().map(|task| task.name()).collect())
         };
         if !names.is_empty() {
-            return Err((
-                RefusalReason::Conflict,
-                format!(
-                    "network {} is in use by {kind} {}: {hint}",
-                    network.spec.name,
-                    list_names(&names)
-                ),
-            ));
+            let users = list_names(&names);
+            return conflict(format!("network {name} is in use by {kind} {users}: {hint}"));
         }
         let is_configured_from_it = |other: &&Arc<Network>| {
             let from = other.spec.config_from.as_deref();
-            from.is_some_and(|from| from.eq_ignore_ascii_case(&network.spec.name))
+            from.is_some_and(|from| from.eq_ignore_ascii_case(name))
         };
-        match self.networks().find(is_configured_from_it) {
-            Some(other) => Err((
-                RefusalReason::Conflict,
-                format!(
-                    "network {} is in use by network {}, created with --config-from: remove that network first",
-                    network.spec.name, other.spec.name
-                ),
-            )),
-            None => Ok(()),
-        }
+        let Some(other) = self.networks().find(is_configured_from_it) else { return Ok(()) };
+        conflict(format!(
+            "network {name} is in use by network {}, created with --config-from: remove that \
+             network first",
+            other.spec.name
+        ))
     }
 
     /// True if the addresses and ports that the allocator chose for a service are still free.
-    pub(crate) fn is_free_for(
-        &self,
-        service: &Service,
-        endpoint: &types::network::Endpoint,
-    ) -> bool {
-        let mut ports = endpoint.ports.iter().filter(|port| port.published_port != 0);
-        ports.all(|port| self.check_port(service.id, port).is_ok())
-            && endpoint.virtual_ips.iter().all(|vip| {
-                let holder = self.allocations().holder(vip.network, vip.address.addr());
-                self.network(vip.network).is_some()
-                    && holder
-                        .is_none_or(|holder| holder == crate::AddressOwner::Service(service.id))
-            })
+    pub(crate) fn can_allocate(&self, service: &Service, endpoint: &Endpoint) -> bool {
+        let are_ports_free =
+            endpoint.ports.iter().all(|port| self.check_port(service.id, port).is_ok());
+        let are_addresses_free = endpoint.virtual_ips.iter().all(|vip| {
+            let holder = self.allocations().holder(vip.network, vip.address.addr());
+            let is_free = holder.is_none_or(|holder| holder == AddressOwner::Service(service.id));
+            is_free && self.network(vip.network).is_some()
+        });
+        are_ports_free && are_addresses_free
     }
 }
 

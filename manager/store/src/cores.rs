@@ -5,12 +5,12 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 /// Number of tasks that a planner handles in one plan, if it can choose. They take less than 50 ms.
 pub const TASKS_PER_PLAN: usize = 5_000;
 
-/// Runs `work`, which concerns this number of `tasks` and cannot be split. If they are many, the
-/// runtime first moves the other futures of this thread to another thread. Otherwise planners could
-/// block all threads, and followers would miss the heartbeats and elect a new leader.
-pub fn without_delaying_raft<T>(tasks: usize, work: impl FnOnce() -> T) -> T {
+/// Runs `work`, which cannot be split. If it concerns many tasks of the swarm, the runtime first
+/// moves the other futures of this thread to another thread. Otherwise planners could block all
+/// threads, and followers would miss the heartbeats and elect a new leader.
+pub fn without_delaying_raft<T>(task_count: usize, work: impl FnOnce() -> T) -> T {
     let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
-    if tasks > TASKS_PER_PLAN && Handle::try_current().is_ok_and(has_threads) {
+    if task_count > TASKS_PER_PLAN && Handle::try_current().is_ok_and(has_threads) {
         tokio::task::block_in_place(work)
     } else {
         work()
@@ -33,23 +33,22 @@ pub(crate) fn in_parts<I: Sync, T: Send>(items: &[I], work: impl Fn(&[I]) -> T +
 
 /// Runs two closures, in parallel if they concern more than [`TASKS_PER_PLAN`] tasks.
 pub(crate) fn in_parallel<A: Send, B>(
-    tasks: usize,
+    task_count: usize,
     first: impl FnOnce() -> A + Send,
     second: impl FnOnce() -> B,
 ) -> (A, B) {
-    if tasks <= TASKS_PER_PLAN {
+    if task_count <= TASKS_PER_PLAN {
         return (first(), second());
     }
     std::thread::scope(|scope| {
-        let first = scope.spawn(first);
-        let second = second();
-        (result_of(first), second)
+        let first_thread = scope.spawn(first);
+        let second_result = second();
+        (result_of(first_thread), second_result)
     })
 }
 
 fn result_of<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
-    let result = thread.join();
-    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 #[cfg(test)]

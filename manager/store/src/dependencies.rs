@@ -14,7 +14,7 @@ use types::{NodeId, Service, Task, TaskState};
 use crate::State;
 
 impl State {
-    /// The reason why a prepared task waits for another service, if it does.
+    /// The reason why a prepared task (READY, without an error) waits for another service, if any.
     pub fn awaited_dependency(&self, task: &Task) -> Option<String> {
         let service = self.service(task.service_id)?;
         let is_prepared = task.status.state == TaskState::Ready && task.status.err.is_empty();
@@ -24,34 +24,36 @@ impl State {
         {
             return None;
         }
-        let tasks = self.tasks_in_slot(service.id, task.slot).map(|other| &**other);
-        let slot = tasks.filter(|other| task.slot != 0 || other.node_id == task.node_id);
-        if is_first_start(slot, task.job_iteration) { self.unmet_dependency(service) } else { None }
+        let same_slot = self
+            .tasks_in_slot(service.id, task.slot)
+            .map(|other| &**other)
+            .filter(|other| position(other) == position(task));
+        let is_first = is_first_start(same_slot, task.job_iteration);
+        if is_first { self.unmet_dependency(service) } else { None }
     }
 
     /// The reason why updates and first starts of the service have to wait, such as `waiting for db
-    /// to be healthy`. The reason always starts with "waiting for", by which the status message of
-    /// an update finds it again. Services that were removed or have no replicas are not awaited.
+    /// to be healthy`. The orchestrator relies on the prefix "waiting for " to replace the reason
+    /// in the status of an update. Removed services and those without replicas are not awaited.
     pub fn unmet_dependency(&self, service: &Service) -> Option<String> {
         service.spec.depends_on.iter().find_map(|dependency| {
             let needed = self.service_by_name(&dependency.service)?;
             let name = &needed.spec.name;
-            // An update with a trial is not awaited: it can last for days, and the stable tasks
-            // serve meanwhile.
+            // With `restart`, an update of the dependency replaces the tasks of this service too. A
+            // trial is not awaited: it can last for days, and the stable tasks serve meanwhile.
             if dependency.restart
                 && self.is_being_updated(needed)
                 && self.trial_before(needed).is_none()
             {
                 return Some(format!("waiting for the update of {name}"));
             }
-            let (is_met, condition) = match dependency.condition {
-                DependencyCondition::Started => (self.has_task(needed, has_started), "to start"),
-                DependencyCondition::Healthy => {
-                    (self.has_task(needed, is_running), "to be healthy")
-                }
+            let (is_met, goal) = match dependency.condition {
+                DependencyCondition::Started => (self.is_up(needed, has_started), "to start"),
+                // A task only becomes RUNNING after its health check has succeeded.
+                DependencyCondition::Healthy => (self.is_up(needed, is_running), "to be healthy"),
                 DependencyCondition::Completed => (self.has_completed(needed), "to complete"),
             };
-            (!is_met).then(|| format!("waiting for {name} {condition}"))
+            (!is_met).then(|| format!("waiting for {name} {goal}"))
         })
     }
 
@@ -60,23 +62,23 @@ impl State {
     pub fn trial_before<'s>(&'s self, service: &'s Service) -> Option<&'s Service> {
         let mut to_visit = vec![service];
         let mut seen = BTreeSet::new();
-        while let Some(service) = to_visit.pop() {
-            if service.open_trial().is_some() {
-                return Some(service);
+        while let Some(visited) = to_visit.pop() {
+            if visited.open_trial().is_some() {
+                return Some(visited);
             }
-            let followed = service
+            let followed = visited
                 .spec
                 .depends_on
                 .iter()
                 .filter(|dependency| dependency.restart)
                 .filter_map(|dependency| Some(&**self.service_by_name(&dependency.service)?));
-            to_visit.extend(followed.filter(|dependency| seen.insert(dependency.id)));
+            to_visit.extend(followed.filter(|needed| seen.insert(needed.id)));
         }
         None
     }
 
     /// Whether a task of the service is up, or the service has no replicas to wait for.
-    fn has_task(&self, service: &Service, is_up: fn(&Task) -> bool) -> bool {
+    fn is_up(&self, service: &Service, is_task_up: fn(&Task) -> bool) -> bool {
         let has_no_replicas = service.spec.mode == ServiceMode::Replicated { replicas: 0 };
         // The state of tasks on nodes that are down is unknown.
         let is_known = |task: &Task| {
@@ -84,32 +86,30 @@ impl State {
             node.is_some_and(|node| node.status.state != NodeState::Down)
         };
         let mut tasks = self.tasks_of_service(service.id);
-        has_no_replicas || tasks.any(|task| task.is_runnable() && is_up(task) && is_known(task))
+        has_no_replicas
+            || tasks.any(|task| task.is_runnable() && is_task_up(task) && is_known(task))
     }
 
     /// Whether the last task of each slot has completed.
     fn has_completed(&self, service: &Service) -> bool {
-        let mut slots: BTreeMap<(u64, Option<NodeId>), &Arc<Task>> = BTreeMap::new();
+        let mut slots: BTreeMap<_, &Arc<Task>> = BTreeMap::new();
         let run = service.job_iteration();
-        let tasks = self.tasks_of_service(service.id);
-        for task in
-            tasks.filter(|task| task.job_iteration == run && task.desired_state < TaskState::Remove)
-        {
-            let node = if task.slot == 0 { task.node_id } else { None };
-            let last = slots.entry((task.slot, node)).or_insert(task);
+        let is_of_run =
+            |task: &Task| task.job_iteration == run && task.desired_state < TaskState::Remove;
+        for task in self.tasks_of_service(service.id).filter(|task| is_of_run(task)) {
+            let last = slots.entry(position(task)).or_insert(task);
             if task.meta.created_at >= last.meta.created_at {
                 *last = task;
             }
         }
-        let needed = match service.spec.mode {
+        let required_count = match service.spec.mode {
             ServiceMode::Replicated { replicas } => replicas,
             ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
+            // A global service without any task has not completed.
             ServiceMode::Global {} | ServiceMode::GlobalJob {} => slots.len().max(1) as u64,
         };
-        let is_complete = |task: &&&Arc<Task>| {
-            task.status.state == TaskState::Complete && is_current(service, task)
-        };
-        slots.values().filter(is_complete).count() as u64 >= needed
+        let completed = slots.values().filter(|task| task.status.state == TaskState::Complete);
+        completed.filter(|task| is_current(service, task)).count() as u64 >= required_count
     }
 
     /// Whether tasks with an earlier spec remain, and the update continues.
@@ -124,20 +124,26 @@ impl State {
 /// Whether no task of a slot was started yet, in this run if it belongs to a job. Only a first
 /// start waits for other services. If restarts waited too, the outage of one service would spread.
 ///
-/// A canceled task does not show whether its container was started or only prepared. So the
-/// orchestrator gives REMOVE to tasks that it cancels while they wait, and they do not count here.
-/// The cleanup of old tasks keeps the last one with a container, as evidence of the start.
+/// A canceled task does not show whether its container was started or only prepared. So tasks that
+/// are canceled while they wait get the desired state REMOVE, and do not count here. The cleanup of
+/// old tasks keeps the last one that had a container, as evidence of the start.
 pub fn is_first_start<'t>(
-    slot: impl IntoIterator<Item = &'t Task>,
+    tasks: impl IntoIterator<Item = &'t Task>,
     run: Option<JobIteration>,
 ) -> bool {
     let was_started = |task: &Task| match task.desired_state {
         TaskState::Ready | TaskState::Remove => false,
         _ => task.is_runnable() || task.status.container_status.is_some(),
     };
-    !slot.into_iter().any(|task| task.job_iteration == run && was_started(task))
+    !tasks.into_iter().any(|task| task.job_iteration == run && was_started(task))
 }
 
+/// The slot of a task, and its node if it belongs to a global service.
+fn position(task: &Task) -> (u64, Option<NodeId>) {
+    (task.slot, if task.slot == 0 { task.node_id } else { None })
+}
+
+/// Whether the task has the spec of its service, or one that differs only in the placement.
 fn is_current(service: &Service, task: &Task) -> bool {
     task.spec_version == service.spec_version
         || Arc::ptr_eq(&task.spec, &service.spec.task)
@@ -147,8 +153,8 @@ fn is_current(service: &Service, task: &Task) -> bool {
 /// True if the container runs, even if its health check did not succeed yet.
 fn has_started(task: &Task) -> bool {
     let container = task.status.container_status.as_ref();
-    let is_starting = task.status.state == TaskState::Starting;
-    is_running(task) || is_starting && container.is_some_and(|container| container.pid != 0)
+    let has_process = container.is_some_and(|container| container.pid != 0);
+    is_running(task) || (task.status.state == TaskState::Starting && has_process)
 }
 
 fn is_running(task: &Task) -> bool {

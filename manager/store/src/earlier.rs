@@ -1,4 +1,4 @@
-//! A deployment that a later one has replaced.
+//! A deployment that a later one has replaced, and the stored form of the changes of a deployment.
 
 use std::collections::BTreeSet;
 
@@ -12,17 +12,17 @@ use types::service::Spelling;
 use types::stack::StackObjects;
 use types::{SecretBytes, ServiceSpec, Text};
 
-/// An entry of a history. Its settings stay encoded until a user needs them, because encoded
-/// settings take a fraction of the memory.
+/// An entry in the history of a service or stack. Its settings stay encoded until a user needs
+/// them, because encoded settings take a fraction of the memory.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Earlier {
     pub deployment: Deployment,
     pub outcome: Outcome,
     /// The spec of a service or the objects of a stack; empty if they were too large to keep.
     pub(crate) settings: SecretBytes,
-    /// The images that the settings use, each with `true` if only nodes have it, and no registry.
+    /// The images that the settings use, each with whether it exists only on nodes, in no registry.
     images: Box<[(Text<ImageName>, bool)]>,
-    /// The versions of secrets and configs that the settings use.
+    /// The secrets and configs that the settings use, each with the number of the version.
     pub(crate) contents: Box<[(ContentId, u64)]>,
 }
 
@@ -38,13 +38,13 @@ impl Earlier {
         }
     }
 
-    /// The spec of a service at the end of this deployment, unless it was too large.
+    /// The spec of a service at the end of this deployment. `None` if too large or not decodable.
     pub fn spec(&self) -> Option<ServiceSpec> {
         let message = objects::ServiceSpec::decode(self.kept_settings()?).ok()?;
         ServiceSpec::try_from(message).ok()
     }
 
-    /// The objects of a stack at the end of this deployment, unless they were too large.
+    /// The objects of a stack at the end of this deployment. `None` if too large or not decodable.
     pub fn objects(&self) -> Option<StackObjects> {
         let message = objects::StackObjects::decode(self.kept_settings()?).ok()?;
         StackObjects::try_from(message).ok()
@@ -55,8 +55,7 @@ impl Earlier {
     }
 
     pub(crate) fn images_without_registry(&self) -> impl Iterator<Item = &Reference> {
-        let images = self.images.iter();
-        images.filter_map(|(image, lacks_registry)| match image.value() {
+        self.images.iter().filter_map(|(image, lacks_registry)| match image.value() {
             Ok(ImageName::Reference(name)) if *lacks_registry => Some(name),
             Ok(_) | Err(_) => None,
         })
@@ -67,22 +66,23 @@ impl Earlier {
     }
 
     /// The encoded size of the settings and the changes, which are the only large parts.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         self.settings.len() + self.deployment.changes.len()
     }
 
     pub(crate) fn with_spec(self, spec: &ServiceSpec) -> Self {
         // The spelling, which records how a client wrote the spec, has no effect and can be large.
-        let plain = ServiceSpec { spelling: Spelling::default(), ..spec.clone() };
-        let settings = objects::ServiceSpec::from(&plain).encode_to_vec();
-        self.with_settings(settings).with_references_of(&[plain])
+        let without_spelling = ServiceSpec { spelling: Spelling::default(), ..spec.clone() };
+        let settings = objects::ServiceSpec::from(&without_spelling).encode_to_vec();
+        self.with_settings(settings).with_references_of(&[without_spelling])
     }
 
-    pub(crate) fn with_objects(self, kept: &StackObjects) -> Self {
-        let settings = objects::StackObjects::from(kept).encode_to_vec();
-        self.with_settings(settings).with_references_of(&kept.services)
+    pub(crate) fn with_objects(self, stack_objects: &StackObjects) -> Self {
+        let settings = objects::StackObjects::from(stack_objects).encode_to_vec();
+        self.with_settings(settings).with_references_of(&stack_objects.services)
     }
 
+    /// Records no references; [`Self::with_references_of`] must follow.
     pub(crate) fn with_settings(self, settings: Vec<u8>) -> Self {
         Self { settings: SecretBytes::new(settings), ..self }
     }

@@ -16,7 +16,7 @@ use crate::{Object, ObjectId, State};
 const SERVICE_BYTES_MAX: usize = 128 << 10;
 
 /// Maximum encoded size of the history of a stack. An entry may take half of it, which is more than
-/// a transaction can contain, so every entry keeps its settings.
+/// a transaction can contain, so no entry is too large to keep the objects of its stack.
 const STACK_BYTES_MAX: usize = 4 << 20;
 
 impl State {
@@ -28,21 +28,20 @@ impl State {
         }
     }
 
-    /// The service after a user has requested a rollback to the spec `earlier`.
+    /// The service after a user has requested a rollback to the spec `target`.
     ///
-    /// If `earlier` is the working version that the deployment in progress replaces, the service
+    /// If `target` is the working version that the deployment in progress replaces, the service
     /// returns to it, with the changes that the old and the new tasks have both received since.
     /// Otherwise, a version that has never passed its trial (canary or blue-green) gets a new one.
-    pub fn rolled_back(&self, service: &Service, earlier: ServiceSpec, now: Timestamp) -> Service {
+    pub fn rolled_back(&self, service: &Service, target: ServiceSpec, now: Timestamp) -> Service {
         let history: Vec<_> = self
             .history(ObjectId::Service(service.id))
             .iter()
             .filter_map(|entry| Some((entry, entry.spec()?)))
             .collect();
-        let is_previous = service.previous_spec.as_ref() == Some(&earlier);
+        let is_previous = service.previous_spec.as_ref() == Some(&target);
         let previous_number = service.rollout().previous_number;
-        let mut entries = history.iter();
-        let same_deployment = entries.rfind(|(_, spec)| spec.is_same_deployment(&earlier));
+        let same_deployment = history.iter().rfind(|(_, spec)| spec.is_same_deployment(&target));
         let mut restored_number = same_deployment.map(|(entry, _)| entry.deployment.origin());
         let mut changed = if let Some(working) = service.fallback()
             && (is_previous || restored_number == Some(previous_number))
@@ -51,36 +50,12 @@ impl State {
             restored_number = Some(previous_number).filter(|number| *number > 0);
             service.rolled_back(working.clone(), now)
         } else {
-            // The history shows whether this version has worked. An unsuccessful rollback to it is
-            // no evidence against it. The previous spec also matches entries that differ only in
-            // older secrets.
-            let version_entries = history.iter().filter(|(_, spec)| {
-                spec.is_same_release(&earlier)
-                    || is_previous && spec.task.is_only_behind(&earlier.task)
-            });
-            let verdict = version_entries.clone().rfind(|(entry, _)| {
-                entry.outcome == Outcome::Succeeded || entry.deployment.restores.is_none()
-            });
-            let latest = version_entries.clone().next_back();
-            let was_given_up = latest.is_some_and(|(entry, _)| entry.outcome == Outcome::Failed);
-            let needs_trial = verdict.is_some_and(|(entry, _)| match entry.outcome {
-                Outcome::Succeeded => false,
-                Outcome::Unfinished => !is_previous || was_given_up,
-                Outcome::Failed => true,
-            });
-            let mut changed = match needs_trial.then(|| service.with_spec(earlier.clone())) {
-                Some(updated) if updated.open_trial().is_some() => updated,
-                Some(_) | None => service.rolled_back(earlier, now),
-            };
-            let has_worked = verdict.is_some_and(|(entry, _)| entry.outcome == Outcome::Succeeded);
-            if let Some(rollout) = &mut changed.rollout {
-                rollout.has_taken_over = has_worked && rollout.working == Working::Previous;
-            }
-            changed
+            rolled_back_by_history(service, target, &history, now)
         };
-        let number = service.present_deployment().number;
+        // Only a rollback that starts a new deployment records which one it restores.
+        let present_number = service.present_deployment().number;
         if let Some(next) = changed.deployment.as_mut()
-            && next.number > number
+            && next.number > present_number
         {
             next.restores = restored_number;
         }
@@ -95,9 +70,9 @@ impl State {
         let of_stacks = self.stacks().flat_map(|stack| &stack.previous);
         let specs = current.chain(previous).chain(of_stacks.flat_map(|objects| &objects.services));
         let entries = self.histories.values().flat_map(|history| history.iter());
-        let earlier = entries.flat_map(Earlier::images_without_registry);
-        let images = specs.filter_map(|spec| spec.task.image_without_registry());
-        images.chain(earlier)
+        specs
+            .filter_map(|spec| spec.task.image_without_registry())
+            .chain(entries.flat_map(Earlier::images_without_registry))
     }
 
     /// The images of all specs that a service or stack has or can return to, with repetitions.
@@ -131,7 +106,7 @@ impl State {
         self.history(id).iter().flat_map(Earlier::images)
     }
 
-    /// The versions of secrets and configs that earlier deployments use, with repetitions.
+    /// The secrets and configs that earlier deployments use, with version numbers and repetitions.
     pub fn earlier_contents(&self) -> impl Iterator<Item = (ContentId, u64)> {
         let all = self.histories.values().flat_map(|history| history.iter());
         all.flat_map(|earlier| earlier.contents.iter().copied())
@@ -151,7 +126,8 @@ impl State {
             return;
         };
         let Some(mut earlier) = replaced_entry(old, new, present) else { return };
-        if earlier.bytes() > bytes_max / 2 {
+        // An entry that is too large is kept without its settings: its spec or its objects.
+        if earlier.size_bytes() > bytes_max / 2 {
             earlier = Earlier::new(earlier.deployment, earlier.outcome);
         }
         let mut history = self.history(new.id()).to_vec();
@@ -168,7 +144,42 @@ impl State {
     }
 }
 
-/// The deployment of `old`, if `new` has a later one.
+/// Rolls back to `target`, with a new trial unless the history shows that this version has worked.
+fn rolled_back_by_history(
+    service: &Service,
+    target: ServiceSpec,
+    history: &[(&Earlier, ServiceSpec)],
+    now: Timestamp,
+) -> Service {
+    let is_previous = service.previous_spec.as_ref() == Some(&target);
+    // The previous spec also matches entries that differ only in older secrets.
+    let is_same_version = |spec: &ServiceSpec| {
+        spec.is_same_release(&target) || (is_previous && spec.task.is_only_behind(&target.task))
+    };
+    let mut entries =
+        history.iter().filter(|(_, spec)| is_same_version(spec)).map(|(entry, _)| *entry);
+    let latest_outcome = entries.clone().next_back().map(|entry| entry.outcome);
+    // An unsuccessful rollback to a version is no evidence against it.
+    let decisive_outcome = entries
+        .rfind(|entry| entry.outcome == Outcome::Succeeded || entry.deployment.restores.is_none())
+        .map(|entry| entry.outcome);
+    let needs_trial = match decisive_outcome {
+        None | Some(Outcome::Succeeded) => false,
+        Some(Outcome::Unfinished) => !is_previous || latest_outcome == Some(Outcome::Failed),
+        Some(Outcome::Failed) => true,
+    };
+    let as_update = needs_trial.then(|| service.with_spec(target.clone()));
+    let with_trial = as_update.filter(|updated| updated.open_trial().is_some());
+    let mut changed = with_trial.unwrap_or_else(|| service.rolled_back(target, now));
+    if let Some(rollout) = &mut changed.rollout {
+        // The next deployment treats a version that has worked before as the working one.
+        let has_worked = decisive_outcome == Some(Outcome::Succeeded);
+        rollout.has_taken_over = has_worked && rollout.working == Working::Previous;
+    }
+    changed
+}
+
+/// The deployment of `old`, if `new` has a later one. `present` records the outcome of the former.
 fn replaced_entry(old: Option<&Object>, new: &Object, present: &Deployment) -> Option<Earlier> {
     let entry = |before: Deployment| {
         (before.number < present.number).then(|| Earlier::new(before, present.replaced))
@@ -178,6 +189,7 @@ fn replaced_entry(old: Option<&Object>, new: &Object, present: &Deployment) -> O
     }
     let stack = new.as_stack()?;
     let before = old.and_then(|old| old.as_stack()?.deployment.clone());
+    // An older daemon has stored its stacks without a deployment.
     let earlier = entry(before.unwrap_or_else(|| Deployment::unrecorded(Timestamp::default())))?;
     Some(match &stack.previous {
         Some(objects) => earlier.with_objects(objects),
@@ -185,9 +197,10 @@ fn replaced_entry(old: Option<&Object>, new: &Object, present: &Deployment) -> O
     })
 }
 
-/// Removes the oldest entries. The latest one that worked remains, however many have failed since.
+/// Removes the oldest entries, except the newest and the latest that worked. `DEPLOYMENTS_MAX`
+/// includes the present deployment.
 fn shorten(history: &mut Vec<Earlier>, bytes_max: usize) {
-    let bytes = |history: &[Earlier]| history.iter().map(Earlier::bytes).sum::<usize>();
+    let bytes = |history: &[Earlier]| history.iter().map(Earlier::size_bytes).sum::<usize>();
     while history.len() > 2 && (history.len() >= DEPLOYMENTS_MAX || bytes(history) > bytes_max) {
         let mut outcomes = history.iter().map(|earlier| earlier.outcome);
         let last_success = outcomes.rposition(|outcome| outcome == Outcome::Succeeded);
@@ -245,6 +258,7 @@ mod tests {
 
     #[test]
     fn history_is_bounded_and_keeps_the_latest_deployment_that_worked() {
+        // The history of a service has at most 9 entries and 128 KiB.
         for (bytes, last_success, expected) in [
             (1, 14, vec![6, 7, 8, 9, 10, 11, 12, 13, 14]),
             (1, 2, vec![2, 7, 8, 9, 10, 11, 12, 13, 14]),
@@ -288,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn history_ends_with_its_service_or_a_write_of_an_earlier_version() {
+    fn history_ends_with_its_service_or_a_write_by_an_older_daemon() {
         let state = deployed(3, 1, |_| Outcome::Succeeded);
         let stored = Service::clone(state.service(SERVICE).unwrap());
         let unrecorded = Service { deployment: None, ..stored.clone() };

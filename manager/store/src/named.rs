@@ -1,10 +1,10 @@
-//! Objects with unique names, which ignore case as in Swarm.
+//! Objects with unique names, which are compared without case, as in Docker's swarm mode.
 
 use std::sync::Arc;
 
 use imbl::OrdMap;
 
-/// Objects by ID and by name.
+/// Objects by ID and by lowercase name.
 #[derive(Clone, Debug)]
 pub(crate) struct Named<I: Ord, T> {
     objects: OrdMap<I, Arc<T>>,
@@ -31,6 +31,7 @@ impl<I: Ord + Copy, T> Named<I, T> {
         self.objects.values()
     }
 
+    /// The caller must have removed the old object with this ID, and checked that the name is free.
     pub(crate) fn insert(&mut self, id: I, object: Arc<T>, name_of: impl Fn(&T) -> &str) {
         self.ids_by_name.insert(name_of(&object).to_lowercase(), id);
         self.objects.insert(id, object);

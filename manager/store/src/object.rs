@@ -9,14 +9,14 @@ use types::{
     Node, NodeId, Secret, SecretId, Service, ServiceId, Stack, StackId, Task, TaskId,
 };
 
-/// Defines [`Kind`], [`Object`] and [`ObjectId`]. Each kind has a type, an ID, a method that
-/// returns the object if it is of this kind, and a name for users.
+/// Defines [`Kind`], [`Object`] and [`ObjectId`]. A row such as `Node(NodeId) as_node "node"` has
+/// the type of a kind, that of its ID, the method that returns such an object, and its name.
 macro_rules! kinds {
     ($($kind:ident ($id:ident) $accessor:ident $name:literal,)+) => {
         /// Kinds of stored objects.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Kind {
-            $(#[doc = concat!("Kind ", $name, ".")] $kind,)+
+            $($kind,)+
         }
 
         impl Kind {
@@ -38,9 +38,10 @@ macro_rules! kinds {
             }
         }
 
+        /// A stored object of any kind. Cheap to clone.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Object {
-            $(#[doc = concat!("Object of kind ", $name, ".")] $kind(Arc<$kind>),)+
+            $($kind(Arc<$kind>),)+
         }
 
         impl Object {
@@ -89,7 +90,7 @@ macro_rules! kinds {
         /// Kind and ID of a stored object.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ObjectId {
-            $(#[doc = concat!("ID of kind ", $name, ".")] $kind($id),)+
+            $($kind($id),)+
         }
 
         impl ObjectId {
@@ -135,14 +136,14 @@ impl fmt::Display for ObjectId {
     }
 }
 
-/// A [`Refusal`](crate::Refusal) names its object in a text such as `service web`, because managers
-/// of other releases expect this form. An [`ObjectId`] is displayed in the same form.
 impl Kind {
+    /// The object of a [`Refusal`](crate::Refusal), such as `service web`. Managers of other
+    /// releases expect this form. An [`ObjectId`] is displayed in the same way.
     pub(crate) fn with_name(self, name: impl fmt::Display) -> String {
         format!("{self} {name}")
     }
 
-    /// Splits the object of a refusal into its kind, and its name or ID. `None` for other texts.
+    /// Splits the object of a refusal into kind and name or ID. `None` if it has no kind.
     #[must_use]
     pub fn split_name(object: &str) -> Option<(Self, &str)> {
         let (kind, name) = object.split_once(' ')?;

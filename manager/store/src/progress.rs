@@ -1,11 +1,10 @@
-//! Progress of a leader loop: recorded by the loop, read by status requests.
+//! The progress of a control loop of the leader: recorded by the loop, read by status requests.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use types::{Activity, Timestamp, Version};
 
-/// Progress of a leader loop.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Time of the last run.
@@ -34,7 +33,7 @@ impl LoopMonitor {
         self.progress.lock().clone()
     }
 
-    /// Counts the steps of the loop, and so shows whether it hangs in one.
+    /// The handle with which the loop marks its work, so that an observer notices if it hangs.
     pub fn activity(&self) -> &Activity {
         &self.activity
     }
@@ -48,8 +47,8 @@ impl LoopMonitor {
     }
 
     /// Records that the queue has changed during a run.
-    pub fn record_queue(&self, length: usize) {
-        self.progress.lock().queue_length = length;
+    pub fn record_queue(&self, queue_length: usize) {
+        self.progress.lock().queue_length = queue_length;
     }
 
     pub fn record_error(&self, now: Timestamp, error: impl ToString) {
@@ -59,8 +58,8 @@ impl LoopMonitor {
     }
 
     /// Records that the loop panicked or ended unexpectedly.
-    pub fn record_failure(&self, now: Timestamp, problem: &str) {
-        self.record_error(now, problem);
+    pub fn record_failure(&self, now: Timestamp, error: &str) {
+        self.record_error(now, error);
         self.progress.lock().failures += 1;
     }
 }

@@ -10,12 +10,12 @@ pub trait Propose: Send + Sync + 'static {
     /// Commits the actions as a transaction. Returns after this manager's own store has applied it.
     ///
     /// # Errors
-    /// [`ProposeError::Refused`] if a check failed and nothing changed. With other errors, it is
-    /// unknown whether the transaction was committed.
+    /// After [`ProposeError::Refused`] and [`ProposeError::TooLarge`], nothing has changed. With
+    /// other errors, it is unknown whether the transaction was committed.
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError>;
 
-    /// Like [`Self::propose`], with an author and events for the event log. The default ignores
-    /// them, for proposers in tests.
+    /// Like [`Self::propose`], with an author and events for the event log. The default
+    /// implementation ignores them, for proposers in tests.
     async fn propose_recorded(
         &self,
         actions: Vec<Action>,
@@ -29,6 +29,7 @@ pub trait Propose: Send + Sync + 'static {
     async fn read_barrier(&self) -> Result<(), ProposeError>;
 }
 
+/// The reason why a proposal or a read barrier failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// A check failed, and nothing changed.

@@ -1,4 +1,4 @@
-//! The routes of all services, and their conflicts with each other and with published ports.
+//! The routes of all services, their certificates, and their conflicts with each other and ports.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use types::route::{ProxySettings, Route, Tls};
 use types::secret::{ContentId, ContentKey};
 use types::{Node, Service, ServiceId, ServiceSpec, Version};
 
-use crate::conflict::Checked;
+use crate::conflict::{Checked, conflict};
 use crate::{Kind, RefusalReason, State};
 
 /// Routes by host, path and service.
@@ -34,7 +34,7 @@ impl RouteIndex {
     }
 }
 
-/// A certificate chain with its key, encrypted with the key that also protects secrets.
+/// An X.509 certificate chain with its key, encrypted with the key that also protects secrets.
 pub struct SealedChain<'a> {
     pub sealed: &'a [u8],
     /// Authenticated data of the encryption.
@@ -59,6 +59,7 @@ impl State {
             Tls::Secret(name) => {
                 let secret = self.secret_by_name(name)?;
                 let newest = secret.versions.last()?;
+                // The data of a stored secret is the same for all tasks.
                 let key = ContentKey { id: secret.id.into(), version: newest.number, task: None };
                 Some(SealedChain {
                     sealed: newest.data.bytes(),
@@ -84,7 +85,7 @@ impl State {
         self.routes_from(host.to_owned()).take_while(move |(route, _)| route.host == host)
     }
 
-    /// The routes whose certificate is in this secret.
+    /// The routes whose certificate is in this secret. A config contains none.
     pub fn routes_with(&self, content: ContentId) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
         let tls = match content {
             ContentId::Secret(id) => {
@@ -92,13 +93,14 @@ impl State {
             }
             ContentId::Config(_) => None,
         };
-        self.routes().filter(move |(route, _)| Some(&route.tls) == tls.as_ref())
+        self.routes().filter(move |(route, _)| tls.as_ref().is_some_and(|tls| route.tls == *tls))
     }
 
+    /// The routes of `host` and of all later hosts. None below the feature level for routes.
     fn routes_from(&self, host: String) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
         let limit = if self.supports_routes() { usize::MAX } else { 0 };
         let routes = self.routes.entries.range((host, String::new(), ServiceId::MIN)..).take(limit);
-        routes.filter_map(|((_, _, id), route)| Some((&**route, self.service(*id)?)))
+        routes.filter_map(|((_host, _path, id), route)| Some((&**route, self.service(*id)?)))
     }
 
     /// Whether the cluster has the feature level for routes. Below that level the store ignores
@@ -107,7 +109,7 @@ impl State {
         self.cluster().is_some_and(|cluster| cluster.feature_level >= ROUTE_LEVEL)
     }
 
-    /// Whether a node runs a proxy while routes exist.
+    /// Whether a node would run a proxy if routes exist.
     pub fn has_proxy(&self, node: &Node) -> bool {
         self.cluster().is_some_and(|cluster| cluster.has_proxy(node))
     }
@@ -116,13 +118,12 @@ impl State {
         self.nodes().filter(|node| self.has_proxy(node))
     }
 
-    pub(crate) fn check_routes(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
+    pub(crate) fn check_routes_if_supported(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
         if self.supports_routes() { self.check_route_conflicts(id, spec) } else { Ok(()) }
     }
 
-    /// Checks routes and proxy ports regardless of the feature level. [`Self::check_service`] only
-    /// does so once the cluster has the level for routes, but the first route is validated before
-    /// the level is raised.
+    /// Checks routes and proxy ports regardless of the feature level, because the first route is
+    /// validated before the level is raised.
     pub fn check_route_conflicts(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
         let settings = self.cluster().map(|cluster| cluster.proxy_settings()).unwrap_or_default();
         let routes = spec.routes();
@@ -137,8 +138,8 @@ impl State {
             // The proxy only occupies its ports while at least one route exists.
             if let Some((route, owner)) = all_routes.next() {
                 return conflict(format!(
-                    "port {}/tcp is in use by route {} of service {}: publish another port, or move the routes \
-                     with `swarmctl update --route-ports`",
+                    "port {}/tcp is in use by route {} of service {}: publish another port, or \
+                     move the routes with `swarmctl update --route-ports`",
                     port.published_port,
                     route.name(),
                     owner.name
@@ -149,7 +150,9 @@ impl State {
             return Ok(());
         }
         if self.ingress().is_none() {
-            return conflict("routes need an ingress network: create one with `network create --ingress -d overlay NAME`".to_owned());
+            let text = "routes need an ingress network: create one with `network create --ingress \
+                        -d overlay NAME`";
+            return conflict(text.to_owned());
         }
         self.check_proxy_ports(&settings, Some(id))?;
         routes.iter().try_for_each(|route| self.check_route(id, route))
@@ -161,7 +164,8 @@ impl State {
         {
             return Err((RefusalReason::NotFound, Kind::Secret.with_name(name)));
         }
-        for (other, service) in self.routes_of_host(&route.host).filter(|(_, owner)| owner.id != id)
+        for (other, service) in
+            self.routes_of_host(&route.host).filter(|(_, service)| service.id != id)
         {
             let name = other.name();
             let owner = &service.spec.name;
@@ -172,8 +176,8 @@ impl State {
             }
             if other.tls != route.tls {
                 return conflict(format!(
-                    "route {name} of service {owner} has tls={}, and all routes of a host must agree: use the \
-                     same, or remove it there first",
+                    "route {name} of service {owner} has tls={}, and all routes of a host must \
+                     agree: use the same, or remove it there first",
                     other.tls
                 ));
             }
@@ -198,18 +202,15 @@ impl State {
                 protocol: Protocol::Tcp,
                 ..PublishedPort::default()
             };
-            let user = holder.map(|holder| format!("service {}", holder.spec.name));
-            if let Some(user) = user.as_deref().or_else(|| self.reserved_purpose(&port)) {
+            let publisher = holder.map(|holder| format!("service {}", holder.spec.name));
+            // The swarm itself can also occupy the port, for the traffic between nodes.
+            if let Some(occupant) = publisher.as_deref().or_else(|| self.reserved_purpose(&port)) {
                 return conflict(format!(
-                    "routes need port {published_port}/tcp, which is in use by {user}: free it, or select other \
-                     ports with `swarmctl update --route-ports`"
+                    "routes need port {published_port}/tcp, which is in use by {occupant}: free \
+                     it, or select other ports with `swarmctl update --route-ports`"
                 ));
             }
         }
         Ok(())
     }
-}
-
-fn conflict(text: String) -> Checked {
-    Err((RefusalReason::Conflict, text))
 }

@@ -1,4 +1,4 @@
-//! The store handle: the current state for readers, and notifications about changes.
+//! The store handle: the current state for readers, its replacement, and change notifications.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,11 +16,12 @@ const WATCH_COMMITS_MAX: usize = 4096;
 #[derive(Clone, Debug)]
 pub struct Store {
     state: Arc<ArcSwap<State>>,
-    commits: broadcast::Sender<Arc<Commit>>,
+    events: broadcast::Sender<Event>,
+    /// The value of [`Self::last_change`]. It guards no other data, so accesses are `Relaxed`.
     last_change_index: Arc<AtomicU64>,
 }
 
-/// An applied transaction, or the restoration of a snapshot, which has no changes.
+/// An applied transaction that changed something.
 #[derive(Debug)]
 pub struct Commit {
     /// Version after the transaction.
@@ -28,8 +29,6 @@ pub struct Commit {
     /// State after the transaction.
     pub state: Arc<State>,
     pub changes: Vec<Change>,
-    /// Whether the complete state was replaced.
-    pub(crate) is_replacement: bool,
 }
 
 /// Notification for a watcher.
@@ -62,15 +61,15 @@ impl Default for Store {
 impl Store {
     #[must_use]
     pub fn new() -> Self {
-        let (commits, _) = broadcast::channel(WATCH_COMMITS_MAX);
+        let (events, _) = broadcast::channel(WATCH_COMMITS_MAX);
         Self {
             state: Arc::new(ArcSwap::from_pointee(State::default())),
-            commits,
+            events,
             last_change_index: Arc::default(),
         }
     }
 
-    /// The version of the last transaction that changed something.
+    /// The version of the last change or replacement. Refused and empty transactions do not count.
     pub fn last_change(&self) -> Version {
         let index = self.last_change_index.load(Ordering::Relaxed);
         Version { index }
@@ -83,7 +82,7 @@ impl Store {
 
     /// Subscribes to changes. To miss none, subscribe before reading the state.
     pub fn watch(&self) -> Watch {
-        Watch { commits: self.commits.subscribe() }
+        Watch { events: self.events.subscribe() }
     }
 
     /// Applies a transaction. Only the Raft apply loop may call this, because there must be a
@@ -92,13 +91,14 @@ impl Store {
     /// # Errors
     /// A check failed. In this case only the version changed.
     pub fn apply(&self, version: Version, transaction: &Transaction) -> Result<(), Refusal> {
-        let mut state = State::clone(&self.state.load());
-        let result = state.apply(version, transaction);
-        let state = Arc::new(state);
+        let mut next = State::clone(&self.state.load());
+        let result = next.apply(version, transaction);
+        // Even a refused transaction advances the version, so the state is always stored.
+        let state = Arc::new(next);
         self.state.store(state.clone());
         let changes = result?;
         if !changes.is_empty() {
-            self.publish(Commit { version, state, changes, is_replacement: false });
+            self.publish(version, Event::Commit(Arc::new(Commit { version, state, changes })));
         }
         Ok(())
     }
@@ -106,35 +106,32 @@ impl Store {
     /// Replaces the complete state with a restored one.
     ///
     /// # Panics
-    /// If it is older than the current one.
+    /// If `state` is older than the current state.
     pub fn replace(&self, state: State) {
-        let current = self.state.load().version();
-        assert!(state.version() >= current, "snapshots are never older");
-        let state = Arc::new(state);
-        self.state.store(state.clone());
-        let commit =
-            Commit { version: state.version(), state, changes: vec![], is_replacement: true };
-        self.publish(commit);
+        let version = state.version();
+        assert!(version >= self.state.load().version(), "snapshots are never older");
+        self.state.store(Arc::new(state));
+        self.publish(version, Event::Resync);
     }
 
-    fn publish(&self, commit: Commit) {
-        self.last_change_index.store(commit.version.index, Ordering::Relaxed);
+    fn publish(&self, version: Version, event: Event) {
+        self.last_change_index.store(version.index, Ordering::Relaxed);
         // Sending fails if there is no watcher.
-        drop(self.commits.send(Arc::new(commit)));
+        drop(self.events.send(event));
     }
 }
 
 /// A subscription to changes.
 #[derive(Debug)]
 pub struct Watch {
-    commits: broadcast::Receiver<Arc<Commit>>,
+    events: broadcast::Receiver<Event>,
 }
 
 impl Watch {
     /// Waits for the next event. Cancel-safe. Waits forever if the store was dropped.
     pub async fn next(&mut self) -> Event {
-        match self.commits.recv().await {
-            Ok(commit) => event(commit),
+        match self.events.recv().await {
+            Ok(event) => event,
             Err(broadcast::error::RecvError::Lagged(_)) => Event::Resync,
             Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
         }
@@ -142,16 +139,12 @@ impl Watch {
 
     /// The next event if it is already available.
     pub fn try_next(&mut self) -> Option<Event> {
-        match self.commits.try_recv() {
-            Ok(commit) => Some(event(commit)),
+        match self.events.try_recv() {
+            Ok(event) => Some(event),
             Err(broadcast::error::TryRecvError::Lagged(_)) => Some(Event::Resync),
             Err(broadcast::error::TryRecvError::Empty | broadcast::error::TryRecvError::Closed) => {
                 None
             }
         }
     }
-}
-
-fn event(commit: Arc<Commit>) -> Event {
-    if commit.is_replacement { Event::Resync } else { Event::Commit(commit) }
 }

@@ -53,7 +53,7 @@ pub enum Error {
         owner: String,
     },
     #[error("all VXLAN network identifiers are in use: remove a network")]
-    Vnis,
+    VnisExhausted,
 }
 
 /// Allocates subnets for a network, see [`SubnetAllocator::choose`].
@@ -61,13 +61,14 @@ pub fn choose(state: &State, network: &Network) -> Result<Vec<Subnet>, Error> {
     SubnetAllocator::of(state).choose(network)
 }
 
-/// Allocates subnets for several networks.
+/// Allocates subnets. It remembers its choices, so that they do not collide before they are stored.
 #[derive(Debug)]
 pub struct SubnetAllocator {
     pools: Pools,
     used: UsedRanges,
     /// Used VNIs and their networks.
     vnis: BTreeMap<u32, NetworkId>,
+    /// The names of the stored networks, for [`Error::VniTaken`].
     names: BTreeMap<NetworkId, String>,
 }
 
@@ -87,12 +88,14 @@ impl SubnetAllocator {
     }
 
     /// Allocates the subnets of a network. Returns the existing ones if it already has some.
-    /// Node-local networks have none.
+    /// Node-local and config-only networks have none.
     pub fn choose(&mut self, network: &Network) -> Result<Vec<Subnet>, Error> {
-        let is_global = network.spec.driver == NetworkDriver::Overlay && !network.spec.config_only;
-        if !network.subnets.is_empty() || !is_global {
+        let needs_subnets =
+            network.spec.driver == NetworkDriver::Overlay && !network.spec.config_only;
+        if !network.subnets.is_empty() || !needs_subnets {
             return Ok(network.subnets.clone());
         }
+        // The subnets of an address family that the user has requested, with their gateways.
         let requested = |is_family: fn(&IpNet) -> bool| {
             let pools = network.spec.pools.iter().filter(move |pool| is_family(&pool.subnet));
             pools.map(|pool| (pool.subnet, pool.gateway)).collect::<Vec<_>>()
@@ -108,19 +111,14 @@ impl SubnetAllocator {
             v6.push((self.used.allocate(&self.pools.v6, "IPv6")?, None));
         }
         let vnis = self.allocate_vnis(network, v4.len())?;
-        let to_subnet = |((subnet, gateway), vni): ((IpNet, Option<IpAddr>), u32)| {
-            let first = || AddressRange::within(subnet, None).first();
-            Subnet {
-                subnet,
-                gateway: gateway
-                    .or_else(first)
-                    .expect("validation and pools leave no subnet without addresses"),
-                vni,
-            }
+        let to_subnet = |(subnet, gateway): (IpNet, Option<IpAddr>), vni| {
+            let gateway = gateway
+                .or_else(|| AddressRange::within(subnet, None).first())
+                .expect("validation and pools leave no subnet without addresses");
+            Subnet { subnet, gateway, vni }
         };
-        let v4 = v4.into_iter().zip(vnis.iter().copied());
-        let v6 = v6.into_iter().zip(vnis.iter().copied());
-        Ok(v4.chain(v6).map(to_subnet).collect())
+        let with_vnis = v4.into_iter().zip(&vnis).chain(v6.into_iter().zip(&vnis));
+        Ok(with_vnis.map(|(choice, vni)| to_subnet(choice, *vni)).collect())
     }
 
     /// Allocates a VNI for each subnet: those requested by the user, then those after the highest
@@ -128,10 +126,11 @@ impl SubnetAllocator {
     fn allocate_vnis(&mut self, network: &Network, count: usize) -> Result<Vec<u32>, Error> {
         let listed =
             network.spec.options.get(VXLAN_IDS_OPTION).into_iter().flat_map(|list| list.split(','));
+        // Validation has rejected values that are not numbers.
         let mut chosen: Vec<u32> = listed.filter_map(|id| id.trim().parse().ok()).collect();
         for vni in &chosen {
-            if let Some(owner) = self.vnis.get(vni) {
-                let owner = self.names.get(owner).cloned().unwrap_or_default();
+            if let Some(owner_id) = self.vnis.get(vni) {
+                let owner = self.names.get(owner_id).cloned().unwrap_or_default();
                 return Err(Error::VniTaken { vni: *vni, owner });
             }
         }
@@ -141,7 +140,7 @@ impl SubnetAllocator {
         while chosen.len() < count {
             let next = candidates
                 .find(|vni| !self.vnis.contains_key(vni) && !chosen.contains(vni))
-                .ok_or(Error::Vnis)?;
+                .ok_or(Error::VnisExhausted)?;
             chosen.push(next);
         }
         chosen.truncate(count);
@@ -168,24 +167,25 @@ impl Pools {
             [] => bases.iter().map(|base| SubnetPool { base: *base, size }).collect(),
             pools => pools.to_vec(),
         };
-        let unique = unique_local(cluster.map(|cluster| cluster.id));
+        let local_prefix = unique_local(cluster.map(|cluster| cluster.id));
         Self {
             ingress: or_default(&v4, &[POOL_INGRESS.into()], PREFIX_LEN_INGRESS),
             v4: or_default(&v4, &POOLS_V4.map(IpNet::from), PREFIX_LEN_DEFAULT_V4),
-            v6: or_default(&v6, &[unique.into()], PREFIX_LEN_DEFAULT_V6),
+            v6: or_default(&v6, &[local_prefix.into()], PREFIX_LEN_DEFAULT_V6),
         }
     }
 }
 
 /// The cluster's unique local IPv6 prefix (RFC 4193): `fd` and 40 bits derived from the cluster ID.
 fn unique_local(cluster: Option<ClusterId>) -> Ipv6Net {
-    // FNV-1a. The ID is already random, so the hash only has to be short and must never change.
+    // The ID is already random, so the hash (FNV-1a) only has to be short and must never change.
+    const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+    const FNV_PRIME: u64 = 0x0100_0000_01b3;
     let text = cluster.map(|id| id.to_string()).unwrap_or_default();
-    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    let global = u128::from(hash >> 24);
-    Ipv6Net::new_assert(((0xfd_u128 << 120) | (global << 80)).into(), 48)
+    let add_byte = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+    let hash = text.bytes().fold(FNV_OFFSET, add_byte);
+    let global_id = u128::from(hash >> (64 - 40));
+    Ipv6Net::new_assert(((0xfd_u128 << (128 - 8)) | (global_id << (128 - 48))).into(), 48)
 }
 
 /// Address ranges, each as the first and last address.
@@ -217,8 +217,8 @@ impl UsedRanges {
                 used.add(subnet);
             }
             if let IpNet::V4(subnet) = subnet {
-                let size = subnet.prefix_len().min(PREFIX_LEN_SURROUNDINGS);
-                let around = Ipv4Net::new(subnet.addr(), size).expect("the size is below 33");
+                let prefix_len = subnet.prefix_len().min(PREFIX_LEN_SURROUNDINGS);
+                let around = Ipv4Net::new(subnet.addr(), prefix_len).expect("it is at most 32");
                 used.nearby.insert(bounds(around.into()));
             }
         }
@@ -264,6 +264,7 @@ fn lowest_free(pool: SubnetPool, used: &Ranges) -> Option<IpNet> {
         if *first > start + (subnet_size - 1) {
             break;
         }
+        // The next candidate is the first aligned subnet after the used range.
         start = (last / subnet_size + 1) * subnet_size;
     }
     if start.checked_add(subnet_size - 1).is_none_or(|last| last > end) {

@@ -17,7 +17,7 @@ pub const TRANSACTION_BYTES_MAX: usize = 3 * 1024 * 1024 / 2;
 /// Actions that are applied atomically.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Transaction {
-    /// Time at which the manager proposed it.
+    /// Time of the proposal. Applying reads no clock, so that all managers get the same result.
     pub now: Timestamp,
     /// Actions in order. Later actions see the results of earlier ones.
     pub actions: Vec<Action>,
@@ -25,10 +25,9 @@ pub struct Transaction {
 
 /// A change to the store.
 ///
-/// `Create`, `Update`, `Remove`, `TaskConnect`, `TaskDisconnect` and `Recover` are checked, and
-/// reject the complete transaction if they conflict with the state. All other actions merge into
-/// the state, and are ignored if they no longer apply. Their senders read the state again and
-/// retry.
+/// `Create`, `Update`, `Remove`, `TaskConnect`, `TaskDisconnect` and `Recover` are checked: a
+/// conflict with the state refuses the complete transaction. All other actions are ignored if their
+/// object is missing or they are outdated. Their proposers read the state again and retry.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(
     clippy::large_enum_variant,
@@ -38,8 +37,9 @@ pub enum Action {
     /// Creates an object. Its ID and, except for nodes and tasks, its name must be unused.
     Create(Object),
     /// Replaces an object. The stored object must still have the version in `meta.version`.
-    /// Versions of a secret or config without data keep their stored data.
+    /// For a secret or config, entries of `versions` may omit data that is already stored.
     Update(Object),
+    /// Removes an object, unless others still use it.
     Remove {
         id: ObjectId,
         /// The required version; `None` removes any version.
@@ -47,17 +47,12 @@ pub enum Action {
     },
     /// Updates the observed state of a task. Ignored if the stored state is more advanced.
     TaskStatus {
-        /// ID of the task. Ignored if it does not exist.
         task: TaskId,
         /// The observed status. `applied_at` is replaced by the transaction's `now`.
         status: TaskStatus,
     },
     /// Updates the desired state of a task. It can only increase.
-    TaskDesired {
-        /// ID of the task. Ignored if it does not exist.
-        task: TaskId,
-        desired: TaskState,
-    },
+    TaskDesired { task: TaskId, desired: TaskState },
     /// Assigns a PENDING task to a node. Ignored if the task or the node has changed.
     TaskAssign {
         task: TaskId,
@@ -75,33 +70,27 @@ pub enum Action {
         host_ports: Vec<PublishedPort>,
         status: TaskStatus,
     },
-    /// Connects a running task to a network on request of a user. Rejected if the task or the
-    /// network does not allow it, and as stale if an address has been allocated to another owner.
-    TaskConnect {
-        task: TaskId,
-        /// The attachment with its addresses.
-        attachment: NetworkAttachment,
-    },
-    /// Disconnects a task from a network. Rejected if the task was not connected manually.
+    /// Connects a running task to a network on request of a user. Refused if the task or the
+    /// network does not allow it. An address that has another owner gives [`RefusalReason::Stale`].
+    TaskConnect { task: TaskId, attachment: NetworkAttachment },
+    /// Disconnects a task from a network. Refused if the task was not connected manually.
     TaskDisconnect { task: TaskId, network: NetworkId },
     /// Allocates addresses and ports for a service. Ignored if the service's endpoint settings have
     /// changed, or if an address or port has been allocated to another owner. The version of the
     /// service does not change, so that concurrent updates by users still succeed.
     ServiceEndpoint {
-        /// ID of the service. Ignored if it does not exist.
         service: ServiceId,
         /// The allocated endpoint. `spec` contains the settings for which it was planned.
         endpoint: Endpoint,
     },
-    /// Sets the replicas of a service, within its limits. Ignored unless the autoscaler owns the
-    /// number. `meta.version` and `spec_version` stay, so that updates continue undisturbed.
+    /// Sets the replicas of a service within its limits, and the reason for them. Ignored without
+    /// autoscaling. `meta.version` and `spec_version` stay, so that updates continue undisturbed.
     Scale { service: ServiceId, replicas: u64, scaling: Scaling },
-    /// Stores the state of the present deployment of a service. Ignored unless the service has this
-    /// version, which does not change, so that updates by clients that have just read it succeed.
+    /// Stores the state of the present deployment of a service, if that still has `version`. The
+    /// version does not change, so that concurrent updates by users still succeed.
     Rollout { service: ServiceId, version: Version, rollout: Rollout },
     /// Updates the state of a node as observed by the dispatcher.
     NodeStatus {
-        /// ID of the node. Ignored if it does not exist.
         node: NodeId,
         status: NodeStatus,
         /// New description from the agent; `None` keeps the stored one.
@@ -126,22 +115,22 @@ pub struct Change {
 impl Change {
     /// The new object, or the removed one.
     pub fn object(&self) -> &Object {
-        self.new.as_ref().or(self.old.as_ref()).expect("a change has at least one side")
+        self.new.as_ref().or(self.old.as_ref()).expect("a change has an old or a new object")
     }
 }
 
-/// A rejected transaction. None of its actions was applied.
+/// A refused transaction. None of its actions was applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{object}: {reason} (action {action})")]
 pub struct Refusal {
-    /// Index of the rejected action, from 0.
+    /// Index of the refused action, from 0.
     pub action: usize,
     pub reason: RefusalReason,
-    /// Kind and ID or name of the object, or a complete message.
+    /// Kind and ID or name of the object. For [`RefusalReason::Conflict`], a complete message.
     pub object: String,
 }
 
-/// Reason for the rejection of an action.
+/// Reason for the refusal of an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum RefusalReason {
     /// The action could not be decoded or is contradictory.
@@ -150,20 +139,17 @@ pub enum RefusalReason {
     /// The ID already exists.
     #[error("already exists")]
     Exists,
-    /// The name already exists.
     #[error("name conflicts with an existing object")]
     NameTaken,
-    /// The object does not exist.
     #[error("not found")]
     NotFound,
     /// The object has changed since it was read.
     #[error("update out of sequence")]
     Stale,
-    /// The action conflicts with another object. The `object` of the rejection contains a complete
-    /// message.
+    /// The action conflicts with another object.
     #[error("conflict")]
     Conflict,
-    /// Other objects reference it.
+    /// Other objects reference the object.
     #[error("is in use")]
     InUse,
 }

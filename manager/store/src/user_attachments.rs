@@ -7,45 +7,45 @@ use ipnet::IpNet;
 use types::network::NetworkAttachment;
 use types::{Network, NetworkId, Task, TaskId, TaskState};
 
-use crate::conflict::Checked;
+use crate::conflict::{Checked, conflict};
 use crate::{AddressOwner, AddressRange, Kind, RefusalReason, State};
 
 impl State {
     /// Checks whether a running task can be connected to a network.
     ///
     /// # Errors
-    /// The first conflict; [`RefusalReason::Stale`] if only the address was allocated in the
-    /// meantime.
+    /// The first conflict. [`RefusalReason::Stale`] if an address has been allocated since it was
+    /// chosen, so that the caller can retry with another one.
     pub fn check_connection(&self, id: TaskId, attachment: &NetworkAttachment) -> Checked {
-        let conflict = |text| Err((RefusalReason::Conflict, text));
         let task = self.connectable_task(id)?;
         let Some(network) = self.network(attachment.network) else {
             return Err((RefusalReason::NotFound, Kind::Network.with_name(attachment.network)));
         };
         let name = &network.spec.name;
-        let alternative = if task.is_local() {
+        let or_hint = if task.is_local() {
             ", or with `--driver bridge` for one node".to_owned()
         } else {
             format!(", or update the service with --network-add {name}")
         };
         if !network.spec.driver.is_global() {
             return conflict(format!(
-                "network {name} is local to each node: use an attachable overlay network{alternative}"
+                "network {name} is local to each node: use an attachable overlay network{or_hint}"
             ));
         }
         if !network.spec.attachable {
             return conflict(format!(
                 "network {name} is not attachable: create it with `network create \
-                 --attachable`{alternative}"
+                 --attachable`{or_hint}"
             ));
         }
-        if task.attachments.iter().any(|attachment| attachment.network == network.id) {
+        if task.attachments.iter().any(|existing| existing.network == network.id) {
             return conflict(format!(
                 "task {} is already connected to network {name}",
                 task.name()
             ));
         }
         for address in &attachment.addresses {
+            // The address has the prefix length of its subnet, so truncating it gives that subnet.
             let subnet = network.subnets.iter().find(|subnet| subnet.subnet == address.trunc());
             let range = subnet.map(|subnet| AddressRange::of(network, subnet));
             if !range.is_some_and(|range| range.contains(address.addr())) {
@@ -77,12 +77,10 @@ impl State {
         let name = &network.spec.name;
         let malformed = |text| Err((RefusalReason::Malformed, text));
         for (index, address) in requested.iter().enumerate() {
-            let mut before = requested[..index].iter();
-            if before.any(|other| other.is_ipv4() == address.is_ipv4()) {
+            if requested[..index].iter().any(|other| other.is_ipv4() == address.is_ipv4()) {
                 return malformed("use at most one address per address family".to_owned());
             }
-            let mut subnets = network.subnets.iter();
-            if !subnets.any(|subnet| subnet.subnet.contains(address)) {
+            if !network.subnets.iter().any(|subnet| subnet.subnet.contains(address)) {
                 return malformed(format!(
                     "{address} is not in a subnet of network {name}: valid subnets are {}",
                     list_subnets(network)
@@ -99,41 +97,41 @@ impl State {
             if !requested.iter().all(is_in_segment) {
                 continue;
             }
+            // Only the transaction allocates the addresses, so this search uses a copy.
             let mut allocations = self.allocations().clone();
-            let allocated = segment.iter().map(|subnet| {
-                let mut requested = requested.iter();
-                let chosen = requested.find(|address| subnet.subnet.contains(*address));
+            let addresses = segment.iter().map(|subnet| {
+                let chosen = requested.iter().find(|address| subnet.subnet.contains(*address));
                 let address = match chosen {
                     Some(chosen) => *chosen,
                     None => allocations.take(network, subnet, AddressOwner::Task(task))?,
                 };
                 IpNet::new(address, subnet.subnet.prefix_len()).ok()
             });
-            if let Some(allocated) = allocated.collect::<Option<Vec<_>>>() {
-                return Ok(allocated);
+            if let Some(complete) = addresses.collect::<Option<Vec<_>>>() {
+                return Ok(complete);
             }
         }
-        let why = self.allocations().exhaustion(network).unwrap_or_else(|| {
+        let reason = self.allocations().exhaustion(network).unwrap_or_else(|| {
             format!("network {name} has no subnet yet, or no segment with all requested addresses")
         });
-        Err((RefusalReason::Conflict, why))
+        conflict(reason)
     }
 
     /// Checks whether a task can be disconnected from a network.
     ///
     /// # Errors
-    /// The task is not connected to the network, or the network is part of its service's spec.
+    /// The task is not connected to the network, or is connected because its service requests the
+    /// network or uses it as the ingress network.
     pub fn check_disconnection(&self, id: TaskId, network: NetworkId) -> Checked {
         let task = self.connectable_task(id)?;
-        let found = self.network(network);
-        let name = found.map_or_else(|| network.to_string(), |found| found.spec.name.clone());
-        let conflict = |text| Err((RefusalReason::Conflict, text));
+        let stored = self.network(network);
+        let name = stored.map_or_else(|| network.to_string(), |stored| stored.spec.name.clone());
         if !task.attachments.iter().any(|attachment| attachment.network == network) {
             return conflict(format!("task {} is not connected to network {name}", task.name()));
         }
         let mut requested = task.spec.networks.iter();
         let is_requested = requested.any(|attachment| attachment.target.id() == Some(network));
-        if is_requested || found.is_some_and(|found| found.spec.ingress) {
+        if is_requested || stored.is_some_and(|stored| stored.spec.ingress) {
             return conflict(format!(
                 "task {} is on network {name} because service {} is: update the service with \
                  --network-rm {name}, or with --publish-rm for ingress",
@@ -150,7 +148,6 @@ impl State {
         let Some(task) = self.task(id) else {
             return Err((RefusalReason::NotFound, format!("task {id}")));
         };
-        let conflict = |text| Err((RefusalReason::Conflict, text));
         if task.status.state != TaskState::Running || !task.is_runnable() {
             return conflict(format!(
                 "task {} is {}: only running tasks can be connected or disconnected",

@@ -1,5 +1,5 @@
-//! Bundle of trusted root CA certificates. Keeps the exact bytes, because join tokens contain their
-//! digest.
+//! Bundle of trusted root CA certificates, and the crypto provider that verifies with them. A
+//! bundle keeps its exact bytes, because join tokens contain their digest.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,15 +12,14 @@ use sha2::{Digest, Sha256};
 use types::node::KeyDigest;
 
 use crate::Error;
-use crate::certificate::{certificates, key_digest, parse_authority};
+use crate::certificate::{key_digest, parse_authority, parse_pem_certificates};
 
 /// Maximum number of certificates in a bundle. Two are in use during a root rotation.
-const ROOTS_MAX: usize = 8;
+pub(crate) const ROOTS_MAX: usize = 8;
 /// Maximum size of a bundle in bytes. A joining node receives it from an unauthenticated peer.
-const BUNDLE_LEN_MAX: usize = 64 * 1024;
+pub(crate) const BUNDLE_BYTES_MAX: usize = 64 * 1024;
 
-/// The name of a bundle in error messages.
-const WHAT: &str = "the root certificate bundle";
+const NAME_IN_ERRORS: &str = "the root certificate bundle";
 
 /// The trusted root CA certificates: one, or two while the root CA is replaced (a root rotation).
 #[derive(Clone, PartialEq, Eq)]
@@ -33,14 +32,14 @@ impl RootBundle {
     /// Parses a bundle.
     ///
     /// # Errors
-    /// The bundle contains no certificate, too many, or one that is not a CA certificate.
+    /// The bundle is too large, or has no certificate, too many, or one that is not that of a CA.
     pub fn from_pem(pem: impl Into<Vec<u8>>) -> Result<Self, Error> {
         let pem = pem.into();
-        let refuse = |why: String| Error::Certificate { what: WHAT, why };
-        if pem.len() > BUNDLE_LEN_MAX {
-            return Err(refuse(format!("it is longer than {BUNDLE_LEN_MAX} bytes")));
+        let refuse = |why: String| Error::Certificate { what: NAME_IN_ERRORS, why };
+        if pem.len() > BUNDLE_BYTES_MAX {
+            return Err(refuse(format!("it is longer than {BUNDLE_BYTES_MAX} bytes")));
         }
-        let certs = certificates(WHAT, &pem)?;
+        let certs = parse_pem_certificates(NAME_IN_ERRORS, &pem)?;
         if certs.len() > ROOTS_MAX {
             return Err(refuse(format!("it contains more than {ROOTS_MAX} certificates")));
         }
@@ -61,9 +60,10 @@ impl RootBundle {
         self.certs.len()
     }
 
-    /// SHA-256 digest of the exact PEM bytes, as contained in join tokens.
+    /// SHA-256 digest of the exact PEM bytes, as contained in join tokens. It covers the whole
+    /// bundle, so that an attacker cannot add another root CA.
     pub fn digest(&self) -> [u8; 32] {
-        digest(&self.pem)
+        sha256(&self.pem)
     }
 
     /// The digest as reported by nodes: `sha256:` and hexadecimal digits, which `KeyDigest` prints.
@@ -71,13 +71,14 @@ impl RootBundle {
         format!("sha256:{}", KeyDigest(self.digest()))
     }
 
-    /// True if both bundles contain the same certificates, regardless of formatting.
+    /// True if both bundles contain the same certificates in the same order, in any formatting.
     pub fn is_same_as(&self, other: &Self) -> bool {
         self.certs == other.certs
     }
 
     /// True if both bundles contain a certificate for the same public key.
     pub fn has_key_of(&self, other: &Self) -> bool {
+        // `from_pem` has validated all certificates, so `key_digest` succeeds.
         let keys = |bundle: &Self| -> Vec<_> {
             bundle.certs.iter().filter_map(|cert| key_digest(cert).ok()).collect()
         };
@@ -105,9 +106,8 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// SHA-256. Join tokens hash the whole bundle, so that an attacker cannot add another root CA.
-pub(crate) fn digest(pem: &[u8]) -> [u8; 32] {
-    Sha256::digest(pem).into()
+pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
+    Sha256::digest(bytes).into()
 }
 
 impl fmt::Debug for RootBundle {

@@ -4,11 +4,8 @@ use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
 
-use crate::certificate::{certificates, parse};
+use crate::certificate::{CLIENT_CERTIFICATE, parse, parse_pem_certificates, public_key_bits};
 use crate::{ClientIdentity, Error, PeerCertificate, PrivateKey, RootBundle};
-
-/// The name of the certificate in error messages.
-const WHAT: &str = "the client certificate";
 
 /// A client certificate with its key, for connections to managers.
 #[derive(Clone)]
@@ -22,15 +19,16 @@ pub struct ClientCredential {
 impl ClientCredential {
     /// Checks that the certificate is a client's and matches the key. Its issuer is not verified.
     pub fn new(key: PrivateKey, certificate_pem: &str, roots: RootBundle) -> Result<Self, Error> {
-        let chain = certificates(WHAT, certificate_pem.as_bytes())?;
-        let refuse = |why: String| Error::Certificate { what: WHAT, why };
-        let PeerCertificate::Client(identity) = PeerCertificate::from_certificate(&chain[0])?
-        else {
+        let chain = parse_pem_certificates(CLIENT_CERTIFICATE, certificate_pem.as_bytes())?;
+        let refuse = |why: String| Error::Certificate { what: CLIENT_CERTIFICATE, why };
+        // Parsing fails without a certificate, so the chain is not empty.
+        let leaf_der = &chain[0];
+        let PeerCertificate::Client(identity) = PeerCertificate::from_certificate(leaf_der)? else {
             return Err(refuse("it is a node certificate".to_owned()));
         };
-        let leaf = parse(&chain[0]).map_err(refuse)?;
-        if leaf.public_key().subject_public_key.data.as_ref() != key.public_key_bits() {
-            return Err(Error::KeyMismatch { what: WHAT });
+        let certified_key = public_key_bits(&parse(leaf_der).map_err(refuse)?);
+        if certified_key != key.public_key_bits() {
+            return Err(Error::KeyMismatch { what: CLIENT_CERTIFICATE });
         }
         Ok(Self { identity, key: Arc::new(key), chain: chain.into(), roots })
     }
@@ -70,7 +68,7 @@ mod tests {
     use crate::{ClientSubject, RootCa};
 
     #[test]
-    fn credential_requires_matching_key() {
+    fn credential_has_the_issued_identity_and_requires_its_key() {
         let now = Timestamp::now();
         let root = RootCa::generate(now).unwrap();
         let subject = ClientSubject {
@@ -79,7 +77,7 @@ mod tests {
             client_id: ClientId::from_number(2),
         };
         let key = PrivateKey::generate().unwrap();
-        let day = Duration::from_secs(86_400);
+        let day = Duration::from_hours(24);
         let cert = root.issue_client(&key.csr_pem().unwrap(), &subject, day, now).unwrap();
         let credential = ClientCredential::new(key, &cert, root.bundle().clone()).unwrap();
         let identity = credential.identity();

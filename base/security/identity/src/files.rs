@@ -1,11 +1,11 @@
 //! Identity files of a node: three files that are replaced atomically, even in case of a crash.
 //!
-//! The key file is the commit point. The certificate and the root CA certificates are first written
-//! as `.new` files. Then the key file is renamed into place, and after that the `.new` files. After
-//! a crash, the change is completed if the new certificate matches the key file, and undone
-//! otherwise. On a manager, the key file can be *locked*: encrypted with an *unlock key* that an
-//! operator enters after each start. Recovery then waits for that key. PEM headers in the key file
-//! hold further values, such as the *data key*, which encrypts the Raft log.
+//! The key file is the commit point. The certificate and the root CA certificates are first
+//! *staged*: written as `.new` files. Then the key file is renamed into place, and after that the
+//! staged files. After a crash, the change is completed if the new certificate matches the key
+//! file, and undone otherwise. On a manager, the key file can be *locked*: encrypted with an
+//! *unlock key* that an operator enters after each start. Recovery then waits for that key. PEM
+//! headers in the key file hold more values, such as the *data key*, which encrypts the Raft log.
 //!
 //! ```text
 //! 1. write swarm-root-ca.crt.new, then swarm-node.crt.new   after a crash: both are removed
@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use types::NodeRole;
 use zeroize::Zeroizing;
 
-use crate::certificate::{certificates, parse_leaf};
+use crate::certificate::{NODE_CERTIFICATE, first_certificate, parse_node_certificate};
 use crate::{Error, Identity, KeyFile, KeyFileError, PrivateKey, RootBundle, Subject, UnlockKey};
 
 mod step;
@@ -87,20 +87,17 @@ impl NodeFiles {
     /// Opens the directory, and creates it with mode 0700 if it does not exist. Completes or undoes
     /// a change that was interrupted by a crash.
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, FilesError> {
-        let files =
+        let opened =
             Self { dir: dir.into(), write_mutex: Arc::default(), unlock_key: Arc::default() };
-        files::create_private_dir(&files.dir)
-            .map_err(|source| io_error("create directory", &files.dir, source))?;
-        files.recover()?;
-        files.restrict_key_mode()?;
-        Ok(files)
+        files::create_private_dir(&opened.dir)
+            .map_err(|source| io_error("create directory", &opened.dir, source))?;
+        opened.recover()?;
+        opened.restrict_key_mode()?;
+        Ok(opened)
     }
 
     fn recover(&self) -> Result<(), FilesError> {
-        for step in self.plan_recovery()? {
-            self.run(&step)?;
-        }
-        Ok(())
+        self.run(&self.plan_recovery()?)
     }
 
     /// True if the key file is locked and the unlock key is not known.
@@ -109,7 +106,8 @@ impl NodeFiles {
         Ok(is_encrypted && self.known_unlock_key().is_none())
     }
 
-    /// Checks the unlock key, keeps it in memory, and recovers. The file on disk stays encrypted.
+    /// Checks the unlock key, keeps it in memory, and completes or undoes an interrupted change.
+    /// The file on disk stays encrypted.
     pub fn unlock(&self, key: &UnlockKey) -> Result<(), FilesError> {
         let _guard = self.write_mutex.lock();
         let stored = self.stored_key_file()?;
@@ -119,8 +117,8 @@ impl NodeFiles {
         self.recover()
     }
 
-    /// Encrypts the key file with another unlock key, or decrypts it, and applies `change` to its
-    /// headers. Both happen atomically.
+    /// Encrypts the key file with another unlock key, or stores it in plaintext if `key` is `None`,
+    /// and applies `change` to its headers. Both happen atomically.
     pub fn relock(
         &self,
         key: Option<&UnlockKey>,
@@ -136,11 +134,10 @@ impl NodeFiles {
     /// if there is no certificate.
     pub fn subject(&self) -> Result<Option<Subject>, FilesError> {
         let Some(chain) = self.read(NODE_CERT)? else { return Ok(None) };
-        let subject = || {
-            let chain = certificates("the node certificate", &chain)?;
-            Ok::<_, Error>(parse_leaf(&chain[0])?.subject)
-        };
-        subject().map(Some).map_err(|source| self.invalid_identity(source))
+        let leaf = first_certificate(NODE_CERTIFICATE, &chain)
+            .and_then(|der| parse_node_certificate(&der))
+            .map_err(|source| self.invalid_identity(source))?;
+        Ok(Some(leaf.subject))
     }
 
     pub fn dir(&self) -> &Path {
@@ -168,10 +165,8 @@ impl NodeFiles {
     /// the old identity or the new one.
     pub fn save(&self, identity: &Identity) -> Result<(), FilesError> {
         let _guard = self.write_mutex.lock();
-        for step in self.plan_save(identity)? {
-            self.run(&step)?;
-        }
-        // `plan_save` does not encrypt the key file of a worker.
+        self.run(&self.plan_save(identity)?)?;
+        // The key file of a worker is now in plaintext, and later writes must not lock it again.
         if identity.role() == NodeRole::Worker {
             *self.unlock_key.lock() = None;
         }
@@ -199,8 +194,7 @@ impl NodeFiles {
     fn stored_key_file(&self) -> Result<Option<KeyFile>, FilesError> {
         let Some(bytes) = self.read(NODE_KEY)? else { return Ok(None) };
         let text = std::str::from_utf8(&bytes)
-            .map_err(|e| KeyFileError::Pem(e.to_string()))
-            .map_err(|source| self.bad_key_file(source))?;
+            .map_err(|error| self.bad_key_file(KeyFileError::Pem(error.to_string())))?;
         KeyFile::parse(text).map(Some).map_err(|source| self.bad_key_file(source))
     }
 
@@ -221,10 +215,7 @@ impl NodeFiles {
     ) -> Result<(), FilesError> {
         let mut file = self.require_key_file()?;
         change(&mut file).map_err(|source| self.bad_key_file(source))?;
-        for step in self.plan_key_file(&file, unlock_key)? {
-            self.run(&step)?;
-        }
-        Ok(())
+        self.run(&self.plan_key_file(&file, unlock_key)?)
     }
 
     /// Removes the identity when the node leaves the cluster. Removes the key first.
@@ -232,8 +223,7 @@ impl NodeFiles {
         let _guard = self.write_mutex.lock();
         *self.unlock_key.lock() = None;
         for name in [NODE_KEY, NODE_CERT, ROOT_CERT] {
-            self.run(&Step::Remove { name: name.to_owned() })?;
-            self.run(&Step::SyncDir)?;
+            self.run(&[Step::Remove { name: name.to_owned() }, Step::SyncDir])?;
         }
         Ok(())
     }
@@ -242,26 +232,29 @@ impl NodeFiles {
         let key_pem = identity.key().to_pem();
         let old_file = self.key_file()?;
         let is_new_key = old_file.as_ref().is_none_or(|old| old.key_pem() != key_pem);
+        let invalid = |source| self.bad_key_file(source);
         let mut key_file = match old_file {
-            Some(mut key_file) => key_file.set_key_pem(&key_pem).map(|()| key_file),
-            None => KeyFile::parse(&key_pem),
-        }
-        .map_err(|source| self.bad_key_file(source))?;
+            Some(mut key_file) => {
+                key_file.set_key_pem(&key_pem).map_err(invalid)?;
+                key_file
+            }
+            None => KeyFile::parse(&key_pem).map_err(invalid)?,
+        };
         if is_new_key {
-            // This header requests a new private key, which now exists.
+            // If a header of the key file has requested a new private key, that is now done.
             key_file.set_wants_renewal(false);
         }
         let mut unlock_key = self.known_unlock_key();
         if unlock_key.is_some() && identity.role() == NodeRole::Worker {
-            // A worker must start without an operator. Version 0 means that it has no unlock key.
+            // A worker must start without an operator, so the version of its unlock key is reset.
             key_file.set_kek_version(0);
             unlock_key = None;
         }
         let roots = identity.roots().pem();
         let chain = identity.chain_pem().as_bytes();
         let mut steps = Vec::new();
-        // The new root CA certificates are written first, so that they exist whenever a new node
-        // certificate does.
+        // The root CA certificates are staged first, so that they exist whenever a staged node
+        // certificate does. That one is renamed last, because recovery depends on its existence.
         steps.extend(step::write_and_rename(ROOT_CERT, ROOT_CERT_STAGED, CERT_MODE, roots));
         steps.push(Step::SyncDir);
         steps.extend(step::write_and_rename(NODE_CERT, NODE_CERT_STAGED, CERT_MODE, chain));
@@ -279,10 +272,10 @@ impl NodeFiles {
         unlock_key: Option<&UnlockKey>,
     ) -> Result<Vec<Step>, FilesError> {
         let text = match unlock_key {
-            Some(unlock_key) => key_file.lock(unlock_key).map(|locked| locked.to_text()),
-            None => Ok(key_file.to_text()),
-        }
-        .map_err(|source| self.bad_key_file(source))?;
+            Some(key) => key_file.lock(key).map_err(|source| self.bad_key_file(source))?.to_text(),
+            None => key_file.to_text(),
+        };
+        // The key file is not staged: its temporary file directly replaces it.
         let mut steps =
             Vec::from(step::write_and_rename(NODE_KEY, NODE_KEY, KEY_MODE, text.as_bytes()));
         steps.push(Step::SyncDir);
@@ -294,6 +287,7 @@ impl NodeFiles {
         let mut steps: Vec<_> = [ROOT_CERT, NODE_CERT, NODE_KEY]
             .map(|name| Step::Remove { name: step::tmp_name(name) })
             .into();
+        // The staged certificate cannot be compared with a locked key, so `unlock` continues later.
         if self.is_locked()? {
             return Ok(steps);
         }
@@ -325,7 +319,8 @@ impl NodeFiles {
     fn key_belongs_to(&self, chain: &[u8]) -> Result<bool, FilesError> {
         let Some(key_file) = self.key_file()? else { return Ok(false) };
         let belongs = || {
-            let leaf = parse_leaf(&certificates("the staged certificate", chain)?[0])?;
+            let leaf =
+                parse_node_certificate(&first_certificate("the staged certificate", chain)?)?;
             let key = PrivateKey::from_pem(&key_file.key_pem())?;
             Ok::<_, Error>(leaf.public_key_bits == key.public_key_bits())
         };
@@ -336,28 +331,28 @@ impl NodeFiles {
     /// copy.
     fn restrict_key_mode(&self) -> Result<(), FilesError> {
         let path = self.dir.join(NODE_KEY);
-        match step::restrict_mode(&path, KEY_MODE) {
-            Ok(true) => {
-                tracing::warn!(path = %path.display(), "restricted key file permissions to 0600");
-                Ok(())
-            }
-            Ok(false) => Ok(()),
-            Err(source) => Err(io_error("set the mode of", &path, source)),
+        let was_changed = step::restrict_mode(&path, KEY_MODE)
+            .map_err(|source| io_error("set the mode of", &path, source))?;
+        if was_changed {
+            tracing::warn!(path = %path.display(), "restricted key file permissions to 0600");
         }
+        Ok(())
     }
 
     fn read(&self, name: &str) -> Result<Option<Zeroizing<Vec<u8>>>, FilesError> {
         let path = self.dir.join(name);
         match std::fs::read(&path) {
             Ok(bytes) => Ok(Some(Zeroizing::new(bytes))),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(io_error("read", &path, source)),
         }
     }
 
-    fn run(&self, step: &Step) -> Result<(), FilesError> {
-        step.run(&self.dir)
-            .map_err(|source| io_error(step.doing(), &self.dir.join(step.name()), source))
+    fn run(&self, steps: &[Step]) -> Result<(), FilesError> {
+        steps.iter().try_for_each(|step| {
+            let path = self.dir.join(step.file_name().unwrap_or_default());
+            step.run(&self.dir).map_err(|source| io_error(step.verb(), &path, source))
+        })
     }
 
     fn require_key_file(&self) -> Result<KeyFile, FilesError> {
@@ -381,8 +376,7 @@ fn io_error(doing: &'static str, path: &Path, source: io::Error) -> FilesError {
     FilesError::Io { doing, path: path.to_owned(), source }
 }
 
-/// Renames a new file into place. The node certificate must come last, because recovery only
-/// completes a change while its new file exists.
+/// The steps that durably rename a staged file to its final name.
 fn put_in_place(staged: &str, name: &str) -> [Step; 2] {
     [Step::Rename { from: staged.to_owned(), to: name.to_owned() }, Step::SyncDir]
 }

@@ -8,13 +8,19 @@ use rustls::server::WebPkiClientVerifier;
 use types::node::TlsInfo;
 use types::{ClusterId, NodeId, NodeRole, Timestamp};
 
-use crate::certificate::{Leaf, certificates, parse_leaf};
+use crate::certificate::{
+    NODE_CERTIFICATE, NodeCertificate, parse_node_certificate, parse_pem_certificates,
+};
 use crate::{
     BACKDATE, Error, Issuer, NodeIdentity, PrivateKey, RootBundle, Subject, crypto_provider,
 };
 
 /// Maximum length of a chain: the leaf, a cross-signed root CA, and two more intermediate CAs.
 pub(crate) const CHAIN_LEN_MAX: usize = 4;
+
+// As in Docker, a certificate is renewed after 50% of its lifetime, plus a random part of 30%.
+const RENEWAL_SHARE_MIN: f64 = 0.5;
+const RENEWAL_SHARE_SPREAD: f64 = 0.3;
 
 /// A matching set of key, certificate chain and root CAs. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -24,7 +30,7 @@ pub struct Identity {
     chain_pem: Arc<str>,
     roots: RootBundle,
     /// The parsed node certificate, which is the first of the chain.
-    leaf: Arc<Leaf>,
+    leaf: Arc<NodeCertificate>,
 }
 
 impl Identity {
@@ -40,15 +46,15 @@ impl Identity {
     }
 
     fn from_parts(key: Arc<PrivateKey>, chain_pem: &str, roots: RootBundle) -> Result<Self, Error> {
-        const WHAT: &str = "the node certificate";
-        let chain = certificates(WHAT, chain_pem.as_bytes())?;
+        let chain = parse_pem_certificates(NODE_CERTIFICATE, chain_pem.as_bytes())?;
         if chain.len() > CHAIN_LEN_MAX {
             let why = format!("its chain has more than {CHAIN_LEN_MAX} certificates");
-            return Err(Error::Certificate { what: WHAT, why });
+            return Err(Error::Certificate { what: NODE_CERTIFICATE, why });
         }
-        let leaf = parse_leaf(&chain[0])?;
+        // Parsing fails without a certificate, so the chain is not empty.
+        let leaf = parse_node_certificate(&chain[0])?;
         if leaf.public_key_bits != key.public_key_bits() {
-            return Err(Error::KeyMismatch { what: WHAT });
+            return Err(Error::KeyMismatch { what: NODE_CERTIFICATE });
         }
         check_issuer(&chain, &leaf, &roots).map_err(Error::Untrusted)?;
         Ok(Self {
@@ -86,7 +92,7 @@ impl Identity {
         self.leaf.subject.node_id
     }
 
-    /// The identity of this node as its peers receive it.
+    /// The subject and validity period of this node, as its peers read them from the certificate.
     pub fn peer(&self) -> NodeIdentity {
         self.leaf.node_identity()
     }
@@ -105,9 +111,8 @@ impl Identity {
         now >= self.leaf.not_after
     }
 
-    /// Time at which to renew the certificate: after 50 to 80% of its lifetime, as in Docker. The
-    /// lifetime counts from the time of issue. To allow for slow clocks, the validity period starts
-    /// [`BACKDATE`] earlier.
+    /// Time at which to renew the certificate: after 50 to 80% of its lifetime. That counts from
+    /// the time of issue, which is [`BACKDATE`] after the start of the validity period.
     ///
     /// `random` spreads the times, so that nodes that joined together do not renew together.
     pub fn renew_at(&self, random: u32) -> Timestamp {
@@ -115,7 +120,8 @@ impl Identity {
         // A certificate of an external CA can be valid for less than `BACKDATE`.
         let issued = if backdated < self.leaf.not_after { backdated } else { self.leaf.not_before };
         let lifetime = self.leaf.not_after.since(issued);
-        let share = 0.5 + 0.3 * (f64::from(random) / f64::from(u32::MAX));
+        let fraction = f64::from(random) / f64::from(u32::MAX);
+        let share = RENEWAL_SHARE_MIN + RENEWAL_SHARE_SPREAD * fraction;
         issued.plus(lifetime.mul_f64(share))
     }
 
@@ -151,17 +157,17 @@ impl Identity {
     }
 }
 
-/// Verifies that a root CA has issued the chain. The check runs as of the last second of the leaf's
-/// validity, so that an expired certificate passes.
+/// Verifies that a root CA has issued the chain, which must start with `leaf`. The check runs as of
+/// the last second of the leaf's validity, so that an expired certificate passes.
 pub(crate) fn check_issuer(
     chain: &[CertificateDer<'static>],
-    leaf: &Leaf,
+    leaf: &NodeCertificate,
     roots: &RootBundle,
 ) -> Result<(), rustls::Error> {
     let verifier =
         WebPkiClientVerifier::builder_with_provider(roots.cert_store()?, crypto_provider())
             .build()
-            .map_err(|e| rustls::Error::General(e.to_string()))?;
+            .map_err(|error| rustls::Error::General(error.to_string()))?;
     let last_second = Duration::from_nanos(leaf.not_after.0).saturating_sub(Duration::from_secs(1));
     verifier
         .verify_client_cert(&chain[0], &chain[1..], UnixTime::since_unix_epoch(last_second))

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::X509Certificate;
 
-use crate::certificate::{ROOT, certificates, parse, parse_authority};
+use crate::certificate::{ROOT_CERTIFICATE, first_certificate, parse, parse_authority};
 use crate::{Error, RootBundle};
 
 /// Subject and public key in the certificate of an issuer, each as base64-encoded DER.
@@ -19,15 +19,16 @@ pub struct Issuer {
 impl Issuer {
     /// The issuer that nodes report after this root CA issued their certificates.
     pub fn of_root(pem: &str) -> Result<Self, Error> {
-        let certs = certificates(ROOT, pem.as_bytes())?;
+        let der = first_certificate(ROOT_CERTIFICATE, pem.as_bytes())?;
         // Fails unless this is a CA certificate.
-        parse_authority(&certs[0])?;
-        let root = parse(&certs[0]).map_err(|why| Error::Certificate { what: ROOT, why })?;
+        parse_authority(&der)?;
+        let root = parse(&der).map_err(|why| Error::Certificate { what: ROOT_CERTIFICATE, why })?;
         Ok(Self::new(&root))
     }
 
     /// The root CA that issued `chain`: the first issuer in the chain whose name and key match one
-    /// of the root CAs. Skips the intermediate certificates of an external CA.
+    /// of the root CAs. Skips the intermediate certificates of an external CA, and ignores those
+    /// that cannot be parsed. `None` if the chain leads to none of `roots`.
     pub(crate) fn of_chain(chain: &[CertificateDer<'_>], roots: &RootBundle) -> Option<Self> {
         let trusted: Vec<_> = roots.certs().iter().filter_map(|cert| parse(cert).ok()).collect();
         let intermediates: Vec<_> =
@@ -36,12 +37,12 @@ impl Issuer {
         // Walks from the leaf toward the root. The bound ends cycles in the chain.
         for _ in 0..=intermediates.len() {
             let mut candidates = trusted.iter().chain(&intermediates);
-            let issuer = candidates.find(|candidate| has_signed(candidate, &current_cert))?;
-            let issuer_id = Self::new(issuer);
-            if trusted.iter().any(|root| Self::new(root) == issuer_id) {
-                return Some(issuer_id);
+            let issuer_cert = candidates.find(|candidate| has_signed(candidate, &current_cert))?;
+            let issuer = Self::new(issuer_cert);
+            if trusted.iter().any(|root| Self::new(root) == issuer) {
+                return Some(issuer);
             }
-            current_cert = issuer.clone();
+            current_cert = issuer_cert.clone();
         }
         None
     }

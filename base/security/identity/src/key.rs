@@ -9,19 +9,19 @@ use zeroize::{Zeroize, Zeroizing};
 
 use crate::Error;
 
-/// PEM label of an unencrypted PKCS #8 key.
+// The labels of PEM blocks, which the crate `pem` calls tags. The first two are PKCS #8, the others
+// OpenSSL's traditional formats: SEC 1 for elliptic curves, and PKCS #1 for RSA.
 pub(crate) const PLAIN_KEY_TAG: &str = "PRIVATE KEY";
-/// PEM label of an encrypted PKCS #8 key.
 pub(crate) const ENCRYPTED_KEY_TAG: &str = "ENCRYPTED PRIVATE KEY";
 const EC_KEY_TAG: &str = "EC PRIVATE KEY";
 const RSA_KEY_TAG: &str = "RSA PRIVATE KEY";
 const EC_PARAMETERS_END: &str = "-----END EC PARAMETERS-----";
 
 // Algorithms and curves (RFC 5480, RFC 8017).
-const EC_KEY: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
+const EC_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
 const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
 const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
-const RSA_KEY: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
+const RSA_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 
 /// An ECDSA P-256 key, or any supported key of a user-provided root CA. Wiped from memory on drop.
 pub struct PrivateKey {
@@ -50,9 +50,9 @@ impl PrivateKey {
             ENCRYPTED_KEY_TAG => Err(Error::KeyEncrypted),
             EC_KEY_TAG | RSA_KEY_TAG if is_encrypted => Err(Error::KeyEncrypted),
             // The curve is not parsed from the key; both supported ones are tried.
-            EC_KEY_TAG => Self::from_bare_der(&der, EC_KEY, AnyRef::from(&P256))
-                .or_else(|_| Self::from_bare_der(&der, EC_KEY, AnyRef::from(&P384))),
-            RSA_KEY_TAG => Self::from_bare_der(&der, RSA_KEY, AnyRef::NULL),
+            EC_KEY_TAG => Self::from_traditional(&der, EC_OID, AnyRef::from(&P256))
+                .or_else(|_| Self::from_traditional(&der, EC_OID, AnyRef::from(&P384))),
+            RSA_KEY_TAG => Self::from_traditional(&der, RSA_OID, AnyRef::NULL),
             other => Err(unreadable(format!(
                 "it contains a {other}: use a {PLAIN_KEY_TAG}, {EC_KEY_TAG} or {RSA_KEY_TAG}"
             ))),
@@ -60,7 +60,7 @@ impl PrivateKey {
     }
 
     /// Reads a SEC 1 or PKCS #1 key, by wrapping it in PKCS #8 with this algorithm.
-    fn from_bare_der(
+    fn from_traditional(
         der: &[u8],
         oid: ObjectIdentifier,
         parameters: AnyRef<'_>,
@@ -80,7 +80,7 @@ impl PrivateKey {
         Zeroizing::new(self.pair.serialize_pem())
     }
 
-    /// The public key in the encoding that certificates use.
+    /// The public key as it appears in the field `subjectPublicKey` of a certificate.
     pub(crate) fn public_key_bits(&self) -> &[u8] {
         self.pair.der_bytes()
     }
@@ -145,8 +145,8 @@ mod tests {
         for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384] {
             let pair = KeyPair::generate_for(algorithm).unwrap();
             let wrapped = PrivateKeyInfo::try_from(pair.serialized_der()).unwrap();
-            let bare = pem::encode(&pem::Pem::new(EC_KEY_TAG, wrapped.private_key));
-            for text in [format!("{curve}{bare}"), bare] {
+            let traditional = pem::encode(&pem::Pem::new(EC_KEY_TAG, wrapped.private_key));
+            for text in [format!("{curve}{traditional}"), traditional] {
                 let key = PrivateKey::from_pem(&text).unwrap();
                 assert_eq!(key.public_key_bits(), pair.der_bytes());
                 assert!(key.to_pem().starts_with("-----BEGIN PRIVATE KEY-----"));

@@ -12,15 +12,15 @@ use zeroize::{Zeroize, Zeroizing};
 
 use crate::key::{ENCRYPTED_KEY_TAG, PLAIN_KEY_TAG};
 
+mod lock;
+
 // Names of the headers. The accessors of `KeyFile` describe their meaning.
 const RAFT_DEK: &str = "raft-dek";
 const RAFT_DEK_PENDING: &str = "raft-dek-pending";
 const KEK_VERSION: &str = "kek-version";
-const DATA_KEY_EPOCH: &str = "raft-dek-epoch";
-const DATA_KEY_CREATED: &str = "raft-dek-made";
+const RAFT_DEK_EPOCH: &str = "raft-dek-epoch";
+const RAFT_DEK_MADE: &str = "raft-dek-made";
 const WANTS_RENEWAL: &str = "renew-key";
-
-mod lock;
 
 /// An error while reading or writing a key file.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +83,7 @@ impl fmt::Debug for DataKey {
 /// A private key with headers, as stored on disk.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyFile {
-    /// The PEM label, which shows whether `der` is encrypted.
+    /// The type in the `BEGIN` line of the PEM block, which shows whether `der` is encrypted.
     tag: String,
     der: Zeroizing<Vec<u8>>,
     headers: BTreeMap<String, Zeroizing<String>>,
@@ -91,7 +91,7 @@ pub struct KeyFile {
 
 impl KeyFile {
     pub fn parse(text: &str) -> Result<Self, KeyFileError> {
-        let block = pem::parse(text).map_err(|e| KeyFileError::Pem(e.to_string()))?;
+        let block = pem::parse(text).map_err(|error| KeyFileError::Pem(error.to_string()))?;
         let tag = block.tag().to_owned();
         let headers = block
             .headers()
@@ -117,8 +117,8 @@ impl KeyFile {
     /// Replaces the private key and keeps the headers.
     pub fn set_key_pem(&mut self, text: &str) -> Result<(), KeyFileError> {
         let other = Self::parse(text)?;
-        self.tag = other.tag.clone();
-        self.der = other.der.clone();
+        self.tag = other.tag;
+        self.der = other.der;
         Ok(())
     }
 
@@ -151,25 +151,25 @@ impl KeyFile {
     }
 
     pub fn set_kek_version(&mut self, version: u64) {
-        self.set_header(KEK_VERSION, Some(Zeroizing::new(version.to_string())));
+        self.set_number_header(KEK_VERSION, version);
     }
 
     /// The number of the last data key rotation that was applied; 0 if there was none.
     pub fn data_key_epoch(&self) -> Result<u64, KeyFileError> {
-        self.number_header(DATA_KEY_EPOCH)
+        self.number_header(RAFT_DEK_EPOCH)
     }
 
     pub fn set_data_key_epoch(&mut self, epoch: u64) {
-        self.set_header(DATA_KEY_EPOCH, Some(Zeroizing::new(epoch.to_string())));
+        self.set_number_header(RAFT_DEK_EPOCH, epoch);
     }
 
     /// Creation time of the data key in seconds since 1970; 0 if unknown.
     pub fn data_key_made(&self) -> Result<u64, KeyFileError> {
-        self.number_header(DATA_KEY_CREATED)
+        self.number_header(RAFT_DEK_MADE)
     }
 
     pub fn set_data_key_made(&mut self, seconds: u64) {
-        self.set_header(DATA_KEY_CREATED, Some(Zeroizing::new(seconds.to_string())));
+        self.set_number_header(RAFT_DEK_MADE, seconds);
     }
 
     /// True if the private key should be replaced soon, because it was stored unencrypted or
@@ -182,22 +182,18 @@ impl KeyFile {
         self.set_header(WANTS_RENEWAL, wanted.then(|| Zeroizing::new("yes".to_owned())));
     }
 
-    /// Removes the headers about data keys, for a manager that becomes a worker.
+    /// Removes the data keys of the Raft log and their details, when a manager becomes a worker.
     pub fn forget_log(&mut self) {
-        for header in [RAFT_DEK, RAFT_DEK_PENDING, DATA_KEY_EPOCH, DATA_KEY_CREATED] {
+        for header in [RAFT_DEK, RAFT_DEK_PENDING, RAFT_DEK_EPOCH, RAFT_DEK_MADE] {
             self.headers.remove(header);
         }
     }
 
     fn set_header(&mut self, header: &'static str, value: Option<Zeroizing<String>>) {
         match value {
-            Some(value) => {
-                self.headers.insert(header.to_owned(), value);
-            }
-            None => {
-                self.headers.remove(header);
-            }
-        }
+            Some(value) => self.headers.insert(header.to_owned(), value),
+            None => self.headers.remove(header),
+        };
     }
 
     fn number_header(&self, header: &'static str) -> Result<u64, KeyFileError> {
@@ -205,11 +201,16 @@ impl KeyFile {
             .map_or(Ok(0), |text| text.parse().map_err(|_| KeyFileError::Number { header }))
     }
 
+    fn set_number_header(&mut self, header: &'static str, number: u64) {
+        self.set_header(header, Some(Zeroizing::new(number.to_string())));
+    }
+
     fn data_key(&self, header: &'static str) -> Result<Option<DataKey>, KeyFileError> {
         let Some(text) = self.header(header) else { return Ok(None) };
-        let damaged = KeyFileError::DataKey { header };
-        let Ok(bytes) = STANDARD.decode(text).map(Zeroizing::new) else { return Err(damaged) };
-        bytes.as_slice().try_into().map(|bytes| Some(DataKey::new(bytes))).map_err(|_| damaged)
+        let damaged = || KeyFileError::DataKey { header };
+        let decoded = Zeroizing::new(STANDARD.decode(text).map_err(|_| damaged())?);
+        let bytes = decoded.as_slice().try_into().map_err(|_| damaged())?;
+        Ok(Some(DataKey::new(bytes)))
     }
 
     fn set_data_key(&mut self, header: &'static str, key: Option<&DataKey>) {
@@ -229,6 +230,7 @@ fn encode(
     }
     let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
     let text = Zeroizing::new(pem::encode_config(&block, config));
+    // The block holds a copy of the private key.
     block.into_contents().zeroize();
     text
 }

@@ -11,7 +11,7 @@ use time::OffsetDateTime;
 use types::{NodeRole, Timestamp};
 use zeroize::Zeroizing;
 
-use crate::certificate::{parse_authority, public_key_of_csr};
+use crate::certificate::{ROOT_CERTIFICATE, parse_authority, public_key_of_csr};
 use crate::{CA_NAME, Error, PrivateKey, RootBundle, Subject, organizational_unit};
 
 mod client;
@@ -22,14 +22,14 @@ pub use cross::{ROOT_VALIDITY_LEFT_MIN, check_next_root};
 pub use server::ServerCredential;
 
 /// Validity period of a root CA: 20 years of 365 days, as in SwarmKit, Docker's swarm mode.
-pub const ROOT_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+pub const ROOT_VALIDITY: Duration = Duration::from_hours(20 * 365 * 24);
 /// Default validity period of node certificates: 90 days, as in SwarmKit.
-pub const NODE_VALIDITY_DEFAULT: Duration = Duration::from_secs(90 * 24 * 3600);
-/// Minimum validity period. A shorter request gets the default, as in SwarmKit.
-pub const NODE_VALIDITY_MIN: Duration = Duration::from_secs(3600);
+pub const NODE_VALIDITY_DEFAULT: Duration = Duration::from_hours(90 * 24);
+/// Minimum validity period. If a shorter one is requested, the default applies, as in SwarmKit.
+pub const NODE_VALIDITY_MIN: Duration = Duration::from_hours(1);
 /// How long before its issue a certificate becomes valid, so that peers whose clocks are slow
 /// accept it (SwarmKit's `CertBackdate`).
-pub const BACKDATE: Duration = Duration::from_secs(3600);
+pub const BACKDATE: Duration = Duration::from_hours(1);
 
 /// The effective validity period for a requested one. `min` is [`NODE_VALIDITY_MIN`], except in
 /// tests, which cannot wait that long.
@@ -65,25 +65,26 @@ impl RootCa {
     ///
     /// # Errors
     /// Either is invalid, the certificate is not a CA certificate, or they do not match.
-    pub fn from_pem(certificate: &str, key: &str) -> Result<Self, Error> {
-        Self::new(certificate.to_owned(), PrivateKey::from_pem(key)?)
+    pub fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, Error> {
+        Self::new(certificate_pem.to_owned(), PrivateKey::from_pem(key_pem)?)
     }
 
-    fn new(certificate: String, key: PrivateKey) -> Result<Self, Error> {
-        const WHAT: &str = "the root certificate";
-        let bundle = RootBundle::from_pem(certificate)?;
+    fn new(certificate_pem: String, key: PrivateKey) -> Result<Self, Error> {
+        let bundle = RootBundle::from_pem(certificate_pem)?;
         let [root] = bundle.certs() else {
             return Err(Error::Certificate {
-                what: WHAT,
-                why: format!("expected a single certificate, found {}", bundle.roots()),
+                what: ROOT_CERTIFICATE,
+                why: format!("expected a single certificate, found {}", bundle.certs().len()),
             });
         };
         let authority = parse_authority(root)?;
         if authority.public_key_bits != key.public_key_bits() {
-            return Err(Error::KeyMismatch { what: WHAT });
+            return Err(Error::KeyMismatch { what: ROOT_CERTIFICATE });
         }
-        let issuer = Issuer::from_ca_cert_der(root, key)
-            .map_err(|e| Error::Certificate { what: WHAT, why: e.to_string() })?;
+        let issuer = Issuer::from_ca_cert_der(root, key).map_err(|error| Error::Certificate {
+            what: ROOT_CERTIFICATE,
+            why: error.to_string(),
+        })?;
         Ok(Self { issuer, bundle, not_after: authority.not_after })
     }
 
@@ -92,7 +93,7 @@ impl RootCa {
         &self.bundle
     }
 
-    /// The key as PEM. Only for storage in the encrypted store.
+    /// The key as PEM. It must not be written anywhere except to the encrypted store.
     pub fn key_pem(&self) -> Zeroizing<String> {
         self.issuer.key().to_pem()
     }
@@ -123,7 +124,7 @@ impl RootCa {
 }
 
 /// The fields of a node certificate, except for serial number, validity period and key. They are
-/// the same as in SwarmKit.
+/// the same as in SwarmKit, which also gives managers the DNS name of the CA.
 fn node_params(subject: &Subject) -> Result<CertificateParams, Error> {
     let role = organizational_unit(subject.role);
     let node_id = subject.node_id.to_string();
@@ -155,20 +156,21 @@ fn validity_period(
     validity: Duration,
     latest: Timestamp,
 ) -> (OffsetDateTime, OffsetDateTime) {
-    let to_date_time = |at: Timestamp| {
-        OffsetDateTime::UNIX_EPOCH + Duration::from_secs(Duration::from_nanos(at.0).as_secs())
+    let in_whole_seconds = |since_epoch: Duration| {
+        OffsetDateTime::UNIX_EPOCH + Duration::from_secs(since_epoch.as_secs())
     };
-    let backdate_nanos = Timestamp::default().plus(BACKDATE).0;
-    let begin = Timestamp(now.0.saturating_sub(backdate_nanos));
-    (to_date_time(begin), to_date_time(now.plus(validity).min(latest)))
+    let begin = Duration::from_nanos(now.0).saturating_sub(BACKDATE);
+    let end = Duration::from_nanos(now.plus(validity).min(latest).0);
+    (in_whole_seconds(begin), in_whole_seconds(end))
 }
 
 /// 126 random bits, so that no two certificates of an issuer have the same serial number.
 fn random_serial() -> Result<SerialNumber, Error> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(Error::Random)?;
-    // Serial numbers are positive and have no leading zero bytes (RFC 5280, 4.1.2.2).
-    bytes[0] = bytes[0] & 0x7f | 0x40;
+    // Serial numbers are positive and have no leading zero bytes (RFC 5280, 4.1.2.2), so the sign
+    // bit is cleared and the next bit is set.
+    bytes[0] = (bytes[0] & 0x7f) | 0x40;
     Ok(SerialNumber::from_slice(&bytes))
 }
 

@@ -1,10 +1,11 @@
-//! Subjects of certificates. The X.509 attribute organization (O) holds the cluster ID,
-//! organizational unit (OU) the role, and common name (CN) the ID of a node or of a user's client.
+//! Subjects of certificates, and the identities that verified certificates prove. The X.509
+//! attribute organization (O) holds the cluster ID, organizational unit (OU) the role, and common
+//! name (CN) the ID of a node or of a user's client.
 
 use types::access::ClientRole;
 use types::{ClientId, ClusterId, NodeId, NodeRole, Timestamp};
 
-/// Common name of all root CAs, and a DNS name that only manager certificates contain.
+/// Common name of all root CAs. As in Docker's swarm mode, managers also have it as a DNS name.
 pub const CA_NAME: &str = "swarm-ca";
 
 const MANAGER_OU: &str = "swarm-manager";
@@ -12,7 +13,7 @@ const WORKER_OU: &str = "swarm-worker";
 const READER_OU: &str = "swarm-reader";
 const OPERATOR_OU: &str = "swarm-operator";
 
-/// The OU of a role. It is also a DNS name in the certificate, which TLS peers verify.
+/// The OU of a node role. It is also a DNS name in the certificate, which TLS peers verify.
 #[must_use]
 pub fn organizational_unit(role: NodeRole) -> &'static str {
     match role {
@@ -21,8 +22,8 @@ pub fn organizational_unit(role: NodeRole) -> &'static str {
     }
 }
 
-/// The role for an OU, if it is valid.
-pub(crate) fn role_of(organizational_unit: &str) -> Option<NodeRole> {
+/// The node role for an OU, if it is valid.
+pub(crate) fn node_role_of(organizational_unit: &str) -> Option<NodeRole> {
     match organizational_unit {
         MANAGER_OU => Some(NodeRole::Manager),
         WORKER_OU => Some(NodeRole::Worker),
@@ -47,6 +48,24 @@ pub(crate) fn client_role_of(organizational_unit: &str) -> Option<ClientRole> {
     }
 }
 
+/// Subject of a node certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Subject {
+    pub cluster_id: ClusterId,
+    pub role: NodeRole,
+    pub node_id: NodeId,
+}
+
+/// Identity of a node, from its verified certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeIdentity {
+    pub node_id: NodeId,
+    pub role: NodeRole,
+    pub cluster_id: ClusterId,
+    pub cert_not_before: Timestamp,
+    pub cert_not_after: Timestamp,
+}
+
 /// Subject of a client certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientSubject {
@@ -61,7 +80,6 @@ pub struct ClientIdentity {
     pub client_id: ClientId,
     pub role: ClientRole,
     pub cluster_id: ClusterId,
-    /// End of the certificate's validity period.
     pub cert_not_after: Timestamp,
 }
 
@@ -80,24 +98,4 @@ impl PeerCertificate {
             Self::Client(client) => client.cert_not_after,
         }
     }
-}
-
-/// Subject of a node certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Subject {
-    pub cluster_id: ClusterId,
-    pub role: NodeRole,
-    pub node_id: NodeId,
-}
-
-/// Identity of a node, from its verified certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeIdentity {
-    pub node_id: NodeId,
-    pub role: NodeRole,
-    pub cluster_id: ClusterId,
-    /// Start of the certificate's validity period.
-    pub cert_not_before: Timestamp,
-    /// End of the certificate's validity period.
-    pub cert_not_after: Timestamp,
 }

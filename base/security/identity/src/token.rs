@@ -6,17 +6,22 @@ use std::str::FromStr;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-use crate::bundle::digest;
+use crate::bundle::sha256;
 use crate::{Error, RootBundle, base36};
 
 const PREFIX: &str = "SWMTKN";
 const VERSION: &str = "1";
+const UNLOCK_KEY_PREFIX: &str = "SWMKEY-";
+const SECRET_BYTES: usize = 16;
 /// Length of the digest in characters: 256 bits in base 36.
 const DIGEST_LEN: usize = 50;
 /// Length of the secret in characters: 128 bits in base 36.
 const SECRET_LEN: usize = 25;
-/// Length of a token in characters, with its three hyphens.
-const TOKEN_LEN: usize = PREFIX.len() + 1 + VERSION.len() + 1 + DIGEST_LEN + 1 + SECRET_LEN;
+/// Position of the digest in a token, after two hyphens.
+const DIGEST_START: usize = PREFIX.len() + 1 + VERSION.len() + 1;
+/// Position of the secret in a token, after the digest and a hyphen.
+const SECRET_START: usize = DIGEST_START + DIGEST_LEN + 1;
+const TOKEN_LEN: usize = SECRET_START + SECRET_LEN;
 
 /// The reason why a join token is invalid. Lengths count characters. Messages omit the secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,13 +44,10 @@ pub enum TokenError {
         at: usize,
         found: char,
     },
-    /// Characters are missing at the end.
     #[error("not a valid join token: it is incomplete, {found} of {TOKEN_LEN} characters")]
     Truncated { found: usize },
-    /// There are additional characters at the end.
     #[error("not a valid join token: it is too long, {found} instead of {TOKEN_LEN} characters")]
     TooLong { found: usize },
-    /// A part has the wrong length.
     #[error("not a valid join token: its {part} has {found} characters instead of {expected}")]
     PartLength {
         /// `digest` or `secret`.
@@ -67,18 +69,18 @@ pub enum TokenError {
 #[derive(Clone)]
 pub struct JoinToken {
     digest: [u8; 32],
-    secret: Zeroizing<[u8; 16]>,
+    secret: Zeroizing<[u8; SECRET_BYTES]>,
 }
 
 impl JoinToken {
     #[must_use]
-    pub fn new(bundle: &RootBundle, secret: [u8; 16]) -> Self {
+    pub fn new(bundle: &RootBundle, secret: [u8; SECRET_BYTES]) -> Self {
         Self { digest: bundle.digest(), secret: Zeroizing::new(secret) }
     }
 
     /// Creates a token with a new secret.
     pub fn generate(bundle: &RootBundle) -> Result<Self, Error> {
-        let mut secret = Zeroizing::new([0; 16]);
+        let mut secret = Zeroizing::new([0; SECRET_BYTES]);
         getrandom::fill(secret.as_mut()).map_err(Error::Random)?;
         Ok(Self::new(bundle, *secret))
     }
@@ -90,7 +92,7 @@ impl JoinToken {
 
     /// True if `pem` is exactly the bundle for which the token was created.
     pub fn matches_bundle(&self, pem: &[u8]) -> bool {
-        self.digest.ct_eq(&digest(pem)).into()
+        self.digest.ct_eq(&sha256(pem)).into()
     }
 
     /// The text of the token. Anyone who has it can join the cluster.
@@ -113,9 +115,10 @@ impl FromStr for JoinToken {
     type Err = TokenError;
 
     fn from_str(text: &str) -> Result<Self, TokenError> {
-        let (digest, secret) = split(text)?;
-        let digest = base36::decode(digest).ok_or(TokenError::OutOfRange { part: "digest" })?;
-        let secret = base36::decode(secret).ok_or(TokenError::OutOfRange { part: "secret" })?;
+        let (digest_text, secret_text) = split(text)?;
+        let out_of_range = |part| TokenError::OutOfRange { part };
+        let digest = base36::decode(digest_text).ok_or_else(|| out_of_range("digest"))?;
+        let secret = base36::decode(secret_text).ok_or_else(|| out_of_range("secret"))?;
         Ok(Self { digest, secret: Zeroizing::new(secret) })
     }
 }
@@ -125,33 +128,32 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
     if text.is_empty() {
         return Err(TokenError::Empty);
     }
-    if text.starts_with("SWMKEY-") {
+    if text.starts_with(UNLOCK_KEY_PREFIX) {
         return Err(TokenError::UnlockKey);
     }
     let text_len = text.chars().count();
     let truncated = TokenError::Truncated { found: text_len };
     let mut parts = text.splitn(3, '-');
     if parts.next() != Some(PREFIX) {
-        let is_cut = PREFIX.starts_with(text);
-        return Err(if is_cut { truncated } else { TokenError::WrongPrefix });
+        let is_truncated = PREFIX.starts_with(text);
+        return Err(if is_truncated { truncated } else { TokenError::WrongPrefix });
     }
     let version = parts.next().unwrap_or_default();
     let Some(body) = parts.next() else {
-        let is_cut = VERSION.starts_with(version);
-        return Err(if is_cut { truncated } else { unsupported(version) });
+        let is_truncated = VERSION.starts_with(version);
+        return Err(if is_truncated { truncated } else { unsupported(version) });
     };
     if version != VERSION {
         return Err(unsupported(version));
     }
     // The body is `<digest>-<secret>`. Positions in errors count from 1.
-    let body_offset = TOKEN_LEN - DIGEST_LEN - 1 - SECRET_LEN;
-    let is_invalid = |c: char| !base36::is_digit(c) && c != '-';
-    if let Some((index, c)) = body.chars().enumerate().find(|(_, c)| is_invalid(*c)) {
-        return Err(TokenError::BadCharacter { at: body_offset + index + 1, found: c });
+    let is_invalid = |character: char| !base36::is_digit(character) && character != '-';
+    if let Some((index, found)) = body.chars().enumerate().find(|(_, found)| is_invalid(*found)) {
+        return Err(TokenError::BadCharacter { at: DIGEST_START + index + 1, found });
     }
     let Some((digest, secret)) = body.split_once('-') else {
-        let is_cut = body.len() <= DIGEST_LEN;
-        return Err(if is_cut {
+        let is_truncated = body.len() <= DIGEST_LEN;
+        return Err(if is_truncated {
             truncated
         } else {
             TokenError::PartLength { part: "digest", found: body.len(), expected: DIGEST_LEN }
@@ -162,8 +164,7 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
         return Err(TokenError::PartLength { part: "digest", found, expected: DIGEST_LEN });
     }
     if let Some(index) = secret.find('-') {
-        let at = body_offset + DIGEST_LEN + 1 + index + 1;
-        return Err(TokenError::BadCharacter { at, found: '-' });
+        return Err(TokenError::BadCharacter { at: SECRET_START + index + 1, found: '-' });
     }
     match secret.len() {
         SECRET_LEN => Ok((digest, secret)),
@@ -174,7 +175,8 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
 
 /// Limits the length, because the text could contain a secret that was pasted behind the prefix.
 fn unsupported(version: &str) -> TokenError {
-    TokenError::UnsupportedVersion(version.chars().take(8).collect())
+    const SHOWN_CHARS_MAX: usize = 8;
+    TokenError::UnsupportedVersion(version.chars().take(SHOWN_CHARS_MAX).collect())
 }
 
 impl fmt::Debug for JoinToken {

@@ -1,11 +1,15 @@
-//! Verification of certificates that were signed by a CA outside of the cluster.
+//! Verifies certificates from a CA outside of the cluster, and computes the digests of their keys.
 
+use rcgen::PublicKeyData as _;
 use types::NodeRole;
 use types::node::KeyDigest;
 use x509_parser::extensions::GeneralName;
 
-use crate::bundle::digest;
-use crate::certificate::{NODE, certificates, key_digest, parse, parse_leaf, public_key_of_csr};
+use crate::bundle::sha256;
+use crate::certificate::{
+    NODE_CERTIFICATE, first_certificate, key_digest, parse, parse_node_certificate,
+    parse_pem_certificates, public_key_of_csr,
+};
 use crate::identity::{CHAIN_LEN_MAX, check_issuer};
 use crate::{Error, RootBundle, Subject, organizational_unit};
 
@@ -17,25 +21,26 @@ pub fn check_issued(
     subject: &Subject,
     roots: &RootBundle,
 ) -> Result<(), Error> {
-    let refuse = |why: String| Error::Certificate { what: NODE, why };
-    let chain = certificates(NODE, chain_pem.as_bytes())?;
+    let refuse = |why: String| Error::Certificate { what: NODE_CERTIFICATE, why };
+    let chain = parse_pem_certificates(NODE_CERTIFICATE, chain_pem.as_bytes())?;
     if chain.len() > CHAIN_LEN_MAX {
         return Err(refuse(format!("its chain has more than {CHAIN_LEN_MAX} certificates")));
     }
-    let leaf = parse_leaf(&chain[0])?;
+    // Parsing fails without a certificate, so the chain is not empty.
+    let leaf_der = &chain[0];
+    let leaf = parse_node_certificate(leaf_der)?;
     if leaf.subject != *subject {
         return Err(refuse("certificate is for a different node".to_owned()));
     }
-    if key_digest(&chain[0])? != csr_key_digest(csr_pem)? {
+    if key_digest(leaf_der)? != csr_key_digest(csr_pem)? {
         return Err(refuse("certificate is for a different public key".to_owned()));
     }
-    let cert = parse(&chain[0]).map_err(refuse)?;
-    let names = cert.subject_alternative_name().map_err(|error| refuse(error.to_string()))?;
+    // `leaf` does not contain the DNS names.
+    let x509 = parse(leaf_der).map_err(refuse)?;
+    let extension = x509.subject_alternative_name().map_err(|error| refuse(error.to_string()))?;
     let has_dns_name = |wanted: &str| {
-        names.as_ref().is_some_and(|names| {
-            let mut names = names.value.general_names.iter();
-            names.any(|name| matches!(name, GeneralName::DNSName(name) if *name == wanted))
-        })
+        let mut names = extension.iter().flat_map(|extension| &extension.value.general_names);
+        names.any(|name| matches!(name, GeneralName::DNSName(text) if *text == wanted))
     };
     // The name of the role, such as `swarm-worker`, is both in the subject and a DNS name.
     let role_name = organizational_unit(subject.role);
@@ -54,13 +59,11 @@ pub fn check_issued(
 /// # Errors
 /// The request is damaged, not signed by its own key, or not for an ECDSA P-256 key.
 pub fn csr_key_digest(csr_pem: &str) -> Result<KeyDigest, Error> {
-    use rcgen::PublicKeyData as _;
     let key = public_key_of_csr(csr_pem)?;
-    Ok(KeyDigest(digest(key.der_bytes())))
+    Ok(KeyDigest(sha256(key.der_bytes())))
 }
 
 /// Digest of the public key in the first certificate of a chain.
 pub fn chain_key_digest(chain_pem: &str) -> Result<KeyDigest, Error> {
-    let chain = certificates(NODE, chain_pem.as_bytes())?;
-    key_digest(&chain[0])
+    key_digest(&first_certificate(NODE_CERTIFICATE, chain_pem.as_bytes())?)
 }

@@ -1,9 +1,10 @@
 //! Encrypted backup files.
 //!
-//! A file consists of a header in plaintext and the content in chunks of 1 MiB, encrypted with
-//! XChaCha20-Poly1305 in the STREAM construction, which detects missing, repeated and reordered
-//! chunks. Argon2id derives the key from `secret`: a passphrase or the bytes of a key file. All
-//! chunks authenticate the header. In format 2, container images follow the content.
+//! A file consists of a header in plaintext and the *content*, which is the state of the swarm.
+//! That is encrypted in chunks of 1 MiB with XChaCha20-Poly1305 in the STREAM construction, which
+//! detects missing, repeated and reordered chunks. All chunks authenticate the header. Argon2id
+//! derives the key from `passphrase`, which can also be the bytes of a key file. Format 1 ends with
+//! the content. In format 2, container images follow.
 //!
 //! | header | bytes |
 //! |---|---|
@@ -67,65 +68,70 @@ pub enum Error {
     Damaged(&'static str),
     #[error("failed to read it")]
     Read(#[from] std::io::Error),
-    /// The system has no random numbers or not enough memory, or there are too many chunks.
+    /// Encryption cannot be set up or continued: no random numbers, no memory, or too many chunks.
     #[error("failed to derive the key: {0}")]
     Key(String),
 }
 
 /// Encrypts `content`, which belongs to the cluster with this ID, and returns the file.
-pub fn encrypt(content: &[u8], cluster_id: &str, secret: &[u8]) -> Result<Vec<u8>, Error> {
-    encrypt_with(header::Cost::DEFAULT, content, cluster_id, secret)
+pub fn encrypt(content: &[u8], cluster_id: &str, passphrase: &[u8]) -> Result<Vec<u8>, Error> {
+    encrypt_with_cost(header::Cost::DEFAULT, content, cluster_id, passphrase)
 }
 
-/// Like [`encrypt`], but returns the start of a file that continues with images.
+/// Like [`encrypt`], but returns the start of a file, and the encryptor for the images that follow.
 pub fn encrypt_before_images(
     content: &[u8],
     cluster_id: &str,
-    secret: &[u8],
+    passphrase: &[u8],
 ) -> Result<(Vec<u8>, ImageEncryptor), Error> {
-    encrypt_before_images_with(header::Cost::DEFAULT, content, cluster_id, secret)
+    encrypt_start_with_cost(header::Cost::DEFAULT, content, cluster_id, passphrase)
 }
 
-fn encrypt_before_images_with(
+fn encrypt_start_with_cost(
     cost: header::Cost,
     content: &[u8],
     cluster_id: &str,
-    secret: &[u8],
+    passphrase: &[u8],
 ) -> Result<(Vec<u8>, ImageEncryptor), Error> {
-    let (mut header, keys) = Header::new(cost, content.len() as u64, cluster_id, secret)?;
+    let (mut header, keys) = Header::new(cost, content.len() as u64, cluster_id, passphrase)?;
     header.has_images = true;
     let start = encrypt_content(&header, &keys, content)?;
     Ok((start, ImageEncryptor::new(&header, &keys)))
 }
 
-fn encrypt_with(
+fn encrypt_with_cost(
     cost: header::Cost,
     content: &[u8],
     cluster_id: &str,
-    secret: &[u8],
+    passphrase: &[u8],
 ) -> Result<Vec<u8>, Error> {
-    let (header, keys) = Header::new(cost, content.len() as u64, cluster_id, secret)?;
+    let (header, keys) = Header::new(cost, content.len() as u64, cluster_id, passphrase)?;
     encrypt_content(&header, &keys, content)
 }
 
 fn encrypt_content(header: &Header, keys: &header::Keys, content: &[u8]) -> Result<Vec<u8>, Error> {
-    let encoded = header.encode();
+    let encoded_header = header.encode();
     let mut cipher = EncryptorBE32::<XChaCha20Poly1305>::new(
         keys.cipher_key.as_slice().into(),
         header.nonce_prefix.as_slice().into(),
     );
-    let chunk_count = content.len().div_ceil(CHUNK_BYTES).max(1);
-    let mut file = Vec::with_capacity(encoded.len() + content.len() + chunk_count * TAG_BYTES);
-    file.extend_from_slice(&encoded);
-    let payload = |msg| Payload { msg, aad: &encoded };
+    let chunk_count = count_chunks(content.len());
+    let mut file =
+        Vec::with_capacity(encoded_header.len() + content.len() + chunk_count * TAG_BYTES);
+    file.extend_from_slice(&encoded_header);
+    let payload = |msg| Payload { msg, aad: &encoded_header };
     let too_large = |_| Error::Key("the content is too large".to_owned());
     let (full_chunks, last) = content.split_at((chunk_count - 1) * CHUNK_BYTES);
     for chunk in full_chunks.chunks(CHUNK_BYTES) {
-        let chunk = cipher.encrypt_next(payload(chunk));
-        file.extend(chunk.map_err(too_large)?);
+        file.extend(cipher.encrypt_next(payload(chunk)).map_err(too_large)?);
     }
     file.extend(cipher.encrypt_last(payload(last)).map_err(too_large)?);
     Ok(file)
+}
+
+/// Empty content has one chunk too, because the last chunk authenticates the end.
+fn count_chunks(content_bytes: usize) -> usize {
+    content_bytes.div_ceil(CHUNK_BYTES).max(1)
 }
 
 /// A file whose content has been decrypted.
@@ -140,8 +146,8 @@ pub struct Opened<R> {
 ///
 /// # Errors
 /// [`Error`] describes the first problem. No unauthenticated data is returned.
-pub fn decrypt(file: impl Read, secret: &[u8]) -> Result<(Header, Zeroizing<Vec<u8>>), Error> {
-    let opened = open(file, secret)?;
+pub fn decrypt(file: impl Read, passphrase: &[u8]) -> Result<(Header, Zeroizing<Vec<u8>>), Error> {
+    let opened = open(file, passphrase)?;
     if let Some(images) = opened.images {
         images.verify()?;
     }
@@ -149,16 +155,16 @@ pub fn decrypt(file: impl Read, secret: &[u8]) -> Result<(Header, Zeroizing<Vec<
 }
 
 /// Like [`decrypt`], but stops before the images.
-pub fn open<R: Read>(mut file: R, secret: &[u8]) -> Result<Opened<R>, Error> {
+pub fn open<R: Read>(mut file: R, passphrase: &[u8]) -> Result<Opened<R>, Error> {
     let header = Header::read(&mut file)?;
-    let keys = header.keys(secret)?;
-    let encoded = header.encode();
+    let keys = header.verified_keys(passphrase)?;
+    let encoded_header = header.encode();
     let too_large = || Error::Damaged("its size is invalid");
     if header.content_bytes > CONTENT_BYTES_MAX {
         return Err(too_large());
     }
     let size = usize::try_from(header.content_bytes).map_err(|_| too_large())?;
-    let chunk_count = size.div_ceil(CHUNK_BYTES).max(1);
+    let chunk_count = count_chunks(size);
     let encrypted_bytes = size + chunk_count * TAG_BYTES;
     let mut encrypted = Vec::new();
     // Without images, the file must end here. Reading one more byte detects trailing data.
@@ -166,8 +172,8 @@ pub fn open<R: Read>(mut file: R, secret: &[u8]) -> Result<Opened<R>, Error> {
     file.by_ref().take(limit as u64).read_to_end(&mut encrypted)?;
     if encrypted.len() < encrypted_bytes {
         return Err(Error::Truncated {
-            found: (encoded.len() + encrypted.len()) as u64,
-            expected: (encoded.len() + encrypted_bytes) as u64,
+            found: (encoded_header.len() + encrypted.len()) as u64,
+            expected: (encoded_header.len() + encrypted_bytes) as u64,
         });
     }
     if encrypted.len() > encrypted_bytes {
@@ -177,13 +183,13 @@ pub fn open<R: Read>(mut file: R, secret: &[u8]) -> Result<Opened<R>, Error> {
         keys.cipher_key.as_slice().into(),
         header.nonce_prefix.as_slice().into(),
     );
-    let payload = |msg| Payload { msg, aad: &encoded };
+    let payload = |msg| Payload { msg, aad: &encoded_header };
     let damaged = |_| Error::Damaged("decryption failed");
     let mut content = Zeroizing::new(Vec::with_capacity(size));
     let (full_chunks, last) = encrypted.split_at((chunk_count - 1) * (CHUNK_BYTES + TAG_BYTES));
     for chunk in full_chunks.chunks(CHUNK_BYTES + TAG_BYTES) {
-        let chunk = cipher.decrypt_next(payload(chunk)).map_err(damaged)?;
-        content.extend_from_slice(&Zeroizing::new(chunk));
+        let plain = Zeroizing::new(cipher.decrypt_next(payload(chunk)).map_err(damaged)?);
+        content.extend_from_slice(&plain);
     }
     let last = cipher.decrypt_last(payload(last)).map_err(damaged)?;
     content.extend_from_slice(&Zeroizing::new(last));
@@ -201,16 +207,22 @@ mod tests {
     const FAST: Cost = Cost { memory_kib: 8, passes: 1 };
 
     fn encrypted(content: &[u8]) -> Vec<u8> {
-        encrypt_with(FAST, content, "cluster", b"secret").unwrap()
+        encrypt_with_cost(FAST, content, "cluster", b"secret").unwrap()
+    }
+
+    /// Bytes that repeat with a prime period, so that consecutive chunks differ.
+    fn pattern(size: usize) -> Vec<u8> {
+        (0..251).cycle().take(size).collect()
     }
 
     #[test]
     fn contents_of_all_sizes_roundtrip() {
         for size in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES] {
-            let content: Vec<u8> = (0..size).map(|i| u8::try_from(i % 251).unwrap()).collect();
+            let content = pattern(size);
             let file = encrypted(&content);
-            // The plaintext does not appear in the file.
-            assert!(size < 20 || !file.windows(20).any(|window| window == &content[..20]));
+            if let Some(start) = content.get(..20) {
+                assert!(!file.windows(start.len()).any(|window| window == start), "no plaintext");
+            }
             let (header, decrypted) = decrypt(&*file, b"secret").unwrap();
             assert_eq!(*decrypted, content, "{size}");
             assert_eq!(header.cluster_id, "cluster");
@@ -233,6 +245,7 @@ mod tests {
     fn default_cost_protects_passphrases() {
         let file = encrypt(b"content", "cluster", b"secret").unwrap();
         let (header, _) = decrypt(&*file, b"secret").unwrap();
+        // RFC 9106 recommends 64 MiB and 3 passes.
         assert!(header.cost.memory_kib >= 64 << 10 && header.cost.passes >= 3);
     }
 
@@ -262,10 +275,9 @@ mod tests {
             let error = decrypt(&file[..length], b"secret").unwrap_err();
             assert!(matches!(error, Error::NotBackup), "{length}: {error}");
         }
-        let inside_header = 50;
-        for length in
-            [FORMAT_AT, inside_header, header_bytes, header_bytes + 5, chunk_end, file.len() - 1]
-        {
+        let in_header = 50;
+        let in_chunk = header_bytes + 5;
+        for length in [FORMAT_AT, in_header, header_bytes, in_chunk, chunk_end, file.len() - 1] {
             let error = decrypt(&file[..length], b"secret").unwrap_err();
             assert!(matches!(error, Error::Truncated { .. }), "{length}: {error}");
         }
@@ -275,7 +287,7 @@ mod tests {
     }
 
     fn with_images(images: &[u8]) -> Vec<u8> {
-        let started = encrypt_before_images_with(FAST, b"content", "cluster", b"secret");
+        let started = encrypt_start_with_cost(FAST, b"content", "cluster", b"secret");
         let (mut file, mut encryptor) = started.unwrap();
         // The parts do not align with the chunks.
         for part in images.chunks(700_000) {
@@ -288,7 +300,7 @@ mod tests {
     #[test]
     fn images_of_all_sizes_roundtrip() {
         for size in [0, 1, CHUNK_BYTES, 2 * CHUNK_BYTES + 1] {
-            let images: Vec<u8> = (0..size).map(|i| u8::try_from(i % 251).unwrap()).collect();
+            let images = pattern(size);
             let file = with_images(&images);
             let opened = open(&*file, b"secret").unwrap();
             assert_eq!(*opened.content, b"content");
@@ -297,15 +309,17 @@ mod tests {
             while let Some(chunk) = decryptor.next_chunk().unwrap() {
                 read.extend(chunk);
             }
+            // `assert_eq!` would print megabytes.
             assert!(read == images, "{size}");
         }
     }
 
     #[test]
     fn damaged_images_are_detected() {
-        let file = with_images(&vec![7; CHUNK_BYTES + 10]);
+        let last_chunk_bytes = 10;
+        let file = with_images(&vec![7; CHUNK_BYTES + last_chunk_bytes]);
         decrypt(&*file, b"secret").unwrap();
-        let last_chunk_at = file.len() - 10 - TAG_BYTES;
+        let last_chunk_at = file.len() - last_chunk_bytes - TAG_BYTES;
         let mut changed = file.clone();
         changed[last_chunk_at - 1] ^= 1;
         let longer = [&*file, b"x"].concat();

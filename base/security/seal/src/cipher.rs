@@ -1,5 +1,5 @@
-//! XChaCha20-Poly1305 for callers that store nonce and tag themselves. `context` is the associated
-//! data: it is authenticated, but not encrypted.
+//! XChaCha20-Poly1305 for callers that store nonce and tag themselves, instead of using the
+//! envelopes of [`crate::StoreKey`] or [`crate::SealKey`], which contain them.
 
 use chacha20poly1305::{AeadInPlace as _, KeyInit as _, XChaCha20Poly1305};
 
@@ -18,8 +18,9 @@ impl Cipher {
         Self(XChaCha20Poly1305::new(key.into()))
     }
 
-    /// Encrypts content in place, and returns its tag. A nonce must only be used once. The only
-    /// error is content that is too large for the cipher.
+    /// Encrypts content in place, and returns its tag, which also authenticates `context`. A nonce
+    /// must only be used once. Fails only for content beyond the limit of the cipher, 256 GiB. That
+    /// does not occur in practice, so it has no error of its own.
     pub fn encrypt(
         &self,
         nonce: &[u8; NONCE_LEN],
@@ -32,7 +33,7 @@ impl Cipher {
             .map_err(|_| Error::Unopened)
     }
 
-    /// Decrypts content in place. It remains unchanged if the tag does not match.
+    /// Decrypts content in place. It remains unchanged if the tag or `context` does not match.
     pub fn decrypt(
         &self,
         nonce: &[u8; NONCE_LEN],

@@ -35,14 +35,13 @@ impl OpenKey {
         SealKey(self.public)
     }
 
-    pub fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Plain, Error> {
-        let content_len = sealed.len().checked_sub(KEY_LEN + TAG_LEN);
-        let (content, trailer) = sealed.split_at(content_len.ok_or(Error::Unopened)?);
-        let (tag, sender) = trailer.split_first_chunk().ok_or(Error::Unopened)?;
-        let sender: [u8; KEY_LEN] = sender.try_into().map_err(|_| Error::Unopened)?;
-        let sender = PublicKey::from(sender);
+    /// Decrypts an envelope. Fails if it is damaged, or was sealed for another key or context.
+    pub fn open(&self, context: &[u8], envelope: &[u8]) -> Result<Plain, Error> {
+        let (rest, sender_bytes) = envelope.split_last_chunk::<KEY_LEN>().ok_or(Error::Unopened)?;
+        let (ciphertext, tag) = rest.split_last_chunk::<TAG_LEN>().ok_or(Error::Unopened)?;
+        let sender = PublicKey::from(*sender_bytes);
         let shared = self.secret.diffie_hellman(&sender);
-        let mut plain = Zeroizing::new(content.to_vec());
+        let mut plain = Zeroizing::new(ciphertext.to_vec());
         cipher(&shared, &sender, &self.public)?.decrypt(&NONCE, context, &mut plain, tag)?;
         Ok(plain)
     }
@@ -65,7 +64,7 @@ impl SealKey {
         self.0.as_bytes().to_vec()
     }
 
-    /// Encrypts content in place.
+    /// Encrypts content in place, so that no plaintext remains, and returns the envelope.
     ///
     /// # Errors
     /// There are no random bytes, or the public key is weak, which gives [`Error::Unopened`].
@@ -75,10 +74,10 @@ impl SealKey {
         let sender = PublicKey::from(&secret);
         let shared = secret.diffie_hellman(&self.0);
         let tag = cipher(&shared, &sender, &self.0)?.encrypt(&NONCE, context, &mut plain)?;
-        let mut sealed = std::mem::take(&mut *plain);
-        sealed.extend_from_slice(&tag);
-        sealed.extend_from_slice(sender.as_bytes());
-        Ok(sealed)
+        let mut envelope = std::mem::take(&mut *plain);
+        envelope.extend_from_slice(&tag);
+        envelope.extend_from_slice(sender.as_bytes());
+        Ok(envelope)
     }
 }
 

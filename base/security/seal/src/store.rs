@@ -22,20 +22,22 @@ impl StoreKey {
         Ok(Zeroizing::new(bytes.to_vec()))
     }
 
-    /// Encrypts content in place.
+    /// Encrypts content in place, so that no plaintext remains, and returns the envelope.
     pub fn seal(&self, context: &[u8], mut plain: Plain) -> Result<Vec<u8>, Error> {
         let nonce = random::<NONCE_LEN>()?;
         let tag = self.0.encrypt(&nonce, context, &mut plain)?;
-        let mut sealed = std::mem::take(&mut *plain);
-        sealed.extend_from_slice(&tag);
-        sealed.extend_from_slice(&nonce);
-        Ok(sealed)
+        // The buffer now holds ciphertext, which needs no wiping.
+        let mut envelope = std::mem::take(&mut *plain);
+        envelope.extend_from_slice(&tag);
+        envelope.extend_from_slice(&nonce);
+        Ok(envelope)
     }
 
-    pub fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Plain, Error> {
-        let (rest, nonce) = sealed.split_last_chunk().ok_or(Error::Unopened)?;
-        let (content, tag) = rest.split_last_chunk().ok_or(Error::Unopened)?;
-        let mut plain = Zeroizing::new(content.to_vec());
+    /// Decrypts an envelope. Fails if it is damaged, or was sealed with another key or context.
+    pub fn open(&self, context: &[u8], envelope: &[u8]) -> Result<Plain, Error> {
+        let (rest, nonce) = envelope.split_last_chunk().ok_or(Error::Unopened)?;
+        let (ciphertext, tag) = rest.split_last_chunk().ok_or(Error::Unopened)?;
+        let mut plain = Zeroizing::new(ciphertext.to_vec());
         self.0.decrypt(nonce, context, &mut plain, tag)?;
         Ok(plain)
     }
@@ -62,14 +64,15 @@ mod tests {
 
     #[test]
     fn envelope_opens_only_with_its_key_and_context() {
-        let key = StoreKey::try_from(&StoreKey::generate().unwrap()[..]).unwrap();
-        let other_key = StoreKey::try_from(&StoreKey::generate().unwrap()[..]).unwrap();
-        let sealed = key.seal(b"secret x 1", Zeroizing::new(b"hunter2".to_vec())).unwrap();
-        assert_eq!(sealed.len(), b"hunter2".len() + StoreKey::OVERHEAD_BYTES);
-        assert_eq!(key.open(b"secret x 1", &sealed).unwrap().as_slice(), b"hunter2");
-        assert_eq!(key.open(b"secret x 2", &sealed), Err(Error::Unopened));
-        assert_eq!(other_key.open(b"secret x 1", &sealed), Err(Error::Unopened));
-        assert_eq!(key.open(b"", &sealed[..5]), Err(Error::Unopened));
+        let new_key = || StoreKey::try_from(&StoreKey::generate().unwrap()[..]).unwrap();
+        let key = new_key();
+        let other_key = new_key();
+        let envelope = key.seal(b"secret x 1", Zeroizing::new(b"hunter2".to_vec())).unwrap();
+        assert_eq!(envelope.len(), b"hunter2".len() + StoreKey::OVERHEAD_BYTES);
+        assert_eq!(key.open(b"secret x 1", &envelope).unwrap().as_slice(), b"hunter2");
+        assert_eq!(key.open(b"secret x 2", &envelope), Err(Error::Unopened));
+        assert_eq!(other_key.open(b"secret x 1", &envelope), Err(Error::Unopened));
+        assert_eq!(key.open(b"", &envelope[..5]), Err(Error::Unopened));
         assert_eq!(StoreKey::try_from(&[1, 2][..]).unwrap_err(), Error::Key(2));
     }
 }

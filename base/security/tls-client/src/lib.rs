@@ -17,7 +17,7 @@ pub use self::trust::TrustedCertificates;
 
 use self::trust::Verifier;
 
-/// Bundles of trusted CA certificates in Linux distributions. The first existing one is used.
+/// Bundles of trusted CA certificates in Linux distributions. The first readable one is used.
 const SYSTEM_BUNDLES: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -27,7 +27,8 @@ const SYSTEM_BUNDLES: [&str; 6] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// The certificates that the system trusts: `$SSL_CERT_FILE`, or the bundle of the distribution.
+/// The certificates that the system trusts: those in `$SSL_CERT_FILE` if it is readable, or else
+/// the bundle of the distribution. Without either, nothing is trusted.
 #[must_use]
 pub fn system_certificates() -> TrustedCertificates {
     let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
@@ -35,8 +36,8 @@ pub fn system_certificates() -> TrustedCertificates {
     let bundle = candidates.find_map(|path| std::fs::read(path).ok());
     let mut trusted = TrustedCertificates::default();
     let parsed = CertificateDer::pem_slice_iter(bundle.as_deref().unwrap_or_default());
+    // Certificates that are malformed, or that rustls does not support, are skipped.
     for certificate in parsed.filter_map(Result::ok) {
-        // Some bundles contain certificates that rustls does not support. They are skipped.
         let _ = trusted.add(certificate);
     }
     trusted
@@ -46,7 +47,7 @@ pub fn system_certificates() -> TrustedCertificates {
 /// `skip_verify`, it accepts any certificate of the server.
 pub fn config(
     trusted: Arc<TrustedCertificates>,
-    client: Option<Arc<SingleCertAndKey>>,
+    client_certificate: Option<Arc<SingleCertAndKey>>,
     skip_verify: bool,
 ) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -54,12 +55,13 @@ pub fn config(
         algorithms: provider.signature_verification_algorithms,
         trusted: if skip_verify { None } else { Some(trusted) },
     };
+    // Unlike that of rustls, this verifier accepts the self-signed certificates that Docker does.
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    Ok(match client {
-        Some(client) => builder.with_client_cert_resolver(client),
+    Ok(match client_certificate {
+        Some(certificate) => builder.with_client_cert_resolver(certificate),
         None => builder.with_no_client_auth(),
     })
 }

@@ -49,9 +49,9 @@ impl TrustedCertificates {
     /// trusted CA has issued.
     fn accepts_as_exception(&self, der: &CertificateDer<'_>, now: UnixTime) -> bool {
         let Some(certificate) = parse(der) else { return false };
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let is_current =
-            ASN1Time::from_timestamp(now).is_ok_and(|now| certificate.validity().is_valid_at(now));
+        let seconds = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        let is_current = ASN1Time::from_timestamp(seconds)
+            .is_ok_and(|at| certificate.validity().is_valid_at(at));
         let is_for_servers = match certificate.extended_key_usage() {
             Ok(usage) => usage.is_none_or(|usage| usage.value.any || usage.value.server_auth),
             Err(_) => false,

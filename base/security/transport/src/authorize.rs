@@ -131,7 +131,6 @@ pub struct DuplicateRule(pub &'static str);
 
 /// A denied request, as a [`DenialObserver`] receives it.
 pub struct Refused<'a> {
-    /// Name of the operation.
     pub operation: &'a str,
     /// The other end of the connection, even if it forwards the request of another caller.
     pub origin: &'a Origin,
@@ -140,16 +139,17 @@ pub struct Refused<'a> {
 }
 
 /// A callback for each request that the [`Policy`] denies. It is not called for [`Denial::TooMany`]
-/// and [`Denial::UnknownTransport`].
+/// and [`Denial::UnknownTransport`], which end a request before its rule is evaluated.
 pub type DenialObserver = Arc<dyn Fn(Refused<'_>) + Send + Sync>;
 
 /// Decides about requests by their rule, the status of the caller's certificate, and rate limits.
 /// Every front end (gRPC, or Docker's API) calls it with the name of the operation.
 pub struct Policy {
     rules: HashMap<&'static str, &'static [Caller]>,
+    /// The source of the cluster to which this node belongs.
     tls: Tls,
     /// Looks up whether the holder of a certificate was removed or demoted.
-    registry: Registry,
+    certificate_status: Registry,
     rates: Rates,
     observer: Option<DenialObserver>,
 }
@@ -157,12 +157,11 @@ pub struct Policy {
 impl Policy {
     /// Creates a policy with these rules. Operations without a rule are denied to all callers.
     ///
-    /// `tls` determines the cluster to which this node belongs. `registry` is called for each
-    /// request from a caller with a certificate.
+    /// `certificate_status` is called for each request from a caller with a certificate.
     pub fn new(
         rules: impl IntoIterator<Item = Rule>,
         tls: Tls,
-        registry: Registry,
+        certificate_status: Registry,
     ) -> Result<Self, DuplicateRule> {
         let mut by_name = HashMap::new();
         for (operation, callers) in rules {
@@ -170,7 +169,13 @@ impl Policy {
                 return Err(DuplicateRule(operation));
             }
         }
-        Ok(Self { rules: by_name, tls, registry, rates: Rates::default(), observer: None })
+        Ok(Self {
+            rules: by_name,
+            tls,
+            certificate_status,
+            rates: Rates::default(),
+            observer: None,
+        })
     }
 
     /// Sets the callback for denied requests.
@@ -192,13 +197,14 @@ impl Policy {
         if !self.rates.allow(&direct, Instant::now()) {
             return Err(Denial::TooMany);
         }
+        // The header is removed, so that handlers only see the checked `Origin`.
         let forwarded = request.headers_mut().remove(FORWARD_KEY);
         let access = decision::AccessRequest {
             operation,
             rules: &self.rules,
             own_cluster: self.tls.identity().map(|identity| identity.cluster_id()),
             now: Timestamp::now(),
-            registry: &*self.registry,
+            certificate_status: &*self.certificate_status,
         };
         let decided = access.decide(direct, forwarded.as_ref());
         if let (Err(denial), Some(observer)) = (&decided, &self.observer) {
@@ -213,17 +219,17 @@ impl Policy {
 /// The origin according to the connection, before any header is evaluated. Also marks a TLS
 /// connection as used, so that it is not closed as idle.
 fn connection_origin(extensions: &http::Extensions) -> Result<Origin, Denial> {
-    let direct = |peer, remote_addr| Origin { peer, remote_addr, forwarded_by: None };
-    if let Some(conn) = extensions.get::<ConnInfo>() {
-        conn.note_request();
-        let peer = match conn.peer {
+    let origin_of = |peer, remote_addr| Origin { peer, remote_addr, forwarded_by: None };
+    if let Some(connection) = extensions.get::<ConnInfo>() {
+        connection.note_request();
+        let peer = match connection.peer {
             None => CallerIdentity::Anonymous,
             Some(PeerCertificate::Node(node)) => CallerIdentity::Node(node),
             Some(PeerCertificate::Client(client)) => CallerIdentity::Client(client),
         };
-        Ok(direct(peer, Some(conn.remote_addr)))
+        Ok(origin_of(peer, Some(connection.remote_addr)))
     } else if let Some(local) = extensions.get::<UnixPeer>() {
-        Ok(direct(CallerIdentity::Local(*local), None))
+        Ok(origin_of(CallerIdentity::Local(*local), None))
     } else {
         Err(Denial::UnknownTransport)
     }
@@ -238,11 +244,11 @@ mod tests {
     fn front_ends_authorize_operations_by_any_name() {
         let rules: [Rule; 2] =
             [("ContainerList", &[Caller::Local]), ("SwarmUnlock", &[Caller::Manager])];
-        let registry: Registry = Arc::new(|_| CertificateStatus::Good);
-        let policy = Policy::new(rules, Tls::new(None).unwrap(), registry).unwrap();
+        let certificate_status: Registry = Arc::new(|_| CertificateStatus::Good);
+        let without_identity = Tls::new(None).unwrap();
+        let policy = Policy::new(rules, without_identity, certificate_status).unwrap();
         let mut request = http::Request::new(());
-        let denial = policy.authorize("ContainerList", &mut request);
-        assert_eq!(denial, Err(Denial::UnknownTransport));
+        assert_eq!(policy.authorize("ContainerList", &mut request), Err(Denial::UnknownTransport));
         let peer = UnixPeer { uid: 0, gid: 0, pid: 1, is_allowed: true };
         request.extensions_mut().insert(peer);
         assert_eq!(policy.authorize("ContainerList", &mut request), Ok(()));

@@ -28,12 +28,14 @@ impl<S, I> Connection<S, I> {
     /// writes, a server that only sends would never notice.
     fn check_open(&self) -> io::Result<()> {
         match &self.guard {
-            Some(guard) if guard.state().is_closed() => {
-                Err(io::ErrorKind::ConnectionAborted.into())
-            }
+            Some(guard) if guard.state().is_closed() => Err(closed_error()),
             Some(_) | None => Ok(()),
         }
     }
+}
+
+fn closed_error() -> io::Error {
+    io::ErrorKind::ConnectionAborted.into()
 }
 
 impl<S, I: Clone + Send + Sync + 'static> Connected for Connection<S, I> {
@@ -50,9 +52,10 @@ impl<S: AsyncRead + Unpin, I: Unpin> AsyncRead for Connection<S, I> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // The waker is registered, so that closing the connection wakes a pending read.
         let guard = self.guard.as_ref();
         if guard.is_some_and(|guard| guard.state().is_closed_or_register(cx.waker())) {
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            return Poll::Ready(Err(closed_error()));
         }
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }

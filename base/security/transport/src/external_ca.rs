@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use http::{Method, Request, Uri, header};
+use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
@@ -20,6 +20,7 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
 /// Signing profile for cross-signing a root CA, as in SwarmKit (`ExternalCrossSignProfile`).
 const CROSS_SIGN_PROFILE: &str = "CA";
+const HTTPS_PORT: u16 = 443;
 
 /// An error of an external CA.
 #[derive(Debug, thiserror::Error)]
@@ -104,7 +105,8 @@ impl ExternalCa<'_> {
         csr_pem: &str,
         subject: &Subject,
     ) -> Result<String, ExternalError> {
-        // Peers verify the role and the node ID as DNS names. Only managers get `CA_NAME`.
+        // Peers verify the role and the node ID as DNS names. The cluster's own root CA also gives
+        // managers its name, as SwarmKit does.
         let unit = organizational_unit(subject.role);
         let node_id = subject.node_id.to_string();
         let mut hosts = vec![unit.to_owned(), node_id.clone()];
@@ -120,7 +122,7 @@ impl ExternalCa<'_> {
                 names: vec![RequestedName { organization: subject.cluster_id.to_string(), unit }],
             }),
         };
-        self.post(tls, &sign_request).await
+        self.with_timeout(self.post(tls, &sign_request)).await
     }
 
     /// Requests that this CA signs the key of another root CA, so that nodes that trust this one
@@ -132,21 +134,13 @@ impl ExternalCa<'_> {
             hosts: vec![],
             subject: None,
         };
-        self.post(tls, &sign_request).await
+        self.with_timeout(self.post(tls, &sign_request)).await
     }
 
     /// Checks that the CA is reachable and has a trusted certificate.
     pub async fn check_reachable(&self, tls: &Tls) -> Result<(), ExternalError> {
         let uri = address(self.url)?;
         self.with_timeout(self.connect(tls, &uri)).await.map(drop)
-    }
-
-    async fn post(
-        &self,
-        tls: &Tls,
-        sign_request: &SignRequest<'_>,
-    ) -> Result<String, ExternalError> {
-        self.with_timeout(self.exchange(tls, sign_request)).await
     }
 
     async fn with_timeout<T>(
@@ -162,71 +156,75 @@ impl ExternalCa<'_> {
         tls: &Tls,
         uri: &Uri,
     ) -> Result<tokio_rustls::client::TlsStream<tokio::net::TcpStream>, ExternalError> {
-        let host = uri.host().unwrap_or_default();
-        let port = uri.port_u16().unwrap_or(443);
-        let connected = tls.connect_https(host, port, &self.roots).await;
-        connected.map_err(|source| ExternalError::Connect { url: self.url.to_owned(), source })
+        let host = uri.host().expect("`address` has checked the host");
+        let port = uri.port_u16().unwrap_or(HTTPS_PORT);
+        tls.connect_https(host, port, &self.roots)
+            .await
+            .map_err(|source| ExternalError::Connect { url: self.url.to_owned(), source })
     }
 
-    async fn exchange(
+    /// Sends a request on a new connection, and returns the certificate in the response.
+    async fn post(
         &self,
         tls: &Tls,
         sign_request: &SignRequest<'_>,
     ) -> Result<String, ExternalError> {
-        let failed = |why: String| ExternalError::Request { url: self.url.to_owned(), why };
-        let refused = |why: String| ExternalError::Refused { url: self.url.to_owned(), why };
         let uri = address(self.url)?;
         let stream = self.connect(tls, &uri).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
-            .map_err(|error| failed(error.to_string()))?;
-        let body = serde_json::to_vec(sign_request).map_err(|error| failed(error.to_string()))?;
-        let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let request = Request::builder()
-            .method(Method::POST)
-            .uri(path)
-            .header(header::HOST, uri.authority().map_or("", |authority| authority.as_str()))
-            .header(header::CONTENT_TYPE, "application/json")
-            .header(header::CONNECTION, "close")
-            .body(Full::new(Bytes::from(body)))
-            .map_err(|error| failed(error.to_string()))?;
-        let response = async {
+            .map_err(|error| self.failed(error))?;
+        let json = serde_json::to_vec(sign_request).map_err(|error| self.failed(error))?;
+        let request = post_request(&uri, json).map_err(|error| self.failed(error))?;
+        let exchange = async {
             let response =
-                sender.send_request(request).await.map_err(|error| failed(error.to_string()))?;
+                sender.send_request(request).await.map_err(|error| self.failed(error))?;
             let status = response.status();
-            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-                .collect()
-                .await
-                .map_err(|error| failed(error.to_string()))?;
-            Ok((status, body.to_bytes()))
+            let limited = Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
+            let collected = limited.collect().await.map_err(|error| self.failed(error))?;
+            Ok::<_, ExternalError>((status, collected.to_bytes()))
         };
         // hyper transfers data only while `connection` is polled. If it ends first, the response
         // can still be complete.
         let (status, body) = {
-            tokio::pin!(response, connection);
+            tokio::pin!(exchange, connection);
             tokio::select! {
-                response = &mut response => response?,
+                result = &mut exchange => result?,
                 ended = &mut connection => {
-                    ended.map_err(|error| failed(error.to_string()))?;
-                    response.await?
+                    ended.map_err(|error| self.failed(error))?;
+                    exchange.await?
                 }
             }
         };
-        parse_certificate(&body).map_err(|reason| refused(format!("{status}{reason}")))
+        parse_certificate(status, &body)
+            .map_err(|why| ExternalError::Refused { url: self.url.to_owned(), why })
+    }
+
+    fn failed(&self, error: impl std::fmt::Display) -> ExternalError {
+        ExternalError::Request { url: self.url.to_owned(), why: error.to_string() }
     }
 }
 
-/// The certificate in a response. The error starts with punctuation, because the caller appends it
-/// to the HTTP status.
-fn parse_certificate(body: &[u8]) -> Result<String, String> {
-    let response: SignResponse =
-        serde_json::from_slice(body).map_err(|error| format!(", invalid response: {error}"))?;
+fn post_request(uri: &Uri, json: Vec<u8>) -> http::Result<Request<Full<Bytes>>> {
+    Request::builder()
+        .method(Method::POST)
+        .uri(uri.path_and_query().map_or("/", |path| path.as_str()))
+        .header(header::HOST, uri.authority().expect("`address` has checked the host").as_str())
+        .header(header::CONTENT_TYPE, "application/json")
+        .header(header::CONNECTION, "close")
+        .body(Full::new(Bytes::from(json)))
+}
+
+/// The certificate in a response, or else the HTTP status with the reason.
+fn parse_certificate(status: StatusCode, body: &[u8]) -> Result<String, String> {
+    let response: SignResponse = serde_json::from_slice(body)
+        .map_err(|error| format!("{status}, invalid response: {error}"))?;
     match response.result {
         Some(result) if response.success => Ok(result.certificate),
         Some(_) | None => {
             let errors = response.errors.into_iter().flatten();
             let messages: Vec<_> = errors.map(|error| error.message).collect();
-            Err(format!(": {}", messages.join(", ")))
+            Err(format!("{status}: {}", messages.join(", ")))
         }
     }
 }
@@ -234,7 +232,7 @@ fn parse_certificate(body: &[u8]) -> Result<String, String> {
 /// Parses the URL of an external CA.
 pub fn address(url: &str) -> Result<Uri, ExternalError> {
     let invalid_url = |why: String| ExternalError::Url { url: url.to_owned(), why };
-    let uri: Uri = url.parse().map_err(|error| invalid_url(format!("{error}")))?;
+    let uri = url.parse::<Uri>().map_err(|error| invalid_url(error.to_string()))?;
     if uri.scheme_str() != Some("https") || uri.host().is_none_or(str::is_empty) {
         return Err(invalid_url("expected https://HOST[:PORT]/PATH".to_owned()));
     }
@@ -243,11 +241,11 @@ pub fn address(url: &str) -> Result<Uri, ExternalError> {
 
 #[cfg(test)]
 mod tests {
-    use super::parse_certificate;
+    use super::{StatusCode, parse_certificate};
 
     #[test]
     fn responses_are_read() {
-        let invalid = ", invalid response: expected value at line 1 column 1";
+        let invalid = "200 OK, invalid response: expected value at line 1 column 1";
         for (body, expected) in [
             (
                 r#"{"success":true,"result":{"certificate":"pem"},"errors":[],"messages":[]}"#,
@@ -256,11 +254,11 @@ mod tests {
             (r#"{"success":true,"result":{"certificate":"pem"},"errors":null}"#, Ok("pem")),
             (
                 r#"{"success":false,"result":null,"errors":[{"code":1,"message":"no"}]}"#,
-                Err(": no"),
+                Err("200 OK: no"),
             ),
             ("<html>", Err(invalid)),
         ] {
-            let found = parse_certificate(body.as_bytes());
+            let found = parse_certificate(StatusCode::OK, body.as_bytes());
             assert_eq!(found.as_deref().map_err(String::as_str), expected);
         }
     }

@@ -4,6 +4,7 @@
 //! - [`Tls`] holds the node's key and certificate, and replaces them without a restart.
 //! - [`authorize`] checks the caller's permissions for every operation of gRPC and Docker's API.
 //! - [`external_ca`] requests certificates from CAs outside the cluster.
+//! - [`subscriber`] maps an IP address to the network that limits count as one caller.
 //!
 //! The streams returned by [`tls::incoming`] and [`unix::incoming`] contain one async task per open
 //! handshake. Dropping the stream cancels them.

@@ -15,31 +15,32 @@ use crate::connection::Connection;
 mod groups;
 
 /// Delay after a failed `accept`, usually because file descriptors are exhausted.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Users that may use the socket: root, the daemon's own user, and the members of an optional
 /// group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access {
     own_uid: u32,
-    gid: Option<u32>,
+    allowed_gid: Option<u32>,
 }
 
 impl Access {
-    /// Creates the rules for a daemon that runs as `own_uid`. `gid` is the allowed group, if any.
+    /// Creates the rules for a daemon that runs as `own_uid`.
     #[must_use]
-    pub fn new(own_uid: u32, gid: Option<u32>) -> Self {
-        Self { own_uid, gid }
+    pub fn new(own_uid: u32, allowed_gid: Option<u32>) -> Self {
+        Self { own_uid, allowed_gid }
     }
 
     /// Creates the rules for this process.
     #[must_use]
-    pub fn of_this_process(gid: Option<u32>) -> Self {
-        Self::new(rustix::process::geteuid().as_raw(), gid)
+    pub fn of_this_process(allowed_gid: Option<u32>) -> Self {
+        Self::new(rustix::process::geteuid().as_raw(), allowed_gid)
     }
 
     fn allows(self, uid: u32, gids: &[u32]) -> bool {
-        uid == 0 || uid == self.own_uid || self.gid.is_some_and(|gid| gids.contains(&gid))
+        let is_in_group = self.allowed_gid.is_some_and(|gid| gids.contains(&gid));
+        uid == 0 || uid == self.own_uid || is_in_group
     }
 }
 
@@ -56,7 +57,7 @@ pub struct UnixPeer {
 }
 
 /// A connection on the local socket.
-pub type UnixConn = Connection<UnixStream, UnixPeer>;
+pub type UnixConnection = Connection<UnixStream, UnixPeer>;
 
 impl UnixPeer {
     /// Reads the credentials from the kernel, and checks them against `access`.
@@ -65,6 +66,7 @@ impl UnixPeer {
         let uid = credentials.uid();
         let gid = credentials.gid();
         let pid = credentials.pid().and_then(|pid| u32::try_from(pid).ok()).unwrap_or(0);
+        // The supplementary groups do not have to include the primary one.
         let mut gids = groups::of_peer(stream)?;
         gids.push(gid);
         Ok(Self { uid, gid, pid, is_allowed: access.allows(uid, &gids) })
@@ -74,17 +76,18 @@ impl UnixPeer {
 /// Creates the socket with mode 0600, or 0660 if there is a group. Replaces the socket of a
 /// previous daemon.
 ///
-/// The socket is only renamed to `path` after its mode is set. The caller must hold the lock on the
-/// daemon's state directory, which ensures that no other daemon is running.
-pub fn bind(path: &Path, gid: Option<u32>) -> io::Result<UnixListener> {
+/// The socket is only renamed to `path` after its mode is set, so that clients never find it with
+/// the default mode. The caller must hold the lock on the state directory, against other daemons.
+pub fn bind(path: &Path, allowed_gid: Option<u32>) -> io::Result<UnixListener> {
     let temporary_path = path.with_added_extension("tmp");
+    // A daemon that crashed before the rename has left this file.
     match std::fs::remove_file(&temporary_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
     }
     let listener = UnixListener::bind(&temporary_path)?;
     let mut mode = Mode::RUSR | Mode::WUSR;
-    if let Some(gid) = gid {
+    if let Some(gid) = allowed_gid {
         chown(&temporary_path, None, Some(Gid::from_raw(gid)))?;
         mode |= Mode::RGRP | Mode::WGRP;
     }
@@ -98,7 +101,7 @@ pub fn incoming(
     listener: UnixListener,
     access: Access,
     shutdown: CancellationToken,
-) -> impl Stream<Item = io::Result<UnixConn>> + Send {
+) -> impl Stream<Item = io::Result<UnixConnection>> + Send {
     futures::stream::unfold((listener, shutdown), move |(listener, shutdown)| async move {
         let connection = tokio::select! {
             () = shutdown.cancelled() => return None,
@@ -108,16 +111,17 @@ pub fn incoming(
     })
 }
 
-async fn accept(listener: &UnixListener, access: Access) -> UnixConn {
+async fn accept(listener: &UnixListener, access: Access) -> UnixConnection {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => match UnixPeer::of(&stream, access) {
-                Ok(info) => return Connection { stream, info, guard: None },
+                // Only TLS connections have a guard, because local ones are not limited.
+                Ok(peer) => return Connection { stream, info: peer, guard: None },
                 Err(error) => tracing::debug!(%error, "failed to identify local client"),
             },
             Err(error) => {
                 tracing::warn!(%error, "failed to accept local connection");
-                sleep(ACCEPT_RETRY).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Allocation and conflicts, and continuation by a new leader.
+//! Helpers for the tests of allocations in the submodules, and a test of virtual IPs.
 
 mod addresses;
 mod networks;
@@ -6,21 +6,18 @@ mod ports;
 
 use std::sync::Arc;
 
-use types::network::{AddressPool, Endpoint, NetworkAttachment, VirtualIp};
+use types::network::{AddressPool, Endpoint, NetworkAttachment, VNI_MIN, VirtualIp};
 use types::{Meta, NetworkSpec, Node, NodeId, TaskState, TaskStatus, Timestamp, Version};
 
 use super::*;
 use crate::{Action, ObjectId, Refusal, State, Transaction, codec};
 
+#[derive(Default)]
 struct World {
     state: State,
 }
 
 impl World {
-    fn new() -> Self {
-        Self { state: State::default() }
-    }
-
     fn apply(&mut self, actions: Vec<Action>) -> Result<(), Refusal> {
         let version = Version { index: self.state.version().index + 1 };
         let now = Timestamp::from_secs(1);
@@ -31,7 +28,7 @@ impl World {
         self.apply(objects.into_iter().map(Action::Create).collect()).unwrap();
     }
 
-    /// Applies an action that must be rejected, and returns the message.
+    /// Applies an action that must be refused. Returns the message, which is in the field `object`.
     fn refusal(&mut self, action: Action) -> String {
         self.apply(vec![action]).unwrap_err().object
     }
@@ -44,7 +41,7 @@ fn network(id: u128, name: &str, subnet: &str) -> Network {
         id: NetworkId::from_number(id),
         meta: Meta::default(),
         spec: NetworkSpec { name: name.into(), ..NetworkSpec::default() },
-        subnets: vec![Subnet { subnet, gateway, vni: 4096 }],
+        subnets: vec![Subnet { subnet, gateway, vni: VNI_MIN }],
     }
 }
 
@@ -54,23 +51,28 @@ fn ingress(id: u128, subnet: &str) -> Network {
     network
 }
 
-fn published(port: u16, target: u16, mode: PublishMode) -> PublishedPort {
-    PublishedPort { published_port: port, target_port: target, mode, ..PublishedPort::default() }
+fn published(published_port: u16, target_port: u16, mode: PublishMode) -> PublishedPort {
+    PublishedPort { published_port, target_port, mode, ..PublishedPort::default() }
 }
 
-fn service(id: u128, networks: &[u128], ports: Vec<PublishedPort>) -> Service {
-    types::testing::service_on(id, networks, &ports)
+/// The service named `s{id}`, whose tasks use the networks with these IDs.
+fn service(id: u128, network_ids: &[u128], ports: Vec<PublishedPort>) -> Service {
+    types::testing::service_on(id, network_ids, &ports)
 }
 
 fn task(id: u128) -> Task {
     Task { service_name: "s1".into(), ..types::testing::task(id) }
 }
 
-fn allocate(task: u128, network: u128, address: &str) -> Action {
+fn remove(id: ObjectId) -> Action {
+    Action::Remove { id, version: None }
+}
+
+fn allocate(task_id: u128, network_id: u128, address: &str) -> Action {
     Action::TaskAllocate {
-        task: TaskId::from_number(task),
+        task: TaskId::from_number(task_id),
         attachments: vec![NetworkAttachment {
-            network: NetworkId::from_number(network),
+            network: NetworkId::from_number(network_id),
             addresses: vec![address.parse().unwrap()],
             aliases: vec![],
         }],
@@ -89,7 +91,7 @@ fn node(id: u128) -> Node {
 
 #[test]
 fn virtual_ip_belongs_to_one_service() {
-    let mut world = World::new();
+    let mut world = World::default();
     let first = service(1, &[1], vec![]);
     let second = service(2, &[1], vec![]);
     world.create(vec![

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use types::ContainerSpec;
 use types::secret::{ContentId, ContentUse, ContentVersion};
 
-use super::{Checked, Step};
+use super::{Checked, Draft};
 use crate::{Object, ObjectId, RefusalReason};
 
-/// Adds the stored data to all versions of a changed secret or config that have none.
+/// Completes an update of a secret or config. To keep proposals small, it omits the data of the
+/// versions that are already stored.
 pub(super) fn with_stored_data(object: Object, old: &Object) -> Checked<Object> {
     let id = object.id();
     let completed = match (object, old) {
@@ -23,41 +24,47 @@ pub(super) fn with_stored_data(object: Object, old: &Object) -> Checked<Object> 
         }
         (object, _) => Some(object),
     };
-    completed.ok_or_else(|| (RefusalReason::Malformed, id.to_string()))
+    completed.ok_or_else(|| malformed(id))
+}
+
+fn malformed(id: impl std::fmt::Display) -> (RefusalReason, String) {
+    (RefusalReason::Malformed, id.to_string())
 }
 
 /// Returns false if a version has no data and none is stored.
 fn fill_in_data(versions: &mut [ContentVersion], stored: &[ContentVersion]) -> bool {
     for version in versions.iter_mut().filter(|version| version.data.is_empty()) {
-        match stored.iter().find(|known| known.number == version.number) {
-            Some(stored) => version.clone_from(stored),
+        match stored.iter().find(|old| old.number == version.number) {
+            Some(old) => version.clone_from(old),
             None => return false,
         }
     }
     true
 }
 
-impl Step {
+impl Draft {
     /// Services may only reference existing versions, and referenced versions cannot be removed.
     pub(super) fn check_references(&self, object: &Object) -> Checked {
         match object {
             Object::Service(service) => {
-                let mut uses = service.spec.task.container.contents();
-                match uses.find(|reference| !self.version_exists(reference)) {
-                    Some(missing) => Err((
-                        RefusalReason::NotFound,
-                        format!("{} {}", missing.id.kind(), missing.name),
-                    )),
-                    None => Ok(()),
+                let mut references = service.spec.task.container.contents();
+                let missing = references.find(|reference| !self.version_exists(reference));
+                let Some(missing) = missing else { return Ok(()) };
+                Err((RefusalReason::NotFound, format!("{} {}", missing.id.kind(), missing.name)))
+            }
+            // A secret with a driver stores no versions, so none can be lost.
+            Object::Secret(secret) if secret.spec.driver.is_some() => {
+                if secret.versions.is_empty() {
+                    Ok(())
+                } else {
+                    Err(malformed(ContentId::Secret(secret.id)))
                 }
             }
             Object::Secret(secret) => {
-                let id = ContentId::Secret(secret.id);
-                self.check_versions(id, secret.spec.driver.is_some(), &secret.versions)
+                self.check_versions(ContentId::Secret(secret.id), &secret.versions)
             }
             Object::Config(config) => {
-                let has_driver = false;
-                self.check_versions(ContentId::Config(config.id), has_driver, &config.versions)
+                self.check_versions(ContentId::Config(config.id), &config.versions)
             }
             Object::Node(_)
             | Object::Task(_)
@@ -68,7 +75,7 @@ impl Step {
         }
     }
 
-    /// Secrets and configs that a service references cannot be removed, as in Swarm.
+    /// A content cannot be removed while a service, or a route for its certificate, uses it.
     pub(super) fn check_unused(&self, id: ObjectId) -> Checked {
         let content = match id {
             ObjectId::Secret(id) => ContentId::Secret(id),
@@ -81,8 +88,9 @@ impl Step {
             | ObjectId::Stack(_)
             | ObjectId::Certificate(_) => return Ok(()),
         };
-        let refers = |spec: &ContainerSpec| spec.contents().any(|used| used.id == content);
-        // During a canary or blue-green deployment, the stable spec is the previous one.
+        let refers =
+            |spec: &ContainerSpec| spec.contents().any(|reference| reference.id == content);
+        // During a canary or blue-green deployment, the tasks of the previous spec still run too.
         let mut specs =
             self.state.services().flat_map(|service| [&service.spec, service.stable_spec()]);
         if specs.any(|spec| refers(&spec.task.container))
@@ -107,31 +115,24 @@ impl Step {
 
     /// Versions must remain available if a service needs them, now or for a rollback, or if an
     /// active task uses them.
-    fn check_versions(
-        &self,
-        id: ContentId,
-        has_driver: bool,
-        versions: &[ContentVersion],
-    ) -> Checked {
+    fn check_versions(&self, id: ContentId, versions: &[ContentVersion]) -> Checked {
         let is_ordered = versions.windows(2).all(|pair| pair[0].number < pair[1].number);
-        // A secret with a driver stores no versions, and all other contents have at least one.
-        if !is_ordered || versions.is_empty() != has_driver {
-            return Err((RefusalReason::Malformed, id.to_string()));
+        if !is_ordered || versions.is_empty() {
+            return Err(malformed(id));
         }
         let uses_dropped_version = |spec: &ContainerSpec| {
-            spec.contents().any(|used| {
-                used.id == id
-                    && !has_driver
-                    && !versions.iter().any(|kept| kept.number == used.version)
+            spec.contents().any(|reference| {
+                reference.id == id && !versions.iter().any(|kept| kept.number == reference.version)
             })
         };
-        let is_needed = self.state.services().any(|service| {
+        let is_needed_by_service = self.state.services().any(|service| {
             let previous = service.previous_spec.as_ref();
             uses_dropped_version(&service.spec.task.container)
                 || previous.is_some_and(|spec| uses_dropped_version(&spec.task.container))
         });
         let mut live_tasks = self.state.tasks().filter(|task| !task.status.state.is_terminal());
-        if is_needed || live_tasks.any(|task| uses_dropped_version(&task.spec.container)) {
+        if is_needed_by_service || live_tasks.any(|task| uses_dropped_version(&task.spec.container))
+        {
             return Err((RefusalReason::InUse, id.to_string()));
         }
         Ok(())

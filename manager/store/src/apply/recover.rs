@@ -1,39 +1,43 @@
-//! Replaces all managers with a single one.
+//! Replaces all managers with a single one, after a loss of quorum or from a backup.
+
+use std::time::Duration;
 
 use types::node::ManagerStatus;
-use types::{Cluster, Node, NodeId, NodeRole, Timestamp};
+use types::{Node, NodeId, NodeRole};
 
-use super::{Checked, Step};
+use super::{Checked, Draft};
 use crate::{Kind, Object, ObjectId, RefusalReason};
 
-impl Step {
-    /// Makes `id` the only manager, and records when this happened.
-    pub(super) fn recover(&mut self, id: NodeId, member: &ManagerStatus) -> Checked {
-        let missing = |object: String| (RefusalReason::NotFound, object);
-        let cluster =
-            self.state.cluster.clone().ok_or_else(|| missing(Kind::Cluster.to_string()))?;
-        if self.state.node(id).is_none() {
-            return Err(missing(ObjectId::Node(id).to_string()));
+impl Draft {
+    /// Makes `survivor` the only manager, with the Raft ID and the address in `member`.
+    pub(super) fn recover(&mut self, survivor: NodeId, member: &ManagerStatus) -> Checked {
+        let not_found = |object: String| Err((RefusalReason::NotFound, object));
+        let Some(mut cluster) = self.state.cluster.as_deref().cloned() else {
+            return not_found(Kind::Cluster.to_string());
+        };
+        if self.state.node(survivor).is_none() {
+            return not_found(ObjectId::Node(survivor).to_string());
         }
-        let mut cluster = Cluster::clone(&cluster);
         let access = &mut cluster.access;
         // The time must increase with each recovery, even if a former manager's clock was ahead.
-        access.recovered_at = self.now.max(Timestamp(access.recovered_at.0 + 1));
+        access.recovered_at = self.now.max(access.recovered_at.plus(Duration::from_nanos(1)));
         let nodes: Vec<_> = self.state.nodes().cloned().collect();
-        for node in nodes {
-            let is_manager = node.spec.role == NodeRole::Manager
-                || node.role == NodeRole::Manager
-                || node.manager_status.is_some();
-            if node.id != id && !is_manager {
+        for stored in nodes {
+            // These fields differ while a promotion or demotion is in progress.
+            let is_manager = stored.spec.role == NodeRole::Manager
+                || stored.role == NodeRole::Manager
+                || stored.manager_status.is_some();
+            let stays_manager = stored.id == survivor;
+            if !stays_manager && !is_manager {
                 continue;
             }
-            let mut node = Node::clone(&node);
-            let stays_manager = node.id == id;
+            let mut node = Node::clone(&stored);
             let role = if stays_manager { NodeRole::Manager } else { NodeRole::Worker };
             node.spec.role = role;
             node.role = role;
             node.manager_status = stays_manager.then(|| member.clone());
             if !stays_manager {
+                // Its manager certificate loses its rights, and must be replaced.
                 node.certificate.renew_now = true;
                 access.demoted.insert(node.id, self.now);
             }

@@ -2,26 +2,25 @@
 
 use proto::ConvertError;
 use proto::store as wire;
+use proto::store::action::Action as Wire;
 use types::{TaskId, TaskState, Version};
 
 use super::{DecodeError, convert_all, object_from_wire, object_to_wire, parse_id, required};
 use crate::{Action, ObjectId};
 
+/// The encoded version of a removal that applies to any version.
+const ANY_VERSION: u64 = 0;
+
 #[expect(clippy::too_many_lines, reason = "one arm for each action")]
 pub(super) fn action_to_wire(action: &Action) -> wire::Action {
-    use wire::action::Action as Wire;
-    let action = match action {
+    let encoded = match action {
         Action::Create(object) => Wire::Create(Box::new(object_to_wire(object))),
         Action::Update(object) => Wire::Update(Box::new(object_to_wire(object))),
-        Action::Remove { id, version } => {
-            // On the wire, version 0 stands for any version.
-            let version = version.map_or(0, |version| version.index);
-            Wire::Remove(wire::Removal {
-                kind: wire::Kind::from(id.kind()).into(),
-                id: id.text().to_owned(),
-                version,
-            })
-        }
+        Action::Remove { id, version } => Wire::Remove(wire::Removal {
+            kind: wire::Kind::from(id.kind()).into(),
+            id: id.text().to_owned(),
+            version: version.map_or(ANY_VERSION, |version| version.index),
+        }),
         Action::TaskStatus { task, status } => Wire::TaskStatus(wire::TaskStatusReport {
             task_id: task.to_string(),
             status: Some(status.into()),
@@ -64,7 +63,7 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
         }),
         Action::Rollout { service, version, rollout } => {
             // Older daemons do not know the field `rollout`, and fail on an empty action. So they
-            // get one that has no effect: desired states only increase, and NEW is the lowest.
+            // get one without effect on any task: desired states only rise, and NEW is the lowest.
             let no_op = Action::TaskDesired { task: TaskId::MIN, desired: TaskState::New };
             return wire::Action {
                 rollout: Some(wire::ServiceRollout {
@@ -86,11 +85,11 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
             Wire::Recover(wire::Recovery { node_id: node.to_string(), member: Some(member.into()) })
         }
     };
-    wire::Action { action: Some(action), rollout: None }
+    wire::Action { action: Some(encoded), rollout: None }
 }
 
 pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeError> {
-    use wire::action::Action as Wire;
+    // With a rollout, `action` is only a placeholder for older daemons.
     if let Some(rollout) = message.rollout {
         return rollout_from_wire(rollout);
     }
@@ -98,7 +97,8 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
         Wire::Create(object) => Action::Create(object_from_wire(*object)?),
         Wire::Update(object) => Action::Update(object_from_wire(*object)?),
         Wire::Remove(removal) => {
-            let version = (removal.version != 0).then_some(Version { index: removal.version });
+            let index = removal.version;
+            let version = (index != ANY_VERSION).then_some(Version { index });
             let id = ObjectId::parse(removal.kind().into(), &removal.id)
                 .map_err(|error| ConvertError::new("id", error.to_string()))?;
             Action::Remove { id, version }

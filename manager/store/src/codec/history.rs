@@ -6,7 +6,7 @@ use types::deployment::Deployment;
 use types::{ServiceId, StackId};
 
 use crate::earlier::Earlier;
-use crate::{ObjectId, State};
+use crate::{Kind, ObjectId, State};
 
 pub(super) fn encode_histories(state: &State) -> Vec<wire::History> {
     let histories = state.histories.iter().map(|(id, history)| wire::History {
@@ -27,24 +27,23 @@ fn encode_deployment(earlier: &Earlier) -> wire::EarlierDeployment {
 
 /// Adds a history to the state. Returns `None` if it is invalid.
 pub(super) fn decode_history(state: &mut State, message: wire::History) -> Option<()> {
-    let is_stack = message.is_stack;
-    let id = if is_stack {
+    let id = if message.is_stack {
         ObjectId::Stack(message.id.parse::<StackId>().ok()?)
     } else {
         ObjectId::Service(message.id.parse::<ServiceId>().ok()?)
     };
-    let entries = message.deployments.into_iter();
     let history: Option<Vec<Earlier>> =
-        entries.map(|entry| decode_deployment(entry, is_stack)).collect();
+        message.deployments.into_iter().map(|entry| decode_deployment(entry, id.kind())).collect();
     state.histories.insert(id, history?.into());
     Some(())
 }
 
-fn decode_deployment(message: wire::EarlierDeployment, is_stack: bool) -> Option<Earlier> {
+fn decode_deployment(message: wire::EarlierDeployment, owner_kind: Kind) -> Option<Earlier> {
     let outcome = message.outcome().into();
     let deployment = Deployment::try_from(message.deployment?).ok()?;
     let earlier = Earlier::new(deployment, outcome).with_settings(message.settings);
-    let specs = if is_stack {
+    // The references to images and contents are not stored, but derived from the settings.
+    let specs = if owner_kind == Kind::Stack {
         earlier.objects().unwrap_or_default().services
     } else {
         Vec::from_iter(earlier.spec())

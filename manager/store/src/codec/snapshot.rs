@@ -14,7 +14,7 @@ use types::feature_level::{SHARED_SPEC_LEVEL, check_support};
 use types::{Service, ServiceId, Task, TaskSpec, Version};
 
 use super::history::{decode_history, encode_histories};
-use super::{DecodeError, object_from_wire, object_to_wire, parse, parse_id};
+use super::{DecodeError, object_from_wire, object_to_wire, parse_field, parse_id};
 use crate::cores::in_parts;
 use crate::{RestoreError, State};
 
@@ -36,6 +36,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
             }
         });
     let feature_level = state.cluster().map_or(0, |cluster| cluster.feature_level);
+    // `objects` yields the tasks last.
     let non_tasks = state.objects().take_while(|object| object.as_task().is_none());
     let mut bytes = wire::Snapshot {
         index: state.version().index,
@@ -49,8 +50,8 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
     let mut tasks = state.tasks().peekable();
     while tasks.peek().is_some() {
         let batch: Vec<_> = tasks.by_ref().take(TASKS_AT_ONCE).collect();
-        for part in in_parts(&batch, |part| encode_tasks(state, part, shares_specs)) {
-            bytes.extend_from_slice(&part);
+        for encoded in in_parts(&batch, |part| encode_tasks(state, part, shares_specs)) {
+            bytes.extend_from_slice(&encoded);
         }
     }
     bytes
@@ -60,14 +61,15 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
 /// because protobuf merges concatenated messages.
 fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for task in tasks {
-        let is_current = |service: &Arc<Service>| Arc::ptr_eq(&service.spec.task, &task.spec);
-        let task = if shares_specs && state.service(task.service_id).is_some_and(is_current) {
+    for &task in tasks {
+        // The store shares equal specs, so comparing pointers is sufficient.
+        let has_same_spec = |service: &Arc<Service>| Arc::ptr_eq(&service.spec.task, &task.spec);
+        let message = if shares_specs && state.service(task.service_id).is_some_and(has_same_spec) {
             encode_task_without_spec(task)
         } else {
-            (&***task).into()
+            (&**task).into()
         };
-        let object = Some(wire::object::Object::Task(task));
+        let object = Some(wire::object::Object::Task(message));
         encoding::message::encode(OBJECTS_FIELD, &wire::Object { object }, &mut bytes);
     }
     bytes
@@ -114,14 +116,13 @@ fn decode_state(message: wire::Snapshot, mut objects: &[&[u8]]) -> Result<State,
         objects = rest;
     }
     let mut tasks = Vec::with_capacity(objects.len());
-    let mut specs = Specs::new();
+    let mut specs = EarlierSpecs::new();
     for batch in objects.chunks(TASKS_AT_ONCE) {
-        for part in in_parts(batch, |part| decode_tasks(&state, part)) {
-            let part = part?.into_iter();
-            tasks.extend(part.map(|task| with_shared_spec(task, &mut specs)));
+        for decoded in in_parts(batch, |part| decode_tasks(&state, part)) {
+            tasks.extend(decoded?.into_iter().map(|task| with_shared_spec(task, &mut specs)));
         }
     }
-    if !state.add_tasks(tasks) {
+    if !state.add_tasks_if_sorted(tasks) {
         return Err(DecodeError::Missing("the order of the tasks"));
     }
     for history in message.histories {
@@ -130,8 +131,8 @@ fn decode_state(message: wire::Snapshot, mut objects: &[&[u8]]) -> Result<State,
     for last in message.last_allocated {
         state.allocations.record_allocation(
             parse_id("last_allocated.network_id", &last.network_id)?,
-            parse("last_allocated.subnet", &last.subnet)?,
-            parse("last_allocated.address", &last.address)?,
+            parse_field("last_allocated.subnet", &last.subnet)?,
+            parse_field("last_allocated.address", &last.address)?,
         );
     }
     state.version = Version { index: message.index };
@@ -140,17 +141,18 @@ fn decode_state(message: wire::Snapshot, mut objects: &[&[u8]]) -> Result<State,
 
 fn decode_tasks(state: &State, objects: &[&[u8]]) -> Result<Vec<Arc<Task>>, DecodeError> {
     let decode = |bytes: &&[u8]| {
-        let Some(wire::object::Object::Task(task)) = wire::Object::decode(*bytes)?.object else {
+        let Some(wire::object::Object::Task(message)) = wire::Object::decode(*bytes)?.object else {
             return Err(DecodeError::Missing("task"));
         };
-        let service = state.service(parse_id("service_id", &task.service_id)?);
-        let current = service.map(|service| service.spec.task.clone());
-        if task.spec.is_none() {
-            let spec = current.ok_or(DecodeError::Missing("task.spec"))?;
-            return Ok(Arc::new(decode_task_with_spec(task, spec)?));
+        let service = state.service(parse_id("service_id", &message.service_id)?);
+        let service_spec = service.map(|service| service.spec.task.clone());
+        if message.spec.is_none() {
+            let spec = service_spec.ok_or(DecodeError::Missing("task.spec"))?;
+            return Ok(Arc::new(decode_task_with_spec(message, spec)?));
         }
-        let mut task = Task::try_from(task)?;
-        if let Some(spec) = current.filter(|spec| *spec == task.spec) {
+        let mut task = Task::try_from(message)?;
+        // An equal spec is shared with the service, to save memory.
+        if let Some(spec) = service_spec.filter(|spec| *spec == task.spec) {
             task.spec = spec;
         }
         Ok(Arc::new(task))
@@ -158,11 +160,12 @@ fn decode_tasks(state: &State, objects: &[&[u8]]) -> Result<Vec<Arc<Task>>, Deco
     objects.iter().map(decode).collect()
 }
 
-type Specs = HashMap<(ServiceId, Version), Arc<TaskSpec>>;
+/// Task specs that their service no longer has, by service and version of the spec.
+type EarlierSpecs = HashMap<(ServiceId, Version), Arc<TaskSpec>>;
 
-/// Makes tasks of an earlier version of their service share one spec. A spec with a single
-/// reference is not shared with the service.
-fn with_shared_spec(mut task: Arc<Task>, specs: &mut Specs) -> Arc<Task> {
+/// Makes tasks of an earlier version of their service share one spec. Such a spec has a single
+/// reference, because tasks with the current one already share that of their service.
+fn with_shared_spec(mut task: Arc<Task>, specs: &mut EarlierSpecs) -> Arc<Task> {
     if Arc::strong_count(&task.spec) == 1 {
         let shared =
             specs.entry((task.service_id, task.spec_version)).or_insert_with(|| task.spec.clone());

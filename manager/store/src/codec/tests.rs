@@ -1,10 +1,9 @@
-//! Encoding and decoding of transactions, results and snapshots.
+//! Encoding and decoding of transactions, outcomes and snapshots.
 
 use std::sync::Arc;
 
 use proptest::prelude::*;
 use types::feature_level::SHARED_SPEC_LEVEL;
-use types::id::OsRandom;
 use types::node::{Availability, NodeState, NodeStatus};
 use types::{
     Node, NodeId, NodeRole, NodeSpec, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
@@ -56,6 +55,8 @@ fn stack() -> types::Stack {
 
 #[test]
 fn actions_roundtrip() {
+    let task_id = TaskId::from_number(3);
+    let network = types::NetworkId::from_number(5);
     let status = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };
     let transaction = Transaction {
         now: Timestamp(77),
@@ -64,46 +65,39 @@ fn actions_roundtrip() {
             Action::Create(node().into()),
             Action::Update(task(3).into()),
             Action::Create(stack().into()),
-            Action::Remove { id: ObjectId::Task(TaskId::from_number(3)), version: None },
+            Action::Remove { id: ObjectId::Task(task_id), version: None },
             Action::Remove {
-                id: ObjectId::Service(ServiceId::from_number(1)),
+                id: ObjectId::Service(service().id),
                 version: Some(Version { index: 4 }),
             },
-            Action::TaskStatus { task: TaskId::from_number(3), status: status.clone() },
+            Action::TaskStatus { task: task_id, status: status.clone() },
             Action::TaskConnect {
-                task: TaskId::from_number(3),
+                task: task_id,
                 attachment: types::network::NetworkAttachment {
-                    network: types::NetworkId::from_number(5),
+                    network,
                     addresses: vec!["10.0.9.5/24".parse().unwrap()],
                     aliases: vec!["db".to_owned()],
                 },
             },
-            Action::TaskDisconnect {
-                task: TaskId::from_number(3),
-                network: types::NetworkId::from_number(5),
-            },
-            Action::TaskDesired { task: TaskId::from_number(3), desired: TaskState::Remove },
-            Action::TaskAssign {
-                task: TaskId::from_number(3),
-                node: NodeId::generate(&mut OsRandom),
-                status,
-            },
+            Action::TaskDisconnect { task: task_id, network },
+            Action::TaskDesired { task: task_id, desired: TaskState::Remove },
+            Action::TaskAssign { task: task_id, node: node().id, status },
             Action::Rollout {
-                service: types::ServiceId::from_number(1),
+                service: service().id,
                 version: Version { index: 7 },
                 rollout: types::deployment::Rollout::default().succeeded(),
             },
             Action::Scale {
-                service: types::ServiceId::from_number(1),
+                service: service().id,
                 replicas: 7,
                 scaling: types::autoscale::Scaling::default(),
             },
             Action::Recover {
-                node: NodeId::from_number(9),
+                node: node().id,
                 member: types::node::ManagerStatus { raft_id: 5, addr: "10.0.0.1:2377".into() },
             },
             Action::NodeStatus {
-                node: NodeId::from_number(9),
+                node: node().id,
                 status: NodeStatus::default(),
                 description: Some(types::node::NodeDescription::default()),
             },
@@ -114,7 +108,7 @@ fn actions_roundtrip() {
 }
 
 #[test]
-fn results_roundtrip() {
+fn outcomes_roundtrip() {
     let version = Version { index: 12 };
     assert_eq!(decode_outcome(&encode_outcome(version, &Ok(()))).unwrap(), Ok(version));
     for reason in [
@@ -144,9 +138,10 @@ fn snapshot_restores_objects_indexes_and_shared_specs() {
     assert!(restored.objects().eq(state.objects()));
     assert!(restored.service_by_name("WEB").is_some());
     assert!(restored.stack_by_name("shop").is_some());
-    let history = restored.history(crate::ObjectId::Stack(stack().id));
+    // A stack that is created with a later deployment gets its `previous` objects as history.
+    let history = restored.history(ObjectId::Stack(stack().id));
     assert_eq!(history[0].objects(), stack().previous);
-    let tasks: Vec<_> = restored.tasks_in_slot(ServiceId::from_number(1), 1).collect();
+    let tasks: Vec<_> = restored.tasks_in_slot(service().id, task(1).slot).collect();
     assert_eq!(tasks.len(), 2);
     assert!(Arc::ptr_eq(&tasks[0].spec, &tasks[1].spec), "tasks of one spec share it");
 }
@@ -157,7 +152,8 @@ fn truncated_snapshot_is_rejected() {
     let actions = vec![Action::Create(service().into())];
     state.apply(Version { index: 5 }, &Transaction { now: Timestamp(1), actions }).unwrap();
     let bytes = encode_snapshot(&state);
-    assert!(decode_snapshot(&bytes[..bytes.len() - 3]).is_err());
+    let missing_bytes = 3;
+    assert!(decode_snapshot(&bytes[..bytes.len() - missing_bytes]).is_err());
 }
 
 proptest! {
@@ -174,17 +170,17 @@ proptest! {
 fn objects_of_earlier_versions_are_complete() {
     for (release, dir) in stored::copies(&["swarm.backup"]) {
         let file = std::fs::read(dir.path().join("swarm.backup")).unwrap();
-        let (_, content) = seal::backup::decrypt(&*file, b"testtest").unwrap();
-        let mut old = &**content;
-        // This advances `old` past the header, to the snapshot.
-        proto::daemon::BackupHeader::decode_length_delimited(&mut old).unwrap();
-        let new = encode_snapshot(&decode_snapshot(old).expect(&release));
-        let [old, new] = [old, &new].map(|bytes| wire::Snapshot::decode(bytes).unwrap().objects);
-        assert_eq!(old.len(), new.len(), "{release}");
-        for (old, new) in old.iter().zip(&new) {
-            let [old, new] = [old, new].map(|bytes| wire::Object::decode(&**bytes).unwrap());
-            assert_eq!(old, new, "{release}");
-        }
+        let passphrase = b"testtest";
+        let (_, content) = seal::backup::decrypt(&*file, passphrase).unwrap();
+        let mut snapshot = content.as_slice();
+        // This advances the slice past the header of the backup.
+        proto::daemon::BackupHeader::decode_length_delimited(&mut snapshot).unwrap();
+        let reencoded = encode_snapshot(&decode_snapshot(snapshot).expect(&release));
+        let objects_in = |bytes: &[u8]| -> Vec<wire::Object> {
+            let encoded = wire::Snapshot::decode(bytes).unwrap().objects;
+            encoded.iter().map(|object| wire::Object::decode(object.as_slice()).unwrap()).collect()
+        };
+        assert_eq!(objects_in(snapshot), objects_in(&reencoded), "{release}");
     }
 }
 
@@ -193,10 +189,10 @@ fn large_snapshots_roundtrip_with_and_without_shared_specs() {
     let mut sizes = vec![];
     for feature_level in [SHARED_SPEC_LEVEL - 1, SHARED_SPEC_LEVEL] {
         let cluster = types::Cluster { feature_level, ..types::testing::cluster() };
-        let mut earlier = types::TaskSpec::default();
-        earlier.container.image = "web:0".into();
-        let earlier = Arc::new(earlier);
-        // Enough tasks to use several threads. Every third has the earlier spec.
+        let mut earlier = Arc::new(types::TaskSpec::default());
+        Arc::make_mut(&mut earlier).container.image = "web:0".into();
+        // More than `TASKS_PER_PLAN`, so that several threads are used. The tasks are spread over 7
+        // slots and 5 nodes, and every third has the earlier spec.
         let tasks = (1..=6_000_u16).map(|number| {
             let task = types::testing::task(number.into());
             Object::from(Task {
@@ -213,15 +209,16 @@ fn large_snapshots_roundtrip_with_and_without_shared_specs() {
         state.apply(Version { index: 1 }, &transaction).unwrap();
         let bytes = encode_snapshot(&state);
         let decoded = decode_snapshot(&bytes).unwrap();
-        let service = service().id;
+        let service_id = service().id;
         let node = NodeId::from_number(2);
         assert!(decoded.objects().eq(state.objects()));
-        assert!(decoded.tasks_of_service(service).eq(state.tasks_of_service(service)));
+        assert!(decoded.tasks_of_service(service_id).eq(state.tasks_of_service(service_id)));
         assert!(decoded.tasks_on_node(node).eq(state.tasks_on_node(node)));
         let specs: std::collections::BTreeSet<_> =
             decoded.tasks().map(|task| Arc::as_ptr(&task.spec)).collect();
         assert_eq!(specs.len(), 2, "the current and the earlier spec");
         sizes.push(bytes.len());
     }
-    assert!(sizes[1] < sizes[0], "shared specs make the snapshot smaller: {sizes:?}");
+    let [unshared_size, shared_size] = sizes[..] else { panic!("one size for each level") };
+    assert!(shared_size < unshared_size, "{sizes:?}");
 }

@@ -1,4 +1,4 @@
-//! Reasons why the tasks of `web` wait, depending on those of `db`.
+//! Tests why the tasks of a service `web` wait for its dependency `db`.
 
 use types::dependency::Dependency;
 use types::service::JobIteration;
@@ -12,9 +12,11 @@ use crate::{Action, Object, Transaction};
 use DependencyCondition::{Completed, Healthy, Started};
 use TaskState::{Complete, Failed, Running, Starting};
 
+// Two arbitrary, distinct IDs.
 const DB: ServiceId = ServiceId::MAX;
+const WEB: ServiceId = ServiceId::MIN;
 
-/// A task of `db` with this slot and state.
+/// A task of `db`, with the version at which `db` is created. Its ID is replaced when it is stored.
 fn task(slot: u64, state: TaskState) -> Task {
     Task {
         service_id: DB,
@@ -36,7 +38,7 @@ enum OnUpdate {
 
 /// The reason why tasks of `web` wait for `db`, if they do. `edit` changes the service `db`, and
 /// `tasks` are its tasks.
-fn reason(
+fn why_waiting(
     condition: DependencyCondition,
     on_update: OnUpdate,
     edit: impl FnOnce(&mut Service),
@@ -45,11 +47,10 @@ fn reason(
     let spec = |name: &str| ServiceSpec { name: name.into(), ..ServiceSpec::default() };
     let mut db = Service::new(DB, spec("db"));
     edit(&mut db);
-    let run = db.job_iteration();
+    let job_iteration = db.job_iteration();
     let restart = on_update == OnUpdate::Restart;
     let dependency = Dependency { service: "db".into(), condition, restart, required: true };
-    let web =
-        Service::new(ServiceId::MIN, ServiceSpec { depends_on: vec![dependency], ..spec("web") });
+    let web = Service::new(WEB, ServiceSpec { depends_on: vec![dependency], ..spec("web") });
     let mut state = State::default();
     let mut apply = |object: Object| {
         let index = state.version().index + 1;
@@ -62,7 +63,7 @@ fn reason(
     for (number, task) in tasks.into_iter().enumerate() {
         apply(Object::from(Task {
             id: TaskId::from_number(number as u128 + 1),
-            job_iteration: run,
+            job_iteration,
             ..task
         }));
     }
@@ -72,6 +73,7 @@ fn reason(
 #[test]
 fn tasks_wait_for_the_condition() {
     // `db` has two replicas. A task with PID 0 has no running process yet.
+    let any_pid = 7;
     let starting = |pid| {
         let mut task = task(1, Starting);
         task.status.container_status = Some(ContainerStatus { pid, ..ContainerStatus::default() });
@@ -81,9 +83,9 @@ fn tasks_wait_for_the_condition() {
     for (condition, tasks, expected) in [
         (Started, vec![], Some("waiting for db to start")),
         (Started, vec![starting(0)], Some("waiting for db to start")),
-        (Started, vec![starting(7)], None),
+        (Started, vec![starting(any_pid)], None),
         (Started, vec![stopping], Some("waiting for db to start")),
-        (Healthy, vec![starting(7)], Some("waiting for db to be healthy")),
+        (Healthy, vec![starting(any_pid)], Some("waiting for db to be healthy")),
         (Healthy, vec![task(1, Failed), task(2, Running)], None),
         (Completed, vec![task(1, Running)], Some("waiting for db to complete")),
         (Completed, vec![task(1, Complete)], Some("waiting for db to complete")),
@@ -93,22 +95,22 @@ fn tasks_wait_for_the_condition() {
         let case = format!("{condition:?} {tasks:?}");
         let two_replicas =
             |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 2 };
-        let actual = reason(condition, OnUpdate::Keep, two_replicas, tasks);
+        let actual = why_waiting(condition, OnUpdate::Keep, two_replicas, tasks);
         assert_eq!(actual.as_deref(), expected, "{case}");
     }
     let no_replicas = |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 0 };
-    assert_eq!(reason(Healthy, OnUpdate::Keep, no_replicas, vec![]), None);
+    assert_eq!(why_waiting(Healthy, OnUpdate::Keep, no_replicas, vec![]), None);
 }
 
 #[test]
-fn only_the_current_run_of_a_job_counts() {
+fn global_job_is_complete_only_with_a_completed_task() {
     let job = |db: &mut Service| {
         db.spec.mode = ServiceMode::GlobalJob {};
         let job_iteration = JobIteration { index: 1 };
         db.job_status = Some(types::service::JobStatus { job_iteration, ..Default::default() });
     };
-    assert_eq!(reason(Completed, OnUpdate::Keep, job, vec![task(0, Complete)]), None);
-    let without_tasks = reason(Completed, OnUpdate::Keep, job, vec![]);
+    assert_eq!(why_waiting(Completed, OnUpdate::Keep, job, vec![task(0, Complete)]), None);
+    let without_tasks = why_waiting(Completed, OnUpdate::Keep, job, vec![]);
     assert_eq!(without_tasks.unwrap(), "waiting for db to complete");
 }
 
@@ -127,9 +129,11 @@ fn restarts_wait_for_the_end_of_an_update() {
             message: String::new(),
         });
     };
-    let update = Some("waiting for the update of db".to_owned());
-    assert_eq!(reason(Started, OnUpdate::Restart, |_| {}, vec![outdated_task()]), update);
-    assert_eq!(reason(Started, OnUpdate::Keep, |_| {}, vec![outdated_task()]), None);
-    assert_eq!(reason(Started, OnUpdate::Restart, |_| {}, vec![task(1, Running)]), None);
-    assert_eq!(reason(Started, OnUpdate::Restart, paused, vec![outdated_task()]), None);
+    let expected = Some("waiting for the update of db".to_owned());
+    let unchanged = |_: &mut Service| {};
+    assert_eq!(why_waiting(Started, OnUpdate::Restart, unchanged, vec![outdated_task()]), expected);
+    assert_eq!(why_waiting(Started, OnUpdate::Keep, unchanged, vec![outdated_task()]), None);
+    assert_eq!(why_waiting(Started, OnUpdate::Restart, unchanged, vec![task(1, Running)]), None);
+    // A paused update does not end by itself, so it is not awaited.
+    assert_eq!(why_waiting(Started, OnUpdate::Restart, paused, vec![outdated_task()]), None);
 }

@@ -1,42 +1,42 @@
-//! VNIs, subnets that machines use, and exhausted address pools.
+//! Allocation of VXLAN network identifiers (VNIs), subnets, and the IPv6 prefix of a cluster.
 
 use types::{Cluster, ClusterSpec, Meta, NetworkSpec, Timestamp, Version};
 
 use super::*;
 use crate::{Action, Object, Transaction};
 
-fn network(id: u128, name: &str) -> Network {
+fn new_network(id: u128, name: &str) -> Network {
     let spec = NetworkSpec { name: name.into(), ..NetworkSpec::default() };
     Network { id: NetworkId::from_number(id), meta: Meta::default(), spec, subnets: vec![] }
 }
 
+fn create(state: &mut State, objects: impl IntoIterator<Item = Object>) {
+    let version = Version { index: state.version().index + 1 };
+    let actions = objects.into_iter().map(Action::Create).collect();
+    state.apply(version, &Transaction { now: Timestamp::from_secs(1), actions }).unwrap();
+}
+
 /// Each pool is its base and the prefix length of its subnets. Without any, the defaults apply.
-fn state(pools: &[(&str, u8)], networks: Vec<Network>) -> State {
+fn state_with(pools: &[(&str, u8)], networks: Vec<Network>) -> State {
     let mut spec = ClusterSpec::default();
-    let pools =
-        pools.iter().map(|(base, size)| SubnetPool { base: base.parse().unwrap(), size: *size });
-    spec.network.pools = pools.collect();
-    let cluster = Cluster { spec, ..types::testing::cluster() };
+    for &(base, size) in pools {
+        spec.network.pools.push(SubnetPool { base: base.parse().unwrap(), size });
+    }
     let mut state = State::default();
-    let objects = networks.into_iter().map(Object::from);
-    let actions = [Object::from(cluster)].into_iter().chain(objects);
-    let transaction = Transaction {
-        now: Timestamp::from_secs(1),
-        actions: actions.map(Action::Create).collect(),
-    };
-    state.apply(Version { index: 1 }, &transaction).unwrap();
+    create(&mut state, [Object::from(Cluster { spec, ..types::testing::cluster() })]);
+    create(&mut state, networks.into_iter().map(Object::from));
     state
 }
 
 fn subnets_and_vnis(state: &State, network: &Network) -> Vec<(String, u32)> {
-    let subnets = choose(state, network).unwrap().into_iter();
-    subnets.map(|chosen| (chosen.subnet.to_string(), chosen.vni)).collect()
+    let subnets = choose(state, network).unwrap();
+    subnets.iter().map(|chosen| (chosen.subnet.to_string(), chosen.vni)).collect()
 }
 
 #[test]
-fn vnis_continue_after_highest_and_wrap() {
+fn vnis_continue_after_highest_and_wrap_unless_requested() {
     let with_vni = |vni| {
-        let mut network = network(1, "a");
+        let mut network = new_network(1, "a");
         network.subnets = vec![Subnet {
             subnet: "10.9.0.0/24".parse().unwrap(),
             gateway: "10.9.0.1".parse().unwrap(),
@@ -44,12 +44,13 @@ fn vnis_continue_after_highest_and_wrap() {
         }];
         network
     };
-    let new = network(2, "b");
+    let new = new_network(2, "b");
+    // Users can request a VNI such as 7, which is below the range for automatic ones.
     for (used, expected) in [(5000, 5001), (VNI_MAX, VNI_MIN), (7, VNI_MIN)] {
-        let state = state(&[], vec![with_vni(used)]);
+        let state = state_with(&[], vec![with_vni(used)]);
         assert_eq!(subnets_and_vnis(&state, &new), [("10.0.0.0/24".into(), expected)]);
     }
-    let state = state(&[], vec![with_vni(5000)]);
+    let state = state_with(&[], vec![with_vni(5000)]);
     let requesting = |vni: &str| {
         let mut network = new.clone();
         network.spec.options.insert(VXLAN_IDS_OPTION.into(), vni.into());
@@ -65,14 +66,14 @@ fn vnis_continue_after_highest_and_wrap() {
 
 #[test]
 fn exhausted_pools_are_reported() {
-    let state = state(&[("10.0.0.0/30", 30), ("10.1.0.0/30", 30)], vec![]);
+    let state = state_with(&[("10.0.0.0/30", 30), ("10.1.0.0/30", 30)], vec![]);
     let mut allocator = SubnetAllocator::of(&state);
     let subnets: Vec<_> = (1..=2)
-        .map(|id| allocator.choose(&network(id, "n")).unwrap()[0])
+        .map(|id| allocator.choose(&new_network(id, "n")).unwrap()[0])
         .map(|chosen| (chosen.subnet.to_string(), chosen.vni))
         .collect();
     assert_eq!(subnets, [("10.0.0.0/30".into(), VNI_MIN), ("10.1.0.0/30".into(), VNI_MIN + 1)]);
-    let error = allocator.choose(&network(3, "n")).unwrap_err();
+    let error = allocator.choose(&new_network(3, "n")).unwrap_err();
     assert_eq!(
         error.to_string(),
         "every IPv4 subnet of the address pools (10.0.0.0/30 in /30, 10.1.0.0/30 in /30) is in \
@@ -82,28 +83,25 @@ fn exhausted_pools_are_reported() {
 
 #[test]
 fn ipv6_prefix_is_unique_local() {
-    let net = unique_local(Some(ClusterId::from_number(5)));
-    assert_eq!((net.addr().octets()[0], net.prefix_len()), (0xfd, 48));
-    assert_ne!(net, unique_local(Some(ClusterId::from_number(6))));
+    let prefix = unique_local(Some(ClusterId::from_number(5)));
+    assert_eq!((prefix.addr().octets()[0], prefix.prefix_len()), (0xfd, 48));
+    assert_ne!(prefix, unique_local(Some(ClusterId::from_number(6))));
 }
 
 #[test]
 fn subnets_of_machines_are_avoided() {
     let with_machine = |pools: &[(&str, u8)], used: &[&str]| {
-        let mut state = state(pools, vec![]);
+        let mut state = state_with(pools, vec![]);
         let mut node = types::testing::node(1);
         let description = node.description.as_mut().unwrap();
         description.network.machine_subnets =
             used.iter().map(|text| text.parse().unwrap()).collect();
+        // This address counts as used too, but is not near any expected subnet.
         description.network.data_path = vec!["10.3.0.9".parse().unwrap()];
-        let transaction = Transaction {
-            now: Timestamp::from_secs(1),
-            actions: vec![Action::Create(node.into())],
-        };
-        state.apply(Version { index: 2 }, &transaction).unwrap();
+        create(&mut state, [Object::from(node)]);
         state
     };
-    let mut ingress = network(2, "ingress");
+    let mut ingress = new_network(2, "ingress");
     ingress.spec.ingress = true;
     // The configured pools, the subnets of the machine, and the subnet that a network gets.
     for (pools, used, expected) in [
@@ -114,12 +112,12 @@ fn subnets_of_machines_are_avoided() {
         (&[("10.0.0.0/16", 24)], &["10.0.0.0/24"], "10.0.1.0/24"),
     ] {
         let state = with_machine(pools, used);
-        assert_eq!(choose(&state, &network(1, "a")).unwrap()[0].subnet.to_string(), expected);
+        assert_eq!(choose(&state, &new_network(1, "a")).unwrap()[0].subnet.to_string(), expected);
         // The ingress network has a default pool of its own.
-        let expected = if pools.is_empty() { "241.0.0.0/16" } else { expected };
-        assert_eq!(choose(&state, &ingress).unwrap()[0].subnet.to_string(), expected);
+        let expected_ingress = if pools.is_empty() { "241.0.0.0/16" } else { expected };
+        assert_eq!(choose(&state, &ingress).unwrap()[0].subnet.to_string(), expected_ingress);
     }
-    // Class E addresses are avoided only as long as there are others.
+    // That pool is in 240.0.0.0/4. A subnet of a machine there is ignored if it leaves no free one.
     for (used, expected) in [("241.0.5.5/32", "241.1.0.0/16"), ("240.0.0.0/4", "241.0.0.0/16")] {
         let state = with_machine(&[], &[used]);
         assert_eq!(choose(&state, &ingress).unwrap()[0].subnet.to_string(), expected);

@@ -42,7 +42,7 @@ impl Step {
     }
 
     /// Verb for error messages.
-    pub(super) fn doing(&self) -> &'static str {
+    pub(super) fn verb(&self) -> &'static str {
         match self {
             Self::Write { .. } => "write",
             Self::Rename { .. } => "replace",
@@ -51,12 +51,12 @@ impl Step {
         }
     }
 
-    /// File name for error messages; empty for the directory.
-    pub(super) fn name(&self) -> &str {
+    /// File name for error messages; `None` if the step concerns the directory.
+    pub(super) fn file_name(&self) -> Option<&str> {
         match self {
-            Self::Write { name, .. } | Self::Remove { name } => name,
-            Self::Rename { to, .. } => to,
-            Self::SyncDir => "",
+            Self::Write { name, .. } | Self::Remove { name } => Some(name),
+            Self::Rename { to, .. } => Some(to),
+            Self::SyncDir => None,
         }
     }
 }
@@ -66,7 +66,8 @@ pub(super) fn tmp_name(name: &str) -> String {
     format!("{name}.tmp")
 }
 
-/// Writes `NAME.tmp`, and renames it to `target`, which is `name` itself or a staging name for it.
+/// Writes `NAME.tmp`, and renames it to `target`: `name` itself, or `NAME.new` if the file must
+/// only take effect later, together with others.
 pub(super) fn write_and_rename(name: &str, target: &str, mode: u32, bytes: &[u8]) -> [Step; 2] {
     let tmp = tmp_name(name);
     let bytes = Zeroizing::new(bytes.to_vec());
@@ -80,11 +81,12 @@ pub(super) fn write_and_rename(name: &str, target: &str, mode: u32, bytes: &[u8]
 pub(super) fn restrict_mode(path: &Path, mode: u32) -> io::Result<bool> {
     let permissions = match std::fs::metadata(path) {
         Ok(metadata) => metadata.permissions(),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
-        Err(e) => return Err(e),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) => return Err(error),
     };
-    if permissions.mode() & 0o777 & !mode == 0 {
-        return Ok(false);
+    let has_excess_permissions = (permissions.mode() & 0o777 & !mode) != 0;
+    if has_excess_permissions {
+        std::fs::set_permissions(path, Permissions::from_mode(mode))?;
     }
-    std::fs::set_permissions(path, Permissions::from_mode(mode)).map(|()| true)
+    Ok(has_excess_permissions)
 }

@@ -14,12 +14,14 @@ use crate::{DataKey, RootCa};
 
 mod lock;
 
-struct Issuer {
+const DATA_KEY_BYTES: [u8; 32] = [5; 32];
+
+struct TestCa {
     root: RootCa,
     now: Timestamp,
 }
 
-impl Issuer {
+impl TestCa {
     fn new() -> Self {
         let now = Timestamp::now();
         Self { root: RootCa::generate(now).unwrap(), now }
@@ -32,15 +34,17 @@ impl Issuer {
             node_id: NodeId::from_number(2),
         };
         let csr = key.csr_pem().unwrap();
-        let chain = self.root.issue(&csr, &subject, Duration::ZERO, self.now).unwrap();
+        // An expired identity is valid for these tests.
+        let validity = Duration::ZERO;
+        let chain = self.root.issue(&csr, &subject, validity, self.now).unwrap();
         Identity::new(key, &chain, self.root.bundle().clone()).unwrap()
     }
 }
 
 fn worker_and_manager() -> (Identity, Identity) {
     // They have different root CAs, so that any mix of their files is detected.
-    let worker = Issuer::new().issue(PrivateKey::generate().unwrap(), NodeRole::Worker);
-    let manager = Issuer::new().issue(PrivateKey::generate().unwrap(), NodeRole::Manager);
+    let worker = TestCa::new().issue(PrivateKey::generate().unwrap(), NodeRole::Worker);
+    let manager = TestCa::new().issue(PrivateKey::generate().unwrap(), NodeRole::Manager);
     (worker, manager)
 }
 
@@ -59,12 +63,12 @@ fn is_same_identity(left: Option<&Identity>, right: Option<&Identity>) -> bool {
 fn file_contents(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     fs::read_dir(dir)
         .unwrap()
-        .map(|entry| entry.unwrap())
+        .map(Result::unwrap)
         .map(|entry| (entry.file_name().into_string().unwrap(), fs::read(entry.path()).unwrap()))
         .collect()
 }
 
-/// Simulates a crash after `done` steps, in the middle of the next.
+/// Simulates a crash: runs the first `done` steps, and half of the next one if it is a write.
 fn crash_in_step(files: &NodeFiles, steps: &[Step], done: usize) {
     for step in &steps[..done] {
         step.run(files.dir()).unwrap();
@@ -77,17 +81,17 @@ fn crash_in_step(files: &NodeFiles, steps: &[Step], done: usize) {
 
 /// Simulates a crash in each step of a change from `old` to `new`, and in each step of every
 /// subsequent recovery. Exactly one of the two identities must exist afterwards: `new` if at least
-/// `commit_step` steps were done. With `None`, either is accepted.
-fn crash_everywhere(old: Option<&Identity>, new: &Identity, commit_step: Option<usize>) {
-    let data_key = DataKey::new([5; 32]);
-    // Creates the files of `old`, and plans the change without running it.
-    let start = || {
+/// `commit_after` steps were done. With `None`, either is accepted.
+fn crash_everywhere(old: Option<&Identity>, new: &Identity, commit_after: Option<usize>) {
+    let data_key = DataKey::new(DATA_KEY_BYTES);
+    // Returns a new directory with the files of `old`, and the steps of the change, not yet run.
+    let prepare = || {
         let dir = tempfile::tempdir().unwrap();
         let files = NodeFiles::open(dir.path()).unwrap();
         if let Some(old) = old {
             files.save(old).unwrap();
-            let change = |key: &mut KeyFile| {
-                key.set_raft_dek(Some(&data_key));
+            let change = |key_file: &mut KeyFile| {
+                key_file.set_raft_dek(Some(&data_key));
                 Ok(())
             };
             files.update_headers(change).unwrap();
@@ -95,39 +99,40 @@ fn crash_everywhere(old: Option<&Identity>, new: &Identity, commit_step: Option<
         let steps = files.plan_save(new).unwrap();
         (dir, files, steps)
     };
-    let check = |files: &NodeFiles, done: usize, step_name: &str| {
-        let found = files.load().unwrap_or_else(|e| panic!("{step_name}: {e:?}"));
+    let check = |files: &NodeFiles, done: usize, scenario: &str| {
+        let found = files.load().unwrap_or_else(|error| panic!("{scenario}: {error:?}"));
         let is_new = is_same_identity(found.as_ref(), Some(new));
         let is_old = is_same_identity(found.as_ref(), old);
-        assert!(is_new || is_old, "{step_name}: expected the old or the new identity");
-        if let Some(commit) = commit_step {
-            assert_eq!(is_new, done >= commit, "{step_name}");
+        assert!(is_new || is_old, "{scenario}: expected the old or the new identity");
+        if let Some(commit_after) = commit_after {
+            assert_eq!(is_new, done >= commit_after, "{scenario}");
         }
         if old.is_some() {
-            let key = files.key_file().unwrap().unwrap();
-            assert_eq!(key.raft_dek().unwrap().as_ref(), Some(&data_key), "{step_name}");
+            let key_file = files.key_file().unwrap().unwrap();
+            assert_eq!(key_file.raft_dek().unwrap().as_ref(), Some(&data_key), "{scenario}");
         }
         let remaining = file_contents(files.dir());
         assert!(
             remaining.keys().all(|name| !name.ends_with(".new") && !name.ends_with(".tmp")),
-            "{step_name}: expected no leftovers in {:?}",
+            "{scenario}: expected no leftovers in {:?}",
             remaining.keys()
         );
     };
-    let (_dir, _files, all_steps) = start();
+    // This directory only serves to count the steps. Each crash gets its own.
+    let (_dir, _files, all_steps) = prepare();
     for done in 0..=all_steps.len() {
-        let (dir, files, steps) = start();
+        let (dir, files, steps) = prepare();
         crash_in_step(&files, &steps, done);
         let recovery = files.plan_recovery().unwrap();
         let reopened = NodeFiles::open(dir.path()).unwrap();
         check(&reopened, done, &format!("crash in step {done} of {}", steps.len()));
         for recovered in 0..recovery.len() {
-            let (dir, files, steps) = start();
+            let (dir, files, steps) = prepare();
             crash_in_step(&files, &steps, done);
             crash_in_step(&files, &recovery, recovered);
             let reopened = NodeFiles::open(dir.path()).unwrap();
-            let step_name = format!("crash in step {done}, then in step {recovered} of recovery");
-            check(&reopened, done, &step_name);
+            let scenario = format!("crash in step {done}, then in step {recovered} of recovery");
+            check(&reopened, done, &scenario);
         }
     }
 }
@@ -144,26 +149,27 @@ fn crash_during_replacement_leaves_old_or_new_identity() {
     let dir = tempfile::tempdir().unwrap();
     let files = NodeFiles::open(dir.path()).unwrap();
     files.save(&old).unwrap();
-    let commit = steps_until_commit(&files.plan_save(&new).unwrap());
-    crash_everywhere(Some(&old), &new, Some(commit));
+    let commit_after = steps_until_commit(&files.plan_save(&new).unwrap());
+    crash_everywhere(Some(&old), &new, Some(commit_after));
 }
 
 #[test]
 fn crash_during_first_save_leaves_none_or_new_identity() {
     let (_, new) = worker_and_manager();
     let dir = tempfile::tempdir().unwrap();
-    let commit = steps_until_commit(&NodeFiles::open(dir.path()).unwrap().plan_save(&new).unwrap());
-    crash_everywhere(None, &new, Some(commit));
+    let files = NodeFiles::open(dir.path()).unwrap();
+    let commit_after = steps_until_commit(&files.plan_save(&new).unwrap());
+    crash_everywhere(None, &new, Some(commit_after));
 }
 
 #[test]
 fn crash_during_renewal_with_same_key_leaves_old_or_new_identity() {
-    let issuer = Issuer::new();
+    let issuer = TestCa::new();
     let key = PrivateKey::generate().unwrap();
     let same_key = PrivateKey::from_pem(&key.to_pem()).unwrap();
     let old = issuer.issue(key, NodeRole::Worker);
     let new = issuer.issue(same_key, NodeRole::Manager);
-    // The new certificate already matches the key, so the change is complete as soon as it exists.
+    // The new certificate already matches the key, so the key file is not the commit point.
     crash_everywhere(Some(&old), &new, None);
 }
 
@@ -173,36 +179,38 @@ fn crash_during_header_update_leaves_old_or_new_headers() {
     let dir = tempfile::tempdir().unwrap();
     let files = NodeFiles::open(dir.path()).unwrap();
     files.save(&identity).unwrap();
-    let mut key = files.key_file().unwrap().unwrap();
-    key.set_kek_version(7);
-    let text = key.to_text();
+    let mut key_file = files.key_file().unwrap().unwrap();
+    let new_version = 7;
+    key_file.set_kek_version(new_version);
+    let text = key_file.to_text();
+    // Writes the temporary file of `NODE_KEY`, and renames it to `NODE_KEY`.
     let steps = step::write_and_rename(NODE_KEY, NODE_KEY, KEY_MODE, text.as_bytes());
     for done in 0..=steps.len() {
         crash_in_step(&files, &steps, done);
         let reopened = NodeFiles::open(dir.path()).unwrap();
         assert!(is_same_identity(reopened.load().unwrap().as_ref(), Some(&identity)));
         let version = reopened.key_file().unwrap().unwrap().kek_version().unwrap();
-        assert_eq!(version, if done == steps.len() { 7 } else { 0 });
+        assert_eq!(version, if done == steps.len() { new_version } else { 0 });
     }
 }
 
 #[test]
-fn key_file_is_readable_by_daemon_only() {
+fn files_get_safe_modes_and_opening_repairs_that_of_the_key() {
     let (identity, _) = worker_and_manager();
     let dir = tempfile::tempdir().unwrap();
-    let inner = dir.path().join("certificates");
-    fs::create_dir(&inner).unwrap();
-    fs::set_permissions(&inner, fs::Permissions::from_mode(0o755)).unwrap();
-    let files = NodeFiles::open(&inner).unwrap();
+    let identity_dir = dir.path().join("certificates");
+    fs::create_dir(&identity_dir).unwrap();
+    fs::set_permissions(&identity_dir, fs::Permissions::from_mode(0o755)).unwrap();
+    let files = NodeFiles::open(&identity_dir).unwrap();
     files.save(&identity).unwrap();
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    assert_eq!(mode(&inner), 0o700);
-    assert_eq!(mode(&inner.join(NODE_KEY)), 0o600);
+    assert_eq!(mode(&identity_dir), 0o700);
+    assert_eq!(mode(&identity_dir.join(NODE_KEY)), 0o600);
     // The umask can vary, but the certificate is never executable or writable by others.
-    assert_eq!(mode(&inner.join(NODE_CERT)) & 0o133, 0);
-    fs::set_permissions(inner.join(NODE_KEY), fs::Permissions::from_mode(0o644)).unwrap();
-    NodeFiles::open(&inner).unwrap();
-    assert_eq!(mode(&inner.join(NODE_KEY)), 0o600);
+    assert_eq!(mode(&identity_dir.join(NODE_CERT)) & 0o133, 0);
+    fs::set_permissions(identity_dir.join(NODE_KEY), fs::Permissions::from_mode(0o644)).unwrap();
+    NodeFiles::open(&identity_dir).unwrap();
+    assert_eq!(mode(&identity_dir.join(NODE_KEY)), 0o600);
 }
 
 #[test]
@@ -261,6 +269,7 @@ fn remove_deletes_all_files_and_allows_new_identity() {
 
 #[test]
 fn concurrent_renewal_and_header_update_keep_both() {
+    const ROUNDS: u8 = 20;
     let (worker, manager) = worker_and_manager();
     let dir = tempfile::tempdir().unwrap();
     let files = NodeFiles::open(dir.path()).unwrap();
@@ -268,36 +277,36 @@ fn concurrent_renewal_and_header_update_keep_both() {
     let renewing = files.clone();
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            for identity in [&manager, &worker].into_iter().cycle().take(20) {
+            for identity in [&manager, &worker].into_iter().cycle().take(ROUNDS.into()) {
                 renewing.save(identity).unwrap();
             }
         });
-        for version in 1..=20 {
-            let change = |key: &mut KeyFile| {
-                assert_eq!(key.kek_version()?, version - 1, "renewals keep the header");
-                key.set_kek_version(version);
+        for version in 1..=u64::from(ROUNDS) {
+            let change = |key_file: &mut KeyFile| {
+                assert_eq!(key_file.kek_version()?, version - 1, "renewals keep the header");
+                key_file.set_kek_version(version);
                 Ok(())
             };
             files.update_headers(change).unwrap();
         }
     });
-    assert_eq!(files.key_file().unwrap().unwrap().kek_version().unwrap(), 20);
+    assert_eq!(files.key_file().unwrap().unwrap().kek_version().unwrap(), u64::from(ROUNDS));
     assert!(is_same_identity(files.load().unwrap().as_ref(), Some(&worker)));
 }
 
 #[test]
 fn identities_of_earlier_versions_are_read() {
-    // `stored::copies` copies these paths from the saved state of each older daemon.
+    // `stored::copies` copies this directory of each older daemon to `certificates` in `dir`.
     for state in ["manager/state/certificates", "worker/state/certificates"] {
         for (release, dir) in stored::copies(&[state]) {
-            let dir = dir.path().join("certificates");
-            let text = fs::read_to_string(dir.join(NODE_KEY)).unwrap();
-            let files = NodeFiles::open(dir).unwrap();
+            let identity_dir = dir.path().join("certificates");
+            let text = fs::read_to_string(identity_dir.join(NODE_KEY)).unwrap();
+            let files = NodeFiles::open(identity_dir).unwrap();
             let identity = files.load().unwrap().expect("an identity");
-            let key = files.key_file().unwrap().expect("a key");
-            assert_eq!(*key.to_text(), text, "{release}");
+            let key_file = files.key_file().unwrap().expect("a key file");
+            assert_eq!(*key_file.to_text(), text, "{release}");
             let is_manager = identity.role() == NodeRole::Manager;
-            assert_eq!(key.raft_dek().unwrap().is_some(), is_manager, "{release}");
+            assert_eq!(key_file.raft_dek().unwrap().is_some(), is_manager, "{release}");
         }
     }
 }
@@ -305,14 +314,14 @@ fn identities_of_earlier_versions_are_read() {
 #[test]
 fn locked_keys_and_join_tokens_of_earlier_versions_are_accepted() {
     for (release, dir) in stored::copies(&["locked/state/certificates", "expected"]) {
-        let expected = |name| fs::read_to_string(dir.path().join("expected").join(name)).unwrap();
+        let recorded = |name| fs::read_to_string(dir.path().join("expected").join(name)).unwrap();
         let files = NodeFiles::open(dir.path().join("certificates")).unwrap();
         assert!(files.is_locked().unwrap(), "{release}");
-        files.unlock(&expected("unlock-key").parse().unwrap()).unwrap();
-        let key = files.key_file().unwrap().expect("a key");
-        assert!(key.raft_dek().unwrap().is_some(), "{release}");
-        assert_eq!(key.kek_version().unwrap(), 1, "{release}");
-        let token = expected("join-token-worker");
+        files.unlock(&recorded("unlock-key").parse().unwrap()).unwrap();
+        let key_file = files.key_file().unwrap().expect("a key file");
+        assert!(key_file.raft_dek().unwrap().is_some(), "{release}");
+        assert_eq!(key_file.kek_version().unwrap(), 1, "{release}");
+        let token = recorded("join-token-worker");
         token.trim().parse::<crate::JoinToken>().expect(&release);
     }
 }

@@ -39,10 +39,10 @@ impl KeyFile {
         let (salt, iv) = random.split_at(16);
         let iv = iv.try_into().expect("half of 32 bytes");
         let parameters = pbes2::Parameters::pbkdf2_sha256_aes256cbc(PBKDF2_ROUNDS, salt, iv)
-            .map_err(|e| KeyFileError::Encrypt(e.to_string()))?;
+            .map_err(|error| KeyFileError::Encrypt(error.to_string()))?;
         let der = PrivateKeyInfo::try_from(self.der.as_slice())
             .and_then(|info| info.encrypt_with_params(parameters, key.reveal().as_bytes()))
-            .map_err(|e| KeyFileError::Encrypt(e.to_string()))?;
+            .map_err(|error| KeyFileError::Encrypt(error.to_string()))?;
         let mut locked = Self {
             tag: ENCRYPTED_KEY_TAG.to_owned(),
             der: Zeroizing::new(der.as_bytes().to_vec()),
@@ -66,14 +66,14 @@ impl KeyFile {
             return Err(KeyFileError::NotLocked);
         }
         let version = self.kek_version()?;
-        let wrong = || KeyFileError::WrongKey { version };
+        let wrong_key = || KeyFileError::WrongKey { version };
         let cipher = cipher(key);
-        let proof = self.header(SEAL_HEADER).ok_or_else(wrong)?;
+        let proof = self.header(SEAL_HEADER).ok_or_else(wrong_key)?;
         open(&cipher, &associated_data(SEAL_HEADER, version, &self.der), proof)
-            .ok_or_else(wrong)?;
+            .ok_or_else(wrong_key)?;
         let der = EncryptedPrivateKeyInfo::try_from(self.der.as_slice())
             .and_then(|info| info.decrypt(key.reveal().as_bytes()))
-            .map_err(|_| wrong())?;
+            .map_err(|_| wrong_key())?;
         let mut plain = Self {
             tag: PLAIN_KEY_TAG.to_owned(),
             der: Zeroizing::new(der.as_bytes().to_vec()),
@@ -85,7 +85,7 @@ impl KeyFile {
                 let opened = open(&cipher, &associated_data(name, version, &[]), value)
                     .and_then(|bytes| String::from_utf8(bytes.to_vec()).ok())
                     .map(Zeroizing::new)
-                    .ok_or_else(wrong)?;
+                    .ok_or_else(wrong_key)?;
                 plain.headers.insert(name.to_owned(), opened);
             }
         }
@@ -111,6 +111,7 @@ fn associated_data(name: &str, version: u64, der: &[u8]) -> Vec<u8> {
     data
 }
 
+/// Encrypts the value of a header. Returns the nonce and the ciphertext in base64.
 fn seal(
     cipher: &XChaCha20Poly1305,
     aad: &[u8],
@@ -119,10 +120,10 @@ fn seal(
     let mut sealed = vec![0; NONCE_BYTES];
     getrandom::fill(&mut sealed).map_err(KeyFileError::Random)?;
     let payload = Payload { msg: plain, aad };
-    let text = cipher
+    let ciphertext = cipher
         .encrypt(XNonce::from_slice(&sealed), payload)
-        .map_err(|e| KeyFileError::Encrypt(e.to_string()))?;
-    sealed.extend(text);
+        .map_err(|error| KeyFileError::Encrypt(error.to_string()))?;
+    sealed.extend(ciphertext);
     Ok(Zeroizing::new(STANDARD.encode(sealed)))
 }
 
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
     use crate::{DataKey, PrivateKey};
 
-    fn plain() -> KeyFile {
+    fn unlocked_file() -> KeyFile {
         let mut file = KeyFile::parse(&PrivateKey::generate().unwrap().to_pem()).unwrap();
         file.set_raft_dek(Some(&DataKey::new([1; 32])));
         file.set_raft_dek_pending(Some(&DataKey::new([2; 32])));
@@ -148,7 +149,7 @@ mod tests {
 
     #[test]
     fn locked_file_exposes_only_counters() {
-        let file = plain();
+        let file = unlocked_file();
         let key = UnlockKey::generate().unwrap();
         let locked = file.lock(&key).unwrap();
         let text = locked.to_text();
@@ -170,7 +171,7 @@ mod tests {
 
     #[test]
     fn wrong_key_and_modified_file_are_detected() {
-        let file = plain();
+        let file = unlocked_file();
         let key = UnlockKey::generate().unwrap();
         let locked = file.lock(&key).unwrap();
         let assert_refused = |file: &KeyFile, key: &UnlockKey| {
@@ -184,7 +185,7 @@ mod tests {
             assert_refused(&overwritten, &key);
         }
         let mut with_foreign_headers = locked.clone();
-        with_foreign_headers.headers = plain().lock(&key).unwrap().headers.clone();
+        with_foreign_headers.headers = unlocked_file().lock(&key).unwrap().headers.clone();
         assert_refused(&with_foreign_headers, &key);
         let mut older = locked.clone();
         older.set_kek_version(6);
@@ -196,7 +197,7 @@ mod tests {
 
     #[test]
     fn openssl_decrypts_the_key() {
-        let file = plain();
+        let file = unlocked_file();
         let key = UnlockKey::generate().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");

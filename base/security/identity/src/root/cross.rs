@@ -6,45 +6,48 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, KeyUsagePurpose,
     SubjectPublicKeyInfo,
 };
-use time::OffsetDateTime;
 use types::Timestamp;
 use x509_parser::asn1_rs::Tag;
-use x509_parser::prelude::{X509Certificate, X509Name};
+use x509_parser::prelude::X509Certificate;
 
-use super::{RootCa, random_serial};
-use crate::certificate::{ROOT, certificates, parse, parse_authority};
-use crate::{BACKDATE, Error, PrivateKey};
+use super::{RootCa, random_serial, validity_period};
+use crate::certificate::{
+    ROOT_CERTIFICATE, first_certificate, parse, parse_authority, parse_pem_certificates,
+};
+use crate::{Error, PrivateKey};
 
 /// Minimum remaining validity period of a new root CA, as in Docker's swarm mode.
-pub const ROOT_VALIDITY_LEFT_MIN: Duration = Duration::from_secs(365 * 24 * 3600);
+pub const ROOT_VALIDITY_LEFT_MIN: Duration = Duration::from_hours(365 * 24);
 
 /// Validates a new root CA: a single self-signed CA certificate that is valid now and for at least
 /// a year, and its key. `key_pem` is empty if only a CA outside of the cluster has the key.
 pub fn check_next_root(cert_pem: &str, key_pem: &str, now: Timestamp) -> Result<(), Error> {
-    let refuse = |why: String| Error::Certificate { what: ROOT, why };
-    let certs = certificates(ROOT, cert_pem.as_bytes())?;
+    let certs = parse_pem_certificates(ROOT_CERTIFICATE, cert_pem.as_bytes())?;
     let [der] = certs.as_slice() else {
-        return Err(refuse(format!("expected a single certificate, found {}", certs.len())));
+        return Err(invalid_root(format!("expected a single certificate, found {}", certs.len())));
     };
+    // `parse_authority` checks that it is a CA certificate, but returns only a few of its fields.
     let authority = parse_authority(der)?;
-    let cert = parse(der).map_err(refuse)?;
-    if cert.subject().as_raw() != cert.issuer().as_raw() || cert.verify_signature(None).is_err() {
-        return Err(refuse("it is not signed by its own key".to_owned()));
+    let cert = parse(der).map_err(invalid_root)?;
+    let is_self_signed =
+        cert.subject().as_raw() == cert.issuer().as_raw() && cert.verify_signature(None).is_ok();
+    if !is_self_signed {
+        return Err(invalid_root("it is not signed by its own key".to_owned()));
     }
     if now.plus(ROOT_VALIDITY_LEFT_MIN) > authority.not_after {
-        return Err(refuse(format!(
+        return Err(invalid_root(format!(
             "it is valid until {}, but must be valid for at least a year",
             authority.not_after
         )));
     }
-    let now_seconds = i64::try_from(Duration::from_nanos(now.0).as_secs()).unwrap_or(0);
+    let now_seconds = Duration::from_nanos(now.0).as_secs().cast_signed();
     if cert.validity().not_before.timestamp() > now_seconds {
-        return Err(refuse(format!("it is not valid before {}", cert.validity().not_before)));
+        return Err(invalid_root(format!("it is not valid before {}", cert.validity().not_before)));
     }
     if !key_pem.is_empty() {
         let key = PrivateKey::from_pem(key_pem)?;
         if authority.public_key_bits != key.public_key_bits() {
-            return Err(Error::KeyMismatch { what: ROOT });
+            return Err(Error::KeyMismatch { what: ROOT_CERTIFICATE });
         }
     }
     Ok(())
@@ -57,48 +60,47 @@ impl RootCa {
     /// # Errors
     /// The other certificate is not a CA certificate, or its name or key cannot be encoded.
     pub fn cross_sign(&self, next_pem: &str, now: Timestamp) -> Result<String, Error> {
-        let refuse = |why: String| Error::Certificate { what: ROOT, why };
-        let certs = certificates(ROOT, next_pem.as_bytes())?;
-        let authority = parse_authority(&certs[0])?;
-        let next_root = parse(&certs[0]).map_err(refuse)?;
+        let der = first_certificate(ROOT_CERTIFICATE, next_pem.as_bytes())?;
+        let authority = parse_authority(&der)?;
+        let next_root = parse(&der).map_err(invalid_root)?;
         let key = SubjectPublicKeyInfo::from_der(next_root.public_key().raw)
-            .map_err(|error| refuse(format!("unsupported key type: {error}")))?;
+            .map_err(|error| invalid_root(format!("unsupported key type: {error}")))?;
         let mut params = CertificateParams::default();
-        params.distinguished_name = name_of(&next_root).map_err(refuse)?;
+        params.distinguished_name = copy_subject(&next_root).map_err(invalid_root)?;
         params.serial_number = Some(random_serial()?);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let begin = Duration::from_nanos(now.0).saturating_sub(BACKDATE);
-        params.not_before = OffsetDateTime::UNIX_EPOCH + Duration::from_secs(begin.as_secs());
-        let end = Duration::from_nanos(authority.not_after.min(self.not_after).0);
-        params.not_after = OffsetDateTime::UNIX_EPOCH + Duration::from_secs(end.as_secs());
-        let cross = params.signed_by(&key, &self.issuer).map_err(Error::Sign)?;
+        let earlier_expiry = authority.not_after.min(self.not_after);
+        (params.not_before, params.not_after) = validity_period(now, Duration::MAX, earlier_expiry);
+        let cross_signed = params.signed_by(&key, &self.issuer).map_err(Error::Sign)?;
         // Verifiers compare names byte by byte, so a name that was encoded differently is useless.
-        let written = parse(cross.der()).map_err(refuse)?;
-        if written.subject().as_raw() == next_root.subject().as_raw() {
-            Ok(cross.pem())
+        let parsed = parse(cross_signed.der()).map_err(invalid_root)?;
+        if parsed.subject().as_raw() == next_root.subject().as_raw() {
+            Ok(cross_signed.pem())
         } else {
-            Err(refuse("failed to encode its name".to_owned()))
+            Err(invalid_root("failed to encode its name".to_owned()))
         }
     }
 
     /// Creates a request for cross-signing this root CA by another one.
     pub fn request_pem(&self) -> Result<String, Error> {
-        let root =
-            parse(&self.bundle.certs()[0]).map_err(|why| Error::Certificate { what: ROOT, why })?;
+        // The bundle of a `RootCa` has exactly one certificate.
+        let root = parse(&self.bundle.certs()[0]).map_err(invalid_root)?;
         let mut params = CertificateParams::default();
-        params.distinguished_name =
-            name_of(&root).map_err(|why| Error::Certificate { what: ROOT, why })?;
-        let request = params.serialize_request(self.issuer.key());
-        request.and_then(|request| request.pem()).map_err(Error::Sign)
+        params.distinguished_name = copy_subject(&root).map_err(invalid_root)?;
+        let request = params.serialize_request(self.issuer.key()).map_err(Error::Sign)?;
+        request.pem().map_err(Error::Sign)
     }
 }
 
+fn invalid_root(why: String) -> Error {
+    Error::Certificate { what: ROOT_CERTIFICATE, why }
+}
+
 /// Copies the subject with the same attributes and string types.
-fn name_of(cert: &X509Certificate<'_>) -> Result<DistinguishedName, String> {
-    let name: &X509Name<'_> = cert.subject();
+fn copy_subject(cert: &X509Certificate<'_>) -> Result<DistinguishedName, String> {
     let mut copy = DistinguishedName::new();
-    for attribute in name.iter_attributes() {
+    for attribute in cert.subject().iter_attributes() {
         let oid: Vec<u64> = attribute
             .attr_type()
             .iter()

@@ -1,4 +1,4 @@
-//! Issues certificates for servers whose clients verify host names, such as those of Docker's API.
+//! Issues certificates for servers whose clients verify host names, as Docker's clients do.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use types::Timestamp;
 use super::{BACKDATE, RootCa, random_serial, validity_period};
 use crate::{Error, PrivateKey};
 
-/// Validity period after the time of issue. Each certificate serves one handshake, so it only has
-/// to cover clients whose clocks are fast, by as much as `BACKDATE` allows for slow ones.
+/// Validity period after the time of issue. A certificate is issued for each handshake, so it needs
+/// only a margin for fast clocks. `BACKDATE` is the same margin before that time, for slow clocks.
 const VALIDITY: Duration = BACKDATE;
 
 /// A server certificate with its key.
@@ -27,7 +27,7 @@ impl RootCa {
     /// neither a node nor a client.
     ///
     /// # Errors
-    /// A name is not ASCII.
+    /// A name is not ASCII, or generating the key or signing fails.
     pub fn issue_server(
         &self,
         names: &[String],

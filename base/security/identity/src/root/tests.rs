@@ -1,4 +1,4 @@
-//! Contents of issued certificates, independent of the request.
+//! The root CA: its certificate and key, the requests that it accepts, and what it issues for them.
 
 use std::process::Command;
 
@@ -9,23 +9,29 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::*;
 use crate::Identity;
-use crate::certificate::CSR_LEN_MAX;
+use crate::certificate::CSR_BYTES_MAX;
 
-/// A fixed time, in nanoseconds since 1970. Names that end with `_s` or `_S` are in seconds.
+/// A fixed time, in nanoseconds since 1970.
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
-const HOUR_S: i64 = 3600;
-const TWENTY_YEARS_S: i64 = 630_720_000;
+const HOUR_SECS: i64 = 3600;
+const TWENTY_YEARS_SECS: i64 = 20 * 365 * 24 * HOUR_SECS;
+/// Certificates are valid this long before their issue, for peers with slow clocks.
+const BACKDATE_SECS: i64 = HOUR_SECS;
 
 fn subject(role: NodeRole) -> Subject {
     Subject { cluster_id: ClusterId::from_number(11), role, node_id: NodeId::from_number(22) }
 }
 
-fn now_s() -> i64 {
+fn now_secs() -> i64 {
     i64::try_from(NOW.0 / 1_000_000_000).unwrap()
 }
 
 fn der_of(chain: &str) -> Vec<u8> {
     pem::parse(chain).unwrap().into_contents()
+}
+
+fn csr_pem_of(der: Vec<u8>) -> String {
+    pem::encode(&pem::Pem::new("CERTIFICATE REQUEST", der))
 }
 
 /// All fields of a certificate except for key, serial number and signature.
@@ -45,9 +51,9 @@ struct Fields {
 
 fn fields(der: &[u8]) -> Fields {
     let (_, cert) = X509Certificate::from_der(der).unwrap();
-    let usage = cert.extended_key_usage().unwrap().map(|e| e.value.clone());
+    let extended = cert.extended_key_usage().unwrap().map(|extension| extension.value.clone());
     let mut extended_key_usage = Vec::new();
-    if let Some(usage) = usage {
+    if let Some(usage) = extended {
         assert!(usage.other.is_empty() && !usage.any && !usage.code_signing && !usage.ocsp_signing);
         if usage.server_auth {
             extended_key_usage.push("server");
@@ -56,8 +62,8 @@ fn fields(der: &[u8]) -> Fields {
             extended_key_usage.push("client");
         }
     }
-    let name = |name: &GeneralName<'_>| match name {
-        GeneralName::DNSName(name) => (*name).to_owned(),
+    let to_text = |name: &GeneralName<'_>| match name {
+        GeneralName::DNSName(text) => (*text).to_owned(),
         other => format!("{other:?}"),
     };
     Fields {
@@ -66,7 +72,7 @@ fn fields(der: &[u8]) -> Fields {
         names: cert
             .subject_alternative_name()
             .unwrap()
-            .map(|san| san.value.general_names.iter().map(name).collect())
+            .map(|extension| extension.value.general_names.iter().map(to_text).collect())
             .unwrap_or_default(),
         not_before: cert.validity().not_before.timestamp(),
         not_after: cert.validity().not_after.timestamp(),
@@ -77,19 +83,19 @@ fn fields(der: &[u8]) -> Fields {
     }
 }
 
-fn expected(role: NodeRole, validity_s: i64) -> Fields {
-    let ou = organizational_unit(role);
-    let node = NodeId::from_number(22);
-    let mut names = vec![ou.to_owned(), node.to_string()];
+fn expected_fields(role: NodeRole) -> Fields {
+    let unit = organizational_unit(role);
+    let Subject { cluster_id, node_id, .. } = subject(role);
+    let mut names = vec![unit.to_owned(), node_id.to_string()];
     if role == NodeRole::Manager {
         names.push(CA_NAME.to_owned());
     }
     Fields {
-        subject: format!("O={}, OU={ou}, CN={node}", ClusterId::from_number(11)),
+        subject: format!("O={cluster_id}, OU={unit}, CN={node_id}"),
         issuer: "CN=swarm-ca".to_owned(),
         names,
-        not_before: now_s() - HOUR_S,
-        not_after: now_s() + validity_s,
+        not_before: now_secs() - BACKDATE_SECS,
+        not_after: now_secs() + 90 * 24 * HOUR_SECS,
         key_usage: "Digital Signature, Key Encipherment".to_owned(),
         extended_key_usage: vec!["server", "client"],
         is_ca: false,
@@ -108,13 +114,13 @@ fn issue(root: &RootCa, csr: &str, role: NodeRole) -> Result<String, Error> {
 #[test]
 fn root_is_valid_for_twenty_years_and_only_signs() {
     let root = RootCa::generate(NOW).unwrap();
-    let fields = fields(&root.bundle().certs()[0]);
-    assert_eq!((fields.subject.as_str(), fields.issuer.as_str()), ("CN=swarm-ca", "CN=swarm-ca"));
-    assert_eq!(fields.not_before, now_s() - HOUR_S);
-    assert_eq!(fields.not_after, now_s() + TWENTY_YEARS_S);
-    assert_eq!(fields.key_usage, "Key Cert Sign, CRL Sign");
-    assert!(fields.is_ca);
-    assert!(fields.names.is_empty());
+    let found = fields(&root.bundle().certs()[0]);
+    assert_eq!((found.subject.as_str(), found.issuer.as_str()), ("CN=swarm-ca", "CN=swarm-ca"));
+    assert_eq!(found.not_before, now_secs() - BACKDATE_SECS);
+    assert_eq!(found.not_after, now_secs() + TWENTY_YEARS_SECS);
+    assert_eq!(found.key_usage, "Key Cert Sign, CRL Sign");
+    assert!(found.is_ca);
+    assert!(found.names.is_empty());
 }
 
 #[test]
@@ -124,37 +130,38 @@ fn node_certificate_has_expected_fields() {
     let csr = key.csr_pem().unwrap();
     for role in [NodeRole::Worker, NodeRole::Manager] {
         let chain = issue(&root, &csr, role).unwrap();
-        assert_eq!(fields(&der_of(&chain)), expected(role, 90 * 24 * HOUR_S));
+        assert_eq!(fields(&der_of(&chain)), expected_fields(role));
     }
     let first = der_of(&issue(&root, &csr, NodeRole::Worker).unwrap());
     let second = der_of(&issue(&root, &csr, NodeRole::Worker).unwrap());
-    let serial = |der: &[u8]| X509Certificate::from_der(der).unwrap().1.raw_serial().to_vec();
-    assert_ne!(serial(&first), serial(&second));
+    let (_, first_cert) = X509Certificate::from_der(&first).unwrap();
+    let (_, second_cert) = X509Certificate::from_der(&second).unwrap();
+    assert_ne!(first_cert.raw_serial(), second_cert.raw_serial());
 }
 
 #[test]
 fn validity_is_limited_by_root() {
     let root = RootCa::generate(NOW).unwrap();
     let csr = PrivateKey::generate().unwrap().csr_pem().unwrap();
-    let end_after_s = |validity_s: u64| {
-        let validity = Duration::from_secs(validity_s);
+    let end_after_secs = |validity_secs: u64| {
+        let validity = Duration::from_secs(validity_secs);
         let chain = root.issue(&csr, &subject(NodeRole::Worker), validity, NOW).unwrap();
-        fields(&der_of(&chain)).not_after - now_s()
+        fields(&der_of(&chain)).not_after - now_secs()
     };
-    for (requested_s, expected_s) in [
+    for (requested_secs, expected_secs) in [
         (60, 60),
         (3600, 3600),
         (7200, 7200),
-        (40 * 365 * 86_400, TWENTY_YEARS_S),
-        (u64::MAX, TWENTY_YEARS_S),
+        (40 * 365 * 86_400, TWENTY_YEARS_SECS),
+        (u64::MAX, TWENTY_YEARS_SECS),
     ] {
-        assert_eq!(end_after_s(requested_s), expected_s, "{requested_s}");
+        assert_eq!(end_after_secs(requested_secs), expected_secs, "{requested_secs}");
     }
 }
 
 #[test]
 fn validity_below_minimum_uses_default() {
-    let hours = |hours: u64| Duration::from_secs(hours * 3600);
+    let hours = Duration::from_hours;
     for (duration, min, effective) in [
         (Duration::ZERO, NODE_VALIDITY_MIN, hours(90 * 24)),
         (Duration::from_secs(3599), NODE_VALIDITY_MIN, hours(90 * 24)),
@@ -189,32 +196,32 @@ fn requested_fields_are_ignored() {
         vec![CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 99_999, 1], vec![5, 0])];
     let csr = requested.serialize_request(&key).unwrap().pem().unwrap();
     let chain = issue(&root, &csr, NodeRole::Worker).unwrap();
-    assert_eq!(fields(&der_of(&chain)), expected(NodeRole::Worker, 90 * 24 * HOUR_S));
+    assert_eq!(fields(&der_of(&chain)), expected_fields(NodeRole::Worker));
 }
 
 #[test]
 fn invalid_requests_are_rejected() {
     let root = RootCa::generate(NOW).unwrap();
-    let request = |alg| {
-        let key = KeyPair::generate_for(alg).unwrap();
+    let csr_for_algorithm = |algorithm| {
+        let key = KeyPair::generate_for(algorithm).unwrap();
         CertificateParams::default().serialize_request(&key).unwrap().pem().unwrap()
     };
     let good = PrivateKey::generate().unwrap().csr_pem().unwrap();
     let der = der_of(&good);
     let other = der_of(&PrivateKey::generate().unwrap().csr_pem().unwrap());
-    let csr = |der: Vec<u8>| pem::encode(&pem::Pem::new("CERTIFICATE REQUEST", der));
-    // The signature of another key: the last 70 bytes are part of the signature.
-    let mixed = [&der[..der.len() - 70], &other[other.len() - 70..]].concat();
+    // A request ends with its signature, which has about this many bytes.
+    let signature_len = 70;
+    let mixed = [&der[..der.len() - signature_len], &other[other.len() - signature_len..]].concat();
     let trailing = [&der[..], &[0]].concat();
     let cases = [
-        ("P-384", request(&rcgen::PKCS_ECDSA_P384_SHA384), "not ECDSA P-256"),
-        ("Ed25519", request(&rcgen::PKCS_ED25519), "not ECDSA P-256"),
-        ("another signature", csr(mixed), "not signed by its own key"),
-        ("trailing bytes", csr(trailing), "trailing bytes"),
-        ("cut off", csr(der[..der.len() - 10].to_vec()), "failed to parse"),
+        ("P-384", csr_for_algorithm(&rcgen::PKCS_ECDSA_P384_SHA384), "not ECDSA P-256"),
+        ("Ed25519", csr_for_algorithm(&rcgen::PKCS_ED25519), "not ECDSA P-256"),
+        ("another signature", csr_pem_of(mixed), "not signed by its own key"),
+        ("trailing bytes", csr_pem_of(trailing), "trailing bytes"),
+        ("cut off", csr_pem_of(der[..der.len() - 10].to_vec()), "failed to parse"),
         ("a key", PrivateKey::generate().unwrap().to_pem().to_string(), "is a PRIVATE KEY"),
         ("nothing", String::new(), "invalid certificate request"),
-        ("too long", "x".repeat(CSR_LEN_MAX + 1), "longer than"),
+        ("too long", "x".repeat(CSR_BYTES_MAX + 1), "longer than"),
     ];
     for (what, csr, expected) in cases {
         let error = issue(&root, &csr, NodeRole::Worker).unwrap_err();
@@ -269,10 +276,10 @@ fn openssl_verifies_issued_certificates() {
     std::fs::write(&root_file, root.bundle().pem()).unwrap();
     let other_file = dir.path().join("other.pem");
     std::fs::write(&other_file, RootCa::generate(now).unwrap().bundle().pem()).unwrap();
-    let verify = |roots: &std::path::Path, purpose: &str| {
+    let verify = |roots: &std::path::Path, leaf: &std::path::Path, purpose: &str| {
         let output = Command::new("openssl")
             .args(["verify", "-x509_strict", "-purpose", purpose, "-CAfile"])
-            .args([roots, &leaf_file])
+            .args([roots, leaf])
             .output()
             .unwrap();
         let text = [output.stdout, output.stderr].concat();
@@ -283,10 +290,10 @@ fn openssl_verifies_issued_certificates() {
         let chain = root.issue(&csr, &subject(role), NODE_VALIDITY_DEFAULT, now).unwrap();
         std::fs::write(&leaf_file, chain).unwrap();
         for purpose in ["sslserver", "sslclient"] {
-            let (is_valid, text) = verify(&root_file, purpose);
+            let (is_valid, text) = verify(&root_file, &leaf_file, purpose);
             assert!(is_valid, "{role} {purpose}: {text}");
         }
-        let (is_valid, text) = verify(&other_file, "sslclient");
+        let (is_valid, text) = verify(&other_file, &leaf_file, "sslclient");
         assert!(!is_valid, "{text}");
     }
 }
@@ -300,7 +307,7 @@ proptest! {
         let mut der = der_of(&key.csr_pem().unwrap());
         let at = at % der.len();
         der[at] ^= 1 << bit;
-        let csr = pem::encode(&pem::Pem::new("CERTIFICATE REQUEST", der));
+        let csr = csr_pem_of(der);
         // A damaged request is usually refused. Otherwise, the certificate must match the key.
         if let Ok(chain) = issue(&root, &csr, NodeRole::Worker) {
             prop_assert!(Identity::new(key, &chain, root.bundle().clone()).is_ok());

@@ -11,17 +11,14 @@ use crate::RootCa;
 static BUNDLE: LazyLock<RootBundle> =
     LazyLock::new(|| RootCa::generate(Timestamp::now()).unwrap().bundle().clone());
 
-/// Position of the secret in the text of a token, after the digest and a hyphen.
-const SECRET_START: usize = TOKEN_LEN - SECRET_LEN;
-
-fn token(secret: [u8; 16]) -> JoinToken {
+fn new_token(secret: [u8; 16]) -> JoinToken {
     JoinToken::new(&BUNDLE, secret)
 }
 
 #[test]
 fn token_has_swarm_format() {
     // The expected text was calculated with Python: SHA-256 of "abc" and the number 1, in base 36.
-    let digest: [u8; 32] = digest(b"abc");
+    let digest = sha256(b"abc");
     let mut secret = Zeroizing::new([0; 16]);
     secret[15] = 1;
     let token = JoinToken { digest, secret };
@@ -40,20 +37,21 @@ fn out_of_range_numbers_are_rejected() {
     assert_eq!(text.parse::<JoinToken>(), Ok(largest));
     let huge_digest = "z".repeat(DIGEST_LEN);
     let huge_secret = "z".repeat(SECRET_LEN);
-    let zeros = "0".repeat(DIGEST_LEN);
-    let too_large = |text: String| text.parse::<JoinToken>().unwrap_err();
+    let zero_digest = "0".repeat(DIGEST_LEN);
+    let zero_secret = "0".repeat(SECRET_LEN);
+    let parse_error = |text: String| text.parse::<JoinToken>().unwrap_err();
     assert_eq!(
-        too_large(format!("SWMTKN-1-{huge_digest}-{}", "0".repeat(SECRET_LEN))),
+        parse_error(format!("SWMTKN-1-{huge_digest}-{zero_secret}")),
         TokenError::OutOfRange { part: "digest" }
     );
     assert_eq!(
-        too_large(format!("SWMTKN-1-{zeros}-{huge_secret}")),
+        parse_error(format!("SWMTKN-1-{zero_digest}-{huge_secret}")),
         TokenError::OutOfRange { part: "secret" }
     );
 }
 
 #[test]
-fn prefix_errors_are_precise() {
+fn errors_before_the_digest_are_precise() {
     use TokenError::*;
     let digest = "a".repeat(DIGEST_LEN);
     let secret = "b".repeat(SECRET_LEN);
@@ -64,7 +62,9 @@ fn prefix_errors_are_precise() {
         (format!("swmtkn-1-{digest}-{secret}"), WrongPrefix),
         (format!(" SWMTKN-1-{digest}-{secret}"), WrongPrefix),
         ("SWMKEY-1-abc".into(), UnlockKey),
+        // Docker's tokens of version 2 have a further field, the FIPS flag.
         (format!("SWMTKN-2-1-{digest}-{secret}"), UnsupportedVersion("2".into())),
+        // Without a version, the digest takes its place. Only 8 characters are reported.
         (format!("SWMTKN-{digest}-{secret}"), UnsupportedVersion("aaaaaaaa".into())),
         ("SWM".into(), Truncated { found: 3 }),
         ("SWMTKN".into(), Truncated { found: 6 }),
@@ -113,7 +113,7 @@ fn assert_errors(cases: Vec<(String, TokenError)>) {
 
 #[test]
 fn digest_covers_exact_bundle() {
-    let token = token([7; 16]);
+    let token = new_token([7; 16]);
     assert!(token.matches_bundle(BUNDLE.pem()));
     let mut with_another_root = BUNDLE.pem().to_vec();
     with_another_root.extend_from_slice(RootCa::generate(Timestamp::now()).unwrap().bundle().pem());
@@ -126,21 +126,22 @@ fn digest_covers_exact_bundle() {
 
 #[test]
 fn rotation_replaces_either_secret_or_digest() {
-    let old = token([7; 16]);
-    let new_secret = JoinToken::generate(&BUNDLE).unwrap();
-    assert_ne!(old, new_secret);
-    assert_eq!(old.reveal()[..SECRET_START], new_secret.reveal()[..SECRET_START]);
-    let new_root = old.with_bundle(RootCa::generate(Timestamp::now()).unwrap().bundle());
-    assert_ne!(old, new_root);
-    assert_eq!(old.reveal()[SECRET_START..], new_root.reveal()[SECRET_START..]);
+    let old = new_token([7; 16]);
+    let with_new_secret = JoinToken::generate(&BUNDLE).unwrap();
+    assert_ne!(old, with_new_secret);
+    assert_eq!(old.reveal()[..SECRET_START], with_new_secret.reveal()[..SECRET_START]);
+    let with_new_root = old.with_bundle(RootCa::generate(Timestamp::now()).unwrap().bundle());
+    assert_ne!(old, with_new_root);
+    assert_eq!(old.reveal()[SECRET_START..], with_new_root.reveal()[SECRET_START..]);
 }
 
 #[test]
 fn debug_output_omits_secret() {
-    let token = token([7; 16]);
+    let token = new_token([7; 16]);
     let secret = token.reveal()[SECRET_START..].to_owned();
     assert!(!format!("{token:?}").contains(&secret));
-    assert!(format!("{token:?}").contains(&token.reveal()[..SECRET_START - 1]));
+    let until_end_of_digest = &token.reveal()[..DIGEST_START + DIGEST_LEN];
+    assert!(format!("{token:?}").contains(until_end_of_digest));
 }
 
 proptest! {
@@ -153,7 +154,7 @@ proptest! {
 
     #[test]
     fn prefixes_are_reported_as_incomplete(secret in any::<[u8; 16]>(), len in 1..TOKEN_LEN) {
-        let text = token(secret).reveal();
+        let text = new_token(secret).reveal();
         prop_assert_eq!(
             text[..len].parse::<JoinToken>(),
             Err(TokenError::Truncated { found: len })
@@ -164,18 +165,18 @@ proptest! {
     fn changed_character_changes_token(
         secret in any::<[u8; 16]>(),
         at in 0..TOKEN_LEN,
-        c in any::<char>(),
+        character in any::<char>(),
     ) {
-        let token = token(secret);
+        let token = new_token(secret);
         let text = token.reveal();
-        prop_assume!(text.chars().nth(at) != Some(c));
-        let changed: String =
-            text.chars().enumerate().map(|(i, old)| if i == at { c } else { old }).collect();
+        prop_assume!(text.chars().nth(at) != Some(character));
+        let replace = |(index, old)| if index == at { character } else { old };
+        let changed: String = text.chars().enumerate().map(replace).collect();
         prop_assert_ne!(changed.parse::<JoinToken>(), Ok(token));
     }
 
     #[test]
-    fn arbitrary_text_never_panics(text in "(SWMTKN-)?(1-)?[0-9a-zA-Z-]{0,90}|.{0,100}") {
+    fn any_text_fails_or_roundtrips(text in "(SWMTKN-)?(1-)?[0-9a-zA-Z-]{0,90}|.{0,100}") {
         if let Ok(token) = text.parse::<JoinToken>() {
             prop_assert_eq!(&*token.reveal(), &text);
         }

@@ -9,17 +9,23 @@ use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
 use super::Error;
+use crate::KEY_LEN;
 
 const MAGIC: &[u8; 8] = b"SWARMBAK";
-/// The newest format version, which only files with images get.
+/// The newest format version. Only backups with images have it.
 const FORMAT_WITH_IMAGES: u8 = 2;
-/// The format of other files, which earlier releases can read.
+/// The format of backups without images, which earlier releases can read.
 const FORMAT_WITHOUT_IMAGES: u8 = 1;
 /// Position of the format version, after the magic.
 const FORMAT_AT: usize = MAGIC.len();
 const DIGEST_BYTES: usize = 16;
+const SALT_BYTES: usize = 16;
+/// A nonce has 24 bytes. The last 5 are the number of its chunk, and a flag for the last chunk.
+pub(super) const NONCE_PREFIX_BYTES: usize = 19;
+/// This many characters have at most 252 bytes, so their length fits into one byte.
+const CLUSTER_ID_CHARS_MAX: usize = 63;
 /// Size of magic, format, memory, passes, salt, nonce prefix, content size and length of the ID.
-const FIXED_BYTES: usize = 8 + 1 + 4 + 4 + 16 + 19 + 8 + 1;
+const FIXED_BYTES: usize = MAGIC.len() + 1 + 4 + 4 + SALT_BYTES + NONCE_PREFIX_BYTES + 8 + 1;
 /// Limits for the cost in a file, which could otherwise exhaust memory and time.
 const MEMORY_KIB_MAX: u32 = 1 << 20;
 const PASSES_MAX: u32 = 64;
@@ -45,15 +51,15 @@ pub struct Header {
     pub(crate) has_images: bool,
     pub(crate) content_bytes: u64,
     pub(crate) cost: Cost,
-    pub(crate) nonce_prefix: [u8; 19],
-    salt: [u8; 16],
+    pub(crate) nonce_prefix: [u8; NONCE_PREFIX_BYTES],
+    salt: [u8; SALT_BYTES],
     /// A digest of derived bytes that are not used for encryption. It detects a wrong passphrase.
     key_digest: [u8; DIGEST_BYTES],
 }
 
 /// Keys derived from a passphrase or key file.
 pub(crate) struct Keys {
-    pub(crate) cipher_key: Zeroizing<[u8; 32]>,
+    pub(crate) cipher_key: Zeroizing<[u8; KEY_LEN]>,
     digest: [u8; DIGEST_BYTES],
 }
 
@@ -63,22 +69,21 @@ impl Header {
         cost: Cost,
         content_bytes: u64,
         cluster_id: &str,
-        secret: &[u8],
+        passphrase: &[u8],
     ) -> Result<(Self, Keys), Error> {
         let mut header = Self {
-            // 63 characters have at most 252 bytes, which fits the length byte.
-            cluster_id: cluster_id.chars().take(63).collect(),
+            cluster_id: cluster_id.chars().take(CLUSTER_ID_CHARS_MAX).collect(),
             has_images: false,
             content_bytes,
             cost,
-            nonce_prefix: [0; 19],
-            salt: [0; 16],
+            nonce_prefix: [0; NONCE_PREFIX_BYTES],
+            salt: [0; SALT_BYTES],
             key_digest: [0; DIGEST_BYTES],
         };
-        let random = getrandom::fill(&mut header.nonce_prefix)
-            .and_then(|()| getrandom::fill(&mut header.salt));
-        random.map_err(|error| Error::Key(error.to_string()))?;
-        let keys = header.derive(secret)?;
+        let failed = |error: getrandom::Error| Error::Key(error.to_string());
+        getrandom::fill(&mut header.nonce_prefix).map_err(failed)?;
+        getrandom::fill(&mut header.salt).map_err(failed)?;
+        let keys = header.derive_keys(passphrase)?;
         header.key_digest = keys.digest;
         Ok((header, keys))
     }
@@ -99,18 +104,19 @@ impl Header {
             return Err(Error::NewerFormat { found, known: FORMAT_WITH_IMAGES });
         }
         // The last fixed byte is the length of the ID. The key's and the header's digests follow.
-        let id_bytes = bytes.get(FIXED_BYTES - 1).map_or(0, |length| (*length).into());
-        let expected = FIXED_BYTES + id_bytes + 2 * DIGEST_BYTES;
-        let rest = expected - bytes.len().min(FIXED_BYTES);
-        file.by_ref().take(rest as u64).read_to_end(&mut bytes)?;
+        let id_length = bytes.get(FIXED_BYTES - 1).map_or(0, |length| (*length).into());
+        let expected = FIXED_BYTES + id_length + 2 * DIGEST_BYTES;
+        let missing_bytes = expected - bytes.len();
+        file.by_ref().take(missing_bytes as u64).read_to_end(&mut bytes)?;
         if bytes.len() < expected {
             return Err(Error::Truncated { found: bytes.len() as u64, expected: expected as u64 });
         }
-        let (fields, header_digest) = bytes.split_at(expected - DIGEST_BYTES);
-        if digest(fields) != header_digest {
+        let (digested, header_digest) = bytes.split_at(expected - DIGEST_BYTES);
+        if digest(digested) != header_digest {
             return Err(Error::Damaged("its header has changed"));
         }
-        let mut fields = Fields { unread: &fields[FORMAT_AT + 1..] };
+        let mut fields = Fields { unread: &digested[FORMAT_AT + 1..] };
+        // The fields are initialized in the order in which they are stored.
         let header = Self {
             has_images: bytes[FORMAT_AT] > FORMAT_WITHOUT_IMAGES,
             cost: Cost {
@@ -120,12 +126,7 @@ impl Header {
             salt: fields.next(),
             nonce_prefix: fields.next(),
             content_bytes: u64::from_be_bytes(fields.next()),
-            cluster_id: {
-                let _id_length: [u8; 1] = fields.next();
-                let (id, rest) = fields.unread.split_at(id_bytes);
-                fields.unread = rest;
-                String::from_utf8_lossy(id).into_owned()
-            },
+            cluster_id: fields.next_text(),
             key_digest: fields.next(),
         };
         let Cost { memory_kib, passes } = header.cost;
@@ -136,8 +137,8 @@ impl Header {
     }
 
     /// Derives the keys of an existing file. Fails if the passphrase or key file is wrong.
-    pub(crate) fn keys(&self, secret: &[u8]) -> Result<Keys, Error> {
-        let keys = self.derive(secret)?;
+    pub(crate) fn verified_keys(&self, passphrase: &[u8]) -> Result<Keys, Error> {
+        let keys = self.derive_keys(passphrase)?;
         if keys.digest.ct_eq(&self.key_digest).into() { Ok(keys) } else { Err(Error::WrongKey) }
     }
 
@@ -159,17 +160,17 @@ impl Header {
         bytes
     }
 
-    fn derive(&self, secret: &[u8]) -> Result<Keys, Error> {
+    fn derive_keys(&self, passphrase: &[u8]) -> Result<Keys, Error> {
         let failed = |error: argon2::Error| Error::Key(error.to_string());
         let Cost { memory_kib, passes } = self.cost;
-        // One lane, and 64 bytes: half for the cipher, half to recognize a wrong passphrase.
-        let params = Params::new(memory_kib, passes, 1, Some(64)).map_err(failed)?;
-        let mut derived = Zeroizing::new([0; 64]);
+        // One lane, and two keys: one for the cipher, and one to recognize a wrong passphrase.
+        let params = Params::new(memory_kib, passes, 1, Some(2 * KEY_LEN)).map_err(failed)?;
+        let mut derived = Zeroizing::new([0; 2 * KEY_LEN]);
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
-            .hash_password_into(secret, &self.salt, &mut *derived)
+            .hash_password_into(passphrase, &self.salt, &mut *derived)
             .map_err(failed)?;
-        let (cipher, check) = derived.split_at(32);
-        let mut keys = Keys { cipher_key: Zeroizing::new([0; 32]), digest: digest(check) };
+        let (cipher, check) = derived.split_at(KEY_LEN);
+        let mut keys = Keys { cipher_key: Zeroizing::new([0; KEY_LEN]), digest: digest(check) };
         keys.cipher_key.copy_from_slice(cipher);
         Ok(keys)
     }
@@ -185,6 +186,14 @@ impl Fields<'_> {
         let (field, rest) = self.unread.split_first_chunk().expect("the length was checked");
         self.unread = rest;
         *field
+    }
+
+    /// Reads a length byte, and a text of that length.
+    fn next_text(&mut self) -> String {
+        let length = u8::from_be_bytes(self.next());
+        let (text, rest) = self.unread.split_at(length.into());
+        self.unread = rest;
+        String::from_utf8_lossy(text).into_owned()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The container images at the end of a backup file, which need not fit into memory.
 //!
-//! Like the content before them, they are encrypted in chunks, with the same key but other nonces.
-//! Their size is not known in advance: the first chunk that is not full is the last one.
+//! Like the state of the swarm before them, they are encrypted in chunks, with the same key but
+//! other nonces. Their size is not known in advance: the first chunk that is not full is the last.
 
 use std::io::Read;
 
@@ -9,7 +9,7 @@ use chacha20poly1305::XChaCha20Poly1305;
 use chacha20poly1305::aead::Payload;
 use chacha20poly1305::aead::stream::{DecryptorBE32, EncryptorBE32};
 
-use super::header::{Header, Keys};
+use super::header::{Header, Keys, NONCE_PREFIX_BYTES};
 use super::{CHUNK_BYTES, Error, TAG_BYTES};
 
 /// Encrypts the images of a file.
@@ -59,6 +59,7 @@ pub struct ImageDecryptor<R> {
     file: R,
     /// `None` after the last chunk.
     cipher: Option<DecryptorBE32<XChaCha20Poly1305>>,
+    /// The encoded header of the file, which each chunk authenticates.
     header: Vec<u8>,
 }
 
@@ -75,7 +76,7 @@ impl<R: Read> ImageDecryptor<R> {
         }
     }
 
-    /// The next authenticated chunk; `None` after the last one or an error.
+    /// The next authenticated chunk. Calls after the last chunk or after an error return `None`.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let Some(mut cipher) = self.cipher.take() else { return Ok(None) };
         let full_chunk_bytes = CHUNK_BYTES + TAG_BYTES;
@@ -98,12 +99,13 @@ impl<R: Read> ImageDecryptor<R> {
     }
 }
 
-/// The nonce prefix of the images: the inverse of the content's, so that no nonce repeats under the
-/// key. Other files cannot collide, because each has its own key.
-fn nonce_prefix(header: &Header) -> [u8; 19] {
+/// The nonce prefix of the images: the inverse of that in the header, so that no nonce repeats
+/// under the key. Other files cannot collide, because each has its own key.
+fn nonce_prefix(header: &Header) -> [u8; NONCE_PREFIX_BYTES] {
     header.nonce_prefix.map(|byte| !byte)
 }
 
+/// Encryption fails only if the 32-bit counter of the chunks overflows.
 fn too_large() -> Error {
     Error::Key("the images are too large".to_owned())
 }

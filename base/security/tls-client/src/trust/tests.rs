@@ -1,4 +1,4 @@
-//! Tests of the verifier with certificates as users create them with OpenSSL.
+//! Tests of server and client certificates as users create them with OpenSSL.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,6 +10,9 @@ use super::*;
 use crate::{PemFile, client_certificate};
 
 const HOUR: Duration = Duration::from_hours(1);
+const VALID_DAYS: u64 = 9;
+/// The extension that names the host for which all tests verify.
+const HOST_NAME: &str = "subjectAltName=DNS:reg.example\n";
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 
 /// A directory in which OpenSSL writes certificates and keys.
@@ -46,21 +49,21 @@ impl Files {
     }
 
     /// Writes a self-signed `NAME.crt` and `NAME.key`, as the manuals of registries recommend.
-    fn self_sign(&self, name: &str, host: &str) {
+    fn self_sign(&self, name: &str, common_name: &str) {
         self.openssl(&format!(
-            "req -x509 {NEW_KEY} -days 9 -keyout {name}.key -out {name}.crt -subj /CN={host} \
-             -addext subjectAltName=DNS:{host}"
+            "req -x509 {NEW_KEY} -days {VALID_DAYS} -keyout {name}.key -out {name}.crt \
+             -subj /CN={common_name} -addext subjectAltName=DNS:{common_name}"
         ));
     }
 
-    /// Writes `NAME.crt` and `NAME.key`, signed by `issuer`. Without extensions, it has version 1.
+    /// Writes `NAME.crt` and `NAME.key`, signed by `issuer`. Empty `extensions` give X.509 v1.
     fn issue(&self, name: &str, issuer: &str, extensions: &str) {
         self.write("extensions", extensions);
         self.openssl(&format!("req {NEW_KEY} -keyout {name}.key -out request -subj /CN={name}"));
         let extension_option = if extensions.is_empty() { "" } else { "-extfile extensions" };
         self.openssl(&format!(
-            "x509 -req -days 9 -in request -CA {issuer}.crt -CAkey {issuer}.key -CAcreateserial \
-             -out {name}.crt {extension_option}"
+            "x509 -req -days {VALID_DAYS} -in request -CA {issuer}.crt -CAkey {issuer}.key \
+             -CAcreateserial -out {name}.crt {extension_option}"
         ));
     }
 
@@ -74,8 +77,8 @@ impl Files {
             algorithms: default_provider().signature_verification_algorithms,
             trusted: Some(certificates.into()),
         };
-        let sent = PemFile::read(&self.path(server)).expect("read");
-        let sent = sent.certificates().expect("valid certificates");
+        let server_file = PemFile::read(&self.path(server)).expect("read");
+        let sent = server_file.certificates().expect("valid certificates");
         let name = ServerName::try_from("reg.example").expect("a name");
         let result = verifier.verify_server_cert(&sent[0], &sent[1..], &name, &[], now);
         result.map(drop).map_err(|error| error.to_string())
@@ -97,11 +100,9 @@ fn self_signed_certificates_are_trusted_only_if_listed() {
     assert!(error.ends_with("UnknownIssuer"), "{error}");
     let error = files.verify("other.crt", "other.crt").unwrap_err();
     assert!(error.contains("not valid for name"), "{error}");
-    // The certificate is valid for 9 days, starting now.
     let now = UnixTime::now().as_secs();
-    for (seconds, problem) in
-        [(now - HOUR.as_secs(), "not valid yet"), (now + 10 * 24 * HOUR.as_secs(), "expired")]
-    {
+    let after_expiry = now + (VALID_DAYS + 1) * 24 * HOUR.as_secs();
+    for (seconds, problem) in [(now - HOUR.as_secs(), "not valid yet"), (after_expiry, "expired")] {
         let at = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         let error = files.verify_at("own.crt", "own.crt", at).unwrap_err();
         assert!(error.contains(problem), "{error}");
@@ -110,17 +111,16 @@ fn self_signed_certificates_are_trusted_only_if_listed() {
 
 #[test]
 fn certificates_of_servers_only_vouch_for_themselves() {
-    const NAME: &str = "subjectAltName=DNS:reg.example\n";
     let Some(files) = Files::new() else { return };
     files.self_sign("ca", "Lab");
-    let server = format!("{NAME}basicConstraints=CA:FALSE");
-    files.issue("own", "ca", &server);
-    files.issue("sibling", "ca", &server);
-    files.issue("issued-by-own", "own", NAME);
-    files.issue("client", "ca", &format!("{NAME}extendedKeyUsage=clientAuth"));
+    let not_a_ca = format!("{HOST_NAME}basicConstraints=CA:FALSE");
+    files.issue("own", "ca", &not_a_ca);
+    files.issue("sibling", "ca", &not_a_ca);
+    files.issue("issued-by-own", "own", HOST_NAME);
+    files.issue("client", "ca", &format!("{HOST_NAME}extendedKeyUsage=clientAuth"));
     assert_eq!(files.verify("own.crt", "own.crt"), Ok(()));
-    for (server, trusted) in [("sibling.crt", "own.crt"), ("issued-by-own.crt", "own.crt")] {
-        let error = files.verify(server, trusted).unwrap_err();
+    for server in ["sibling.crt", "issued-by-own.crt"] {
+        let error = files.verify(server, "own.crt").unwrap_err();
         assert!(error.ends_with("UnknownIssuer"), "{server}: {error}");
     }
     // A certificate that is only for clients is refused, even if it is listed itself.
@@ -132,12 +132,11 @@ fn certificates_of_servers_only_vouch_for_themselves() {
 #[test]
 fn chains_are_verified() {
     const CA: &str = "basicConstraints=critical,CA:TRUE\n";
-    const SERVER: &str = "subjectAltName=DNS:reg.example\n";
     let Some(files) = Files::new() else { return };
     files.self_sign("root", "Root");
     files.self_sign("impostor", "Root");
     files.issue("middle", "root", CA);
-    files.issue("server", "middle", SERVER);
+    files.issue("server", "middle", HOST_NAME);
     files.write("chain.crt", files.read("server.crt") + &files.read("middle.crt"));
     assert_eq!(files.verify("chain.crt", "root.crt"), Ok(()));
     assert_eq!(files.verify("server.crt", "middle.crt"), Ok(()));
@@ -146,14 +145,14 @@ fn chains_are_verified() {
         let error = files.verify(server, trusted).unwrap_err();
         assert!(error.ends_with("UnknownIssuer"), "{server}: {error}");
     }
-    // A server certificate that is marked as CA, as `openssl req -x509 -CA` creates it.
-    files.issue("as-ca", "root", &format!("{CA}{SERVER}"));
+    // As an exception, a server may use a CA certificate, which `openssl req -x509 -CA` creates.
+    files.issue("as-ca", "root", &format!("{CA}{HOST_NAME}"));
     assert_eq!(files.verify("as-ca.crt", "root.crt"), Ok(()));
     assert!(files.verify("as-ca.crt", "impostor.crt").is_err());
     // That exception must not bypass the name constraints of the issuer.
     let restricted = format!("{CA}nameConstraints=permitted;DNS:other.example");
     files.issue("restricted", "root", &restricted);
-    files.issue("outside", "restricted", &format!("{CA}{SERVER}"));
+    files.issue("outside", "restricted", &format!("{CA}{HOST_NAME}"));
     assert!(files.verify("outside.crt", "restricted.crt").is_err());
 }
 
@@ -173,17 +172,16 @@ fn files_have_many_forms() {
     files.self_sign("other", "other.example");
     let own = files.read("own.crt");
     let other = files.read("other.crt");
-    // Byte order marks, CRLF, a description before the block, no final line break, a key first.
-    for content in [
-        format!("\u{feff}{own}"),
-        own.replace('\n', "\r\n"),
-        format!("\u{feff}{}", own.replace('\n', "\r\n")),
-        format!("Certificate:\n    Data:\n        Version: 3 (0x2)\n{own}"),
-        format!("{}{own}", other.trim_end()),
-        format!("{}{own}", files.read("other.key")),
+    for (form, content) in [
+        ("byte order mark", format!("\u{feff}{own}")),
+        ("CRLF", own.replace('\n', "\r\n")),
+        ("byte order mark and CRLF", format!("\u{feff}{}", own.replace('\n', "\r\n"))),
+        ("description first", format!("Certificate:\n    Data:\n        Version: 3 (0x2)\n{own}")),
+        ("no line break between blocks", format!("{}{own}", other.trim_end())),
+        ("key first", format!("{}{own}", files.read("other.key"))),
     ] {
         files.write("ca.crt", &content);
-        assert_eq!(files.verify("own.crt", "ca.crt"), Ok(()), "{content}");
+        assert_eq!(files.verify("own.crt", "ca.crt"), Ok(()), "{form}: {content}");
     }
 }
 
@@ -195,12 +193,12 @@ fn client_certificates_of_version_1_are_used() {
     let combine = |certificate: &str, key: &str| {
         let [certificate, key] =
             [certificate, key].map(|name| PemFile::read(&files.path(name)).expect("read"));
-        client_certificate(&certificate, &key).err().map(|error| error.reason)
+        client_certificate(&certificate, &key).map(drop).map_err(|error| error.reason)
     };
-    assert_eq!(combine("client.crt", "client.key"), None);
-    assert_eq!(combine("ca.crt", "ca.key"), None);
-    let error = combine("client.crt", "ca.key").unwrap_or_default();
+    assert_eq!(combine("client.crt", "client.key"), Ok(()));
+    assert_eq!(combine("ca.crt", "ca.key"), Ok(()));
+    let error = combine("client.crt", "ca.key").unwrap_err();
     assert!(error.contains("does not belong to the key"), "{error}");
-    let error = combine("client.crt", "client.crt").unwrap_or_default();
+    let error = combine("client.crt", "client.crt").unwrap_err();
     assert!(error.contains("no unencrypted key"), "{error}");
 }

@@ -16,16 +16,17 @@ pub enum Denial {
     #[error("{caller} may not call {operation}")]
     NotAllowed { operation: String, caller: Caller },
     #[error(
-        "user {uid} (process {pid}) may not use the local socket: only root, the daemon's own user and its group may"
+        "user {uid} (process {pid}) may not use the local socket: only root, the daemon's own \
+         user and its group may"
     )]
     LocalUser { uid: u32, pid: u32 },
     #[error("node {node_id} belongs to another cluster")]
-    OtherCluster { node_id: NodeId },
+    NodeOfOtherCluster { node_id: NodeId },
     #[error("node {node_id} has been removed from the cluster")]
-    Removed { node_id: NodeId },
+    NodeRemoved { node_id: NodeId },
     /// The certificate expired after the connection was established.
     #[error("the certificate of node {node_id} has expired")]
-    Expired { node_id: NodeId },
+    NodeExpired { node_id: NodeId },
     #[error("client {client_id} belongs to another cluster")]
     ClientOfOtherCluster { client_id: ClientId },
     /// The client was revoked or never existed.
@@ -36,7 +37,7 @@ pub enum Denial {
     ClientExpired { client_id: ClientId },
     /// A caller other than a manager tried to forward a request.
     #[error("{caller} may not forward requests")]
-    ForwardedBy { caller: Caller },
+    ForwardingNotAllowed { caller: Caller },
     /// A manager forwarded a request with an invalid identity.
     #[error("the forwarded identity is malformed")]
     ForwardedMalformed,
@@ -50,13 +51,16 @@ pub enum Denial {
 
 /// All inputs of a decision except the caller.
 pub(super) struct AccessRequest<'a> {
+    /// The name of the operation, such as the path of an RPC.
     pub(super) operation: &'a str,
+    /// The callers that each operation allows. An operation without a rule is denied.
     pub(super) rules: &'a HashMap<&'static str, &'static [Caller]>,
     /// `None` while this node is in no cluster, which denies all callers with a certificate.
     pub(super) own_cluster: Option<ClusterId>,
     pub(super) now: Timestamp,
     /// Looks up whether the holder of a certificate was removed or demoted.
-    pub(super) registry: &'a (dyn Fn(&PeerCertificate) -> CertificateStatus + Send + Sync),
+    pub(super) certificate_status:
+        &'a (dyn Fn(&PeerCertificate) -> CertificateStatus + Send + Sync),
 }
 
 impl AccessRequest<'_> {
@@ -67,10 +71,11 @@ impl AccessRequest<'_> {
         direct: Origin,
         forwarded: Option<&HeaderValue>,
     ) -> Result<Origin, Denial> {
-        let direct = self.check_caller(direct)?;
+        let sender = self.check_caller(direct)?;
         let origin = match forwarded {
-            Some(header) => self.check_caller(forward::restore(&direct, header)?)?,
-            None => direct,
+            // `restore` fails unless the sender is a manager.
+            Some(header) => self.check_caller(forward::restore(&sender, header)?)?,
+            None => sender,
         };
         let caller = origin.peer.caller();
         let allowed = self.rules.get(self.operation).copied().unwrap_or_default();
@@ -88,6 +93,7 @@ impl AccessRequest<'_> {
             CallerIdentity::Anonymous => CallerIdentity::Anonymous,
             CallerIdentity::Node(node) => CallerIdentity::Node(self.check_node(node)?),
             CallerIdentity::Client(client) => CallerIdentity::Client(self.check_client(client)?),
+            // The listener of the local socket has set `is_allowed` from the user and the groups.
             CallerIdentity::Local(local) if local.is_allowed => CallerIdentity::Local(local),
             CallerIdentity::Local(local) => {
                 return Err(Denial::LocalUser { uid: local.uid, pid: local.pid });
@@ -96,18 +102,19 @@ impl AccessRequest<'_> {
         Ok(Origin { peer, ..origin })
     }
 
+    /// Validates a node. A demoted manager is returned as a worker.
     fn check_node(&self, node: NodeIdentity) -> Result<NodeIdentity, Denial> {
         let node_id = node.node_id;
         if self.own_cluster != Some(node.cluster_id) {
-            return Err(Denial::OtherCluster { node_id });
+            return Err(Denial::NodeOfOtherCluster { node_id });
         }
-        let role = match (self.registry)(&PeerCertificate::Node(node)) {
+        let role = match (self.certificate_status)(&PeerCertificate::Node(node)) {
             CertificateStatus::Good => node.role,
-            CertificateStatus::Removed => return Err(Denial::Removed { node_id }),
+            CertificateStatus::Removed => return Err(Denial::NodeRemoved { node_id }),
             CertificateStatus::Demoted => NodeRole::Worker,
         };
         if self.now >= node.cert_not_after {
-            return Err(Denial::Expired { node_id });
+            return Err(Denial::NodeExpired { node_id });
         }
         Ok(NodeIdentity { role, ..node })
     }
@@ -117,7 +124,7 @@ impl AccessRequest<'_> {
         if self.own_cluster != Some(client.cluster_id) {
             return Err(Denial::ClientOfOtherCluster { client_id });
         }
-        match (self.registry)(&PeerCertificate::Client(client)) {
+        match (self.certificate_status)(&PeerCertificate::Client(client)) {
             CertificateStatus::Good => {}
             // A client has no lower role to fall back to, so a demotion counts as a removal.
             CertificateStatus::Removed | CertificateStatus::Demoted => {

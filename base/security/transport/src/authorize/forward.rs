@@ -10,7 +10,8 @@
 //! swarm-forwarded-for: anonymous 10.0.0.9:33000
 //! ```
 //!
-//! The times are the certificate's validity in nanoseconds since 1970. `IS_ALLOWED` is 1 or 0.
+//! The times are the certificate's validity in nanoseconds since 1970. `IS_ALLOWED` is 1 if the
+//! user may use the local socket, and otherwise 0.
 
 use std::net::SocketAddr;
 
@@ -45,7 +46,7 @@ pub(super) fn restore(sender: &Origin, header: &HeaderValue) -> Result<Origin, D
         | CallerIdentity::Client(_)
         | CallerIdentity::Anonymous
         | CallerIdentity::Local(_) => {
-            return Err(Denial::ForwardedBy { caller: sender.peer.caller() });
+            return Err(Denial::ForwardingNotAllowed { caller: sender.peer.caller() });
         }
     };
     let text = header.to_str().map_err(|_| Denial::ForwardedMalformed)?;
@@ -54,7 +55,7 @@ pub(super) fn restore(sender: &Origin, header: &HeaderValue) -> Result<Origin, D
 }
 
 fn encode(origin: &Origin) -> String {
-    let peer = match &origin.peer {
+    let caller_text = match &origin.peer {
         CallerIdentity::Anonymous => "anonymous".to_owned(),
         CallerIdentity::Node(node) => format!(
             "node/{}/{}/{}/{}/{}",
@@ -70,37 +71,36 @@ fn encode(origin: &Origin) -> String {
         }
     };
     match origin.remote_addr {
-        Some(addr) => format!("{peer} {addr}"),
-        None => peer,
+        Some(addr) => format!("{caller_text} {addr}"),
+        None => caller_text,
     }
 }
 
 fn decode(text: &str) -> Option<(CallerIdentity, Option<SocketAddr>)> {
-    let (peer, addr) = match text.split_once(' ') {
-        Some((peer, addr)) => (peer, Some(addr.parse().ok()?)),
-        None => (text, None),
-    };
-    let parts: Vec<_> = peer.split('/').collect();
-    let peer = match parts[..] {
+    match text.split_once(' ') {
+        Some((caller_text, addr)) => Some((decode_caller(caller_text)?, Some(addr.parse().ok()?))),
+        None => Some((decode_caller(text)?, None)),
+    }
+}
+
+fn decode_caller(text: &str) -> Option<CallerIdentity> {
+    let parts: Vec<_> = text.split('/').collect();
+    Some(match parts[..] {
         ["anonymous"] => CallerIdentity::Anonymous,
-        ["client", cluster_id, role, client_id, not_after] => {
-            CallerIdentity::Client(ClientIdentity {
-                client_id: client_id.parse().ok()?,
-                role: [ClientRole::Reader, ClientRole::Operator]
-                    .into_iter()
-                    .find(|known| known.to_string() == role)?,
-                cluster_id: cluster_id.parse().ok()?,
-                cert_not_after: Timestamp(not_after.parse().ok()?),
-            })
-        }
         ["node", cluster_id, role, node_id, not_before, not_after] => {
             CallerIdentity::Node(NodeIdentity {
                 node_id: node_id.parse().ok()?,
-                role: [NodeRole::Worker, NodeRole::Manager]
-                    .into_iter()
-                    .find(|known| known.to_string() == role)?,
+                role: decode_role(role, [NodeRole::Worker, NodeRole::Manager])?,
                 cluster_id: cluster_id.parse().ok()?,
                 cert_not_before: Timestamp(not_before.parse().ok()?),
+                cert_not_after: Timestamp(not_after.parse().ok()?),
+            })
+        }
+        ["client", cluster_id, role, client_id, not_after] => {
+            CallerIdentity::Client(ClientIdentity {
+                client_id: client_id.parse().ok()?,
+                role: decode_role(role, [ClientRole::Reader, ClientRole::Operator])?,
+                cluster_id: cluster_id.parse().ok()?,
                 cert_not_after: Timestamp(not_after.parse().ok()?),
             })
         }
@@ -111,8 +111,11 @@ fn decode(text: &str) -> Option<(CallerIdentity, Option<SocketAddr>)> {
             is_allowed: is_allowed.parse::<u8>().ok()? == 1,
         }),
         _ => return None,
-    };
-    Some((peer, addr))
+    })
+}
+
+fn decode_role<R: ToString>(text: &str, roles: [R; 2]) -> Option<R> {
+    roles.into_iter().find(|role| role.to_string() == text)
 }
 
 #[cfg(test)]

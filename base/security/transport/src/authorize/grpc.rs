@@ -16,7 +16,7 @@ use crate::tls::{ConnInfo, Registry};
 /// Prefix of the gRPC metadata keys that this project defines.
 const METADATA_PREFIX: &str = "swarm-";
 
-/// The caller of a request and its address. Fails if the server runs without [`Authorize`].
+/// The [`Origin`] of a request: its caller and address. Fails without the layer [`Authorize`].
 pub fn origin<T>(request: &tonic::Request<T>) -> Result<&Origin, Status> {
     request
         .extensions()
@@ -40,7 +40,7 @@ pub fn node<T>(request: &tonic::Request<T>) -> Result<&NodeIdentity, Status> {
         .ok_or_else(|| Status::permission_denied("only a node of the cluster may call this"))
 }
 
-/// The layer, for use with `tonic::transport::Server::layer`.
+/// A layer for `tonic::transport::Server::layer`, which rejects the RPCs that its policy denies.
 #[derive(Clone)]
 pub struct Authorize {
     policy: Arc<Policy>,
@@ -51,9 +51,9 @@ impl Authorize {
     pub fn new(
         rules: impl IntoIterator<Item = Rule>,
         tls: Tls,
-        registry: Registry,
+        certificate_status: Registry,
     ) -> Result<Self, DuplicateRule> {
-        Policy::new(rules, tls, registry).map(|policy| Self::from(Arc::new(policy)))
+        Policy::new(rules, tls, certificate_status).map(|policy| Self::from(Arc::new(policy)))
     }
 }
 
@@ -93,19 +93,18 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
+        // The path cannot be borrowed from the request, which `authorize` changes.
         let uri = request.uri().clone();
-        match self.policy.authorize(uri.path(), &mut request) {
-            Ok(()) => Either::Left(self.inner.call(request)),
+        let Err(denial) = self.policy.authorize(uri.path(), &mut request) else {
+            return Either::Left(self.inner.call(request));
+        };
+        if denial == Denial::TooMany {
             // Logged only at debug level, so that a flood of requests cannot fill the log.
-            Err(Denial::TooMany) => {
-                tracing::debug!(path = uri.path(), "rejected RPC: rate limit exceeded");
-                Either::Right(ready(Ok(Status::from(Denial::TooMany).into_http())))
-            }
-            Err(denial) => {
-                log_denial(&request, uri.path(), &denial);
-                Either::Right(ready(Ok(Status::from(denial).into_http())))
-            }
+            tracing::debug!(path = uri.path(), "rejected RPC: rate limit exceeded");
+        } else {
+            log_denial(&request, uri.path(), &denial);
         }
+        Either::Right(ready(Ok(Status::from(denial).into_http())))
     }
 }
 
@@ -113,19 +112,21 @@ where
 /// their rights. It includes the `swarm-*` metadata, which names the objects that they tried to
 /// use.
 fn log_denial<B>(request: &http::Request<B>, path: &str, denial: &Denial) {
-    let Some(ConnInfo { peer: Some(PeerCertificate::Client(client)), remote_addr: addr, .. }) =
-        request.extensions().get::<ConnInfo>()
+    let connection = request.extensions().get::<ConnInfo>();
+    let Some(ConnInfo { peer: Some(PeerCertificate::Client(client)), remote_addr, .. }) =
+        connection
     else {
         tracing::info!(path, %denial, "denied RPC");
         return;
     };
-    let headers = request.headers().iter();
-    let objects: Vec<_> = headers
+    let objects: Vec<_> = request
+        .headers()
+        .iter()
         .filter(|(name, _)| name.as_str().starts_with(METADATA_PREFIX))
         .map(|(_, value)| value)
         .collect();
-    let client = client.client_id;
-    tracing::warn!(path, %client, %addr, ?objects, %denial, "denied RPC");
+    let client_id = client.client_id;
+    tracing::warn!(path, client = %client_id, addr = %remote_addr, ?objects, %denial, "denied RPC");
 }
 
 impl From<Denial> for Status {
@@ -134,12 +135,14 @@ impl From<Denial> for Status {
         match denial {
             Denial::NotAllowed { .. }
             | Denial::LocalUser { .. }
-            | Denial::OtherCluster { .. }
-            | Denial::Removed { .. }
+            | Denial::NodeOfOtherCluster { .. }
+            | Denial::NodeRemoved { .. }
             | Denial::ClientOfOtherCluster { .. }
             | Denial::ClientRemoved { .. }
-            | Denial::ForwardedBy { .. } => Self::permission_denied(text),
-            Denial::Expired { .. } | Denial::ClientExpired { .. } => Self::unauthenticated(text),
+            | Denial::ForwardingNotAllowed { .. } => Self::permission_denied(text),
+            Denial::NodeExpired { .. } | Denial::ClientExpired { .. } => {
+                Self::unauthenticated(text)
+            }
             Denial::ForwardedMalformed => Self::invalid_argument(text),
             Denial::TooMany => Self::resource_exhausted(text),
             Denial::UnknownTransport => Self::internal(text),

@@ -10,20 +10,21 @@ use types::{ClientId, NodeId, NodeRole};
 use super::{CallerIdentity, Origin};
 use crate::limits::{Bucket, subscriber};
 
-/// Maximum burst of requests without a certificate per address. A node needs two to join.
-const ANONYMOUS_BURST: u32 = 200;
-/// Requests per second without a certificate per address.
-const ANONYMOUS_PER_SECOND: u32 = 50;
-/// Maximum burst of requests per worker or client. An agent sends a few per minute.
-const AUTHENTICATED_BURST: u32 = 1000;
-/// Requests per second per worker or client.
-const AUTHENTICATED_PER_SECOND: u32 = 200;
+/// The limit without a certificate, per address. A node needs two requests to join.
+const ANONYMOUS: Limit = Limit { burst: 200, per_second: 50 };
+/// The limit per worker or client. An agent sends a few requests per minute.
+const AUTHENTICATED: Limit = Limit { burst: 1000, per_second: 200 };
 /// Maximum number of tracked peers, about 100 bytes each.
 const PEERS_MAX: usize = 16_384;
 
+struct Limit {
+    burst: u32,
+    per_second: u32,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum PeerKey {
-    /// An IPv4 address, or the /64 network of an IPv6 address, as `subscriber` returns it.
+    /// An IPv4 address, or the /64 network of an IPv6 address, which one subscriber controls.
     Address(IpAddr),
     Node(NodeId),
     Client(ClientId),
@@ -38,20 +39,14 @@ pub(super) struct Rates {
 impl Rates {
     /// Counts a request. Returns false if its peer exceeds the limit.
     pub(super) fn allow(&self, origin: &Origin, now: Instant) -> bool {
-        let (key, burst, per_second) = match &origin.peer {
+        let (key, limit) = match &origin.peer {
             CallerIdentity::Local(_) => return true,
             CallerIdentity::Node(node) if node.role == NodeRole::Manager => return true,
-            CallerIdentity::Node(node) => {
-                (PeerKey::Node(node.node_id), AUTHENTICATED_BURST, AUTHENTICATED_PER_SECOND)
-            }
-            CallerIdentity::Client(client) => {
-                (PeerKey::Client(client.client_id), AUTHENTICATED_BURST, AUTHENTICATED_PER_SECOND)
-            }
+            CallerIdentity::Node(node) => (PeerKey::Node(node.node_id), AUTHENTICATED),
+            CallerIdentity::Client(client) => (PeerKey::Client(client.client_id), AUTHENTICATED),
             CallerIdentity::Anonymous => match origin.remote_addr {
-                Some(addr) => {
-                    let key = PeerKey::Address(subscriber(addr.ip()));
-                    (key, ANONYMOUS_BURST, ANONYMOUS_PER_SECOND)
-                }
+                Some(addr) => (PeerKey::Address(subscriber(addr.ip())), ANONYMOUS),
+                // Anonymous callers connect through TCP, so they always have an address.
                 None => return true,
             },
         };
@@ -64,8 +59,8 @@ impl Rates {
                 return false;
             }
         }
-        let bucket = buckets.entry(key);
-        bucket.or_insert_with(|| Bucket::new(burst, per_second, now)).take(now)
+        let new_bucket = || Bucket::new(limit.burst, limit.per_second, now);
+        buckets.entry(key).or_insert_with(new_bucket).take(now)
     }
 }
 
@@ -73,10 +68,10 @@ impl Rates {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use identity::NodeIdentity;
     use types::{ClusterId, Timestamp};
 
     use super::*;
-    use identity::NodeIdentity;
 
     fn anonymous(addr: [u8; 4]) -> Origin {
         Origin {
@@ -99,28 +94,25 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn rate_limit_is_independent_per_peer() {
+    #[test]
+    fn rate_limit_is_independent_per_peer() {
         let rates = Rates::default();
         let now = Instant::now();
         let sent = 5000;
         let allowed = |origin: &Origin| (0..sent).filter(|_| rates.allow(origin, now)).count();
-        assert_eq!(allowed(&anonymous([10, 0, 0, 1])), ANONYMOUS_BURST as usize);
-        assert_eq!(allowed(&anonymous([10, 0, 0, 2])), ANONYMOUS_BURST as usize);
-        assert_eq!(allowed(&node(NodeRole::Worker)), AUTHENTICATED_BURST as usize);
+        assert_eq!(allowed(&anonymous([10, 0, 0, 1])), ANONYMOUS.burst as usize);
+        assert_eq!(allowed(&anonymous([10, 0, 0, 2])), ANONYMOUS.burst as usize);
+        assert_eq!(allowed(&node(NodeRole::Worker)), AUTHENTICATED.burst as usize);
         assert_eq!(allowed(&node(NodeRole::Manager)), sent);
         let later = now + std::time::Duration::from_secs(1);
         assert!(rates.allow(&anonymous([10, 0, 0, 1]), later));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn tracked_peers_are_bounded_and_idle_ones_evicted() {
+    #[test]
+    fn tracked_peers_are_bounded_and_idle_ones_evicted() {
         let rates = Rates::default();
         let now = Instant::now();
-        let peer = |number: usize| {
-            let [_, a, b, c] = u32::try_from(number).unwrap().to_be_bytes();
-            anonymous([10, a, b, c])
-        };
+        let peer = |number: usize| anonymous(u32::try_from(number).unwrap().to_be_bytes());
         for number in 0..PEERS_MAX {
             assert!(rates.allow(&peer(number), now));
         }

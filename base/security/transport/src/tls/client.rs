@@ -1,5 +1,5 @@
-//! Connections to other nodes: tonic channels with the node's identity, and without one for
-//! joining.
+//! Outgoing gRPC channels: with the node's identity to other nodes, without one for joining, and
+//! with a user's certificate from a remote client to a manager.
 
 use std::fmt;
 use std::sync::Arc;
@@ -83,7 +83,7 @@ pub struct DialOptions {
 }
 
 impl Default for DialOptions {
-    /// Detects a dead peer within six seconds, as the TCP keepalive of every connection does.
+    /// Detects a dead peer within the interval plus the timeout: six seconds, like TCP keepalive.
     fn default() -> Self {
         Self {
             keepalive_interval: Some(Duration::from_secs(3)),
@@ -109,14 +109,14 @@ impl Tls {
     pub async fn connect(
         &self,
         addr: &str,
-        expect: ExpectRole,
+        expected: ExpectRole,
         options: &DialOptions,
     ) -> Result<Channel, Error> {
-        if self.client().is_none() {
+        if self.identity().is_none() {
             return Err(Error::NoIdentity);
         }
-        let connector = self.connector(addr, expect, options);
-        connect(addr, options, connector).await
+        let connector = self.connector(addr, expected, options);
+        connect_with(addr, options, connector).await
     }
 
     /// Like [`Tls::connect`], but connects on the first RPC, which returns any connection error.
@@ -129,22 +129,17 @@ impl Tls {
     pub fn channel(
         &self,
         addr: &str,
-        expect: ExpectRole,
+        expected: ExpectRole,
         options: &DialOptions,
     ) -> Result<Channel, Error> {
-        let connector = self.connector(addr, expect, options);
+        let connector = self.connector(addr, expected, options);
         let service = tower::service_fn(move |_: Uri| connector.clone().dial());
         Ok(endpoint(addr, options)?.connect_with_connector_lazy(service))
     }
 
-    fn connector(&self, addr: &str, expect: ExpectRole, options: &DialOptions) -> Connector {
-        Connector {
-            addr: addr.into(),
-            trust: Trust::NodeIdentity(self.clone(), expect),
-            connect_timeout: options.connect_timeout,
-            tcp_timeout: options.tcp_timeout,
-            is_bulk: options.is_bulk,
-        }
+    fn connector(&self, addr: &str, expected: ExpectRole, options: &DialOptions) -> Connector {
+        let trust = Trust::NodeIdentity(self.clone(), expected);
+        Connector { addr: addr.into(), trust, options: *options }
     }
 }
 
@@ -159,7 +154,7 @@ pub async fn bootstrap_channel(addr: &str) -> Result<Channel, Error> {
 
 /// Connects to a manager that has a certificate of these root CAs, without a client certificate.
 pub async fn pinned_channel(addr: &str, roots: &RootBundle) -> Result<Channel, Error> {
-    let config = config::pinned_client(roots).map_err(Error::Config)?;
+    let config = config::client_without_certificate(roots).map_err(Error::Config)?;
     channel_with_config(addr, config, None).await
 }
 
@@ -183,17 +178,12 @@ async fn channel_with_config(
     cluster_id: Option<ClusterId>,
 ) -> Result<Channel, Error> {
     let options = DialOptions::default();
-    let connector = Connector {
-        addr: addr.into(),
-        trust: Trust::Fixed(config, cluster_id),
-        connect_timeout: options.connect_timeout,
-        tcp_timeout: options.connect_timeout,
-        is_bulk: false,
-    };
-    connect(addr, &options, connector).await
+    let trust = Trust::Fixed(config, cluster_id);
+    connect_with(addr, &options, Connector { addr: addr.into(), trust, options }).await
 }
 
-async fn connect(
+/// Returns a channel after `connector` has established its first connection.
+async fn connect_with(
     addr: &str,
     options: &DialOptions,
     connector: Connector,
@@ -227,9 +217,7 @@ fn endpoint(addr: &str, options: &DialOptions) -> Result<Endpoint, Error> {
 struct Connector {
     addr: Arc<str>,
     trust: Trust,
-    connect_timeout: Duration,
-    tcp_timeout: Duration,
-    is_bulk: bool,
+    options: DialOptions,
 }
 
 /// The source of the certificate to present, and of the root CAs that verify the server.
@@ -243,49 +231,52 @@ enum Trust {
 
 impl Connector {
     async fn dial(self) -> Result<TokioIo<Stream>, Error> {
-        let stream = self.within(self.connect_timeout, self.handshake()).await?;
-        stream.map(TokioIo::new)
+        let stream = self.within(self.options.connect_timeout, self.handshake()).await??;
+        Ok(TokioIo::new(stream))
     }
 
-    async fn within<T>(&self, after: Duration, work: impl Future<Output = T>) -> Result<T, Error> {
-        timeout(after, work)
+    async fn within<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Result<T, Error> {
+        timeout(limit, work)
             .await
-            .map_err(|_| Error::Timeout { addr: self.addr.to_string(), after })
+            .map_err(|_| Error::Timeout { addr: self.addr.to_string(), after: limit })
     }
 
     async fn handshake(&self) -> Result<Stream, Error> {
         let addr = || self.addr.to_string();
+        // If the cluster is known, `expected_peer` has the expected node and the ID of its cluster.
         let (config, expected_peer) = match &self.trust {
-            Trust::NodeIdentity(tls, expect) => {
+            Trust::NodeIdentity(tls, expected) => {
                 let (config, identity) = tls.client().ok_or(Error::NoIdentity)?;
-                (config, Some((*expect, identity.cluster_id())))
+                (config, Some((*expected, identity.cluster_id())))
             }
             Trust::Fixed(config, cluster_id) => {
-                let expected = cluster_id.map(|cluster_id| (ExpectRole::Manager, cluster_id));
-                (Arc::clone(config), expected)
+                let manager = cluster_id.map(|cluster_id| (ExpectRole::Manager, cluster_id));
+                (Arc::clone(config), manager)
             }
         };
         let connect_error = |source| Error::Connect { addr: addr(), source };
         let connecting = TcpStream::connect(&*self.addr);
-        let stream = self.within(self.tcp_timeout, connecting).await?.map_err(connect_error)?;
-        socket::tune(&stream).map_err(connect_error)?;
+        let tcp =
+            self.within(self.options.tcp_timeout, connecting).await?.map_err(connect_error)?;
+        socket::tune(&tcp).map_err(connect_error)?;
         // A capacity of 1 turns the buffer off, because larger reads bypass it.
-        let capacity = if self.is_bulk { BULK_BYTES } else { 1 };
-        let stream = BufReader::with_capacity(capacity as usize, stream);
-        // Roles and node IDs are DNS names in certificates, so verifying the name verifies them.
-        let name = match expected_peer {
+        let capacity = if self.options.is_bulk { BULK_BYTES } else { 1 };
+        let buffered = BufReader::with_capacity(capacity as usize, tcp);
+        // Roles and node IDs are DNS names in certificates. TLS verifies one name, so `check_peer`
+        // verifies the ID of a specific manager.
+        let dns_name = match expected_peer {
             Some((ExpectRole::Node(node_id), _)) => node_id.to_string(),
             _ => organizational_unit(NodeRole::Manager).to_owned(),
         };
-        let name = ServerName::try_from(name).expect("roles and IDs are DNS labels");
+        let server_name = ServerName::try_from(dns_name).expect("roles and IDs are DNS labels");
         let stream = TlsConnector::from(config)
-            .connect(name, stream)
+            .connect(server_name, buffered)
             .await
             .map_err(|source| Error::Handshake { addr: addr(), source })?;
-        if let Some((expect, cluster_id)) = expected_peer {
+        if let Some((expected, cluster_id)) = expected_peer {
             let (_, session) = stream.get_ref();
             let leaf = session.peer_certificates().and_then(<[_]>::first);
-            self.check_peer(leaf, expect, cluster_id)?;
+            self.check_peer(leaf, expected, cluster_id)?;
         }
         Ok(stream)
     }
@@ -298,6 +289,7 @@ impl Connector {
         cluster_id: ClusterId,
     ) -> Result<(), Error> {
         let addr = || self.addr.to_string();
+        // A missing certificate is reported as one that cannot be parsed.
         let der = leaf.map_or(&[][..], |der| der.as_ref());
         let found = NodeIdentity::from_certificate(der)
             .map_err(|source| Error::Certificate { addr: addr(), source })?;

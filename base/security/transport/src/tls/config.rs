@@ -1,4 +1,4 @@
-//! Settings for rustls: TLS 1.3, ring and HTTP/2, without session resumption.
+//! Settings of rustls for each kind of server and client: TLS 1.3 without session resumption.
 
 use std::sync::Arc;
 
@@ -7,50 +7,53 @@ use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{
+    ClientCertVerifierBuilder, NoServerSessionStorage, WantsServerCert, WebPkiClientVerifier,
+};
 use rustls::version::TLS13;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, ServerConfig,
+    SignatureScheme, WantsVerifier,
 };
 
 const ALPN_HTTP2: &[u8] = b"h2";
 
 /// For servers: presents the identity, and verifies a client certificate if there is one.
 pub(super) fn server(identity: &Identity) -> Result<Arc<ServerConfig>, Error> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(
-        identity.roots().cert_store()?,
-        crypto_provider(),
-    )
-    .allow_unauthenticated()
-    .build()
-    .map_err(|e| Error::General(e.to_string()))?;
-    let mut config = ServerConfig::builder_with_provider(crypto_provider())
-        .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(verifier)
+    // Joining nodes have no certificate yet.
+    let verifier = client_verifier(identity.roots())?.allow_unauthenticated();
+    let mut config = server_builder(verifier)?
         .with_single_cert(identity.chain().to_vec(), identity.key().to_rustls())?;
     config.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
-    Ok(finish_server(config))
+    Ok(without_resumption(config))
 }
 
 /// For the HTTP/1.1 server of Docker's API, whose clients verify the host name: presents the
 /// credential, and requires a client certificate.
-pub(super) fn named_server(
+pub(super) fn docker_api_server(
     credential: &ServerCredential,
     roots: &RootBundle,
 ) -> Result<Arc<ServerConfig>, Error> {
-    let verifier =
-        WebPkiClientVerifier::builder_with_provider(roots.cert_store()?, crypto_provider())
-            .build()
-            .map_err(|e| Error::General(e.to_string()))?;
     let chain = vec![credential.certificate.clone()];
-    let config = ServerConfig::builder_with_provider(crypto_provider())
-        .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(verifier)
+    let config = server_builder(client_verifier(roots)?)?
         .with_single_cert(chain, credential.key.to_rustls())?;
-    Ok(finish_server(config))
+    Ok(without_resumption(config))
 }
 
-fn finish_server(mut config: ServerConfig) -> Arc<ServerConfig> {
+fn client_verifier(roots: &RootBundle) -> Result<ClientCertVerifierBuilder, Error> {
+    Ok(WebPkiClientVerifier::builder_with_provider(roots.cert_store()?, crypto_provider()))
+}
+
+fn server_builder(
+    verifier: ClientCertVerifierBuilder,
+) -> Result<ConfigBuilder<ServerConfig, WantsServerCert>, Error> {
+    let built = verifier.build().map_err(|error| Error::General(error.to_string()))?;
+    Ok(ServerConfig::builder_with_provider(crypto_provider())
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(built))
+}
+
+fn without_resumption(mut config: ServerConfig) -> Arc<ServerConfig> {
     // A resumed session would extend the use of an identity that has been replaced.
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -63,33 +66,34 @@ pub(super) fn client(
     chain: &[CertificateDer<'static>],
     roots: &RootBundle,
 ) -> Result<Arc<ClientConfig>, Error> {
-    let config = ClientConfig::builder_with_provider(crypto_provider())
-        .with_protocol_versions(&[&TLS13])?
+    let config = client_builder()?
         .with_root_certificates(roots.cert_store()?)
         .with_client_auth_cert(chain.to_vec(), key.to_rustls())?;
     Ok(finish_client(config))
 }
 
 /// For joining nodes: presents no certificate and trusts these root CAs.
-pub(super) fn pinned_client(roots: &RootBundle) -> Result<Arc<ClientConfig>, Error> {
-    let config = ClientConfig::builder_with_provider(crypto_provider())
-        .with_protocol_versions(&[&TLS13])?
-        .with_root_certificates(roots.cert_store()?)
-        .with_no_client_auth();
+pub(super) fn client_without_certificate(roots: &RootBundle) -> Result<Arc<ClientConfig>, Error> {
+    let config =
+        client_builder()?.with_root_certificates(roots.cert_store()?).with_no_client_auth();
     Ok(finish_client(config))
 }
 
 /// For fetching the root CA bundle: presents no certificate, and accepts any certificate if the
 /// server proves that it has the private key.
 pub(super) fn bootstrap_client() -> Result<Arc<ClientConfig>, Error> {
-    let config = ClientConfig::builder_with_provider(crypto_provider())
-        .with_protocol_versions(&[&TLS13])?
+    let config = client_builder()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AcceptAny { provider: crypto_provider() }))
         .with_no_client_auth();
     Ok(finish_client(config))
 }
 
+fn client_builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, Error> {
+    ClientConfig::builder_with_provider(crypto_provider()).with_protocol_versions(&[&TLS13])
+}
+
+/// Selects HTTP/2, and disables session resumption.
 fn finish_client(mut config: ClientConfig) -> Arc<ClientConfig> {
     config.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
     config.resumption = Resumption::disabled();

@@ -33,8 +33,9 @@ pub const FIRST_REQUEST_MAX: Duration = Duration::from_secs(10);
 /// A handle for the open connections of a server.
 #[derive(Clone)]
 pub struct Connections {
-    registry: Registry,
-    manager_max: usize,
+    /// Looks up whether the holder of a certificate was removed or demoted.
+    certificate_status: Registry,
+    per_manager_max: usize,
     open: Arc<Mutex<OpenConnections>>,
 }
 
@@ -49,7 +50,7 @@ struct OpenConnections {
 struct Entry {
     peer: Peer,
     certificate: Option<PeerCertificate>,
-    /// Status of the certificate when the connection was established.
+    /// Status of the certificate when the connection was established. Unused without one.
     initial_status: CertificateStatus,
     opened_at: Instant,
     state: Arc<ConnectionState>,
@@ -58,7 +59,7 @@ struct Entry {
 /// The peer of a connection, as the limits count it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Peer {
-    /// An IPv4 address, or the /64 network of an IPv6 address, as `subscriber` returns it.
+    /// An IPv4 address, or the /64 network of an IPv6 address, which one subscriber controls.
     Anonymous(IpAddr),
     Worker(NodeId),
     Manager(NodeId),
@@ -123,16 +124,15 @@ impl Drop for ConnectionGuard {
 }
 
 impl Connections {
-    /// Creates an empty list. `registry` determines the status of each certificate.
     #[must_use]
-    pub fn new(registry: Registry) -> Self {
-        Self { registry, manager_max: PER_MANAGER_MAX, open: Arc::default() }
+    pub fn new(certificate_status: Registry) -> Self {
+        Self { certificate_status, per_manager_max: PER_MANAGER_MAX, open: Arc::default() }
     }
 
     /// Sets the maximum number of connections per manager.
     #[must_use]
-    pub fn with_manager_max(self, manager_max: usize) -> Self {
-        Self { manager_max, ..self }
+    pub fn with_manager_max(self, per_manager_max: usize) -> Self {
+        Self { per_manager_max, ..self }
     }
 
     /// Number of open connections.
@@ -152,10 +152,10 @@ impl Connections {
         // reason.
         let initial_status = certificate
             .as_ref()
-            .map_or(CertificateStatus::Good, |identity| (self.registry)(identity));
+            .map_or(CertificateStatus::Good, |presented| (self.certificate_status)(presented));
         let state = Arc::<ConnectionState>::default();
         let mut open = self.open.lock();
-        open.make_room(peer, self.manager_max);
+        open.make_room(peer, self.per_manager_max);
         open.last_number += 1;
         let number = open.last_number;
         let entry =
@@ -170,9 +170,14 @@ impl Connections {
         let open = self.open.lock();
         for entry in open.by_age.values() {
             let Some(certificate) = &entry.certificate else { continue };
-            let verdict = (self.registry)(certificate);
-            if verdict != CertificateStatus::Good && verdict != entry.initial_status {
-                tracing::info!(peer = ?entry.peer, ?verdict, "closing connection: certificate is no longer accepted");
+            let status = (self.certificate_status)(certificate);
+            // A demoted manager that has reconnected needs that connection for a new certificate.
+            if status != CertificateStatus::Good && status != entry.initial_status {
+                tracing::info!(
+                    peer = ?entry.peer,
+                    verdict = ?status,
+                    "closing connection: certificate is no longer accepted"
+                );
                 entry.state.close();
             }
         }
@@ -220,11 +225,12 @@ impl Entry {
 }
 
 impl OpenConnections {
-    fn make_room(&mut self, peer: Peer, manager_max: usize) {
+    /// Enforces the limit of this peer, and for an anonymous one also that of all anonymous peers.
+    fn make_room(&mut self, peer: Peer, per_manager_max: usize) {
         let max = match peer {
             Peer::Anonymous(_) => ANONYMOUS_PER_ADDRESS_MAX,
             Peer::Worker(_) | Peer::Client(_) => PER_PEER_MAX,
-            Peer::Manager(_) => manager_max,
+            Peer::Manager(_) => per_manager_max,
         };
         self.close_oldest(max, |other| other == peer);
         if let Peer::Anonymous(_) = peer {
@@ -238,9 +244,8 @@ impl OpenConnections {
             return;
         }
         let oldest = self.by_age.iter().find(|(_, entry)| is_counted(entry.peer));
-        if let Some(number) = oldest.map(|(number, _)| *number)
-            && let Some(entry) = self.by_age.remove(&number)
-        {
+        let Some((&number, _)) = oldest else { return };
+        if let Some(entry) = self.by_age.remove(&number) {
             entry.state.close();
         }
     }

@@ -9,7 +9,21 @@ use rustls::{AlertDescription, CertificateError};
 
 use super::ExpectRole;
 
-/// A connection error, or an identity that rustls rejects.
+/// Alerts that a peer can send if it rejects our certificate.
+const CERTIFICATE_ALERTS: [AlertDescription; 9] = [
+    AlertDescription::BadCertificate,
+    AlertDescription::UnsupportedCertificate,
+    AlertDescription::CertificateRevoked,
+    AlertDescription::CertificateExpired,
+    AlertDescription::CertificateUnknown,
+    AlertDescription::UnknownCA,
+    AlertDescription::AccessDenied,
+    // If two root CAs have the same name, the signature is invalid instead of the issuer unknown.
+    AlertDescription::DecryptError,
+    AlertDescription::CertificateRequired,
+];
+
+/// A connection error, or a problem with this node's own certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("this node has no certificate: it is not part of a cluster")]
@@ -30,7 +44,6 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// The peer did not respond in time.
     #[error("connection to {addr} timed out after {after:?}")]
     Timeout { addr: String, after: Duration },
     /// The TLS handshake failed. [`refusal`] determines whether a certificate was rejected.
@@ -49,9 +62,12 @@ pub enum Error {
         source: identity::Error,
     },
     /// The peer has a valid certificate, but is another node or belongs to another cluster.
-    #[error("{addr} is {} {} of cluster {}, not the expected {expected}", found.role, found.node_id, found.cluster_id)]
+    #[error(
+        "{addr} is {role} {node} of cluster {cluster}, not the expected {expected}",
+        role = found.role, node = found.node_id, cluster = found.cluster_id
+    )]
     WrongPeer { addr: String, found: Box<NodeIdentity>, expected: ExpectRole },
-    /// The first connection of a channel failed.
+    /// The first connection of a gRPC channel failed. Its source can be another of these errors.
     #[error("failed to reach {addr}")]
     Unreachable {
         addr: String,
@@ -75,15 +91,13 @@ pub enum CertificateRejection {
 /// Callers must therefore check the error of the first RPC too, not only that of connecting.
 #[must_use]
 pub fn refusal(error: &(dyn StdError + 'static)) -> Option<CertificateRejection> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        if let Some(found) = find_rustls(error) {
+    for cause in std::iter::successors(Some(error), |&outer| outer.source()) {
+        if let Some(found) = find_rustls(cause) {
             return rejection_of(found);
         }
-        if is_rejection_text(error) {
+        if is_rejection_text(cause) {
             return Some(CertificateRejection::OurCertificate);
         }
-        next = error.source();
     }
     None
 }
@@ -100,20 +114,6 @@ pub fn is_outside_validity(error: &(dyn StdError + 'static)) -> bool {
         ))
     )
 }
-
-/// Alerts that a peer can send if it rejects our certificate.
-const CERTIFICATE_ALERTS: [AlertDescription; 9] = [
-    AlertDescription::BadCertificate,
-    AlertDescription::UnsupportedCertificate,
-    AlertDescription::CertificateRevoked,
-    AlertDescription::CertificateExpired,
-    AlertDescription::CertificateUnknown,
-    AlertDescription::UnknownCA,
-    AlertDescription::AccessDenied,
-    // If two root CAs have the same name, the signature is invalid instead of the issuer unknown.
-    AlertDescription::DecryptError,
-    AlertDescription::CertificateRequired,
-];
 
 /// The rustls error that `error` is or wraps. `io::Error::source` skips the wrapped error, so
 /// walking the sources alone would miss it.
@@ -153,17 +153,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wrong_clocks_differ_from_untrusted_certificates() {
+    fn only_expired_and_future_certificates_are_outside_validity() {
         let handshake = |reason| Error::Handshake {
             addr: "10.0.0.1:2377".to_owned(),
             source: io::Error::other(rustls::Error::InvalidCertificate(reason)),
         };
-        for (reason, expected) in [
-            (CertificateError::NotValidYet, true),
-            (CertificateError::Expired, true),
-            (CertificateError::UnknownIssuer, false),
-        ] {
-            assert_eq!(is_outside_validity(&handshake(reason)), expected);
-        }
+        assert!(is_outside_validity(&handshake(CertificateError::NotValidYet)));
+        assert!(is_outside_validity(&handshake(CertificateError::Expired)));
+        assert!(!is_outside_validity(&handshake(CertificateError::UnknownIssuer)));
     }
 }

@@ -18,7 +18,7 @@ const MANAGER_TURNS_MAX: u32 = 3;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Priority {
     Manager,
-    Normal,
+    Other,
 }
 
 /// The queue. `T` is an accepted connection.
@@ -26,8 +26,7 @@ pub(super) enum Priority {
 pub(super) struct HandshakeQueue<T> {
     managers: FairQueue<T>,
     others: FairQueue<T>,
-    /// Number of consecutive turns that managers have had.
-    streak: u32,
+    consecutive_manager_turns: u32,
 }
 
 #[derive(Debug)]
@@ -47,7 +46,11 @@ impl<T> Default for FairQueue<T> {
 
 impl<T> Default for HandshakeQueue<T> {
     fn default() -> Self {
-        Self { managers: FairQueue::default(), others: FairQueue::default(), streak: 0 }
+        Self {
+            managers: FairQueue::default(),
+            others: FairQueue::default(),
+            consecutive_manager_turns: 0,
+        }
     }
 }
 
@@ -60,20 +63,21 @@ impl<T> HandshakeQueue<T> {
     pub(super) fn push(&mut self, addr: IpAddr, priority: Priority, connection: T) {
         let queue = match priority {
             Priority::Manager => &mut self.managers,
-            Priority::Normal => &mut self.others,
+            Priority::Other => &mut self.others,
         };
         queue.push(addr, connection);
     }
 
     /// Removes the next connection to serve.
     pub(super) fn pop(&mut self) -> Option<T> {
-        let is_managers_turn = self.streak < MANAGER_TURNS_MAX || self.others.len == 0;
+        let is_managers_turn =
+            self.consecutive_manager_turns < MANAGER_TURNS_MAX || self.others.len == 0;
         if is_managers_turn && let Some(next) = self.managers.pop() {
-            self.streak += 1;
+            self.consecutive_manager_turns += 1;
             return Some(next);
         }
-        self.streak = 0;
-        self.others.pop().or_else(|| self.managers.pop())
+        self.consecutive_manager_turns = 0;
+        self.others.pop()
     }
 }
 
@@ -95,8 +99,8 @@ impl<T> FairQueue<T> {
 
     fn pop(&mut self) -> Option<T> {
         let addr = self.turns.pop_front()?;
-        let fifo = self.fifos.get_mut(&addr)?;
-        let next = fifo.pop_front()?;
+        let fifo = self.fifos.get_mut(&addr).expect("each address in `turns` has a FIFO");
+        let next = fifo.pop_front().expect("empty FIFOs are removed");
         self.len -= 1;
         if fifo.is_empty() {
             self.fifos.remove(&addr);
@@ -107,15 +111,13 @@ impl<T> FairQueue<T> {
     }
 
     fn drop_oldest_of_longest_fifo(&mut self) {
-        let longest = self.fifos.iter().max_by_key(|(_, fifo)| fifo.len());
-        let Some(addr) = longest.map(|(addr, _)| *addr) else { return };
-        if let Some(fifo) = self.fifos.get_mut(&addr) {
-            fifo.pop_front();
-            self.len -= 1;
-            if fifo.is_empty() {
-                self.fifos.remove(&addr);
-                self.turns.retain(|turn| *turn != addr);
-            }
+        let longest = self.fifos.iter_mut().max_by_key(|(_, fifo)| fifo.len());
+        let Some((&addr, fifo)) = longest else { return };
+        fifo.pop_front();
+        self.len -= 1;
+        if fifo.is_empty() {
+            self.fifos.remove(&addr);
+            self.turns.retain(|turn| *turn != addr);
         }
     }
 }
@@ -131,25 +133,27 @@ mod tests {
     #[test]
     fn handshake_queue_is_fair_per_address() {
         let mut waiting = HandshakeQueue::default();
-        for number in 0..5000 {
-            waiting.push(addr(1), Priority::Normal, number);
+        let flood_size = 5000;
+        for number in 0..flood_size {
+            waiting.push(addr(1), Priority::Other, number);
         }
-        let from_other_address = 7777;
-        waiting.push(addr(2), Priority::Normal, from_other_address);
+        let from_other_address = flood_size + 1;
+        waiting.push(addr(2), Priority::Other, from_other_address);
         let served: Vec<_> = std::iter::from_fn(|| waiting.pop()).collect();
         assert_eq!(served.len(), WAITING_PER_ADDRESS_MAX + 1);
         assert_eq!(served[1], from_other_address, "the addresses take turns");
-        assert_eq!(served[0], 5000 - WAITING_PER_ADDRESS_MAX, "the oldest were dropped");
+        assert_eq!(served[0], flood_size - WAITING_PER_ADDRESS_MAX, "the oldest were dropped");
         assert!(waiting.is_empty());
     }
 
     #[test]
     fn distributed_flood_is_bounded_and_managers_have_priority() {
         let mut waiting = HandshakeQueue::default();
-        for number in 0..3000 {
-            waiting.push(addr(number), Priority::Normal, "crowd");
+        let crowd_size = 3 * u32::try_from(WAITING_MAX).unwrap();
+        for number in 0..crowd_size {
+            waiting.push(addr(number), Priority::Other, "crowd");
         }
-        waiting.push(addr(9000), Priority::Manager, "manager");
+        waiting.push(addr(crowd_size), Priority::Manager, "manager");
         assert_eq!(waiting.others.len, WAITING_MAX);
         assert_eq!(waiting.others.fifos.len(), WAITING_MAX);
         assert_eq!(waiting.others.turns.len(), WAITING_MAX);
@@ -160,10 +164,10 @@ mod tests {
     #[test]
     fn flood_from_manager_address_does_not_starve_others() {
         let mut waiting = HandshakeQueue::default();
-        for _ in 0..50 {
+        for _ in 0..WAITING_PER_ADDRESS_MAX {
             waiting.push(addr(1), Priority::Manager, "manager");
         }
-        waiting.push(addr(2), Priority::Normal, "joiner");
+        waiting.push(addr(2), Priority::Other, "joiner");
         let turns: Vec<_> = (0..=MANAGER_TURNS_MAX).filter_map(|_| waiting.pop()).collect();
         assert!(turns.contains(&"joiner"), "{turns:?}");
     }

@@ -13,7 +13,7 @@ use super::{Error, Tls, socket};
 
 impl Tls {
     /// Connects to `host`, whose certificate must be valid for that name and issued by one of
-    /// `roots`. Also accepts TLS 1.2, because the server is external.
+    /// `roots`. Unlike connections between nodes, which require TLS 1.3, this accepts TLS 1.2 too.
     pub async fn connect_https(
         &self,
         host: &str,
@@ -32,14 +32,12 @@ impl Tls {
                     .with_client_auth_cert(identity.chain().to_vec(), identity.key().to_rustls())
             })
             .map_err(Error::Config)?;
-        let name = ServerName::try_from(host.to_owned()).map_err(|_| Error::Connect {
-            addr: addr(),
-            source: std::io::ErrorKind::InvalidInput.into(),
-        })?;
         let connect_error = |source| Error::Connect { addr: addr(), source };
+        let name = ServerName::try_from(host.to_owned())
+            .map_err(|_| connect_error(std::io::ErrorKind::InvalidInput.into()))?;
         let stream = background::dial_host(host, port).await.map_err(connect_error)?;
         socket::tune(&stream).map_err(connect_error)?;
-        let connected = TlsConnector::from(Arc::new(config)).connect(name, stream);
-        connected.await.map_err(|source| Error::Handshake { addr: addr(), source })
+        let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
+        handshake.await.map_err(|source| Error::Handshake { addr: addr(), source })
     }
 }

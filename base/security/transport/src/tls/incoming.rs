@@ -7,6 +7,8 @@
 //!    handshakes run, in total or for its address, the oldest of them is canceled.
 //! 4. It enters [`Connections`], which limits the connections of each peer and closes unused ones.
 //!
+//! All limits count an IPv6 /64 network as one address, because one *subscriber* controls it.
+//!
 //! A client needs no certificate here: [`crate::authorize`] decides about each of its requests. In
 //! this example, the bucket is empty while host A opens 1000 connections and worker B opens one:
 //!
@@ -22,8 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
-use tokio::io::BufReader;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, Interval, interval, sleep, timeout};
@@ -46,11 +47,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of bytes to read and discard from a rejected client.
 const DISCARDED_BYTES_MAX: u64 = 256 * 1024;
 /// Delay after a failed `accept`, usually because file descriptors are exhausted.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Maximum burst of new handshakes, and their rate per second. A handshake costs half a millisecond
-/// of CPU time, and 1100 per second saturate a processor. The limit keeps handshakes from delaying
-/// heartbeats.
+/// Maximum burst of new handshakes, and their rate per second. About 1100 per second saturate a
+/// processor, so the limit keeps handshakes from delaying heartbeats.
 const HANDSHAKE_BURST: u32 = 64;
 const HANDSHAKES_PER_SECOND: u32 = 400;
 /// Maximum number of concurrent handshakes per address. Beyond it the address's oldest is canceled.
@@ -90,7 +90,7 @@ pub fn incoming(
         bucket: Bucket::new(HANDSHAKE_BURST, HANDSHAKES_PER_SECOND, Instant::now()),
         handshakes: JoinSet::new(),
         rejections: RejectionLog::default(),
-        by_age: VecDeque::new(),
+        running: VecDeque::new(),
         expiry: interval(EXPIRE_PERIOD),
     };
     futures::stream::unfold(accept_loop, |mut accept_loop| async {
@@ -107,10 +107,9 @@ struct AcceptLoop<T> {
     bucket: Bucket,
     handshakes: JoinSet<Result<TlsConn, (SocketAddr, Error)>>,
     rejections: RejectionLog,
-    /// The network of the peer (a single IPv4 address, or an IPv6 /64, which all limits count as
-    /// one address) and the cancellation handle of each handshake, oldest first. Finished
+    /// The subscriber and the cancellation handle of each handshake, oldest first. Finished
     /// handshakes are removed when the next one starts.
-    by_age: VecDeque<(IpAddr, AbortHandle)>,
+    running: VecDeque<(IpAddr, AbortHandle)>,
     expiry: Interval,
 }
 
@@ -124,17 +123,17 @@ impl<T: ServerTls> AcceptLoop<T> {
                 Some(result) = self.handshakes.join_next() => match result {
                     Ok(Ok(connection)) => return Some(connection),
                     Ok(Err((remote_addr, error))) => self.log_failure(remote_addr, &error),
-                    // The handshake was canceled to make room for a newer one.
+                    // The handshake was canceled to make room for a newer one, or has panicked.
                     Err(_) => {}
                 },
                 accepted = self.listener.accept() => match accepted {
                     Ok((stream, remote_addr)) => self.enqueue(stream, remote_addr),
                     Err(error) => {
                         tracing::warn!(%error, "failed to accept connection");
-                        sleep(ACCEPT_RETRY).await;
+                        sleep(ACCEPT_RETRY_DELAY).await;
                     }
                 },
-                // The next iteration starts the handshake for which there is a token by then.
+                // Wakes the loop when the bucket has a token for the next waiting connection.
                 () = sleep(until_token), if !self.waiting.is_empty() => {}
                 _ = self.expiry.tick() => {
                     let connections = &self.policy.connections;
@@ -145,10 +144,10 @@ impl<T: ServerTls> AcceptLoop<T> {
     }
 
     fn enqueue(&mut self, stream: TcpStream, remote_addr: SocketAddr) {
-        let network = subscriber(remote_addr.ip());
+        let subscriber_ip = subscriber(remote_addr.ip());
         let is_manager = (self.policy.is_manager)(remote_addr.ip().to_canonical());
-        let priority = if is_manager { Priority::Manager } else { Priority::Normal };
-        self.waiting.push(network, priority, (stream, remote_addr));
+        let priority = if is_manager { Priority::Manager } else { Priority::Other };
+        self.waiting.push(subscriber_ip, priority, (stream, remote_addr));
     }
 
     fn start_handshakes(&mut self) {
@@ -160,12 +159,12 @@ impl<T: ServerTls> AcceptLoop<T> {
     }
 
     fn start_handshake(&mut self, stream: TcpStream, remote_addr: SocketAddr) {
-        let network = subscriber(remote_addr.ip());
-        self.by_age.retain(|(_, handle)| !handle.is_finished());
-        let of_same_network = self.by_age.iter().filter(|(other, _)| *other == network);
-        if of_same_network.count() >= HANDSHAKES_PER_ADDRESS_MAX {
-            self.abort_oldest(|other| other == network);
-        } else if self.by_age.len() >= HANDSHAKES_MAX {
+        let subscriber_ip = subscriber(remote_addr.ip());
+        self.running.retain(|(_, handle)| !handle.is_finished());
+        let of_same_subscriber = self.running.iter().filter(|(other, _)| *other == subscriber_ip);
+        if of_same_subscriber.count() >= HANDSHAKES_PER_ADDRESS_MAX {
+            self.abort_oldest(|other| other == subscriber_ip);
+        } else if self.running.len() >= HANDSHAKES_MAX {
             self.abort_oldest(|_| true);
         }
         let tls = self.tls.clone();
@@ -177,25 +176,28 @@ impl<T: ServerTls> AcceptLoop<T> {
             let result = handshake(stream, remote_addr, &tls, &connections).await;
             result.map_err(|error| (remote_addr, error))
         });
-        self.by_age.push_back((network, handle));
+        self.running.push_back((subscriber_ip, handle));
     }
 
-    /// Logs a rejected certificate as a warning, at a limited rate. Other failures, such as a
-    /// client that disconnects, are logged at debug level.
+    /// Logs the rejection of a client's certificate as a warning, at a limited rate. Other
+    /// failures, such as a client that disconnects, are logged at debug level.
     fn log_failure(&mut self, remote_addr: SocketAddr, error: &Error) {
         let source = std::error::Error::source(error).map(ToString::to_string);
         let is_rejection = matches!(error, Error::Certificate { .. })
             || matches!(refusal(error), Some(CertificateRejection::TheirCertificate(_)));
         if !is_rejection {
             tracing::debug!(%remote_addr, %error, source, "handshake failed");
-        } else if let Some(unlogged) = self.rejections.record(Instant::now()) {
-            tracing::warn!(%remote_addr, %error, source, unlogged, "rejected connection");
+        } else if let Some(suppressed_count) = self.rejections.record(Instant::now()) {
+            tracing::warn!(
+                %remote_addr, %error, source, unlogged = suppressed_count, "rejected connection"
+            );
         }
     }
 
     fn abort_oldest(&mut self, is_candidate: impl Fn(IpAddr) -> bool) {
-        let oldest = self.by_age.iter().position(|(network, _)| is_candidate(*network));
-        if let Some((_, handle)) = oldest.and_then(|index| self.by_age.remove(index)) {
+        let oldest =
+            self.running.iter().position(|(subscriber_ip, _)| is_candidate(*subscriber_ip));
+        if let Some((_, handle)) = oldest.and_then(|index| self.running.remove(index)) {
             handle.abort();
         }
     }
@@ -209,6 +211,7 @@ async fn handshake(
 ) -> Result<TlsConn, Error> {
     let addr = remote_addr.to_string();
     let tcp = stream.get_ref();
+    // For clients that verify the address, the certificate must name the one that they dialed.
     let acceptor = match socket::tune(tcp).and_then(|()| tcp.local_addr()) {
         Ok(local) => tls.acceptor_at(local.ip().to_canonical())?,
         Err(source) => return Err(Error::Connect { addr, source }),

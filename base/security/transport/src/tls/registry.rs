@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use identity::PeerCertificate;
 
-/// Status of a valid certificate in the cluster.
+/// Status in the cluster of a certificate whose signature and validity period are correct.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateStatus {
     /// The certificate is accepted.
@@ -17,5 +17,5 @@ pub enum CertificateStatus {
     Demoted,
 }
 
-/// Looks up the status of a certificate in the cluster.
+/// Looks up a certificate's status in the cluster's register of nodes and clients.
 pub type Registry = Arc<dyn Fn(&PeerCertificate) -> CertificateStatus + Send + Sync>;

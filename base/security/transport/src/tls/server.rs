@@ -10,8 +10,8 @@ use super::{Error, Tls, config};
 
 /// A source of settings for [`super::incoming`].
 pub trait ServerTls: Clone + Send + Sync + 'static {
-    /// The acceptor for a connection that arrived at the address `local` of this machine.
-    fn acceptor_at(&self, local: IpAddr) -> Result<TlsAcceptor, Error>;
+    /// The acceptor for a connection that arrived at this address of the machine.
+    fn acceptor_at(&self, local_address: IpAddr) -> Result<TlsAcceptor, Error>;
 }
 
 impl ServerTls for Tls {
@@ -21,7 +21,8 @@ impl ServerTls for Tls {
 }
 
 /// TLS for clients that verify the host name or address, such as Docker's. Node certificates
-/// contain neither, so this presents a separate certificate. All clients need a certificate.
+/// contain neither, so this presents a separate certificate. Each client must present one that a
+/// root CA of the cluster has signed.
 #[derive(Clone)]
 pub struct NamedTls {
     /// The node's own TLS settings, of which only the trusted root CAs are used.
@@ -31,10 +32,11 @@ pub struct NamedTls {
 }
 
 impl ServerTls for NamedTls {
-    fn acceptor_at(&self, local: IpAddr) -> Result<TlsAcceptor, Error> {
+    fn acceptor_at(&self, local_address: IpAddr) -> Result<TlsAcceptor, Error> {
         let identity = self.node.identity().ok_or(Error::NoIdentity)?;
-        let credential = (self.issue)(local).ok_or(Error::NoIdentity)?;
-        let config = config::named_server(&credential, identity.roots());
-        Ok(config.map_err(Error::Config)?.into())
+        let credential = (self.issue)(local_address).ok_or(Error::NoIdentity)?;
+        let server_config =
+            config::docker_api_server(&credential, identity.roots()).map_err(Error::Config)?;
+        Ok(server_config.into())
     }
 }

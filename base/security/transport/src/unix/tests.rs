@@ -5,41 +5,42 @@ use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use super::*;
 
 #[test]
-fn root_own_user_and_group_have_access() {
-    let own_uid = 500;
+fn root_the_daemons_user_and_the_sockets_group_have_access() {
+    let daemon_uid = 500;
     let other_uid = 501;
     let group = 600;
     // The socket's group, the caller's user ID, the caller's groups, and whether it has access.
     let cases: &[(Option<u32>, u32, &[u32], bool)] = &[
         (None, 0, &[0], true),
-        (None, own_uid, &[own_uid], true),
+        (None, daemon_uid, &[daemon_uid], true),
         (None, other_uid, &[other_uid], false),
         (None, other_uid, &[other_uid, group], false),
         (Some(group), other_uid, &[other_uid, group], true),
         (Some(group), other_uid, &[other_uid, 0], false),
         (Some(group), other_uid, &[], false),
     ];
-    for (gid, uid, gids, expected) in cases {
-        let is_allowed = Access::new(own_uid, *gid).allows(*uid, gids);
-        assert_eq!(is_allowed, *expected, "{uid} {gids:?} {gid:?}");
+    for (socket_group, caller_uid, caller_groups, expected) in cases {
+        let is_allowed = Access::new(daemon_uid, *socket_group).allows(*caller_uid, caller_groups);
+        assert_eq!(is_allowed, *expected, "{caller_uid} {caller_groups:?} {socket_group:?}");
     }
 }
 
 #[tokio::test]
-async fn socket_has_restricted_mode_and_replaces_old_one() {
+async fn socket_replaces_old_one_has_restricted_mode_and_identifies_peers() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("swarmd.sock");
     // The socket of a previous daemon: its file remains when the listener is closed.
-    drop(bind(&path, None).unwrap());
+    let no_group = None;
+    drop(bind(&path, no_group).unwrap());
     // The leftover of a daemon that crashed between creating and renaming the socket.
     std::fs::write(dir.path().join("swarmd.sock.tmp"), "").unwrap();
-    let listener = bind(&path, None).unwrap();
+    let listener = bind(&path, no_group).unwrap();
     let metadata = std::fs::metadata(&path).unwrap();
     assert!(metadata.file_type().is_socket());
     assert_eq!(metadata.permissions().mode() & 0o777, 0o600);
     let (client, accepted) = tokio::join!(UnixStream::connect(&path), listener.accept());
     client.unwrap();
-    let access = Access::of_this_process(None);
+    let access = Access::of_this_process(no_group);
     let (stream, _) = accepted.unwrap();
     let peer = UnixPeer::of(&stream, access).unwrap();
     assert_eq!(peer.uid, rustix::process::geteuid().as_raw());

@@ -1,18 +1,21 @@
 //! Authorization of RPCs by role and by node, on open connections, and through a follower (a
-//! manager that is not the leader). Each RPC is named after the callers that it allows, and
-//! responds with the identity of its caller. The number in `manager(1)` is a node ID.
+//! manager that is not the leader). The RPCs of the module `echo` respond with the identity of
+//! their caller. Most are named after those that they allow. The number in `manager(1)` is an ID.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request};
 use transport::Tls;
 use transport::authorize::{Authorize, DuplicateRule, FORWARD_KEY};
-use transport::tls::{CertificateStatus, pinned_channel};
+use transport::tls::{CertificateStatus, Registry, pinned_channel};
 use types::NodeId;
 
 use crate::echo::{ANYONE, Echo, LOCAL, MANAGERS, NO_RULE, NODES, RELAY, RULES, call, send};
-use crate::fixture::{Cluster, TIMEOUT, TestServer, dial, tls};
+use crate::fixture::{ANY_PORT, Cluster, TIMEOUT, TestServer, dial, tls};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[tokio::test]
 async fn roles_reach_only_allowed_rpcs() {
@@ -70,11 +73,11 @@ async fn recheck_closes_connections_of_removed_nodes() {
     server.connections.recheck();
     let closed = async {
         while server.connections.count() > 1 {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(TIMEOUT, closed).await.unwrap();
-    // The client reconnects automatically, and receives the reason for the denial.
+    // Calls can fail on the closed connection, until the client reconnects and gets the reason.
     let refused = async {
         loop {
             let status = call(&removed, NODES).await.unwrap_err();
@@ -95,10 +98,10 @@ async fn follower_forwards_original_caller() {
     let to_leader = dial(&tls(cluster.manager(2)), leader.addr).await.unwrap();
     // The follower forwards each call of `RELAY` to the leader's RPC `NODES`.
     let relaying = Echo { leader: Some(to_leader), ..Echo::default() };
-    let follower = TestServer::start_with(cluster.manager(2), "127.0.0.1:0", relaying).await;
+    let follower = TestServer::start_at(cluster.manager(2), ANY_PORT, relaying).await;
     let worker = dial(&tls(cluster.worker(3)), follower.addr).await.unwrap();
-    let node = NodeId::from_number;
-    assert_eq!(call(&worker, RELAY).await.unwrap(), format!("worker {} via {}", node(3), node(2)));
+    let expected = format!("worker {} via {}", NodeId::from_number(3), NodeId::from_number(2));
+    assert_eq!(call(&worker, RELAY).await.unwrap(), expected);
     // A caller without a certificate does not inherit the follower's permissions.
     let anonymous = pinned_channel(&follower.addr.to_string(), &cluster.roots()).await.unwrap();
     let status = call(&anonymous, RELAY).await.unwrap_err();
@@ -135,8 +138,9 @@ async fn worker_cannot_forge_forwarded_identity() {
 
 #[test]
 fn duplicate_rules_are_rejected() {
-    let tls = Tls::new(None).unwrap();
+    let without_identity = Tls::new(None).unwrap();
+    let accept_all: Registry = Arc::new(|_| CertificateStatus::Good);
     let with_duplicate = RULES.iter().chain(&RULES[..1]).copied();
-    let error = Authorize::new(with_duplicate, tls, Arc::new(|_| CertificateStatus::Good)).err();
+    let error = Authorize::new(with_duplicate, without_identity, accept_all).err();
     assert_eq!(error, Some(DuplicateRule(ANYONE)), "the repeated first rule is named");
 }

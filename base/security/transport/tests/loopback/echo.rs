@@ -1,5 +1,5 @@
-//! A gRPC service without protobuf. By default, each RPC responds with the caller's identity, such
-//! as `worker ID` or `worker ID via FORWARDER`.
+//! A gRPC service without protobuf. By default, each RPC echoes the caller's identity, such as
+//! `worker ID` or `worker ID via FORWARDER`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 use tower::Service;
 use transport::authorize::{self, Caller, CallerIdentity, Rule};
 
-/// Allows all callers. The next three RPCs allow the callers that they are named after.
+// These four RPCs allow the callers that they are named after.
 pub(crate) const ANYONE: &str = "/test.Echo/Anyone";
 pub(crate) const NODES: &str = "/test.Echo/Nodes";
 pub(crate) const MANAGERS: &str = "/test.Echo/Managers";
@@ -68,10 +68,12 @@ impl Echo {
             CallerIdentity::Local(local) => format!("local {}", local.uid),
             CallerIdentity::Client(client) => format!("{} {}", client.role, client.client_id),
         };
-        let via = origin.forwarded_by.map(|node| format!(" via {node}")).unwrap_or_default();
         // Every call also checks that the shortcut `authorize::caller` agrees with the origin.
         assert_eq!(authorize::caller(&request)?, origin.peer.caller());
-        Ok(Response::new(format!("{name}{via}")))
+        Ok(Response::new(match origin.forwarded_by {
+            Some(forwarder) => format!("{name} via {forwarder}"),
+            None => name,
+        }))
     }
 }
 
@@ -94,6 +96,7 @@ impl Service<http::Request<Body>> for Echo {
     }
 }
 
+/// Adapts [`Echo::handle`] to tonic, for one path.
 struct Handler {
     echo: Echo,
     path: String,
@@ -129,7 +132,7 @@ pub(crate) async fn send(
 ) -> Result<Response<String>, Status> {
     let mut client = tonic::client::Grpc::new(channel);
     // Keeps the cause of the error, in which tests look for a rejected certificate.
-    client.ready().await.map_err(|e| Status::from_error(Box::new(e)))?;
+    client.ready().await.map_err(|error| Status::from_error(Box::new(error)))?;
     client.unary(request, PathAndQuery::from_static(path), TextCodec).await
 }
 
@@ -167,6 +170,8 @@ impl Decoder for TextCodec {
 
     fn decode(&mut self, src: &mut DecodeBuf<'_>) -> Result<Option<String>, Status> {
         let bytes = src.copy_to_bytes(src.remaining());
-        String::from_utf8(bytes.into()).map(Some).map_err(|e| Status::internal(e.to_string()))
+        String::from_utf8(bytes.into())
+            .map(Some)
+            .map_err(|error| Status::internal(error.to_string()))
     }
 }

@@ -5,7 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use identity::{Identity, PeerCertificate, PrivateKey, RootBundle, RootCa, Subject};
+use failure::chain;
+use identity::{
+    Identity, NODE_VALIDITY_MIN, PeerCertificate, PrivateKey, RootBundle, RootCa, Subject,
+};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -14,14 +17,17 @@ use tonic::transport::{Channel, Server};
 use transport::Tls;
 use transport::authorize::Authorize;
 use transport::tls::{
-    AcceptPolicy, CertificateStatus, Connections, DialOptions, ExpectRole, Registry,
+    AcceptPolicy, CertificateRejection, CertificateStatus, Connections, DialOptions, ExpectRole,
+    Registry, refusal,
 };
 use types::{ClusterId, NodeId, NodeRole, Timestamp};
 
-use crate::echo::{Echo, RULES};
+use crate::echo::{ANYONE, Echo, RULES, call};
 
 /// Timeout for all expected events.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// Lets the kernel choose a free port.
+pub(crate) const ANY_PORT: &str = "127.0.0.1:0";
 
 pub(crate) struct Cluster {
     pub(crate) root: RootCa,
@@ -48,16 +54,16 @@ impl Cluster {
         self.issue(NodeRole::Worker, number, Timestamp::now())
     }
 
-    /// A certificate that was issued three hours ago, with a validity of one hour.
+    /// An identity whose certificate was issued three validity periods ago.
     pub(crate) fn expired(&self, role: NodeRole, number: u128) -> Identity {
-        let three_hours_in_nanos = 3 * 3_600_000_000_000;
-        self.issue(role, number, Timestamp(Timestamp::now().0 - three_hours_in_nanos))
+        let age_nanos = u64::try_from((NODE_VALIDITY_MIN * 3).as_nanos()).unwrap();
+        self.issue(role, number, Timestamp(Timestamp::now().0 - age_nanos))
     }
 
     fn issue(&self, role: NodeRole, number: u128, now: Timestamp) -> Identity {
         let subject = Subject { cluster_id: self.id, role, node_id: NodeId::from_number(number) };
         let key = PrivateKey::generate().unwrap();
-        let validity = identity::NODE_VALIDITY_MIN;
+        let validity = NODE_VALIDITY_MIN;
         let chain = self.root.issue(&key.csr_pem().unwrap(), &subject, validity, now).unwrap();
         Identity::new(key, &chain, self.roots()).unwrap()
     }
@@ -84,13 +90,14 @@ pub(crate) struct TestServer {
 
 impl TestServer {
     pub(crate) async fn start(identity: Identity) -> Self {
-        Self::start_with(identity, "127.0.0.1:0", Echo::default()).await
+        Self::start_at(identity, ANY_PORT, Echo::default()).await
     }
 
-    pub(crate) async fn start_with(identity: Identity, addr: &str, echo: Echo) -> Self {
+    /// Serves `echo` at `addr`.
+    pub(crate) async fn start_at(identity: Identity, addr: &str, echo: Echo) -> Self {
         let listener = TcpListener::bind(addr).await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let tls = tls(identity);
+        let tls = Tls::new(Some(identity)).unwrap();
         let removed = Arc::<Mutex<HashSet<NodeId>>>::default();
         let removed_in_registry = Arc::clone(&removed);
         let registry: Registry = Arc::new(move |peer| match peer {
@@ -102,13 +109,13 @@ impl TestServer {
         let connections = Connections::new(registry.clone());
         let layer = Authorize::new(RULES.iter().copied(), tls.clone(), registry).unwrap();
         let stop = CancellationToken::new();
-        let accept_policy = accept_policy(connections.clone());
-        let incoming = transport::tls::incoming(listener, tls.clone(), accept_policy, stop.clone());
-        let served = Server::builder().layer(layer).add_service(echo);
+        let policy = accept_policy(connections.clone());
+        let incoming = transport::tls::incoming(listener, tls.clone(), policy, stop.clone());
+        let router = Server::builder().layer(layer).add_service(echo);
         let stopped = stop.clone().cancelled_owned();
         let mut serving = JoinSet::new();
         serving.spawn(async move {
-            served.serve_with_incoming_shutdown(incoming, stopped).await.unwrap();
+            router.serve_with_incoming_shutdown(incoming, stopped).await.unwrap();
         });
         Self { addr, tls, connections, removed, stop, serving }
     }
@@ -134,4 +141,21 @@ pub(crate) fn accept_policy(connections: Connections) -> AcceptPolicy {
 /// Connects as a node that expects a manager at `addr`.
 pub(crate) async fn dial(tls: &Tls, addr: SocketAddr) -> Result<Channel, transport::tls::Error> {
     tls.connect(&addr.to_string(), ExpectRole::Manager, &DialOptions::default()).await
+}
+
+/// Asserts that a client has rejected the certificate of the server.
+#[track_caller]
+pub(crate) fn assert_server_rejected(error: &transport::tls::Error) {
+    let is_rejected = matches!(refusal(error), Some(CertificateRejection::TheirCertificate(_)));
+    assert!(is_rejected, "{}", chain(error));
+}
+
+/// Asserts that the server at `addr` rejects the certificate of `client`. With TLS 1.3, the alert
+/// can arrive while connecting, or only with the first RPC.
+pub(crate) async fn assert_client_rejected(client: &Tls, addr: SocketAddr) {
+    let error: Box<dyn std::error::Error> = match dial(client, addr).await {
+        Err(error) => error.into(),
+        Ok(channel) => call(&channel, ANYONE).await.unwrap_err().into(),
+    };
+    assert_eq!(refusal(&*error), Some(CertificateRejection::OurCertificate), "{}", chain(&*error));
 }

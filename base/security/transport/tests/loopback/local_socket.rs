@@ -1,5 +1,5 @@
-//! The local socket: the kernel identifies the caller, and the layer `Authorize` checks it. Each
-//! RPC is named after the callers that it allows, and responds with the identity of its caller.
+//! The local socket: the kernel identifies the caller, and the layer `Authorize` checks it. The
+//! RPCs of `echo` are named after the callers that they allow, and respond with the caller's ID.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -13,12 +13,12 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint, Server};
 use transport::Tls;
 use transport::authorize::Authorize;
-use transport::tls::CertificateStatus;
+use transport::tls::{CertificateStatus, Registry};
 use transport::unix::{self, Access};
 
 use crate::echo::{ANYONE, Echo, LOCAL, NODES, RULES, call};
 
-/// An unused user ID.
+/// The conventional ID of the user without privileges.
 const OTHER_UID: u32 = 65_534;
 
 struct Daemon {
@@ -29,18 +29,19 @@ struct Daemon {
 
 /// Serves a socket without a group, so that only root and the user of this process have access.
 fn start() -> Daemon {
-    let access = Access::of_this_process(None);
+    let no_group = None;
+    let access = Access::of_this_process(no_group);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("swarmd.sock");
-    let listener = unix::bind(&path, None).unwrap();
+    let listener = unix::bind(&path, no_group).unwrap();
     let incoming = unix::incoming(listener, access, CancellationToken::new());
     // Local users must be served before the node is in a cluster, when it has no identity.
     let tls = Tls::new(None).unwrap();
-    let layer =
-        Authorize::new(RULES.iter().copied(), tls, Arc::new(|_| CertificateStatus::Good)).unwrap();
-    let served = Server::builder().layer(layer).add_service(Echo::default());
+    let accept_all: Registry = Arc::new(|_| CertificateStatus::Good);
+    let layer = Authorize::new(RULES.iter().copied(), tls, accept_all).unwrap();
+    let router = Server::builder().layer(layer).add_service(Echo::default());
     let mut serving = JoinSet::new();
-    serving.spawn(async move { served.serve_with_incoming(incoming).await.unwrap() });
+    serving.spawn(async move { router.serve_with_incoming(incoming).await.unwrap() });
     Daemon { path, _serving: serving, _dir: dir }
 }
 
@@ -48,12 +49,13 @@ async fn dial(path: &Path) -> Channel {
     channel_over(UnixStream::connect(path).await.unwrap()).await
 }
 
+/// A channel that uses `stream` instead of its URL, and therefore cannot reconnect.
 async fn channel_over(stream: UnixStream) -> Channel {
-    let mut stream = Some(TokioIo::new(stream));
+    let mut unused = Some(TokioIo::new(stream));
     Endpoint::from_static("http://local")
         .connect_with_connector(tower::service_fn(move |_| {
-            let stream = stream.take().ok_or_else(|| std::io::Error::other("one connection only"));
-            async { stream }
+            let result = unused.take().ok_or_else(|| std::io::Error::other("one connection only"));
+            async { result }
         }))
         .await
         .unwrap()
@@ -76,8 +78,8 @@ async fn other_users_are_denied_with_reason() {
         eprintln!("skipped: only root can become another user");
         return;
     }
-    // Simulates an operator who changed the mode of the socket.
     let daemon = start();
+    // Simulates an operator who changed the mode of the socket.
     let world_writable = std::fs::Permissions::from_mode(0o777);
     std::fs::set_permissions(daemon.path.parent().unwrap(), world_writable.clone()).unwrap();
     std::fs::set_permissions(&daemon.path, world_writable).unwrap();
@@ -91,8 +93,8 @@ async fn other_users_are_denied_with_reason() {
     }
 }
 
-/// Connects from a thread that has switched to another user. The kernel records the credentials at
-/// the time of the connection.
+/// Connects as another user; the kernel records the credentials at that time. This needs a new
+/// thread, because one of a pool would keep the changed user ID.
 fn connect_as(uid: u32, path: &Path) -> std::os::unix::net::UnixStream {
     let path = path.to_owned();
     let stream = std::thread::spawn(move || {

@@ -1,31 +1,40 @@
-//! Mutual authentication of clients and servers. Each RPC is named after the callers that it
-//! allows, and responds with the identity of its caller. `pinned_channel` presents no certificate.
-//! Generated clusters have different root CAs, but the same ID. The number in `manager(1)` is a
-//! node ID.
+//! Mutual authentication, and handshakes with old, silent or invalid clients. The RPCs of `echo`
+//! are named after the callers that they allow, and respond with the identity of their caller.
+//! Generated clusters differ only in their root CAs. The number in `manager(1)` is a node ID.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Instant;
 
+use failure::chain;
+use futures::StreamExt as _;
 use identity::{NodeIdentity, PeerCertificate};
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use transport::Tls;
 use transport::tls::{
-    CertificateRejection, CertificateStatus, Connections, DialOptions, Error, ExpectRole,
-    HANDSHAKES_MAX, bootstrap_channel, pinned_channel, refusal,
+    CertificateStatus, Connections, DialOptions, Error, ExpectRole, HANDSHAKE_TIMEOUT,
+    HANDSHAKES_MAX, bootstrap_channel, pinned_channel,
 };
 use types::{NodeId, NodeRole};
 
 use crate::echo::{ANYONE, MANAGERS, NODES, call};
-use crate::fixture::{Cluster, TIMEOUT, TestServer, accept_policy, combined_roots, dial, tls};
-use failure::chain;
+use crate::fixture::{
+    ANY_PORT, Cluster, TIMEOUT, TestServer, accept_policy, assert_client_rejected,
+    assert_server_rejected, combined_roots, dial, tls,
+};
 
-fn rejects_server_certificate(error: &(dyn std::error::Error + 'static)) -> bool {
-    matches!(refusal(error), Some(CertificateRejection::TheirCertificate(_)))
-}
+/// The DNS name that only certificates of managers contain.
+const MANAGER_NAME: &str = "swarm-manager";
+
+// A TLS record starts with its type, in a header of 5 bytes.
+const RECORD_HEADER_BYTES: usize = 5;
+const ALERT_RECORD_TYPE: u8 = 21;
+/// The alert with the level `fatal` and the description `protocol_version`.
+const WRONG_VERSION_ALERT: [u8; 2] = [2, 70];
 
 #[tokio::test]
 async fn handler_receives_caller_identity() {
@@ -42,6 +51,7 @@ async fn handler_receives_caller_identity() {
 async fn anonymous_callers_reach_only_public_rpcs() {
     let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
+    // A pinned channel presents no certificate.
     let channel = pinned_channel(&server.addr.to_string(), &cluster.roots()).await.unwrap();
     assert_eq!(call(&channel, ANYONE).await.unwrap(), "anonymous");
     for path in [NODES, MANAGERS] {
@@ -56,9 +66,9 @@ async fn server_with_untrusted_root_is_rejected() {
     let theirs = Cluster::generate();
     let server = TestServer::start(theirs.manager(1)).await;
     let error = dial(&tls(ours.worker(2)), server.addr).await.unwrap_err();
-    assert!(rejects_server_certificate(&error), "{}", chain(&error));
+    assert_server_rejected(&error);
     let error = pinned_channel(&server.addr.to_string(), &ours.roots()).await.unwrap_err();
-    assert!(rejects_server_certificate(&error), "{}", chain(&error));
+    assert_server_rejected(&error);
 }
 
 #[tokio::test]
@@ -67,18 +77,8 @@ async fn client_with_untrusted_root_is_rejected() {
     let theirs = Cluster::generate();
     let server = TestServer::start(ours.manager(1)).await;
     // The client trusts the server, so that only the server has a reason to reject the connection.
-    let trusting = theirs.manager(2).with_roots(combined_roots(&ours, &theirs)).unwrap();
-    let error = first_rpc_error(&tls(trusting), &server).await;
-    assert_eq!(refusal(&*error), Some(CertificateRejection::OurCertificate), "{}", chain(&*error));
-}
-
-/// The error of connecting, or else of the first RPC: with TLS 1.3, a rejected client can receive
-/// the alert at either point.
-async fn first_rpc_error(tls: &Tls, server: &TestServer) -> Box<dyn std::error::Error> {
-    match dial(tls, server.addr).await {
-        Err(error) => error.into(),
-        Ok(channel) => call(&channel, ANYONE).await.unwrap_err().into(),
-    }
+    let identity = theirs.manager(2).with_roots(combined_roots(&ours, &theirs)).unwrap();
+    assert_client_rejected(&tls(identity), server.addr).await;
 }
 
 #[tokio::test]
@@ -86,17 +86,11 @@ async fn expired_certificates_are_rejected() {
     let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     for role in [NodeRole::Worker, NodeRole::Manager] {
-        let error = first_rpc_error(&tls(cluster.expired(role, 2)), &server).await;
-        assert_eq!(
-            refusal(&*error),
-            Some(CertificateRejection::OurCertificate),
-            "{}",
-            chain(&*error)
-        );
+        assert_client_rejected(&tls(cluster.expired(role, 2)), server.addr).await;
     }
-    let server = TestServer::start(cluster.expired(NodeRole::Manager, 1)).await;
-    let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
-    assert!(rejects_server_certificate(&error), "{}", chain(&error));
+    let expired_server = TestServer::start(cluster.expired(NodeRole::Manager, 1)).await;
+    let error = dial(&tls(cluster.worker(2)), expired_server.addr).await.unwrap_err();
+    assert_server_rejected(&error);
     assert!(chain(&error).to_lowercase().contains("expired"), "{}", chain(&error));
 }
 
@@ -105,11 +99,10 @@ async fn worker_cannot_impersonate_manager() {
     let cluster = Cluster::generate();
     let server = TestServer::start(cluster.worker(1)).await;
     let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
-    assert!(rejects_server_certificate(&error), "{}", chain(&error));
-    // The error names the DNS name that only certificates of managers contain.
-    assert!(chain(&error).contains("swarm-manager"), "{}", chain(&error));
+    assert_server_rejected(&error);
+    assert!(chain(&error).contains(MANAGER_NAME), "{}", chain(&error));
     let pinned = pinned_channel(&server.addr.to_string(), &cluster.roots()).await;
-    assert!(rejects_server_certificate(&pinned.unwrap_err()));
+    assert_server_rejected(&pinned.unwrap_err());
 }
 
 #[tokio::test]
@@ -134,33 +127,27 @@ fn copy_root_ca(cluster: &Cluster) -> identity::RootCa {
 
 /// Presents a certificate, but does not check the cluster ID of the peer.
 async fn lenient_channel(cluster: &Cluster, server: &TestServer) -> tonic::transport::Channel {
-    use rustls::pki_types::pem::PemObject as _;
-    use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
     let identity = cluster.manager(2);
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(identity.roots().pem()).unwrap()).unwrap();
-    let chain = CertificateDer::pem_slice_iter(identity.chain_pem().as_bytes());
-    let key = PrivateKeyDer::from_pem_slice(identity.key().to_pem().as_bytes()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
-        .with_root_certificates(roots)
-        .with_client_auth_cert(chain.map(Result::unwrap).collect(), key)
+        .with_root_certificates(identity.roots().cert_store().unwrap())
+        .with_client_auth_cert(identity.chain().to_vec(), identity.key().to_rustls())
         .unwrap();
     config.alpn_protocols = vec![b"h2".to_vec()];
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
     let addr = server.addr;
-    let dial = tower::service_fn(move |_| {
+    let connect = tower::service_fn(move |_| {
         let connector = connector.clone();
         async move {
             let stream = TcpStream::connect(addr).await?;
-            let name = ServerName::try_from("swarm-manager").unwrap();
+            let name = ServerName::try_from(MANAGER_NAME).unwrap();
             connector.connect(name, stream).await.map(hyper_util::rt::TokioIo::new)
         }
     });
     tonic::transport::Endpoint::from_static("http://server")
-        .connect_with_connector(dial)
+        .connect_with_connector(connect)
         .await
         .unwrap()
 }
@@ -185,7 +172,7 @@ async fn connections_require_an_identity() {
     let server = TestServer::start(cluster.manager(1)).await;
     let without_identity = Tls::new(None).unwrap();
     assert!(matches!(dial(&without_identity, server.addr).await, Err(Error::NoIdentity)));
-    // A server without an identity rejects all connections until it has one again.
+    // A server without an identity rejects all connections until `swap` gives it one again.
     server.tls.clear();
     let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{}", chain(&error));
@@ -235,8 +222,8 @@ async fn tls_1_2_is_rejected_with_alert() {
     stream.write_all(&client_hello_tls12()).await.unwrap();
     let mut reply = Vec::new();
     tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut reply)).await.unwrap().unwrap();
-    // The 5-byte header of an alert record (21), then fatal (2) and protocol_version (70).
-    assert_eq!((reply[0], &reply[5..]), (21, &[2, 70][..]), "{reply:?}");
+    assert_eq!(reply[0], ALERT_RECORD_TYPE, "{reply:?}");
+    assert_eq!(reply[RECORD_HEADER_BYTES..], WRONG_VERSION_ALERT, "{reply:?}");
 }
 
 #[tokio::test]
@@ -252,8 +239,7 @@ async fn rejected_client_receives_alert_while_sending() {
     let mut reply = Vec::new();
     let read = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut reply)).await;
     read.unwrap().expect("the connection is closed without a reset");
-    // After the record header: the alert fatal (2), protocol_version (70).
-    assert_eq!(reply[5..], [2, 70], "{reply:?}");
+    assert_eq!(reply[RECORD_HEADER_BYTES..], WRONG_VERSION_ALERT, "{reply:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -273,7 +259,7 @@ async fn openssl_connects_only_with_tls_1_3() {
         tokio::task::spawn_blocking(move || {
             let output = Command::new("openssl")
                 .args(["s_client", version, "-alpn", "h2", "-verify_return_error"])
-                .args(["-verify_hostname", "swarm-manager", "-connect", &addr, "-CAfile"])
+                .args(["-verify_hostname", MANAGER_NAME, "-connect", &addr, "-CAfile"])
                 .arg(roots)
                 .stdin(Stdio::null())
                 .output()
@@ -293,25 +279,25 @@ async fn silent_connections_do_not_block_others() {
     let cluster = Cluster::generate();
     let server = TestServer::start(cluster.manager(1)).await;
     let mut silent = Vec::new();
-    for _ in 0..HANDSHAKES_MAX + 50 {
+    let beyond_limit = HANDSHAKES_MAX + 50;
+    for _ in 0..beyond_limit {
         silent.push(TcpStream::connect(server.addr).await.unwrap());
     }
     let started = Instant::now();
     let channel = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
     call(&channel, NODES).await.unwrap();
     let elapsed = started.elapsed();
-    assert!(elapsed < transport::tls::HANDSHAKE_TIMEOUT / 2, "{elapsed:?}");
+    let well_before_timeout = HANDSHAKE_TIMEOUT / 2;
+    assert!(elapsed < well_before_timeout, "{elapsed:?}");
     // More connections than allowed were opened, so the oldest must already be closed.
     let mut byte = [0];
-    let closed =
-        tokio::time::timeout(transport::tls::HANDSHAKE_TIMEOUT / 2, silent[0].read(&mut byte));
-    assert!(matches!(closed.await.unwrap(), Ok(0) | Err(_)), "the oldest is closed or reset");
+    let read = tokio::time::timeout(well_before_timeout, silent[0].read(&mut byte)).await;
+    assert!(matches!(read.unwrap(), Ok(0) | Err(_)), "the oldest is closed or reset");
 }
 
 #[tokio::test(start_paused = true)]
 async fn handshake_times_out() {
-    use futures::StreamExt as _;
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(ANY_PORT).await.unwrap();
     let addr = listener.local_addr().unwrap();
     let stop = CancellationToken::new();
     let incoming = transport::tls::incoming(
@@ -328,7 +314,7 @@ async fn handshake_times_out() {
         _ = incoming.next() => panic!("a silent connection was accepted"),
         read = silent.read(&mut byte) => assert_eq!(read.unwrap(), 0),
     }
-    assert_eq!(started.elapsed().as_secs(), transport::tls::HANDSHAKE_TIMEOUT.as_secs());
+    assert_eq!(started.elapsed().as_secs(), HANDSHAKE_TIMEOUT.as_secs());
     stop.cancel();
     assert!(incoming.next().await.is_none());
 }
@@ -352,9 +338,8 @@ async fn garbage_does_not_affect_server() {
 
 #[tokio::test]
 async fn connection_provides_peer_identity() {
-    use futures::StreamExt as _;
     let cluster = Cluster::generate();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(ANY_PORT).await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let connections = Connections::new(Arc::new(|_| CertificateStatus::Good));
     let server = transport::tls::incoming(
@@ -371,7 +356,7 @@ async fn connection_provides_peer_identity() {
     let connecting = client.connect(&addr, ExpectRole::Manager, &options);
     let (channel, accepted) = tokio::join!(connecting, server.next());
     let _open_channel = channel.unwrap();
-    let conn = accepted.unwrap().unwrap();
-    assert_eq!(conn.info().peer, Some(PeerCertificate::Node(expected)));
-    assert!(conn.info().remote_addr.ip().is_loopback());
+    let connection = accepted.unwrap().unwrap();
+    assert_eq!(connection.info().peer, Some(PeerCertificate::Node(expected)));
+    assert!(connection.info().remote_addr.ip().is_loopback());
 }

@@ -1,13 +1,22 @@
-//! Certificate renewal and root rotation while servers and channels remain open. Each RPC is named
-//! after the callers that it allows, and responds with the role and ID of its caller. The number in
-//! `manager(1)` is a node ID.
+//! Certificate renewal and root rotation while servers and channels remain open. The test RPCs
+//! `NODES` and `MANAGERS` allow these callers, and respond with the role and ID of the caller. The
+//! number in `manager(1)` is a node ID.
 
-use transport::tls::{CertificateRejection, DialOptions, ExpectRole, refusal};
+use failure::chain;
+use identity::Identity;
+use transport::Tls;
+use transport::tls::{DialOptions, ExpectRole};
 use types::NodeId;
 
 use crate::echo::{Echo, MANAGERS, NODES, call};
-use crate::fixture::{Cluster, TestServer, combined_roots, dial, tls};
-use failure::chain;
+use crate::fixture::{
+    Cluster, TestServer, assert_client_rejected, assert_server_rejected, combined_roots, dial, tls,
+};
+
+async fn assert_can_call(client: &Tls, server: &TestServer) {
+    let channel = dial(client, server.addr).await.unwrap();
+    call(&channel, NODES).await.unwrap();
+}
 
 #[tokio::test]
 async fn new_connections_use_new_certificate() {
@@ -41,49 +50,33 @@ async fn root_rotation_needs_no_restart() {
     let new = Cluster::generate();
     let server = TestServer::start(old.manager(1)).await;
     let client = tls(old.worker(2));
+    // This node misses the rotation.
     let laggard = tls(old.worker(3));
+    let trusting_both = |node: Identity| node.with_roots(combined_roots(&old, &new)).unwrap();
     dial(&client, server.addr).await.unwrap();
 
     // Server and client trust both root CAs, and still have their old certificates.
-    server.tls.swap(old.manager(1).with_roots(combined_roots(&old, &new)).unwrap()).unwrap();
-    client.swap(old.worker(2).with_roots(combined_roots(&old, &new)).unwrap()).unwrap();
-    let channel = dial(&client, server.addr).await.unwrap();
-    call(&channel, NODES).await.unwrap();
+    server.tls.swap(trusting_both(old.manager(1))).unwrap();
+    client.swap(trusting_both(old.worker(2))).unwrap();
+    assert_can_call(&client, &server).await;
 
     // The server has a new certificate.
-    server.tls.swap(new.manager(1).with_roots(combined_roots(&old, &new)).unwrap()).unwrap();
-    let channel = dial(&client, server.addr).await.unwrap();
-    call(&channel, NODES).await.unwrap();
+    server.tls.swap(trusting_both(new.manager(1))).unwrap();
+    assert_can_call(&client, &server).await;
 
     // The client has a new certificate too.
-    client.swap(new.worker(2).with_roots(combined_roots(&old, &new)).unwrap()).unwrap();
-    let channel = dial(&client, server.addr).await.unwrap();
-    call(&channel, NODES).await.unwrap();
+    client.swap(trusting_both(new.worker(2))).unwrap();
+    assert_can_call(&client, &server).await;
 
-    // The old root CA is removed. Nodes that did not follow the rotation are rejected in both
-    // directions.
+    // The old root CA is removed.
     server.tls.swap(new.manager(1)).unwrap();
     client.swap(new.worker(2)).unwrap();
-    let channel = dial(&client, server.addr).await.unwrap();
-    call(&channel, NODES).await.unwrap();
-    let error = dial(&laggard, server.addr).await.unwrap_err();
-    assert!(
-        matches!(refusal(&error), Some(CertificateRejection::TheirCertificate(_))),
-        "{}",
-        chain(&error)
-    );
-    laggard.swap(old.worker(3).with_roots(combined_roots(&old, &new)).unwrap()).unwrap();
-    // Now only the server rejects. With TLS 1.3, the alert can arrive as late as the first RPC.
-    let refused: Box<dyn std::error::Error> = match dial(&laggard, server.addr).await {
-        Err(error) => error.into(),
-        Ok(channel) => call(&channel, NODES).await.unwrap_err().into(),
-    };
-    assert_eq!(
-        refusal(&*refused),
-        Some(CertificateRejection::OurCertificate),
-        "{}",
-        chain(&*refused)
-    );
+    assert_can_call(&client, &server).await;
+
+    // The laggard rejects the server. Once it trusts both root CAs, the server rejects the laggard.
+    assert_server_rejected(&dial(&laggard, server.addr).await.unwrap_err());
+    laggard.swap(trusting_both(old.worker(3))).unwrap();
+    assert_client_rejected(&laggard, server.addr).await;
 }
 
 #[tokio::test]
@@ -101,6 +94,6 @@ async fn channel_reconnects_with_current_identity() {
 
     // The server returns at the same address with a new root CA, and the client is now a manager.
     client.swap(new.manager(2)).unwrap();
-    let _server = TestServer::start_with(new.manager(1), &addr.to_string(), Echo::default()).await;
+    let _server = TestServer::start_at(new.manager(1), &addr.to_string(), Echo::default()).await;
     call(&channel, MANAGERS).await.unwrap();
 }

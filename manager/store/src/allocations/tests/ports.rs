@@ -1,52 +1,52 @@
 //! Published ports. `published` takes the published port, or 0 to have one allocated, and the
-//! target port. `service` takes its number, the numbers of its networks and its ports.
+//! target port. `service(1, …)` is named `s1`. The `object` of a conflict is its message.
 
 use super::*;
 
 #[test]
 fn reserved_ports_cannot_be_published() {
-    let mut world = World::new();
+    let mut world = World::default();
     let mut manager = node(1);
     manager.manager_status =
         Some(types::node::ManagerStatus { raft_id: 1, addr: "192.0.2.1:2377".to_owned() });
     world.create(vec![ingress(9, "10.0.0.0/24").into(), manager.into()]);
-    for (number, protocol, purpose) in [
+    let cases = [
         (2377, Protocol::Tcp, Some("managers")),
         (2377, Protocol::Udp, None),
         (7946, Protocol::Udp, Some("gossip")),
         (7946, Protocol::Tcp, Some("image transfer")),
         (51820, Protocol::Udp, Some("encrypted networks")),
-    ] {
-        let mut port = published(number, 80, PublishMode::Ingress);
-        port.protocol = protocol;
-        let unique_id = u128::from(number) * 2 + u128::from(protocol == Protocol::Udp);
-        let requested = service(unique_id, &[], vec![port]);
-        let created = world.apply(vec![Action::Create(requested.into())]);
-        let refusal = purpose.map(|purpose| {
+    ];
+    for (service_id, (number, protocol, purpose)) in (1..).zip(cases) {
+        let port = PublishedPort { protocol, ..published(number, 80, PublishMode::Ingress) };
+        let created =
+            world.apply(vec![Action::Create(service(service_id, &[], vec![port]).into())]);
+        let expected_message = purpose.map(|purpose| {
             format!("port {number}/{protocol} is reserved for {purpose}: publish another port")
         });
-        assert_eq!(created.err().map(|refusal| refusal.object), refusal);
+        assert_eq!(created.err().map(|refusal| refusal.object), expected_message);
     }
 }
 
 #[test]
 fn port_is_published_by_one_service() {
     use PublishMode::{Host, Ingress};
+    // Only two ports in host mode do not clash, because their tasks can use different nodes.
     let cases = [
         (Ingress, Ingress, true),
         (Ingress, Host, true),
         (Host, Ingress, true),
         (Host, Host, false),
     ];
-    for (first, second, clashes) in cases {
-        let mut world = World::new();
+    for (first_mode, second_mode, clashes) in cases {
+        let mut world = World::default();
         world.create(vec![
             ingress(9, "10.0.0.0/24").into(),
-            service(1, &[], vec![published(80, 8080, first)]).into(),
+            service(1, &[], vec![published(80, 8080, first_mode)]).into(),
         ]);
-        let other = service(2, &[], vec![published(80, 8081, second)]);
+        let other = service(2, &[], vec![published(80, 8081, second_mode)]);
         let result = world.apply(vec![Action::Create(other.into())]);
-        assert_eq!(result.is_err(), clashes, "{first:?} {second:?}");
+        assert_eq!(result.is_err(), clashes, "{first_mode:?} {second_mode:?}");
         if let Err(refusal) = result {
             assert!(
                 refusal.object.starts_with("port 80/tcp is already in use by service s1"),
@@ -54,21 +54,22 @@ fn port_is_published_by_one_service() {
             );
         }
         // The same port number with another protocol never conflicts.
-        let mut udp = published(80, 8081, second);
+        let mut udp = published(80, 8081, second_mode);
         udp.protocol = Protocol::Udp;
         world.create(vec![service(3, &[], vec![udp]).into()]);
     }
 }
 
 #[test]
-fn port_is_released_when_spec_changes() {
-    let mut world = World::new();
+fn allocated_port_belongs_to_one_service_until_its_spec_changes() {
+    const PORT: u16 = 30_000;
+    let mut world = World::default();
     let requested = published(0, 8080, PublishMode::Ingress);
     let first = service(1, &[], vec![requested.clone()]);
     world.create(vec![ingress(9, "10.0.0.0/24").into(), first.clone().into()]);
     let endpoint = Endpoint {
         spec: first.spec.endpoint.clone(),
-        ports: vec![published(30_000, 8080, PublishMode::Ingress)],
+        ports: vec![published(PORT, 8080, PublishMode::Ingress)],
         virtual_ips: vec![],
     };
     let allocate_endpoint = |id: u128, endpoint: &Endpoint| Action::ServiceEndpoint {
@@ -79,8 +80,8 @@ fn port_is_released_when_spec_changes() {
     world.apply(vec![allocate_endpoint(1, &endpoint)]).unwrap();
     let stored = world.state.service(first.id).unwrap().clone();
     assert_eq!(stored.endpoint, endpoint);
-    assert_eq!(stored.meta.version, before, "updates by users remain possible");
-    assert_eq!(allocated_port(&stored, &requested), Some(30_000));
+    assert_eq!(stored.meta.version, before, "a concurrent update by a user is not stale");
+    assert_eq!(allocated_port(&stored, &requested), Some(PORT));
 
     // A second service that was planned with the same port does not get it.
     world.create(vec![service(2, &[], vec![requested]).into()]);
@@ -96,12 +97,9 @@ fn port_is_released_when_spec_changes() {
     world.apply(vec![Action::Update(changed.into())]).unwrap();
     let kept = &world.state.service(first.id).unwrap().endpoint;
     assert_eq!(kept, &endpoint, "only the allocator changes the endpoint");
-    let holders = world.state.allocations().port_holders(Protocol::Tcp, 30_000);
-    assert_eq!(holders.count(), 0);
+    let holder_count =
+        |world: &World| world.state.allocations().port_holders(Protocol::Tcp, PORT).count();
+    assert_eq!(holder_count(&world), 0);
     world.apply(vec![allocate_endpoint(1, &endpoint)]).unwrap();
-    assert_eq!(
-        world.state.allocations().port_holders(Protocol::Tcp, 30_000).count(),
-        0,
-        "planned for an outdated spec"
-    );
+    assert_eq!(holder_count(&world), 0, "an allocation for the old spec is ignored");
 }

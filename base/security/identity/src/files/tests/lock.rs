@@ -1,11 +1,13 @@
 //! Key files that are locked, that is, encrypted with an unlock key: access before and after
 //! unlocking, and crashes. `kek_version` is the version of the unlock key, and `raft_dek` the data
-//! key of the Raft log. `crash_in_step` runs the first `done` steps, and half of a following write.
+//! key of the Raft log. A change of the files is a list of steps, in which tests simulate crashes.
 
 use super::*;
 
-fn manager() -> Identity {
-    Issuer::new().issue(PrivateKey::generate().unwrap(), NodeRole::Manager)
+const UNLOCK_KEY_VERSION: u64 = 3;
+
+fn new_manager() -> Identity {
+    TestCa::new().issue(PrivateKey::generate().unwrap(), NodeRole::Manager)
 }
 
 /// Files of a locked manager, as a restarted daemon opens them.
@@ -14,16 +16,16 @@ fn locked_files(identity: &Identity, key: &UnlockKey) -> (tempfile::TempDir, Nod
     let files = NodeFiles::open(dir.path()).unwrap();
     files.save(identity).unwrap();
     let set_headers = |file: &mut KeyFile| {
-        file.set_raft_dek(Some(&DataKey::new([5; 32])));
-        file.set_kek_version(3);
+        file.set_raft_dek(Some(&DataKey::new(DATA_KEY_BYTES)));
+        file.set_kek_version(UNLOCK_KEY_VERSION);
         Ok(())
     };
     files.relock(Some(key), set_headers).unwrap();
-    let files = NodeFiles::open(dir.path()).unwrap();
-    (dir, files)
+    let reopened = NodeFiles::open(dir.path()).unwrap();
+    (dir, reopened)
 }
 
-fn reason(error: &FilesError) -> &KeyFileError {
+fn key_file_error(error: &FilesError) -> &KeyFileError {
     match error {
         FilesError::KeyFile { source, .. } => source,
         other => panic!("{other:?}"),
@@ -32,17 +34,20 @@ fn reason(error: &FilesError) -> &KeyFileError {
 
 #[test]
 fn locked_files_require_the_unlock_key() {
-    let identity = manager();
+    let identity = new_manager();
     let key = UnlockKey::generate().unwrap();
     let (dir, files) = locked_files(&identity, &key);
     assert!(files.is_locked().unwrap());
     assert_eq!(files.subject().unwrap(), Some(identity.subject()));
-    assert!(matches!(reason(&files.load().unwrap_err()), KeyFileError::Locked));
-    let change = files.update_headers(|_| Ok(())).unwrap_err();
-    assert!(matches!(reason(&change), KeyFileError::Locked));
-    assert!(matches!(reason(&files.save(&identity).unwrap_err()), KeyFileError::Locked));
-    let wrong = files.unlock(&UnlockKey::generate().unwrap()).unwrap_err();
-    assert!(matches!(reason(&wrong), KeyFileError::WrongKey { version: 3 }));
+    assert!(matches!(key_file_error(&files.load().unwrap_err()), KeyFileError::Locked));
+    let error = files.update_headers(|_headers| Ok(())).unwrap_err();
+    assert!(matches!(key_file_error(&error), KeyFileError::Locked));
+    assert!(matches!(key_file_error(&files.save(&identity).unwrap_err()), KeyFileError::Locked));
+    let error = files.unlock(&UnlockKey::generate().unwrap()).unwrap_err();
+    assert!(matches!(
+        key_file_error(&error),
+        KeyFileError::WrongKey { version: UNLOCK_KEY_VERSION }
+    ));
     assert!(files.is_locked().unwrap());
 
     files.unlock(&key).unwrap();
@@ -52,15 +57,16 @@ fn locked_files_require_the_unlock_key() {
 }
 
 #[test]
-fn writes_preserve_the_lock() {
-    let identity = manager();
+fn writes_preserve_the_lock_and_relocking_preserves_the_headers() {
+    let identity = new_manager();
     let key = UnlockKey::generate().unwrap();
     let (dir, files) = locked_files(&identity, &key);
     files.unlock(&key).unwrap();
-    let renewed = manager();
+    let renewed = new_manager();
     files.save(&renewed).unwrap();
+    let epoch = 9;
     let set_epoch = |file: &mut KeyFile| {
-        file.set_data_key_epoch(9);
+        file.set_data_key_epoch(epoch);
         Ok(())
     };
     files.update_headers(set_epoch).unwrap();
@@ -70,26 +76,29 @@ fn writes_preserve_the_lock() {
     assert!(is_same_identity(reopened.load().unwrap().as_ref(), Some(&renewed)));
 
     let rotated = UnlockKey::generate().unwrap();
-    reopened.relock(Some(&rotated), |_| Ok(())).unwrap();
+    reopened.relock(Some(&rotated), |_headers| Ok(())).unwrap();
     let reopened = NodeFiles::open(dir.path()).unwrap();
     assert!(reopened.unlock(&key).is_err(), "the previous key no longer works");
     reopened.unlock(&rotated).unwrap();
-    reopened.relock(None, |_| Ok(())).unwrap();
+    reopened.relock(None, |_headers| Ok(())).unwrap();
     let reopened = NodeFiles::open(dir.path()).unwrap();
     assert!(!reopened.is_locked().unwrap());
     let file = reopened.key_file().unwrap().unwrap();
-    assert_eq!(file.raft_dek().unwrap(), Some(DataKey::new([5; 32])));
-    assert_eq!(file.data_key_epoch().unwrap(), 9);
-    assert!(matches!(reason(&reopened.unlock(&rotated).unwrap_err()), KeyFileError::NotLocked));
+    assert_eq!(file.raft_dek().unwrap(), Some(DataKey::new(DATA_KEY_BYTES)));
+    assert_eq!(file.data_key_epoch().unwrap(), epoch);
+    assert!(matches!(
+        key_file_error(&reopened.unlock(&rotated).unwrap_err()),
+        KeyFileError::NotLocked
+    ));
 }
 
 #[test]
 fn demotion_removes_the_lock() {
-    let identity = manager();
+    let identity = new_manager();
     let key = UnlockKey::generate().unwrap();
     let (dir, files) = locked_files(&identity, &key);
     files.unlock(&key).unwrap();
-    let worker = Issuer::new().issue(PrivateKey::generate().unwrap(), NodeRole::Worker);
+    let worker = TestCa::new().issue(PrivateKey::generate().unwrap(), NodeRole::Worker);
     files.save(&worker).unwrap();
     let reopened = NodeFiles::open(dir.path()).unwrap();
     assert!(is_same_identity(reopened.load().unwrap().as_ref(), Some(&worker)));
@@ -99,7 +108,7 @@ fn demotion_removes_the_lock() {
 
 #[test]
 fn only_a_new_private_key_clears_the_renewal_flag() {
-    let identity = manager();
+    let identity = new_manager();
     let key = UnlockKey::generate().unwrap();
     let (_dir, files) = locked_files(&identity, &key);
     files.unlock(&key).unwrap();
@@ -111,14 +120,14 @@ fn only_a_new_private_key_clears_the_renewal_flag() {
     let wants_renewal = || files.key_file().unwrap().unwrap().wants_renewal();
     files.save(&identity).unwrap();
     assert!(wants_renewal(), "the private key is the same");
-    files.save(&manager()).unwrap();
+    files.save(&new_manager()).unwrap();
     assert!(!wants_renewal());
 }
 
-/// After each crash the file can be opened with exactly one of the two unlock keys.
+/// After each crash the file opens either as before the change or as after it, never both ways.
 #[test]
 fn crash_during_relock_leaves_old_or_new_lock() {
-    let identity = manager();
+    let identity = new_manager();
     let first = UnlockKey::generate().unwrap();
     let second = UnlockKey::generate().unwrap();
     for (change, before, after) in [
@@ -126,11 +135,11 @@ fn crash_during_relock_leaves_old_or_new_lock() {
         ("rotate the unlock key", Some(&first), Some(&second)),
         ("remove the lock", Some(&first), None),
     ] {
-        let start = || {
+        let prepare = || {
             let dir = tempfile::tempdir().unwrap();
             let files = NodeFiles::open(dir.path()).unwrap();
             files.save(&identity).unwrap();
-            files.relock(before, |_| Ok(())).unwrap();
+            files.relock(before, |_headers| Ok(())).unwrap();
             let file = files.key_file().unwrap().unwrap();
             let steps = files.plan_key_file(&file, after).unwrap();
             (dir, files, steps)
@@ -143,36 +152,36 @@ fn crash_during_relock_leaves_old_or_new_lock() {
             };
             unlocked && is_same_identity(files.load().unwrap().as_ref(), Some(&identity))
         };
-        let (_dir, _files, all_steps) = start();
+        let (_dir, _files, all_steps) = prepare();
         let mut has_seen_old_lock = false;
         for done in 0..=all_steps.len() {
-            let (dir, files, steps) = start();
+            let (dir, files, steps) = prepare();
             crash_in_step(&files, &steps, done);
             let old_key_opens = opens(dir.path(), before);
             let new_key_opens = opens(dir.path(), after);
             assert!(old_key_opens != new_key_opens, "{change}, crash in step {done}");
             has_seen_old_lock |= old_key_opens;
-            assert!(done < steps.len() || new_key_opens);
+            assert!(done < steps.len() || new_key_opens, "{change} is complete after all steps");
         }
-        assert!(has_seen_old_lock);
+        assert!(has_seen_old_lock, "{change} has no effect after an early crash");
     }
 }
 
 /// The interrupted renewal of a locked manager is completed or undone after unlocking, not before.
 #[test]
 fn recovery_of_locked_manager_waits_for_unlock_key() {
-    let old = manager();
-    let new = manager();
+    let old = new_manager();
+    let new = new_manager();
     let key = UnlockKey::generate().unwrap();
-    let start = || {
+    let prepare = || {
         let (dir, files) = locked_files(&old, &key);
         files.unlock(&key).unwrap();
         let steps = files.plan_save(&new).unwrap();
         (dir, files, steps)
     };
-    let (_dir, _files, all_steps) = start();
+    let (_dir, _files, all_steps) = prepare();
     for done in 0..=all_steps.len() {
-        let (dir, files, steps) = start();
+        let (dir, files, steps) = prepare();
         crash_in_step(&files, &steps, done);
         let reopened = NodeFiles::open(dir.path()).unwrap();
         assert!(reopened.is_locked().unwrap());
@@ -181,6 +190,7 @@ fn recovery_of_locked_manager_waits_for_unlock_key() {
         let is_new = is_same_identity(found.as_ref(), Some(&new));
         assert!(is_new || is_same_identity(found.as_ref(), Some(&old)), "step {done}");
         let remaining = file_contents(dir.path());
-        assert!(remaining.keys().all(|name| !name.ends_with(".new")), "step {done}");
+        let has_staged_file = remaining.keys().any(|name| name.ends_with(".new"));
+        assert!(!has_staged_file, "step {done}");
     }
 }

@@ -1,13 +1,15 @@
-//! Table of authorization decisions.
+//! Authorization decisions for each kind of caller, for direct and for forwarded requests.
 
 use types::access::ClientRole;
 
 use super::*;
+use crate::authorize::Rule;
 use crate::unix::UnixPeer;
 
 const NOW: Timestamp = Timestamp(1_000_000);
+const LOCAL_USER: UnixPeer = UnixPeer { uid: 1000, gid: 100, pid: 7, is_allowed: true };
 
-const RULES: &[super::super::Rule] = &[
+const RULES: &[Rule] = &[
     ("/t/Anyone", &[Caller::Anyone]),
     ("/t/Worker", &[Caller::Worker]),
     ("/t/Manager", &[Caller::Manager]),
@@ -22,7 +24,7 @@ const RULES: &[super::super::Rule] = &[
 const OURS: u128 = 1;
 const THEIRS: u128 = 2;
 
-// Numbers of nodes and clients. `registry` accepts all of them, except the last two.
+// Numbers of nodes and clients. `certificate_status` accepts all of them, except the last two.
 const WORKER: u128 = 10;
 const MANAGER: u128 = 20;
 const READER: u128 = 30;
@@ -49,27 +51,27 @@ fn manager() -> CallerIdentity {
 }
 
 fn allowed_local_user() -> CallerIdentity {
-    CallerIdentity::Local(UnixPeer { uid: 1000, gid: 100, pid: 7, is_allowed: true })
+    CallerIdentity::Local(LOCAL_USER)
 }
 
-fn client(role: ClientRole, cluster: u128, number: u128) -> CallerIdentity {
-    CallerIdentity::Client(ClientIdentity {
+fn client(role: ClientRole, cluster: u128, number: u128) -> ClientIdentity {
+    ClientIdentity {
         client_id: ClientId::from_number(number),
         role,
         cluster_id: ClusterId::from_number(cluster),
         cert_not_after: Timestamp(NOW.0 + 1),
-    })
+    }
 }
 
 fn reader() -> CallerIdentity {
-    client(ClientRole::Reader, OURS, READER)
+    CallerIdentity::Client(client(ClientRole::Reader, OURS, READER))
 }
 
 fn operator() -> CallerIdentity {
-    client(ClientRole::Operator, OURS, OPERATOR)
+    CallerIdentity::Client(client(ClientRole::Operator, OURS, OPERATOR))
 }
 
-fn registry(peer: &PeerCertificate) -> CertificateStatus {
+fn certificate_status(peer: &PeerCertificate) -> CertificateStatus {
     match peer {
         PeerCertificate::Node(node) if node.node_id == NodeId::from_number(REMOVED) => {
             CertificateStatus::Removed
@@ -92,7 +94,7 @@ fn evaluate(path: &str, peer: CallerIdentity, forwarded: Option<&str>) -> Result
         rules: &rules,
         own_cluster: Some(ClusterId::from_number(OURS)),
         now: NOW,
-        registry: &registry,
+        certificate_status: &certificate_status,
     };
     let header = forwarded.map(|text| HeaderValue::from_str(text).unwrap());
     request.decide(Origin { peer, remote_addr: None, forwarded_by: None }, header.as_ref())
@@ -137,16 +139,13 @@ fn callers_reach_only_allowed_rpcs() {
 
 #[test]
 fn invalid_certificates_are_denied_even_for_public_rpcs() {
-    let node_id = NodeId::from_number;
-    let mut expired = node(NodeRole::Manager, OURS, MANAGER);
-    expired.cert_not_after = NOW;
+    let foreign = node(NodeRole::Manager, THEIRS, MANAGER);
+    let removed = node(NodeRole::Worker, OURS, REMOVED);
+    let expired = NodeIdentity { cert_not_after: NOW, ..node(NodeRole::Manager, OURS, MANAGER) };
     let cases = [
-        (
-            node(NodeRole::Manager, THEIRS, MANAGER),
-            Denial::OtherCluster { node_id: node_id(MANAGER) },
-        ),
-        (node(NodeRole::Worker, OURS, REMOVED), Denial::Removed { node_id: node_id(REMOVED) }),
-        (expired, Denial::Expired { node_id: node_id(MANAGER) }),
+        (foreign, Denial::NodeOfOtherCluster { node_id: foreign.node_id }),
+        (removed, Denial::NodeRemoved { node_id: removed.node_id }),
+        (expired, Denial::NodeExpired { node_id: expired.node_id }),
     ];
     for path in ["/t/Anyone", "/t/Manager"] {
         for (peer, expected) in &cases {
@@ -157,10 +156,10 @@ fn invalid_certificates_are_denied_even_for_public_rpcs() {
             );
         }
     }
-    let denied_user = UnixPeer { uid: 1000, gid: 100, pid: 7, is_allowed: false };
+    let denied_user = UnixPeer { is_allowed: false, ..LOCAL_USER };
     assert_eq!(
         evaluate("/t/Anyone", CallerIdentity::Local(denied_user), None),
-        Err(Denial::LocalUser { uid: 1000, pid: 7 })
+        Err(Denial::LocalUser { uid: LOCAL_USER.uid, pid: LOCAL_USER.pid })
     );
 }
 
@@ -173,28 +172,24 @@ fn demoted_manager_counts_as_worker() {
     assert_eq!(denial.to_string(), "a worker may not call /t/Manager");
     // It may not forward requests either.
     let denial = evaluate("/t/Anyone", demoted, Some("anonymous")).unwrap_err();
-    assert_eq!(denial, Denial::ForwardedBy { caller: Caller::Worker });
+    assert_eq!(denial, Denial::ForwardingNotAllowed { caller: Caller::Worker });
 }
 
 #[test]
 fn revoked_and_foreign_clients_are_denied() {
-    let client_id = ClientId::from_number;
-    for path in ["/t/Anyone", "/t/Look"] {
-        let revoked = client(ClientRole::Operator, OURS, REMOVED);
-        let foreign = client(ClientRole::Operator, THEIRS, OPERATOR);
-        assert_eq!(
-            evaluate(path, revoked, None),
-            Err(Denial::ClientRemoved { client_id: client_id(REMOVED) })
-        );
-        let client_id = client_id(OPERATOR);
-        assert_eq!(evaluate(path, foreign, None), Err(Denial::ClientOfOtherCluster { client_id }));
+    let revoked = client(ClientRole::Operator, OURS, REMOVED);
+    let foreign = client(ClientRole::Operator, THEIRS, OPERATOR);
+    let expired =
+        ClientIdentity { cert_not_after: NOW, ..client(ClientRole::Reader, OURS, READER) };
+    for (peer, expected) in [
+        (revoked, Denial::ClientRemoved { client_id: revoked.client_id }),
+        (foreign, Denial::ClientOfOtherCluster { client_id: foreign.client_id }),
+        (expired, Denial::ClientExpired { client_id: expired.client_id }),
+    ] {
+        for path in ["/t/Anyone", "/t/Look"] {
+            assert_eq!(evaluate(path, CallerIdentity::Client(peer), None), Err(expected.clone()));
+        }
     }
-    let mut expired = client(ClientRole::Reader, OURS, READER);
-    if let CallerIdentity::Client(client) = &mut expired {
-        client.cert_not_after = NOW;
-    }
-    let client_id = client_id(READER);
-    assert_eq!(evaluate("/t/Look", expired, None), Err(Denial::ClientExpired { client_id }));
 }
 
 #[test]
@@ -205,11 +200,14 @@ fn node_without_cluster_denies_certificates() {
         rules: &rules,
         own_cluster: None,
         now: NOW,
-        registry: &registry,
+        certificate_status: &certificate_status,
     };
     let direct = |peer| Origin { peer, remote_addr: None, forwarded_by: None };
     assert!(request.decide(direct(allowed_local_user()), None).is_ok());
-    assert!(matches!(request.decide(direct(manager()), None), Err(Denial::OtherCluster { .. })));
+    assert!(matches!(
+        request.decide(direct(manager()), None),
+        Err(Denial::NodeOfOtherCluster { .. })
+    ));
 }
 
 #[test]
@@ -226,14 +224,15 @@ fn forwarded_request_is_authorized_by_original_caller() {
     assert_eq!(origin.forwarded_by, Some(NodeId::from_number(MANAGER)));
     // The forwarding manager's own permissions do not apply. The header of a local user is
     // `local/UID/GID/PID/IS_ALLOWED`.
-    for text in [worker_header.as_str(), "anonymous", "local/0/0/1/1"] {
+    let root_header = "local/0/0/1/1";
+    for text in [worker_header.as_str(), "anonymous", root_header] {
         assert!(
             matches!(evaluate("/t/Manager", manager(), Some(text)), Err(Denial::NotAllowed { .. })),
             "{text}"
         );
     }
     assert!(evaluate("/t/Anyone", manager(), Some("anonymous")).is_ok());
-    assert!(evaluate("/t/Local", manager(), Some("local/0/0/1/1")).is_ok());
+    assert!(evaluate("/t/Local", manager(), Some(root_header)).is_ok());
     let refused = [
         (
             node_header("worker", ClusterId::from_number(THEIRS), WORKER, later),
